@@ -1,4 +1,5 @@
-//! Has one test for each row of the table in `docs/reference/admission.md`.
+//! Tests admission together with the steps of the API around it: defaults, labels, templates and
+//! references. `crates/access/tests/it/admission.rs` tests the rules alone.
 
 use super::*;
 
@@ -92,11 +93,6 @@ rows! {
         ["/Labels/traefik.http.middlewares.shop_m.forwardauth.address", "http://auth", "--forwardauth http://auth/"],
         ["/Labels/traefik.tcp.routers.shop_a.tls", "true", "--label traefik.tcp.routers.shop_a.tls"],
     ]
-    mount_types: services [
-        ["Mounts", [{"Type": "tmpfs", "Target": "/d"}], FREE],
-        ["Mounts", [{"Type": "tmpfs", "Target": "/d", "TmpfsOptions": {"Options": [["exec"]]}}], "--field TmpfsOptions"],
-        ["Mounts", [{"Type": "npipe", "Source": "a", "Target": "/d"}], NEVER],
-    ]
     binds: services [
         ["Mounts", [{"Type": "bind", "Source": "/srv//a/", "Target": "/d"}], "--bind /srv/a"],
         ["Mounts", [{"Type": "bind", "Source": "/srv/a", "Target": "/d", "ReadOnly": true}], "--bind /srv/a:ro"],
@@ -110,11 +106,6 @@ rows! {
         ["Mounts", [{"Source": "bank_data", "Target": "/d"}], "--volume bank_data"],
         ["Mounts", [{"Source": "shop{{.Task.Slot}}_data", "Target": "/d"}], NEVER],
     ]
-    volume_driver: services [
-        ["Mounts", [{"Target": "/d", "VolumeOptions": {"DriverConfig": {"Name": "local"}}}], FREE],
-        ["Mounts", [{"Target": "/d", "VolumeOptions": {"DriverConfig": {"Name": "other"}}}], "--field VolumeOptions.DriverConfig"],
-        ["Mounts", [{"Target": "/d", "VolumeOptions": {"DriverConfig": {"Options": {"a": "b"}}}}], "--field VolumeOptions.DriverConfig"],
-    ]
     attachments: services [
         ["/TaskTemplate/Networks", [{"Target": "none"}], FREE],
         ["/TaskTemplate/Networks", [{"Target": "ingress"}], NEVER],
@@ -124,40 +115,16 @@ rows! {
         ["/TaskTemplate/Networks", [{"Target": "shop_net", "DriverOpts": {"a": "b"}}], "--field Networks.DriverOpts"],
     ]
     aliases_and_hostname: services [["/TaskTemplate/Networks", [{"Target": "shop_net", "Aliases": ["db"]}], FREE], ["Hostname", "db", FREE]]
-    name_servers: services [
-        ["DNSConfig/Search", ["a.test"], FREE],
-        ["DNSConfig/Search", ["a\tb"], NEVER],
-        ["DNSConfig/Nameservers", ["192.0.2.1"], "--dns 192.0.2.1"],
-    ]
     ports: services [
         ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8080}], "--port 8080"],
         ["/EndpointSpec/Ports", [{"TargetPort": 80, "Protocol": "udp"}], "--port 0/udp"],
         ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8080, "PublishMode": "host"}], "--host-port 8080"],
-    ]
-    capabilities: services [
-        ["CapabilityAdd", ["CAP_CHOWN", "kill"], FREE],
-        ["CapabilityAdd", ["cap_net_raw", "IPC_LOCK"], "--capability IPC_LOCK --capability NET_RAW"],
-    ]
-    privileges: services [
-        ["Privileges", {"NoNewPrivileges": true, "CredentialSpec": null, "Seccomp": {"Mode": "default"}}, FREE],
-        ["Privileges/Seccomp/Mode", "custom", "--field Privileges"],
-        ["Privileges/AppArmor/Mode", "disabled", "--field Privileges"],
-        ["Privileges/SELinuxContext/User", "a", "--field Privileges"],
-        ["Privileges/CredentialSpec/File", "a", "--field Privileges"],
-    ]
-    sysctls: services [["Sysctls/net.ipv4.tcp_syncookies", "1", FREE], ["Sysctls/net.core.somaxconn", "64", "--sysctl net.core.somaxconn"]]
-    ulimits_and_oom_score: services [
-        ["Ulimits", [{"Name": "nofile", "Soft": 1024, "Hard": 65536}], FREE],
-        ["Ulimits", [{"Name": "nofile", "Soft": 1024, "Hard": -1}], "--field Ulimits"],
-        ["Ulimits", [{"Name": "rtprio", "Soft": 1, "Hard": 1}], "--field Ulimits"],
-        ["OomScoreAdj", -1, "--field OomScoreAdj"],
     ]
     log_driver: services [
         ["/TaskTemplate/LogDriver", {"Name": "local", "Options": {"max-size": "100m", "tag": "{{.Name}}"}}, FREE],
         ["/TaskTemplate/LogDriver", {"Options": {"max-size": "1g"}}, "--field LogDriver.Options"],
         ["/TaskTemplate/LogDriver", {"Name": "syslog"}, "--log-driver syslog"],
     ]
-    environment: services [["Env", ["A=b"], FREE], ["Env", ["NVIDIA_A=b"], "--field Env"], ["Env", ["DOCKER_RESOURCE_A"], "--field Env"]]
     image: services [["Image", "team/app", FREE], ["Image", "r.test:5000/app", "--registry r.test:5000"], ["Image", "sha256:abcd", NEVER]]
     placement: services [
         ["/TaskTemplate/Placement/Constraints", ["node.labels.zone==a"], FREE],
@@ -269,29 +236,6 @@ async fn one_refusal_lists_everything_and_reveals_nothing() {
 }
 
 #[tokio::test]
-async fn a_grant_allows_no_similar_value() {
-    let setup = shop().await;
-    grant(
-        &setup.0,
-        "--bind /srv:ro --port 8000-8010 --registry r.test/shop --host *.a.test --api deployer",
-    )
-    .await;
-    let cases = json!([
-        ["Mounts", [{"Type": "bind", "Source": "/srv"}], "--bind /srv"],
-        ["Mounts", [{"Type": "bind", "Source": "/srv:ro"}], NEVER],
-        ["Mounts", [{"Type": "bind", "Source": "/srv/a", "ReadOnly": true}], "--bind /srv/a:ro"],
-        ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8010}], FREE],
-        ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8010, "Protocol": "udp"}], "--port 8010/udp"],
-        ["Image", "r.test/shop/app", FREE],
-        ["Image", "r.test/shopping/app", "--registry r.test"],
-        ["/Labels/swarm.route", "a.test,b.a.test,c.b.a.test", "--host a.test --host c.b.a.test"],
-        ["/Labels/swarm.api", "operator", FREE],
-        ["/Labels/swarm.api", "viewer:cluster", "--api viewer:cluster"],
-    ]);
-    check_cases(&setup, "services", cases).await;
-}
-
-#[tokio::test]
 async fn a_deployer_of_the_cluster_cannot_mix_two_stacks() {
     let (world, _) = shop().await;
     let deployer = Client::user(&world, UserRole::Deployer, None).await;
@@ -320,14 +264,6 @@ async fn a_deployer_of_the_cluster_cannot_mix_two_stacks() {
 }
 
 #[tokio::test]
-async fn a_cluster_without_workers_needs_the_grant_for_managers() {
-    let world = World::new();
-    let deployer = Client::user(&world, UserRole::Deployer, Some("shop")).await;
-    allowed(deployer.post("/networks/create", &named("shop_net")).await);
-    check_cases(&(world, deployer), "services", json!([["Dir", "/", "--managers"]])).await;
-}
-
-#[tokio::test]
 async fn a_service_account_needs_a_scope() {
     let world = World::new();
     for (value, status) in
@@ -341,15 +277,4 @@ async fn a_service_account_needs_a_scope() {
             status
         );
     }
-}
-
-#[tokio::test]
-async fn a_refusal_says_which_grant_equals_root() {
-    let (_world, deployer) = shop().await;
-    let spec = with_container(service("shop_x"), "CapabilityAdd", json!(["IPC_LOCK", "SYS_TIME"]));
-    let refusal = denied(
-        deployer.create(&spec).await,
-        "SYS_TIME is not granted (its grant equals root on the hosts)",
-    );
-    assert_eq!(refusal.matches("equals root").count(), 1);
 }

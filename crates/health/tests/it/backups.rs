@@ -1,0 +1,129 @@
+//! Tests the checks whose names start with `backup`, and the list of backups.
+
+use crate::world::{DAY, HOUR, START, World};
+use std::time::Duration;
+use swarm_health::{SlowBackup, list_backups};
+use swarm_state::{
+    BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupSubject,
+    DataLocation, Object,
+};
+use swarm_types::{
+    BackupSourceId, Version,
+    backup::{BackupKey, BackupTarget},
+    backup_status::BackupCondition,
+};
+
+/// Returns a cluster with daily backups, and one snapshot of the volume `db` of `shop`.
+fn world_with_source(edit: impl FnOnce(&mut BackupSource)) -> World {
+    let mut world = World::new();
+    let settings = BackupSettings {
+        version: Version::default(),
+        target: BackupTarget { url: "s3://bucket".into(), ..Default::default() },
+        key: BackupKey::from_random([1; 32]),
+        schedule: "@daily".into(),
+        timezone: "UTC".into(),
+        retention: Default::default(),
+        min_age: Duration::ZERO,
+        enabled_at: Some(START),
+    };
+    world.put(Object::BackupSettings(settings.into()));
+
+    let location = DataLocation {
+        name: "db".into(),
+        stack: "shop".into(),
+        node: world.node("n1").id(),
+        hostname: "n1".into(),
+        slots: [].into(),
+    };
+    let id = BackupSourceId::from_random(world.next_id());
+    let mut source = BackupSource::new(id, BackupSubject::Data(location), START);
+    source.snapshots.push(BackupSnapshot { time: START, ..Default::default() });
+    edit(&mut source);
+    world.put(Object::BackupSource(source.into()));
+    world
+}
+
+fn failed_attempt() -> BackupAttempt {
+    let failure = BackupFailure { since: START, count: 1, error: "s3://bucket is gone".into() };
+    BackupAttempt { ended_at: START, failure: Some(failure) }
+}
+
+#[test]
+fn a_missed_backup_is_overdue() {
+    let world = world_with_source(|_| {});
+
+    assert_eq!(world.report(6 * HOUR), "");
+    assert_eq!(world.report(2 * DAY), "Error backup: The backup of db on n1 is overdue");
+}
+
+#[test]
+fn a_fault_is_an_error_unless_the_data_is_saved() {
+    let failed = world_with_source(|source| source.last_backup = Some(failed_attempt()));
+    let unverified = world_with_source(|source| source.last_verification = Some(failed_attempt()));
+    let unpruned = world_with_source(|source| source.last_prune = Some(failed_attempt()));
+    let shrunk = world_with_source(|source| source.snapshots[0].held_below_bytes = Some(1));
+
+    for (world, check, condition) in [
+        (failed, "Error backup", BackupCondition::Failed),
+        (unverified, "Error backup-verify", BackupCondition::Unverified),
+        (unpruned, "Warning backup-prune", BackupCondition::Unpruned),
+        (shrunk, "Warning backup-size", BackupCondition::Shrunk),
+    ] {
+        assert_eq!(world.report(0).split(':').next(), Some(check));
+        assert_eq!(list_backups(&world.admin(), None, START).sources[0].condition, condition);
+    }
+}
+
+#[test]
+fn the_failed_backup_of_a_retired_source_is_no_problem() {
+    let world = world_with_source(|source| {
+        source.last_backup = Some(failed_attempt());
+        source.is_retired = true;
+    });
+
+    assert_eq!(world.report(2 * DAY), "");
+}
+
+#[test]
+fn a_client_of_a_stack_learns_neither_the_target_nor_other_sources() {
+    let world = world_with_source(|source| source.last_backup = Some(failed_attempt()));
+    let view = world.viewer("shop");
+
+    world.assert_cause(0, "bucket");
+    assert!(!world.problems(&view, 0)[0].cause.contains("bucket"));
+    assert!(!format!("{:?}", list_backups(&view, None, START)).contains("bucket"));
+    assert!(list_backups(&world.viewer("bank"), None, START).sources.is_empty());
+}
+
+#[test]
+fn a_slow_step_is_a_problem() {
+    let mut world = world_with_source(|_| {});
+    let source = world.state.backups().sources().next().unwrap().id;
+
+    world.slow_backups.push(SlowBackup { source, since: START, cause: "the dump runs".into() });
+
+    assert_eq!(world.report(0), "Warning backup-slow: The backup of db on n1 is slow");
+}
+
+#[test]
+fn the_quota_for_backups_is_a_problem_from_eighty_percent() {
+    for (bytes, report) in [
+        (799, ""),
+        (800, "Warning backup-share: The backups of stack shop nearly fill its quota"),
+        (1000, "Warning backup-share: The backups of stack shop fill its quota"),
+    ] {
+        let mut world = world_with_source(|source| source.usage.bytes = bytes);
+
+        world.add_policy("shop", |policy| policy.backup_bytes = Some(1000));
+
+        assert_eq!(world.report(0), report);
+    }
+}
+
+#[test]
+fn a_source_whose_backups_pause_is_a_problem() {
+    let world =
+        world_with_source(|source| source.snapshots = vec![source.snapshots[0].clone(); 500]);
+
+    assert_eq!(world.report(0), "Warning backup-share: The backups of db on n1 are too frequent");
+}

@@ -1,0 +1,157 @@
+//! Tests the check `tasks`, its causes, and the health of a service.
+
+use crate::world::{DAY, START, World, at};
+use swarm_health::{Health, Tally};
+use swarm_state::{Object, Service, Task};
+use swarm_types::{TaskState, UpdateState, UpdateStatus};
+
+const OUTAGE: &str = "Error tasks: shop_web runs 0 of 1 task";
+
+fn world_with_task(state: TaskState, edit: impl FnOnce(&mut Task)) -> (World, Service) {
+    let mut world = World::new();
+    let web = world.add_service("shop_web", |_| {});
+    world.add_task(&web, state, edit);
+    (world, web)
+}
+
+#[test]
+fn the_health_of_a_service_follows_its_tasks() {
+    for (first, second, health) in [
+        (TaskState::Running, TaskState::Running, Health::Healthy),
+        (TaskState::Running, TaskState::Starting, Health::Starting),
+        (TaskState::Running, TaskState::Failed, Health::Degraded),
+        (TaskState::Failed, TaskState::Failed, Health::Down),
+    ] {
+        let mut world = World::new();
+        let web = world.add_service("shop_web", |spec| {
+            spec.mode.replicated.get_or_insert_default().replicas = Some(2)
+        });
+
+        world.add_task(&web, first, |_| {});
+        world.add_task(&web, second, |task| task.slot = 2);
+
+        assert_eq!(Tally::new(&world.admin(), START).services[&web.id].health, health);
+    }
+}
+
+#[test]
+fn a_start_becomes_a_warning_after_a_minute() {
+    let (world, _) = world_with_task(TaskState::Preparing, |_| {});
+
+    assert_eq!(world.report(60), "");
+    assert_eq!(world.report(61), "Warning tasks: shop_web runs 0 of 1 task");
+    world.assert_cause(61, "for its image");
+}
+
+#[test]
+fn a_task_without_a_node_is_an_error_at_once_except_in_an_update() {
+    for (by_update, first_report) in [(false, OUTAGE), (true, "")] {
+        let (world, _) = world_with_task(TaskState::Pending, |task| {
+            task.node_id = None;
+            task.by_update = by_update;
+            task.status.err = "no suitable node (insufficient resources on 2 nodes)".into();
+        });
+
+        assert_eq!(world.report(10), first_report);
+        assert_eq!(world.report(11), OUTAGE);
+    }
+}
+
+#[test]
+fn a_crash_loop_lasts_until_the_task_has_run_twice_as_long_as_its_predecessor() {
+    let (mut world, web) = world_with_task(TaskState::Failed, |task| {
+        task.running_since = Some(START);
+        task.updated_at = at(20);
+        task.desired_state = TaskState::Shutdown;
+        task.replaced = true;
+    });
+
+    world.add_task(&web, TaskState::Running, |task| {
+        task.created_at = at(20);
+        task.running_since = Some(at(20));
+    });
+
+    assert_eq!(world.report(34), OUTAGE);
+    assert_eq!(world.report(59), "Warning tasks: shop_web keeps restarting");
+    assert_eq!(world.report(60), "");
+}
+
+#[test]
+fn a_final_exit_with_zero_is_a_fault_only_for_a_server() {
+    for (label, report) in [("team", ""), ("swarm.route", OUTAGE)] {
+        let mut world = World::new();
+        let web = world.add_service("shop_web", |spec| {
+            spec.labels.insert(label.into(), "a.test".into());
+        });
+
+        world.add_task(&web, TaskState::Complete, |task| task.desired_state = TaskState::Shutdown);
+
+        assert_eq!(world.report(0), report);
+    }
+}
+
+#[test]
+fn the_cause_explains_the_error_of_the_engine() {
+    for (error, oom_killed, cause) in [
+        ("task: non-zero exit (127)", false, "a command was not found"),
+        ("task: non-zero exit (137)", false, "it was killed (SIGKILL)"),
+        ("task: non-zero exit (137)", true, "killed it for lack of memory"),
+        ("dockerexec: unhealthy container", false, "failed its health check"),
+        ("No such image: nginx", false, "The image is not available"),
+        ("exec: \"run\": not found", false, "The command could not start"),
+    ] {
+        let (world, _) = world_with_task(TaskState::Failed, |task| {
+            task.status.err = error.into();
+            task.status.cause.get_or_insert_default().oom_killed = oom_killed;
+        });
+
+        world.assert_cause(0, cause);
+    }
+}
+
+#[test]
+fn a_viewer_reads_neither_a_quoted_value_nor_the_output_of_a_health_check() {
+    let (world, _) = world_with_task(TaskState::Failed, |task| {
+        task.status.err = "expanding env A=hidden".into();
+        task.status.cause.get_or_insert_default().health_output = "hidden".into();
+    });
+
+    for (view, is_shown) in [(world.admin(), true), (world.viewer("shop"), false)] {
+        let problem = &world.problems(&view, 0)[0];
+
+        assert_eq!(problem.cause.contains("hidden"), is_shown);
+        assert_eq!(problem.health_output.contains("hidden"), is_shown);
+    }
+}
+
+#[test]
+fn a_paused_update_stays_a_problem_and_an_automatic_rollback_for_fifteen_minutes() {
+    let paused = "Error tasks: The update of shop_web is paused";
+    let rolled_back = "Warning tasks: The update of shop_web was rolled back";
+
+    for (state, seconds, report) in [
+        (UpdateState::Updating, 0, ""),
+        (UpdateState::Paused, DAY, paused),
+        (UpdateState::RollbackCompleted, 899, rolled_back),
+        (UpdateState::RollbackCompleted, 900, ""),
+    ] {
+        let (mut world, mut web) = world_with_task(TaskState::Running, |_| {});
+        web.update = Some(UpdateStatus { state, completed_at: Some(START), ..Default::default() });
+        world.put(Object::Service(web.into()));
+
+        assert_eq!(world.report(seconds), report);
+    }
+}
+
+#[test]
+fn a_global_service_without_a_task_is_a_problem_after_five_seconds() {
+    let mut world = World::new();
+
+    world.add_service("shop_web", |spec| {
+        spec.mode.replicated = None;
+        spec.mode.global = Some(Default::default());
+    });
+
+    assert_eq!(world.report(5), "");
+    assert_eq!(world.report(6), "Warning tasks: shop_web runs on no node");
+}

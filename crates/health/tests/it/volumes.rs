@@ -1,0 +1,84 @@
+//! Tests the checks `volume` and `data`.
+
+use crate::world::{HOUR, START, World, container_of};
+use swarm_state::{CopyState, Departure, Object, Volume, VolumeCopy, VolumeMove};
+use swarm_types::{
+    Mount, MountType, Version, VolumeMoveId, claims::CopyCondition, volumes::MovePhase,
+};
+
+fn add_move(world: &mut World, attempt: u64, phase: MovePhase) {
+    let volume_move = VolumeMove {
+        id: VolumeMoveId::from_random(world.next_id()),
+        version: Version::default(),
+        attempt,
+        volumes: ["db".into()].into(),
+        source: world.node("n1").id(),
+        target: world.node("n2").id(),
+        phase,
+        phase_since: START,
+        error: String::new(),
+        started_at: START,
+        restore: None,
+    };
+    world.put(Object::VolumeMove(volume_move.into()));
+}
+
+#[test]
+fn a_move_may_copy_for_six_hours() {
+    let mut world = World::new();
+
+    add_move(&mut world, 1, MovePhase::Copying);
+
+    assert_eq!(world.report(6 * HOUR - 1), "");
+    assert_eq!(world.report(6 * HOUR), "Warning volume: The move of the volume db is slow");
+}
+
+#[test]
+fn a_failed_move_is_a_problem_for_fifteen_minutes_or_until_the_next_attempt() {
+    let mut world = World::new();
+
+    add_move(&mut world, 1, MovePhase::Failed);
+    assert_eq!(world.report(899), "Warning volume: The volume db did not move to n2");
+    assert_eq!(world.report(900), "");
+
+    add_move(&mut world, 2, MovePhase::Copying);
+    assert_eq!(world.report(899), "");
+}
+
+#[test]
+fn data_that_is_lost_outdated_or_left_behind_is_a_problem_of_its_service() {
+    let departure = Departure { service: "shop_db".into(), slot: Some(1), at: START };
+
+    for (condition, left_by, report) in [
+        (CopyCondition::Present, None, ""),
+        (CopyCondition::Lost, None, "Error data: The data of shop_db is lost"),
+        (CopyCondition::Superseded(START), None, "Error data: The data of shop_db is outdated"),
+        (
+            CopyCondition::Present,
+            Some(departure),
+            "Warning data: The data of shop_db was left behind",
+        ),
+    ] {
+        let mut world = World::new();
+        let mount = Mount {
+            kind: MountType::Volume,
+            source: "db".into(),
+            target: "/data".into(),
+            ..Default::default()
+        };
+        world.add_service("shop_db", |spec| container_of(spec).mounts.push(mount));
+
+        let node = world.node("n1");
+        let copy = VolumeCopy {
+            condition,
+            left_by,
+            slots: [("shop_db".into(), [1].into())].into(),
+            ..VolumeCopy::new(&node, CopyState::InUse, START)
+        };
+        world.put(Object::Volume(
+            Volume { copies: [(node.id(), copy)].into(), ..Volume::new("db") }.into(),
+        ));
+
+        assert_eq!(world.report(0), report);
+    }
+}
