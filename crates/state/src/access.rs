@@ -154,9 +154,12 @@ impl AccessTables {
     /// The case must match, as it must in the label of an object.
     #[must_use]
     pub fn policy(&self, stack: &str) -> Option<&Arc<StackPolicy>> {
-        (self.policies.len() > 0)
-            .then(|| self.policies.named(stack))?
-            .filter(|policy| policy.name == stack)
+        // Saves the digest of the name.
+        if self.policies.len() == 0 {
+            return None;
+        }
+
+        self.policies.named(stack).filter(|policy| policy.name == stack)
     }
 
     /// Returns the policy for an object with these labels, if its stack is restricted.
@@ -176,8 +179,12 @@ impl AccessTables {
         registry: &str,
         stack: Option<&str>,
     ) -> Option<&Arc<RegistryLogin>> {
-        (!self.registry_logins.is_empty())
-            .then(|| self.registry_logins.get(&RegistryLogin::id_of(registry, stack)))?
+        // Saves the digest for the id.
+        if self.registry_logins.is_empty() {
+            return None;
+        }
+
+        self.registry_logins.get(&RegistryLogin::id_of(registry, stack))
     }
 
     pub fn registry_logins(&self) -> impl Iterator<Item = &Arc<RegistryLogin>> {
@@ -203,6 +210,7 @@ impl AccessTables {
         if old == new {
             return;
         }
+
         if let Some(old) = old {
             self.stack_objects.remove(&(NameKey::of(old), key));
         }

@@ -35,9 +35,13 @@ impl State {
                     Change::Put { replaces: Version { index: 0 }, object: Object::AuditRecord(_) }
                 )
             };
-            let is_atomic = matches!(&batch.changes[..], [Change::Put { .. }, rest @ ..] if rest.iter().all(is_record));
+            let is_atomic = match &batch.changes[..] {
+                [Change::Put { .. }, rest @ ..] => rest.iter().all(is_record),
+                _ => false,
+            };
             let before = if is_atomic { None } else { Some(self.clone()) };
             let events_before = applied.events.len();
+
             match self.apply_batch(index, batch, &mut applied) {
                 Ok(()) => applied.results.push(Ok(Version { index })),
                 Err(conflict) => {
@@ -49,6 +53,7 @@ impl State {
                 }
             }
         }
+
         self.applied = index;
         applied
     }
@@ -67,6 +72,7 @@ impl State {
         for guard in &batch.guards {
             self.check_guard(*guard)?;
         }
+
         let mut specs_deleted = Vec::new();
         for change in batch.changes {
             let (key, old, new) = match change {
@@ -77,6 +83,7 @@ impl State {
                     if self.store_allocator_hints(&object) {
                         continue;
                     }
+
                     let mut new = with_version(object, index);
                     if let Object::AuditRecord(record) = &mut new {
                         Arc::make_mut(record).sequence = self.access.audit_log.last_sequence() + 1;
@@ -92,6 +99,7 @@ impl State {
                     if stored != replaces {
                         return Err(Conflict::Version { key, expected: replaces, stored });
                     }
+
                     if let Key::Spec(id) = key {
                         specs_deleted.push(id);
                     }
@@ -100,17 +108,20 @@ impl State {
                     {
                         return Err(Conflict::Network(id));
                     }
+
                     (key, self.delete(key), None)
                 }
             };
+
             self.changed.insert(key.table(), index);
             applied.events.push(Event { key, old, new });
         }
+
         // A later change of the batch may release a deleted template.
-        specs_deleted
-            .into_iter()
-            .find(|id| self.spec_uses(*id) > 0)
-            .map_or(Ok(()), |id| Err(Conflict::Spec(id)))
+        match specs_deleted.into_iter().find(|id| self.spec_uses(*id) > 0) {
+            Some(id) => Err(Conflict::Spec(id)),
+            None => Ok(()),
+        }
     }
 
     /// Stores a network whose cursors or quarantine alone changed, and returns whether that was the
@@ -135,7 +146,9 @@ impl State {
 
     fn check_version(&self, key: Key, expected: Version, immutable: bool) -> Result<(), Conflict> {
         match self.version(key) {
+            // The batch creates the object.
             None if expected == Version::default() => Ok(()),
+            // The batch replaces the version that its writer has read.
             Some(stored) if stored == expected && !immutable && stored != Version::default() => {
                 Ok(())
             }
@@ -156,6 +169,7 @@ impl State {
                 for (network, address) in claims::addresses(task) {
                     self.check_address(network, address, Key::Task(task.id))?;
                 }
+
                 let Some(old) = self.tasks.get(&task.id) else { return Ok(()) };
                 let from = old.status.state;
                 let to = task.status.state;
@@ -215,6 +229,7 @@ impl State {
                 return Err(Conflict::PortTaken { port, protocol, holder });
             }
         }
+
         service.virtual_addresses().try_for_each(|(network, address)| {
             self.check_address(network, address, Key::Service(service.id))
         })

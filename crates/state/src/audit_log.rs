@@ -59,13 +59,16 @@ impl AuditLog {
     pub(crate) fn append(&mut self, record: Arc<AuditRecord>) {
         let bytes = size_of_record(&record);
         while self.bytes + bytes > BYTES_MAX && self.evict().is_some() {}
+
         self.bytes += bytes;
         self.last_sequence = record.sequence;
+
         // The records of release 0.1 form one group, except those of the local sockets.
         let name =
             if record.user.starts_with("(local") { AuditRecord::ADMINS } else { &record.group };
         let group = self.groups.entry(name.into()).or_default();
         group.bytes += bytes;
+
         let author = group.authors.entry(record.author().into()).or_default();
         author.bytes += bytes;
         author.records.insert(record.sequence, record);
@@ -76,6 +79,7 @@ impl AuditLog {
             &***name != AuditRecord::ADMINS || group.bytes > ADMIN_BYTES_RESERVED
         });
         let name = Arc::clone(unreserved.max_by_key(|(_, group)| group.bytes)?.0);
+
         let group = self.groups.get_mut(&name)?;
         self.bytes -= group.evict()?;
         if group.authors.is_empty() {
@@ -92,6 +96,7 @@ impl GroupLog {
         let author = self.authors.get_mut(&name)?;
         let oldest = author.records.get_min()?.0;
         let bytes = size_of_record(&*author.records.remove(&oldest)?);
+
         author.bytes -= bytes;
         self.bytes -= bytes;
         if author.records.is_empty() {

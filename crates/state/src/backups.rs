@@ -294,6 +294,7 @@ impl BackupSubject {
     fn repository(&self, id: BackupSourceId) -> String {
         /// Leaves room for the id in a file name.
         const NAME_CHARS_MAX: usize = 100;
+
         match self {
             Self::State => "state".to_owned(),
             Self::Images => "images".to_owned(),

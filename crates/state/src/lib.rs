@@ -1,5 +1,9 @@
 //! Holds the replicated state of a cluster and applies log entries to it.
 //!
+//! For example, two writers read the service `web` at version 40, and each proposes a change. The
+//! first batch applies at log index 41, which becomes the version of `web`. The second one still
+//! names version 40, so it fails on every manager with "update out of sequence".
+//!
 //! Invariants:
 //! - A [`State`] is a value whose clone costs one reference count per table. Readers, the planner
 //!   and the snapshot writer each hold a clone and never lock.

@@ -26,7 +26,10 @@ pub enum Feature {
 
 /// This build must not use the state, because it would ignore or drop a part of it.
 #[derive(Debug, thiserror::Error)]
-#[error("a newer release wrote this state: install release {0} or later; this is release {current}", current = Release::CURRENT)]
+#[error(
+    "a newer release wrote this state: install release {0} or later; this is release {current}",
+    current = Release::CURRENT
+)]
 pub struct NewerState(Release);
 
 impl Requirement {
@@ -45,6 +48,7 @@ impl Requirement {
         let tables = guarded
             .chain(changed)
             .map(|table| Self { release: table.since(), feature: Feature::Table(table) });
+
         let services = batch.changes.iter().filter_map(|change| match change {
             Change::Put { object: Object::Service(service), .. } => Some(service),
             _ => None,
@@ -55,9 +59,14 @@ impl Requirement {
                 let is_stored = state
                     .service(service.id)
                     .is_some_and(|stored| stored.has_stored_label(name, value));
-                (!is_stored).then(|| Self { release, feature: Feature::Label(name.clone()) })
+                if is_stored {
+                    None
+                } else {
+                    Some(Self { release, feature: Feature::Label(name.clone()) })
+                }
             })
         });
+
         // A new cluster has one manager, which sets the minimum itself.
         let settings = batch.changes.iter().filter_map(|change| match change {
             Change::Put { object: Object::Cluster(cluster), .. } if state.cluster().is_some() => {
@@ -69,9 +78,14 @@ impl Requirement {
             }
             _ => None,
         });
+
         let fields = batch.changes.iter().filter_map(|change| match change {
             Change::Put { object: Object::User(user), .. }
-                if user.api.credentials.iter().any(|it| !it.origin.issuers.is_empty()) =>
+                if user
+                    .api
+                    .credentials
+                    .iter()
+                    .any(|credential| !credential.origin.issuers.is_empty()) =>
             {
                 Some(Self { release: Release::V0_2, feature: Feature::CredentialIssuers })
             }
@@ -82,6 +96,7 @@ impl Requirement {
             }
             _ => None,
         });
+
         let min_release = state.min_release();
         tables
             .chain(labels)
@@ -95,9 +110,10 @@ impl Requirement {
 impl Cluster {
     /// Checks that this build knows all features that the cluster uses.
     pub fn check_release(&self) -> Result<(), NewerState> {
-        self.min_release
-            .filter(|release| *release > Release::CURRENT)
-            .map_or(Ok(()), |release| Err(NewerState(release)))
+        match self.min_release {
+            Some(release) if release > Release::CURRENT => Err(NewerState(release)),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -37,10 +37,12 @@ impl RowIndex {
     pub(crate) fn insert(&mut self, hash: u64, row: Row) {
         let tables = Arc::make_mut(&mut self.tables);
         Arc::make_mut(&mut tables[0]).insert_unique(hash, Entry { hash, row }, |entry| entry.hash);
+
         for (level, entries_max) in TABLE_ENTRIES_MAX.into_iter().enumerate() {
             if tables[level].len() < entries_max {
                 break;
             }
+
             let full = std::mem::take(&mut tables[level]);
             let next = Arc::make_mut(&mut tables[level + 1]);
             next.reserve(full.len(), |entry| entry.hash);
@@ -56,6 +58,7 @@ impl RowIndex {
         if self.entry_count() < 2 * row_count + STALE_ENTRIES_MIN {
             return;
         }
+
         let old = std::mem::take(self);
         for entry in
             old.tables.iter().flat_map(|table| table.iter()).filter(|entry| exists(entry.row))

@@ -85,13 +85,16 @@ impl<T: Identified> Rows<T> {
     /// Stores an object. Returns its row, and the object that it replaces.
     pub(crate) fn insert(&mut self, new: Arc<T>) -> (Row, Option<Arc<T>>) {
         let row = self.find(&new.id()).map(|(row, _)| row).unwrap_or_else(|| {
-            (self.last_row, self.len) = (self.last_row + 1, self.len + 1);
+            self.last_row += 1;
+            self.len += 1;
             self.by_id.insert(hash(&new.id()), self.last_row);
             self.last_row
         });
+
         let (chunk, page, index) = position(row);
         let pages = Arc::make_mut(self.chunks.entry(chunk).or_default());
-        (row, Arc::make_mut(pages[page].get_or_insert_default())[index].replace(new))
+        let old = Arc::make_mut(pages[page].get_or_insert_default())[index].replace(new);
+        (row, old)
     }
 
     pub(crate) fn remove(&mut self, id: &T::Id) -> Option<(Row, Arc<T>)> {
@@ -99,11 +102,13 @@ impl<T: Identified> Rows<T> {
         let (chunk, page, index) = position(row);
         let pages = Arc::make_mut(self.chunks.get_mut(&chunk)?);
         let old = Arc::make_mut(pages[page].as_mut()?)[index].take()?;
-        if pages[page].take_if(|page| page.iter().all(Option::is_none)).is_some()
-            && pages.iter().all(Option::is_none)
-        {
+
+        let is_page_dropped =
+            pages[page].take_if(|page| page.iter().all(Option::is_none)).is_some();
+        if is_page_dropped && pages.iter().all(Option::is_none) {
             self.chunks.remove(&chunk);
         }
+
         self.len -= 1;
         let mut by_id = self.by_id.clone();
         self.trim(&mut by_id);

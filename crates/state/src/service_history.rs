@@ -48,13 +48,20 @@ impl ServiceHistory {
         old: &Service,
         new: &Service,
     ) -> Option<Self> {
-        let mut revisions = (new.revision.index > old.revision.index).then(|| former.to_vec())?;
+        if new.revision.index <= old.revision.index {
+            return None;
+        }
+
+        let mut revisions = former.to_vec();
         revisions.push(old.current_revision(new.revision.replaced_outcome));
+
         if revisions.len() > FORMER_REVISIONS_MAX {
             let last_success =
                 revisions.iter().rposition(|revision| revision.api.outcome == Outcome::Succeeded);
-            revisions.remove(usize::from(last_success == Some(0)));
+            let is_oldest_the_only_success = last_success == Some(0);
+            revisions.remove(usize::from(is_oldest_the_only_success));
         }
+
         Some(Self { service: old.id, revisions })
     }
 }

@@ -330,7 +330,8 @@ impl State {
         &self,
         payload: PayloadId,
     ) -> impl DoubleEndedIterator<Item = &Arc<PayloadVersion>> {
-        let [first, last] = [0, u64::MAX].map(|number| PayloadVersionId { payload, number });
+        let first = PayloadVersionId { payload, number: 0 };
+        let last = PayloadVersionId { payload, number: u64::MAX };
         self.payload_versions.range(first..=last).map(|(_, version)| version)
     }
 
@@ -344,13 +345,12 @@ impl State {
     #[must_use]
     pub fn payload_data(&self, payload: PayloadId, number: u64) -> Option<&Payload> {
         let current = &self.payload(payload)?.data;
-        match self
-            .payload_versions
-            .get(&PayloadVersionId { payload, number })
-            .map(|stored| &stored.content)
-        {
+        let stored = self.payload_versions.get(&PayloadVersionId { payload, number });
+
+        match stored.map(|stored| &stored.content) {
             Some(VersionContent::Stored(data)) => Some(data),
-            _ => (number == self.current_payload_version(payload)).then_some(current),
+            _ if number == self.current_payload_version(payload) => Some(current),
+            _ => None,
         }
     }
 
@@ -519,6 +519,7 @@ impl State {
             Object::Service(new) => {
                 let old = self.services.insert(Arc::clone(&new));
                 self.index_sidecar(old.as_deref(), Some(&new));
+
                 self.use_service_specs(&new, 1);
                 if let Some(old) = &old {
                     self.use_service_specs(old, -1);
@@ -530,23 +531,27 @@ impl State {
                         self.service_histories.insert(old.id, Arc::new(history));
                     }
                 }
+
                 if old.as_ref().is_none_or(|old| old.endpoint != new.endpoint) {
                     if let Some(old) = &old {
                         self.release_endpoint(old);
                     }
                     self.hold_endpoint(&new);
                 }
+
                 old.map(Object::Service)
             }
             Object::Task(new) => {
                 let old = self.tasks.insert(&new);
                 self.move_addresses(old.as_deref(), Some(&new));
+
                 if old.as_ref().map(|old| old.spec) != Some(new.spec) {
                     self.use_spec(new.spec, 1);
                     if let Some(old) = &old {
                         self.use_spec(old.spec, -1);
                     }
                 }
+
                 old.map(Object::Task)
             }
         }
@@ -633,6 +638,7 @@ impl State {
         if held(old) == held(new) && old.map(|t| &t.attachments) == new.map(|t| &t.attachments) {
             return;
         }
+
         for address in old.into_iter().flat_map(claims::addresses) {
             self.addresses.remove(&address);
         }

@@ -91,8 +91,11 @@ impl TaskTable {
             old.and_then(|task| task.node_id),
             new.and_then(|task| task.node_id),
         );
+
         for (task, by) in [(new, 1), (old, -1)] {
-            if let Some((service, task)) = task.and_then(|task| Some((task.service_id?, task))) {
+            if let Some(task) = task
+                && let Some(service) = task.service_id
+            {
                 self.count(service, TaskClass::of(task), by);
             }
         }
@@ -103,6 +106,7 @@ impl TaskTable {
         let count = counts.entry(class).or_default();
         *count =
             count.checked_add_signed(by).expect("a task is subtracted only after it was added");
+
         if *count == 0 {
             counts.remove(&class);
         }
@@ -140,6 +144,7 @@ fn move_row<K: Ord + Copy>(
     if from == to {
         return;
     }
+
     if let Some(key) = to {
         index.entry(key).or_default().insert(row);
     }

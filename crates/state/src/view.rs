@@ -14,6 +14,7 @@ impl Service {
         // Docker shows an empty endpoint for a service without ports and networks.
         let is_bare = self.endpoint.ports.is_empty() && self.endpoint.virtual_ips.is_empty();
         let has_endpoint = !is_bare || !self.current.spec.task_template.networks.is_empty();
+
         api::Service {
             id: self.id,
             version: self.version,
@@ -67,6 +68,7 @@ impl Task {
         if spec.template.network_attachment_spec.is_some() {
             return spec.service_name.clone();
         }
+
         match (self.slot, self.node_id) {
             (0, Some(node)) => format!("{}.{node}.{}", spec.service_name, self.id),
             (slot, _) => format!("{}.{slot}.{}", spec.service_name, self.id),
@@ -164,8 +166,11 @@ impl State {
 
     /// Returns the sidecars of any stack whose label names this service.
     pub fn sidecars_naming(&self, name: &str) -> impl Iterator<Item = &Arc<Service>> {
-        let entries =
-            (!self.sidecars.is_empty()).then(|| self.sidecars.range((name.to_owned(), None)..));
+        let entries = if self.sidecars.is_empty() {
+            None
+        } else {
+            Some(self.sidecars.range((name.to_owned(), None)..))
+        };
         entries
             .into_iter()
             .flatten()

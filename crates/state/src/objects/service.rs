@@ -139,7 +139,10 @@ impl Service {
     /// Returns the spec that a successor of the task gets.
     #[must_use]
     pub fn spec_for(&self, task: &Task) -> &StoredSpec {
-        self.stable().filter(|_| !task.canary).unwrap_or(&self.current)
+        match self.stable() {
+            Some(stable) if !task.canary => stable,
+            _ => &self.current,
+        }
     }
 
     /// Whether the current or the previous spec has the label with this value.

@@ -166,9 +166,9 @@ impl Task {
     /// Returns `None` once the task has ended or is being removed.
     #[must_use]
     pub fn deferred_stop(&self) -> Option<DeferredStop> {
-        self.deferred_stop.filter(|_| {
-            self.status.state == TaskState::Running && self.desired_state == TaskState::Shutdown
-        })
+        let awaits_stop =
+            self.status.state == TaskState::Running && self.desired_state == TaskState::Shutdown;
+        if awaits_stop { self.deferred_stop } else { None }
     }
 
     /// Whether DNS, the load balancers and the proxies send new connections to the task.
