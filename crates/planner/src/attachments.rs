@@ -60,7 +60,8 @@ pub enum AttachError {
     )]
     LongNames(usize),
     #[error(
-        "this node has too many containers on cluster networks, or their names are too long: remove some"
+        "this node has too many containers on cluster networks, or their names are too long: \
+             remove some"
     )]
     NodeLimit,
     /// The network is exhausted, or the requested address is unavailable.
@@ -92,6 +93,7 @@ pub fn attach_container(
     if state.node(node).is_none() {
         return Err(AttachError::NoNode(node));
     }
+
     let network = attachable_network(state, &request.network).cloned()?;
     if let Some(task) =
         attachments_of(state, node).find(|t| is_for(t, &request.container, network.id))
@@ -105,22 +107,24 @@ pub fn attach_container(
             changes: Vec::new(),
         });
     }
+
     let names_bytes =
         request.aliases.iter().chain([&request.container, &request.name]).map(String::len).sum();
     if names_bytes > NAMES_BYTES_MAX {
         return Err(AttachError::LongNames(names_bytes));
     }
-    if attachments_of(state, node).map(|task| stored_bytes(state, task)).sum::<usize>()
-        + names_bytes
-        > NODE_BYTES_MAX
-    {
+
+    let node_bytes: usize = attachments_of(state, node).map(|task| stored_bytes(state, task)).sum();
+    if node_bytes + names_bytes > NODE_BYTES_MAX {
         return Err(AttachError::NodeLimit);
     }
+
     let addresses = addresses::choose_for_container(state, &network, &request.addresses, now)
         .map_err(AttachError::Address)?;
     let spec = spec_of(request, network.id, ids);
     let attachment = Attachment { network: network.id, addresses };
     let task = task_of(request, spec.id, node, attachment.clone(), now, ids);
+
     let guards = vec![Guard::At(Key::Network(network.id), network.version)];
     let id = task.id;
     let changes = vec![
@@ -158,6 +162,7 @@ pub fn attachable_network<'a>(
             }
         }
     };
+
     match network.spec.attachable {
         true => Ok(network),
         false => Err(AttachError::NotAttachable(network.spec.name.clone())),
@@ -213,12 +218,14 @@ fn spec_of(
         aliases: aliases.into_iter().collect(),
         ..Default::default()
     };
+
     let template = TaskSpec {
         network_attachment_spec: Some(serde_json::json!({ "ContainerID": request.container })),
         runtime: RUNTIME.to_owned(),
         networks: vec![config],
         ..TaskSpec::default()
     };
+
     SharedSpec {
         id: SpecId::from_random(ids.random()),
         service_id: None,
@@ -240,6 +247,7 @@ fn task_of(
 ) -> Task {
     let container =
         ContainerStatus { container_id: request.container.clone(), ..ContainerStatus::default() };
+
     Task {
         node_id: Some(node),
         status: TaskStatus {
@@ -268,7 +276,8 @@ pub(crate) fn reap_attachments(
         if task.status.state == TaskState::Orphaned {
             changes.push(Change::delete(&Object::Task(Arc::clone(task))));
         } else if is_on_node(task) {
-            match orphan_decision(task.node_id.and_then(|id| state.node(id)).map(|n| &**n), now) {
+            let node = task.node_id.and_then(|id| state.node(id)).map(|n| &**n);
+            match orphan_decision(node, now) {
                 OrphanDecision::Orphan(message) => {
                     let task = Task {
                         status: orphaned_status(task, message, now),
@@ -284,5 +293,6 @@ pub(crate) fn reap_attachments(
             }
         }
     }
+
     next_check
 }

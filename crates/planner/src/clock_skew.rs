@@ -29,6 +29,7 @@ pub(crate) fn correct_timestamps(
 ) -> Vec<Change> {
     let is_ahead = |at: Timestamp| at.since(now) > SKEW_MAX;
     let correction = Correction { now, skew };
+
     // Updates go first. Their tasks must stay newer than their start, even if a new leader
     // continues with a smaller skew.
     let rollouts =
@@ -41,14 +42,16 @@ pub(crate) fn correct_timestamps(
         rollouts.filter(|(_, rollout)| needs_correction(rollout)).take(CHANGES_PER_PASS_MAX);
     let mut changes: Vec<Change> =
         rollouts.map(|(service, rollout)| correction.correct_rollout(service, rollout)).collect();
+
     let slots =
         views.iter().flat_map(|(id, view)| view.slots().map(|(_, slot)| (*id, slot.tasks())));
-    for (service, tasks) in
-        slots.filter(|(_, tasks)| tasks.iter().any(|task| is_ahead(task_written_at(task))))
-    {
+    let slots_ahead =
+        slots.filter(|(_, tasks)| tasks.iter().any(|task| is_ahead(task_written_at(task))));
+    for (service, tasks) in slots_ahead {
         if changes.len() >= CHANGES_PER_PASS_MAX {
             break;
         }
+
         let rollout = state.service(service).and_then(|service| service.rollout.as_ref());
         let start = rollout.map(|r| UpdateStart {
             stored: r.started,
@@ -56,6 +59,7 @@ pub(crate) fn correct_timestamps(
         });
         correction.correct_slot(tasks, start, &mut changes);
     }
+
     changes
 }
 
@@ -111,9 +115,10 @@ impl Correction {
     ) {
         let mut older = Timestamp::default();
         for task in tasks {
-            let earliest = start
-                .filter(|start| task.created_at >= start.stored)
-                .map_or(Timestamp::default(), |start| start.corrected);
+            let earliest = match start {
+                Some(start) if task.created_at >= start.stored => start.corrected,
+                _ => Timestamp::default(),
+            };
             let earliest = earliest.max(older.after(Duration::from_nanos(1)));
             let created_at = if task.created_at > self.now {
                 self.correct(task.created_at).max(earliest)
@@ -121,6 +126,7 @@ impl Correction {
                 task.created_at
             };
             older = created_at;
+
             if task_written_at(task) > self.now {
                 changes.push(Change::update(Object::Task(Arc::new(Task {
                     created_at,
@@ -137,6 +143,7 @@ impl Correction {
         } else {
             task.status.timestamp
         };
+
         Task {
             updated_at: self.correct(task.updated_at),
             running_since: task.running_since.map(|at| self.correct(at)),

@@ -51,6 +51,7 @@ pub fn new_service_with(
     let spec = keep_count(spec, None);
     let id = ServiceId::from_random(ids.random());
     let template = new_template(id, &spec, &payload_versions, ids);
+
     let mut service = Service {
         id,
         version: Version::default(),
@@ -80,13 +81,12 @@ pub fn new_service_with(
         schedule: None,
     };
     advance_job(&mut service, None, now);
-    (
-        id,
-        vec![
-            Change::create(Object::Spec(Arc::new(template))),
-            Change::create(Object::Service(Arc::new(service))),
-        ],
-    )
+
+    let changes = vec![
+        Change::create(Object::Spec(Arc::new(template))),
+        Change::create(Object::Service(Arc::new(service))),
+    ];
+    (id, changes)
 }
 
 /// Replaces the service's spec and keeps the current one as the previous spec. Propose as
@@ -113,6 +113,7 @@ pub fn update_service_with(
     ids: &mut dyn IdSource,
 ) -> Vec<Change> {
     let spec = keep_count(spec, Some(service));
+
     let mut changes = Vec::new();
     let known = std::iter::once(&service.current).chain(&service.previous).find(|stored| {
         same_template(&stored.spec, &spec) && stored.payload_versions == payload_versions
@@ -126,19 +127,21 @@ pub fn update_service_with(
             id
         }
     };
+
     let mut updated = service.clone();
     updated.spec_version = Version::default();
     updated.updated_at = now;
     updated.endpoint = endpoint_after(&service.endpoint, &spec);
     raise_newest_versions(&mut updated.newest_payload_versions, &payload_versions, &spec);
-    updated.previous = Some(std::mem::replace(
-        &mut updated.current,
-        StoredSpec { spec: Arc::new(spec), template, payload_versions, ..service.current.clone() },
-    ));
+    let current =
+        StoredSpec { spec: Arc::new(spec), template, payload_versions, ..service.current.clone() };
+    updated.previous = Some(std::mem::replace(&mut updated.current, current));
+
     updated.update = None;
     updated.rollout = None;
     continue_or_start_canary(service, &mut updated, now);
     advance_job(&mut updated, Some(&service.current.spec), now);
+
     changes.push(Change::update(Object::Service(Arc::new(updated))));
     changes
 }
@@ -159,12 +162,14 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     let Some(previous) = updated.previous.take() else {
         return Err(NoPreviousSpec { name: service.current.spec.name.clone() });
     };
+
     updated.spec_version = Version::default();
     updated.endpoint = endpoint_after(&service.endpoint, &previous.spec);
     let replaced = std::mem::replace(&mut updated.current, restore_count(previous, service));
     updated.previous = service.canary.is_none().then_some(replaced);
     updated.updated_at = now;
     updated.rollout = None;
+
     advance_job(&mut updated, Some(&service.current.spec), now);
     start_rollback(&mut updated, "manually requested rollback", now);
     Ok(vec![Change::update(Object::Service(Arc::new(updated)))])
@@ -174,13 +179,18 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
 /// never returns to the replaced spec.
 pub fn start_rollback(service: &mut Service, message: &str, now: Timestamp) {
     service.canary = None;
+
     // A job has no update status: it runs again with the previous spec.
-    service.update = service.job.is_none().then(|| UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: Some(now),
-        completed_at: None,
-        message: message.to_owned(),
-    });
+    service.update = if service.job.is_some() {
+        None
+    } else {
+        Some(UpdateStatus {
+            state: UpdateState::RollbackStarted,
+            started_at: Some(now),
+            completed_at: None,
+            message: message.to_owned(),
+        })
+    };
 }
 
 /// Runs a job with its new spec, unless it has a schedule.
@@ -193,13 +203,12 @@ fn advance_job(service: &mut Service, old: Option<&ServiceSpec>, now: Timestamp)
 
 /// Returns the next iteration if the service is a job. Iterations count from zero, as in Docker.
 fn next_iteration(service: &Service, now: Timestamp) -> Option<JobStatus> {
+    if !service.current.spec.mode.is_job() {
+        return None;
+    }
+
     let index = service.job.map_or(0, |job| job.job_iteration.index + 1);
-    service
-        .current
-        .spec
-        .mode
-        .is_job()
-        .then_some(JobStatus { job_iteration: Version { index }, last_execution: now })
+    Some(JobStatus { job_iteration: Version { index }, last_execution: now })
 }
 
 /// Deletes the service. The planner then removes its tasks and templates. Propose as
@@ -219,12 +228,14 @@ const ORPHANS_PER_REMOVAL_MAX: usize = 1000;
 #[must_use]
 pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     let Some(node) = state.node(id) else { return Vec::new() };
+
     let orphans = state.tasks_of_node(id).filter(|t| is_on_node(t)).map(|task| {
         let status = orphaned_status(task, NODE_DELETED, now);
         Change::update(Object::Task(Arc::new(Task { status, updated_at: now, ..(**task).clone() })))
     });
     let mut changes: Vec<Change> = orphans.take(ORPHANS_PER_REMOVAL_MAX).collect();
     changes.push(Change::delete(&Object::Node(Arc::clone(node))));
+
     if let Some(cluster) = state.cluster() {
         let mut cluster = (**cluster).clone();
         let first = if node.certificate_until.is_zero() {
@@ -235,10 +246,12 @@ pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
             node.certificate_until
         };
         let until = first.max(cluster.certificates_until);
+
         cluster.removed_nodes.retain(|_, until| *until > now);
         cluster.removed_nodes.insert(id, until.after(REMOVED_NODE_RETENTION));
         changes.push(Change::update(Object::Cluster(Arc::new(cluster))));
     }
+
     changes
 }
 

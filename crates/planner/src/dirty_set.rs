@@ -61,8 +61,8 @@ impl DirtySet {
     }
 
     pub(crate) fn mark_due(&mut self, now: Timestamp) {
-        while let Some((at, service, key)) =
-            self.timers.first().copied().filter(|(at, ..)| *at <= now)
+        while let Some((at, service, key)) = self.timers.first().copied()
+            && at <= now
         {
             self.timers.remove(&(at, service, key));
             match key {

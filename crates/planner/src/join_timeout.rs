@@ -28,12 +28,13 @@ pub(crate) fn remove_overdue(
     now: Timestamp,
     changes: &mut Vec<Change>,
 ) -> Option<Timestamp> {
-    let timeout = match state.cluster().and_then(|cluster| cluster.api.spec.dispatcher.join_timeout)
-    {
+    let configured = state.cluster().and_then(|cluster| cluster.api.spec.dispatcher.join_timeout);
+    let timeout = match configured {
         Some(0) => return None,
         Some(nanos) => Duration::from_nanos(u64::try_from(nanos).unwrap_or_default()),
         None => JOIN_TIMEOUT_DEFAULT,
     };
+
     // The dispatcher declares a new node down after two grace periods. So a jump of the clock does
     // not remove a node that is joining.
     let down = unregistered
@@ -41,6 +42,7 @@ pub(crate) fn remove_overdue(
         .filter_map(|id| state.node(*id))
         .filter(|node| node.api.status.state == NodeState::Down);
     let (due, id) = down.map(|node| (node.state_since.after(timeout), node.id())).min()?;
+
     if due <= now {
         // Not `now`: a clock that is far ahead would expire every entry in the list of removed
         // nodes.

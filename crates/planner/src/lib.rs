@@ -1,5 +1,8 @@
 //! Decides which tasks run on which nodes.
 //!
+//! For example, the operator scales `web` from 2 replicas to 3. The next pass creates the task
+//! `web.3`, gives it an address on each of its networks, and assigns it to a node that has room.
+//!
 //! One pass ([`Planner::plan`]) takes the state and the time, and returns one batch of changes. It
 //! has three stages:
 //! 1. The `orchestrator` creates, restarts, updates, stops and deletes tasks.

@@ -32,11 +32,11 @@ impl Plan {
     /// Returns `None` if the plan has no changes.
     #[must_use]
     pub fn into_batch(self) -> Option<Batch> {
-        (!self.changes.is_empty()).then_some(Batch {
-            by: Actor::Planner,
-            guards: Vec::new(),
-            changes: self.changes,
-        })
+        if self.changes.is_empty() {
+            return None;
+        }
+
+        Some(Batch { by: Actor::Planner, guards: Vec::new(), changes: self.changes })
     }
 }
 

@@ -100,6 +100,7 @@ impl Planner {
             admission: SpecAdmission::default(),
         };
         planner.dirty_set.all = true;
+
         for spec in state.specs() {
             planner.templates.insert(spec);
         }
@@ -113,6 +114,7 @@ impl Planner {
             planner.quarantine.observe_task(task);
             planner.replace_task(None, Some(task));
         }
+
         planner
     }
 
@@ -135,6 +137,7 @@ impl Planner {
         for event in events {
             mark_groups(&mut self.dirty_set, state, event);
             self.mark_next_writers(event, state);
+
             match (&event.key, &event.old, &event.new) {
                 (Key::Task(_), old, new) => self.observe_task(
                     old.as_ref().and_then(Object::as_task),
@@ -196,6 +199,7 @@ impl Planner {
                 (Key::Stack(_), ..) => self.loads.set_changed(),
             }
         }
+
         // Templates go last, because the loads needed them to subtract the tasks that the same
         // entry deleted.
         for id in specs_gone {
@@ -203,6 +207,7 @@ impl Planner {
                 self.templates.remove(id);
             }
         }
+
         self.applied = state.applied();
     }
 
@@ -222,6 +227,7 @@ impl Planner {
             *self = Self::new(state).with_admission(self.admission);
         }
         self.leader_since = leader_since;
+
         // After a rebuild, `latest` is the latest time in the state.
         let skew = self.latest.since(now);
         if skew > SKEW_MAX {
@@ -234,16 +240,19 @@ impl Planner {
                 };
             }
         }
+
         self.latest = self.latest.max(now);
         // After a small step back of the clock, timers that have already fired must be set again.
         self.dirty_set.all |= now < self.planned_at;
         self.planned_at = now;
+
         self.mark_all_if_invalidated(state);
         self.resolve_affinities(state);
         self.mark_blocked_handovers(state);
         self.dirty_set.mark_due(now);
         let evicted = self.find_evictions(state);
         self.mark_related_services();
+
         let loads = &mut self.loads;
         let dirty_set = &mut self.dirty_set;
         let mut pass = PlanningPass::new(
@@ -261,6 +270,7 @@ impl Planner {
         pass.leader_since = self.leader_since;
         pass.admission = self.admission;
         pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
+
         advance_moves(&mut pass);
         let mut progress = Progress::Complete;
         let mut reconciled = BTreeSet::new();
@@ -276,15 +286,18 @@ impl Planner {
             break;
         }
         mark_awaiting_primaries(&mut pass, &reconciled);
+
         let (placement_failures, placed) = schedule(&mut pass, &reconciled, &self.waiting);
         let changes_left = CHANGES_PER_PASS_MAX.saturating_sub(pass.change_count());
         let mut changes = pass.finish();
+
         let is_full = progress != Progress::Complete || placed != Progress::Complete;
         if is_full {
             self.loads.set_changed();
         } else {
             self.loads.take_changed();
         }
+
         self.dirty_set.attachments_due =
             reap_attachments(state, &self.attachments, now, &mut changes);
         self.dirty_set.networks_due = networks::delete_removed(state, now, &mut changes);
@@ -292,6 +305,7 @@ impl Planner {
             remove_overdue(state, &self.unregistered, now, &mut changes);
         addresses::allocate_data_path_indexes(state, &self.without_data_path_index, &mut changes);
         self.delete_unused_specs(state, changes_left.max(1), &mut changes);
+
         let next_pass_in =
             if is_full { Some(Duration::ZERO) } else { self.dirty_set.next_due(now) };
         Plan { changes, next_pass_in, placement_failures }
@@ -301,6 +315,7 @@ impl Planner {
     /// leader uses it when it is short of disk space. The next pass reconciles everything.
     pub fn plan_removals(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
         let is_removed = |id: &ServiceId| state.service(*id).is_none();
+
         // Other services must not fill the pass.
         self.dirty_set = DirtySet::default();
         self.views
@@ -309,6 +324,7 @@ impl Planner {
             .filter(is_removed)
             .for_each(|id| self.dirty_set.mark_all_slots(id));
         self.dirty_set.specs.extend(state.unused_specs());
+
         let mut changes = self.plan(state, now, ids).changes;
         changes.retain(|change| {
             let service = match change {
@@ -323,19 +339,24 @@ impl Planner {
             };
             service.as_ref().is_some_and(is_removed)
         });
+
         self.invalidate();
         Plan { changes, next_pass_in: Some(Duration::ZERO), placement_failures: Vec::new() }
     }
 
     /// A task that is ready may wait for the task of another service that writes its data.
     fn mark_next_writers(&mut self, event: &Event, state: &State) {
+        if state.volumes().iter().len() == 0 {
+            return;
+        }
+
         let has_data = |spec: SpecId| {
-            self.templates.get(spec).is_some_and(|it| {
-                it.spec.template.container_spec.iter().any(|it| !it.mounts.is_empty())
+            self.templates.get(spec).is_some_and(|template| {
+                let mut containers = template.spec.template.container_spec.iter();
+                containers.any(|container| !container.mounts.is_empty())
             })
         };
         let nodes: BTreeSet<NodeId> = match (&event.old, &event.new) {
-            _ if state.volumes().iter().len() == 0 => return,
             (Some(Object::Task(old)), _) if is_on_node(old) && has_data(old.spec) => {
                 old.node_id.into_iter().collect()
             }
@@ -358,14 +379,12 @@ impl Planner {
             }
             _ => return,
         };
-        for task in nodes
-            .into_iter()
-            .flat_map(|node| state.tasks_of_node(node))
-            .filter(|task| task.desired_state == TaskState::Ready)
-        {
-            task.service_id
-                .into_iter()
-                .for_each(|service| self.dirty_set.mark_slot(service, SlotKey::of(task)));
+
+        let tasks = nodes.into_iter().flat_map(|node| state.tasks_of_node(node));
+        for task in tasks.filter(|task| task.desired_state == TaskState::Ready) {
+            if let Some(service) = task.service_id {
+                self.dirty_set.mark_slot(service, SlotKey::of(task));
+            }
         }
     }
 
@@ -374,32 +393,40 @@ impl Planner {
         if let Some(new) = new {
             self.quarantine.observe_task(new);
         }
+
         for task in old.into_iter().chain(new) {
             if let Some(service) = task.service_id {
                 self.dirty_set.mark_slot(service, SlotKey::of(task));
             }
         }
+
         let holds = |task: Option<&Arc<Task>>| {
             task.is_some_and(|t| !t.attachments.is_empty() && !t.status.state.is_terminal())
         };
         let is_blocked = |task: Option<&Arc<Task>>| task.is_some_and(|t| is_handover_blocked(t));
-        if holds(old) && !holds(new) || is_blocked(old) != is_blocked(new) {
+        let releases_addresses = holds(old) && !holds(new);
+        if releases_addresses || is_blocked(old) != is_blocked(new) {
             // Another task may wait for the address or for a swap.
             self.loads.set_changed();
         }
-        if let Some(node) = new
-            .and_then(|t| t.node_id)
-            .filter(|id| self.loads.node(*id).is_some_and(|load| load.is_overcommitted()))
+
+        if let Some(node) = new.and_then(|t| t.node_id)
+            && self.loads.node(node).is_some_and(|load| load.is_overcommitted())
         {
             self.dirty_set.nodes.insert(node);
         }
-        self.dirty_set
-            .specs
-            .extend(old.map(|t| t.spec).filter(|spec| new.is_none_or(|t| t.spec != *spec)));
+
+        // The task may have been the last user of its template.
+        if let Some(old) = old
+            && new.is_none_or(|new| new.spec != old.spec)
+        {
+            self.dirty_set.specs.insert(old.spec);
+        }
     }
 
     fn replace_task(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
         self.loads.replace(old.map(|t| &**t), new.map(|t| &**t), &self.templates);
+
         let Some(any) = new.or(old) else { return };
         let Some(service) = any.service_id else {
             match new {
@@ -408,7 +435,11 @@ impl Planner {
             };
             return;
         };
-        self.latest = new.map_or(self.latest, |task| self.latest.max(task_written_at(task)));
+
+        if let Some(task) = new {
+            self.latest = self.latest.max(task_written_at(task));
+        }
+
         let view = self.views.entry(service).or_default();
         view.replace(old.map(|t| &**t), new);
         set_membership(&mut self.waiting, service, !view.unplaced().is_empty());
@@ -425,34 +456,42 @@ impl Planner {
         new: Option<&Arc<Service>>,
     ) {
         set_membership(&mut self.globals, id, new.is_some_and(|s| s.current.spec.mode.is_global()));
-        if [old, new]
+
+        let has_data_with_home = old
             .into_iter()
-            .flatten()
-            .any(|service| DataClaim::of_spec(&service.current.spec).any(DataClaim::has_home))
-        {
+            .chain(new)
+            .any(|service| DataClaim::of_spec(&service.current.spec).any(DataClaim::has_home));
+        if has_data_with_home {
             // The service may bind another one that shares a volume.
             self.loads.set_changed();
         }
+
         if old.is_some_and(|old| new.is_none_or(|new| old.endpoint != new.endpoint)) {
             // Another service may wait for a released port or address.
             self.loads.set_changed();
         }
+
         if old.map(|s| s.current.template) != new.map(|s| s.current.template) {
             self.dirty_set.affinities |=
                 old.into_iter().chain(new).any(|service| self.loads.affinities.depends_on(service));
         }
-        let only_bookkeeping = old.zip(new).is_some_and(|(old, new)| {
-            old.current == new.current
-                && old.update == new.update
-                && old.job == new.job
-                && old.is_cancelled() == new.is_cancelled()
-                && old.stable() == new.stable()
-        });
+
+        let only_bookkeeping = match (old, new) {
+            (Some(old), Some(new)) => {
+                old.current == new.current
+                    && old.update == new.update
+                    && old.job == new.job
+                    && old.is_cancelled() == new.is_cancelled()
+                    && old.stable() == new.stable()
+            }
+            _ => false,
+        };
         if only_bookkeeping {
             self.dirty_set.mark_service(id)
         } else {
             self.dirty_set.mark_all_slots(id)
         }
+
         self.dirty_set.specs.extend(old.into_iter().flat_map(|s| specs_of(s)));
     }
 
@@ -463,7 +502,6 @@ impl Planner {
         new: Option<&Arc<Node>>,
         state: &State,
     ) {
-        let same = old.zip(new).is_some_and(|(old, new)| is_same_for_placement(old, new));
         self.loads.set_node(id, new.cloned());
         set_membership(
             &mut self.without_data_path_index,
@@ -472,9 +510,13 @@ impl Planner {
         );
         set_membership(&mut self.unregistered, id, new.is_some_and(|n| is_unregistered(n)));
         set_membership(&mut self.drained, id, new.is_some_and(|n| is_drained(n)));
-        if same {
+
+        if let (Some(old), Some(new)) = (old, new)
+            && is_same_for_placement(old, new)
+        {
             return;
         }
+
         self.dirty_set.nodes.insert(id);
         for task in state.tasks_of_node(id) {
             if let Some(service) = task.service_id {
@@ -490,8 +532,12 @@ impl Planner {
     /// operator has dropped.
     fn observe_volume(&mut self, old: Option<&Object>, new: Option<&Object>, state: &State) {
         self.loads.set_changed();
+
         let Some(Object::Volume(old)) = old else { return };
-        let is_dropped = |node: &&NodeId| !matches!(new, Some(Object::Volume(new)) if new.copies.contains_key(node));
+        let is_dropped = |node: &&NodeId| match new {
+            Some(Object::Volume(new)) => !new.copies.contains_key(node),
+            _ => true,
+        };
         for task in old.copies.keys().filter(is_dropped).flat_map(|node| state.tasks_of_node(*node))
         {
             if let Some(service) = task.service_id {
@@ -504,6 +550,7 @@ impl Planner {
         if !std::mem::take(&mut self.dirty_set.all) {
             return;
         }
+
         self.dirty_set.affinities = true;
         for id in state.services().map(|s| s.id).chain(self.views.keys().copied()) {
             self.dirty_set.mark_all_slots(id);
@@ -521,16 +568,15 @@ impl Planner {
         if !self.loads.is_changed() {
             return;
         }
+
         self.swappable =
             find_swaps(state, &self.views, &self.waiting, &self.templates, &self.loads);
+
+        let has_unplaced_handover =
+            |view: &ServiceView| !view.handovers().is_disjoint(view.unplaced());
         for id in &self.waiting {
             let is_updating = state.service(*id).is_some_and(|service| service.rollout.is_some());
-            if is_updating
-                || self
-                    .views
-                    .get(id)
-                    .is_some_and(|view| !view.handovers().is_disjoint(view.unplaced()))
-            {
+            if is_updating || self.views.get(id).is_some_and(has_unplaced_handover) {
                 self.dirty_set.mark_service(*id);
             }
         }
@@ -547,6 +593,7 @@ impl Planner {
                 .for_each(|id| dirty_set.mark_all_slots(*id));
             loads.set_changed();
         }
+
         if claim_nodes(state, waiting, templates, loads) {
             loads.affinities.groups().flatten().for_each(|id| dirty_set.mark_all_slots(*id));
             loads.set_changed();
@@ -566,13 +613,16 @@ impl Planner {
         let loads = &self.loads;
         let dirty_set = &mut self.dirty_set;
         dirty_set.nodes.retain(|id| loads.node(*id).is_some_and(|load| load.is_overcommitted()));
+
         let evicted: BTreeSet<TaskId> =
             dirty_set.nodes.iter().flat_map(|id| evictions(state, *id, &self.templates)).collect();
+
         for task in evicted.iter().filter_map(|id| state.task(*id)) {
             if let Some(service) = task.service_id {
                 self.dirty_set.mark_slot(service, SlotKey::of(task));
             }
         }
+
         evicted
     }
 
@@ -580,6 +630,7 @@ impl Planner {
     /// it.
     fn delete_unused_specs(&mut self, state: &State, count_max: usize, changes: &mut Vec<Change>) {
         self.dirty_set.specs.retain(|id| state.spec(*id).is_some() && state.spec_uses(*id) == 0);
+
         let unused = self.dirty_set.specs.iter().take(count_max);
         changes.extend(
             unused.map(|id| Change::Delete { replaces: Version::default(), key: Key::Spec(*id) }),
@@ -599,6 +650,7 @@ fn is_same_for_placement(old: &Node, new: &Node) -> bool {
         let d = &n.description;
         (d.hostname.clone(), d.platform.clone(), d.resources.clone(), d.engine.clone())
     };
+
     old.role == new.role
         && old.state_since == new.state_since
         && old.host_addresses == new.host_addresses

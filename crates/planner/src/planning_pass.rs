@@ -93,7 +93,6 @@ impl<'a> PlanningPass<'a> {
         evicted: BTreeSet<TaskId>,
         swappable: &'a BTreeSet<TaskId>,
     ) -> Self {
-        let (allocations, services, slots, failing) = Default::default();
         Self {
             state,
             now,
@@ -107,12 +106,12 @@ impl<'a> PlanningPass<'a> {
             ids,
             evicted,
             swappable,
-            allocations,
+            allocations: Allocations::default(),
             volumes: VolumeRecords::new(state),
             moving_slots: BTreeSet::new(),
-            services,
-            slots,
-            failing,
+            services: BTreeMap::new(),
+            slots: BTreeMap::new(),
+            failing: BTreeSet::new(),
             changes: 0,
         }
     }
@@ -136,6 +135,7 @@ impl<'a> PlanningPass<'a> {
         let changed = Arc::make_mut(&mut service);
         edit(changed);
         changed.updated_at = self.now;
+
         if self.services.insert(id, service).is_none() {
             self.changes += 1;
         }
@@ -168,10 +168,12 @@ impl<'a> PlanningPass<'a> {
             view.unplaced().iter().filter(|key| untouched(key)).map(|key| (*key, view.tasks(*key)))
         });
         let stored = stored.flat_map(|(key, tasks)| tasks.iter().map(move |task| (key, task)));
+
         let drafts = drafted
             .into_iter()
             .flatten()
             .flat_map(|(key, drafts)| drafts.iter().filter_map(|d| Some((*key, d.new.as_ref()?))));
+
         let unplaced = stored.chain(drafts).filter(|(_, task)| is_unplaced(task));
         let mut unplaced: Vec<(SlotKey, Arc<Task>)> =
             unplaced.map(|(key, task)| (key, Arc::clone(task))).collect();
@@ -212,12 +214,14 @@ impl<'a> PlanningPass<'a> {
             return;
         };
         let Some(new) = &mut draft.new else { return };
+
         if draft.old.as_ref().is_some_and(|old| Arc::ptr_eq(old, new)) {
             self.changes += 1;
         }
+
         // Only a task on a node affects the loads. Without a second reference, `make_mut` edits a
         // new task in place.
-        let before = is_on_node(new).then(|| Arc::clone(new));
+        let before = if is_on_node(new) { Some(Arc::clone(new)) } else { None };
         let task = Arc::make_mut(new);
         edit(task);
         task.updated_at = now;
@@ -230,6 +234,7 @@ impl<'a> PlanningPass<'a> {
         else {
             return;
         };
+
         let before = draft.new.take();
         if matches!((&draft.old, &before), (Some(old), Some(new)) if Arc::ptr_eq(old, new)) {
             self.changes += 1;
@@ -242,9 +247,12 @@ impl<'a> PlanningPass<'a> {
         let drafts = drafts_of(&mut self.slots, self.views, service, key);
         let newest =
             drafts.iter().flat_map(|d| [&d.old, &d.new]).flatten().map(|t| t.created_at).max();
-        if let Some(newest) = newest.filter(|newest| *newest >= task.created_at) {
+        if let Some(newest) = newest
+            && newest >= task.created_at
+        {
             task.created_at = newest.after(Duration::from_nanos(1));
         }
+
         if !task.failures.is_empty() {
             self.failing.insert((service, key));
         }
@@ -269,6 +277,7 @@ impl<'a> PlanningPass<'a> {
         let drafts = of_others
             .flat_map(|(_, slots)| slots.values().flatten())
             .filter_map(|draft| draft.new.as_deref());
+
         explain_former_writer(self.state, drafts, self.service(task.service_id?)?, task, node)
     }
 
@@ -279,6 +288,7 @@ impl<'a> PlanningPass<'a> {
         // A plan that is stored in parts must not assign a task before its record.
         changes.extend(self.volumes.changes());
         changes.reserve(self.changes);
+
         let services: BTreeSet<ServiceId> =
             self.services.keys().chain(self.slots.keys()).copied().collect();
         for id in services {
@@ -291,8 +301,11 @@ impl<'a> PlanningPass<'a> {
                     changes.extend(change(draft));
                 }
             }
+
             let stored = self.state.service(id);
-            if let Some(service) = self.services.get(&id).filter(|s| stored != Some(s)) {
+            if let Some(service) = self.services.get(&id)
+                && stored != Some(service)
+            {
                 // Until the start of an update is stored, only a check of all slots finds the
                 // outdated ones.
                 self.dirty_set.mark_all_slots(id);
@@ -302,6 +315,7 @@ impl<'a> PlanningPass<'a> {
                 changes.push(Change::update(Object::Service(service)));
             }
         }
+
         changes
     }
 }
@@ -325,6 +339,7 @@ fn change(draft: &TaskDraft) -> Option<Change> {
     if !draft.is_changed() {
         return None;
     }
+
     match (&draft.old, &draft.new) {
         (_, Some(new)) => Some(Change::update(Object::Task(Arc::clone(new)))),
         (Some(old), None) => Some(Change::delete(&Object::Task(Arc::clone(old)))),

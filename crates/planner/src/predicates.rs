@@ -76,7 +76,7 @@ pub(crate) fn is_end_unconfirmed(task: &Task) -> bool {
 pub(crate) fn is_created_by_update(task: &Task, service: &Service) -> bool {
     task.by_update
         && task.spec == service.current.template
-        && service.rollout.as_ref().is_some_and(|it| task.created_at >= it.started)
+        && service.rollout.as_ref().is_some_and(|rollout| task.created_at >= rollout.started)
 }
 
 pub(crate) fn relocation_state(task: &Task) -> Option<TaskMoveState> {
@@ -134,9 +134,12 @@ pub(crate) fn template_needs_ingress(spec: &SharedSpec) -> bool {
 
 /// Ignores whether the proxy is on, so that this setting replaces no task.
 fn is_on_ingress(template: &TaskSpec, endpoint: Option<&EndpointSpec>, labels: &Labels) -> bool {
-    endpoint.is_some_and(|e| e.ports.iter().any(is_ingress_port))
-        || labels.contains_key(ROUTE_LABEL)
-            && template.networks.iter().all(|network| network.target == "bridge")
+    if endpoint.is_some_and(|e| e.ports.iter().any(is_ingress_port)) {
+        return true;
+    }
+
+    labels.contains_key(ROUTE_LABEL)
+        && template.networks.iter().all(|network| network.target == "bridge")
 }
 
 pub(crate) fn is_ingress_port(port: &PortConfig) -> bool {

@@ -24,6 +24,7 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         created_by: author.to_owned(),
         ..RevisionOrigin::default()
     };
+
     let Some(old) = state.service(service.id) else {
         service.revision = RevisionOrigin { description: "created".to_owned(), ..origin };
         return;
@@ -31,6 +32,7 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
     if is_same_revision(&old.current, &service.current) {
         return;
     }
+
     let is_rollback = service.is_rolled_back();
     let drops_canary = is_rollback && old.canary.is_some();
     let keeps_spec = is_same_spec(&old.current.spec, &service.current.spec);
@@ -41,14 +43,20 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
     if drops_canary && !keeps_spec {
         follow_rotations_again(state, service, |id, number| rotated_version(state, id, number));
     }
-    let restored = state
-        .former_revisions(old.id)
-        .iter()
-        .rfind(|former| is_rollback && is_same_revision(&former.stored, &service.current));
+
+    let restored = if is_rollback {
+        state
+            .former_revisions(old.id)
+            .iter()
+            .rfind(|former| is_same_revision(&former.stored, &service.current))
+    } else {
+        None
+    };
     let description = match restored {
         Some(former) => format!("rollback to {}", former.api.number),
         None => describe_change(&old.current, &service.current),
     };
+
     let replaced_outcome = match current_outcome(state, old) {
         Outcome::Succeeded => Outcome::Succeeded,
         _ if postpones_rotation => Outcome::Superseded,
@@ -86,6 +94,7 @@ pub fn is_same_spec(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 pub fn canonical_spec(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec =
         ServiceSpec { task_template: normalized(&spec.task_template), ..insert_defaults(spec) };
+
     let endpoint = spec.endpoint_spec.get_or_insert_default();
     endpoint.mode.get_or_insert(EndpointMode::Vip);
     endpoint.ports.sort_by_key(|port| {
@@ -96,6 +105,7 @@ pub fn canonical_spec(spec: &ServiceSpec) -> ServiceSpec {
             port.publish_mode == PublishMode::Host,
         )
     });
+
     spec
 }
 
@@ -120,10 +130,10 @@ fn describe_change(old: &StoredSpec, new: &StoredSpec) -> String {
     if old.payload_versions != new.payload_versions {
         fields.insert("the version of a secret or config");
     }
-    format!(
-        "changed {}",
-        if fields.is_empty() { "Labels".to_owned() } else { Vec::from_iter(fields).join(", ") }
-    )
+
+    let names =
+        if fields.is_empty() { "Labels".to_owned() } else { Vec::from_iter(fields).join(", ") };
+    format!("changed {names}")
 }
 
 /// A new service, a job and a change that replaces no task have no update status, so their tasks
@@ -142,6 +152,7 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
         // The rollback of a canary completes without a look at the replicas.
         Some(UpdateState::Completed | UpdateState::RollbackCompleted) | None => {}
     }
+
     let status = service_status(state, service);
     let tasks = || state.tasks_of_service(service.id);
     let has_succeeded = match (&service.current.spec.mode.replicated_job, service.job) {
@@ -157,13 +168,17 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
                 })
         }
     };
+
     if has_succeeded {
-        Outcome::Succeeded
-    } else if tasks().any(|task| {
+        return Outcome::Succeeded;
+    }
+
+    let has_failed = tasks().any(|task| {
         ended_by_itself(task)
             && task.status.state != TaskState::Complete
             && is_up_to_date(state, task)
-    }) {
+    });
+    if has_failed {
         Outcome::Failed
     } else if service.update.is_some() {
         Outcome::Succeeded

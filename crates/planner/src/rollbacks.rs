@@ -10,7 +10,7 @@ use crate::{
     specs::template::new_template,
 };
 use std::sync::Arc;
-use swarm_state::{Change, Object, Service, State};
+use swarm_state::{Change, Object, Service, ServiceRevision, State};
 use swarm_types::{
     IdSource, PIN_LABEL, PayloadVersionId, ServiceSpec, UpdateState,
     deploy::{Outcome, PayloadVersions},
@@ -32,14 +32,18 @@ pub fn rollback_versions(
     {
         return recorded.clone();
     }
+
     let chosen =
         spec.task_template.payloads(recorded).map(|PayloadVersionId { payload, number }| {
-            let rotation = rotated_version(state, payload, number)
-                .map(|number| PayloadVersionId { payload, number });
-            let successor = rotation.map(|rotation| {
-                version_after_rejection(state, service, rotation).unwrap_or(rotation.number)
-            });
-            (payload.to_string(), successor.unwrap_or(number))
+            let number = match rotated_version(state, payload, number) {
+                Some(rotated) => {
+                    let rotation = PayloadVersionId { payload, number: rotated };
+                    version_after_rejection(state, service, rotation).unwrap_or(rotated)
+                }
+                // No rotation has revoked the recorded version.
+                None => number,
+            };
+            (payload.to_string(), number)
         });
     chosen.filter(|(_, number)| *number != 1).collect()
 }
@@ -50,11 +54,11 @@ pub fn rollback_versions(
 pub fn has_just_rotated(state: &State, service: &Service) -> bool {
     let has_failed =
         service.update.as_ref().is_some_and(|update| update.state == UpdateState::Paused);
-    let Some(previous) =
-        service.previous.as_ref().filter(|_| service.canary.is_none() && !has_failed)
-    else {
+    if service.canary.is_some() || has_failed {
         return false;
-    };
+    }
+    let Some(previous) = &service.previous else { return false };
+
     let is_older = |id: PayloadVersionId| {
         id.number < PayloadVersionId::selected(id.payload, &service.current.payload_versions).number
     };
@@ -76,6 +80,7 @@ pub fn differs_only_in_rotations(
         .task_template
         .payloads(recorded)
         .filter(|id| *id != PayloadVersionId::selected(id.payload, &live.payload_versions));
+
     changed.all(|id| rotated_version(state, id.payload, id.number).is_some())
         && is_same_spec(spec, &live.spec)
 }
@@ -87,14 +92,18 @@ fn version_after_rejection(
     service: &Service,
     rotation: PayloadVersionId,
 ) -> Option<u64> {
+    let version_in = |revision: &ServiceRevision| {
+        PayloadVersionId::selected(rotation.payload, &revision.stored.payload_versions).number
+    };
+
     let revisions = service_revisions(state, service);
     for (newer, older) in revisions.iter().zip(&revisions[1..]) {
-        let [after, before] = [newer, older].map(|it| {
-            PayloadVersionId::selected(rotation.payload, &it.stored.payload_versions).number
-        });
+        let after = version_in(newer);
+        let before = version_in(older);
         if after >= rotation.number && newer.api.outcome == Outcome::Succeeded {
             break;
         }
+
         let is_undone = after < rotation.number
             && before >= rotation.number
             && older.api.outcome != Outcome::Superseded;
@@ -102,16 +111,20 @@ fn version_after_rejection(
             return Some(after);
         }
     }
+
     None
 }
 
 /// Returns the versions that a service needs if this pass has rolled it back to revoked ones.
 pub(crate) fn missing_rotations(state: &State, planned: &Service) -> Option<PayloadVersions> {
     let restored = &planned.current;
-    let stored =
-        state.service(planned.id).filter(|stored| stored.current.template != restored.template)?;
-    Some(rollback_versions(state, stored, &restored.spec, &restored.payload_versions))
-        .filter(|versions| *versions != restored.payload_versions)
+    let stored = state.service(planned.id)?;
+    if stored.current.template == restored.template {
+        return None;
+    }
+
+    let versions = rollback_versions(state, stored, &restored.spec, &restored.payload_versions);
+    if versions == restored.payload_versions { None } else { Some(versions) }
 }
 
 /// Gives the service its [`missing_rotations`], and returns the creation of their template.
@@ -122,8 +135,10 @@ pub(crate) fn keep_rotations(
 ) -> Option<Change> {
     let versions = missing_rotations(state, planned)?;
     let template = new_template(planned.id, &planned.current.spec, &versions, ids);
+
     raise_newest_versions(&mut planned.newest_payload_versions, &versions, &planned.current.spec);
     planned.current.template = template.id;
     planned.current.payload_versions = versions;
+
     Some(Change::create(Object::Spec(Arc::new(template))))
 }

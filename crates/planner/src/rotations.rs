@@ -12,13 +12,15 @@ pub fn rotated_version(state: &State, id: PayloadId, number: u64) -> Option<u64>
         VersionContent::Current(details) => Some(details.last_rotation),
         VersionContent::Stored(_) => None,
     })?;
-    (number < rotated).then(|| {
-        if state.payload_data(id, rotated).is_some() {
-            rotated
-        } else {
-            state.current_payload_version(id)
-        }
-    })
+    if number >= rotated {
+        return None;
+    }
+
+    if state.payload_data(id, rotated).is_some() {
+        Some(rotated)
+    } else {
+        Some(state.current_payload_version(id))
+    }
 }
 
 /// Returns the versions with which `spec` is restored. `replace` returns the successor of each
@@ -36,11 +38,13 @@ pub fn restored_versions(
     if spec.labels.contains_key(PIN_LABEL) {
         return recorded.clone();
     }
+
     let stored = state.service_named(&spec.name).map(|live| live.stable().unwrap_or(&live.current));
     let live = stored
         .iter()
         .flat_map(|stored| stored.spec.task_template.payloads(&stored.payload_versions));
     let live: BTreeMap<_, _> = live.map(|id| (id.payload, id.number)).collect();
+
     let chosen = spec.task_template.payloads(recorded).map(|id| {
         let successor = replace(id.payload, id.number)
             .map(|number| live.get(&id.payload).map_or(number, |live| number.min(*live)));
@@ -80,6 +84,7 @@ pub(crate) fn raise_newest_versions(
             .filter_map(|id| newest.remove_entry(id.as_str()))
             .collect();
     }
+
     for (id, number) in versions {
         newest
             .entry(id.clone())

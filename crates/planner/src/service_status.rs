@@ -7,24 +7,28 @@ use swarm_types::{ReplicatedJob, ServiceStatus, TaskState, sidecar::is_sidecar};
 pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
     let mut status = ServiceStatus::default();
     let mut desired_count = 0;
+
     // Only the current iteration of a job counts.
     let iteration = service.job.map(|job| job.job_iteration);
     for (TaskClass { observed, desired, .. }, count) in
         state.task_counts(service.id).filter(|(class, _)| class.job_iteration == iteration)
     {
         let should_run = matches!(desired, TaskState::Running | TaskState::Complete);
-        status.running_tasks += count * u64::from(observed == TaskState::Running && should_run);
-        status.completed_tasks +=
-            count * u64::from(observed == TaskState::Complete && desired == TaskState::Complete);
+        if observed == TaskState::Running && should_run {
+            status.running_tasks += count;
+        }
+        if observed == TaskState::Complete && desired == TaskState::Complete {
+            status.completed_tasks += count;
+        }
+
         // A job's task that waits for its restart counts as desired.
         let waits = iteration.is_some() && desired < TaskState::Running;
-        desired_count += count
-            * u64::from(
-                desired == TaskState::Running
-                    || waits
-                    || desired == TaskState::Complete && observed != TaskState::Complete,
-            );
+        let is_unfinished = desired == TaskState::Complete && observed != TaskState::Complete;
+        if desired == TaskState::Running || waits || is_unfinished {
+            desired_count += count;
+        }
     }
+
     if service.schedule.is_some() {
         // Runs may overlap, and an idle job desires no task.
         let live = || {
@@ -42,6 +46,7 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
             ..status
         };
     }
+
     let mode = &service.current.spec.mode;
     status.desired_tasks = match (&mode.replicated_job, mode.is_global()) {
         _ if is_sidecar(&service.current.spec.labels) => state

@@ -48,6 +48,7 @@ impl Occupancy {
         if tasks.iter().any(|t| is_desired(t)) {
             return Self::Active;
         }
+
         match tasks.last() {
             Some(newest) if newest.desired_state == TaskState::Shutdown && !newest.replaced => {
                 Self::Exhausted
@@ -102,20 +103,18 @@ pub(crate) struct ServiceView {
 
 impl Default for ServiceView {
     fn default() -> Self {
-        let (by_number, by_node, by_primary, unplaced, failing, handovers, canaries, relocations) =
-            Default::default();
         Self {
-            by_number,
-            by_node,
-            by_primary,
+            by_number: BTreeMap::new(),
+            by_node: BTreeMap::new(),
+            by_primary: BTreeMap::new(),
             taken: 0,
             free: BTreeSet::new(),
             unscanned: 1,
-            unplaced,
-            failing,
-            handovers,
-            canaries,
-            relocations,
+            unplaced: BTreeSet::new(),
+            failing: BTreeSet::new(),
+            handovers: BTreeSet::new(),
+            canaries: BTreeSet::new(),
+            relocations: BTreeSet::new(),
             awaiting_sidecars: BTreeSet::new(),
         }
     }
@@ -131,6 +130,7 @@ impl ServiceView {
             SlotKey::Node(node) => self.by_node.entry(node).or_default(),
             SlotKey::Primary(task) => self.by_primary.entry(task).or_default(),
         };
+
         if let Some(old) = old {
             slot.tasks.retain(|t| t.id != old.id);
         }
@@ -138,33 +138,23 @@ impl ServiceView {
             let index = slot.tasks.partition_point(|t| creation_order(t) < creation_order(new));
             slot.tasks.insert(index, Arc::clone(new));
         }
+
         let was_taken = std::mem::replace(&mut slot.taken, Occupancy::of(&slot.tasks).is_taken());
         let is_taken = slot.taken;
         self.taken = self.taken + usize::from(is_taken) - usize::from(was_taken);
-        set_membership(&mut self.unplaced, key, slot.tasks.iter().any(|t| is_unplaced(t)));
-        set_membership(
-            &mut self.failing,
-            key,
-            slot.tasks.last().is_some_and(|t| !t.failures.is_empty()),
-        );
-        set_membership(
-            &mut self.handovers,
-            key,
-            slot.tasks
-                .iter()
-                .any(|t| awaits_handover(t) || t.deferred_stop() == Some(DeferredStop::Serving)),
-        );
-        set_membership(&mut self.canaries, key, slot.tasks.last().is_some_and(|t| t.canary));
-        set_membership(
-            &mut self.relocations,
-            key,
-            slot.tasks.iter().any(|t| has_open_relocation(t)),
-        );
-        set_membership(
-            &mut self.awaiting_sidecars,
-            key,
-            slot.tasks.iter().any(|t| t.awaits_sidecar),
-        );
+
+        let tasks = slot.tasks();
+        let has_handover = tasks
+            .iter()
+            .any(|t| awaits_handover(t) || t.deferred_stop() == Some(DeferredStop::Serving));
+        let is_failing = tasks.last().is_some_and(|t| !t.failures.is_empty());
+        set_membership(&mut self.unplaced, key, tasks.iter().any(|t| is_unplaced(t)));
+        set_membership(&mut self.failing, key, is_failing);
+        set_membership(&mut self.handovers, key, has_handover);
+        set_membership(&mut self.canaries, key, tasks.last().is_some_and(|t| t.canary));
+        set_membership(&mut self.relocations, key, tasks.iter().any(|t| has_open_relocation(t)));
+        set_membership(&mut self.awaiting_sidecars, key, tasks.iter().any(|t| t.awaits_sidecar));
+
         if slot.tasks.is_empty() {
             match key {
                 SlotKey::Number(number) => self.by_number.remove(&number),
@@ -172,6 +162,7 @@ impl ServiceView {
                 SlotKey::Primary(task) => self.by_primary.remove(&task),
             };
         }
+
         if let SlotKey::Number(number) = key
             && is_taken != was_taken
         {

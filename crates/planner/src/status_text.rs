@@ -105,12 +105,14 @@ impl<'a> TaskError<'a> {
     /// Returns `None` for a task without an error.
     #[must_use]
     pub fn of(task: &'a Task) -> Option<Self> {
-        let text = Some(task.status.err.as_str()).filter(|text| !text.is_empty())?;
-        Some(if is_unschedulable(task) {
-            Self::parse_pending(text)
+        let text = task.status.err.as_str();
+        if text.is_empty() {
+            None
+        } else if is_unschedulable(task) {
+            Some(Self::parse_pending(text))
         } else {
-            Self::parse_failure(text)
-        })
+            Some(Self::parse_failure(text))
+        }
     }
 
     /// Only the allocator and the scheduler keep a task pending.
@@ -118,6 +120,7 @@ impl<'a> TaskError<'a> {
         let Some(reasons) = text.strip_prefix(NO_NODE) else {
             return if text.starts_with(REASON_PREFIX) { Self::Volume } else { Self::Network };
         };
+
         let found =
             FILTERS.into_iter().filter_map(|filter| Some((reasons.find(filter.phrase())?, filter)));
         Self::NoNode(found.min().map_or(Filter::Ready, |(_, filter)| filter))
@@ -132,10 +135,10 @@ impl<'a> TaskError<'a> {
             Self::Exit { code, detail }
         } else if let Some((cause, detail)) = text.split_once("No such image: ") {
             Self::parse_missing_image(cause.trim_end_matches(": "), detail)
+        } else if let Some(at) = text.find("exec: \"") {
+            Self::Command(text[at + "exec: ".len()..].trim_end_matches(": unknown"))
         } else {
-            text.find("exec: \"").map_or(Self::Unknown, |at| {
-                Self::Command(text[at + "exec: ".len()..].trim_end_matches(": unknown"))
-            })
+            Self::Unknown
         }
     }
 
@@ -143,6 +146,7 @@ impl<'a> TaskError<'a> {
         let is_from_agent = cause.starts_with(TaskStatus::WRONG_ARCHITECTURE)
             || cause.starts_with("--image-sharing");
         let before_pull = detail.split_once(" (pull failed: ").map_or(detail, |(before, _)| before);
+
         match (cause.split_once("; "), before_pull.split_once("; ")) {
             (Some((cause, remedy)), _) if is_from_agent => Self::UnusableImage { cause, remedy },
             (_, Some((_, remedy))) if !cause.is_empty() => Self::UnusableImage { cause, remedy },

@@ -33,6 +33,7 @@ pub fn record_statuses(
 ) -> ReportOutcome {
     let newest: BTreeMap<TaskId, &TaskStatus> =
         reports.iter().map(|(id, status)| (*id, status)).collect();
+
     let mut recorded = ReportOutcome::default();
     for (id, status) in newest {
         match record(state, node, id, status, now) {
@@ -49,6 +50,7 @@ pub fn record_statuses(
             Err(error) => recorded.refused.push((id, error)),
         }
     }
+
     recorded
 }
 
@@ -63,23 +65,30 @@ fn record(
     if stored.node_id != Some(node) {
         return Err(ReportError::ForeignTask);
     }
+
     let status = bounded_status(status.clone(), state, stored);
     let from = stored.status.state;
     let to = status.state;
     if from == to && stored.status == status {
         return Ok(None);
     }
+
     // An agent may add details to an ended task, unless the planner ended it.
     let by_managers = from > TaskState::Remove
         || from == TaskState::Rejected && stored.status.container_status.is_none();
-    if (from != to && !from.allows(to, Actor::Agent))
-        || (from == to && (by_managers || from < TaskState::Assigned))
-    {
+    let is_allowed = if from == to {
+        !by_managers && from >= TaskState::Assigned
+    } else {
+        from.allows(to, Actor::Agent)
+    };
+    if !is_allowed {
         return Err(ReportError::Backward { stored: from, reported: to });
     }
+
     let mut task = (**stored).clone();
     task.status = status;
     task.updated_at = now;
+
     // The agent does not know that the task was shut down. After a reboot it would report a
     // failure.
     if to.is_terminal() && task.deferred_stop.take().is_some() {
@@ -93,6 +102,7 @@ fn record(
     if to == TaskState::Running {
         task.running_since.get_or_insert(now);
     }
+
     Ok(Some(task))
 }
 
@@ -101,10 +111,12 @@ fn record(
 #[must_use]
 pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> TaskStatus {
     status.truncate_texts();
+
     // Only the scheduler knows of a shortage.
     status.cause = status
         .cause
         .and_then(|cause| TaskCause { shortage: Resources::default(), ..*cause }.into_field());
+
     let published = state
         .spec(task.spec)
         .and_then(|spec| spec.endpoint.as_ref())
@@ -112,5 +124,6 @@ pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> Tas
     let ports = &mut status.port_status.ports;
     ports.truncate(published);
     ports.iter_mut().for_each(|port| port.name.clear());
+
     status
 }

@@ -24,7 +24,11 @@ pub fn is_slow_start(task: &Task, now: Timestamp) -> bool {
 #[must_use]
 pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
     let state = task.status.state;
-    (is_desired(task) && state < TaskState::Running).then(|| match TaskError::of(task) {
+    if !is_desired(task) || state >= TaskState::Running {
+        return None;
+    }
+
+    Some(match TaskError::of(task) {
         Some(TaskError::NoNode(filter)) => filter.label(),
         Some(TaskError::Volume) => "volume",
         Some(TaskError::Network) => "network",

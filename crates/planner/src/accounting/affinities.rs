@@ -79,6 +79,7 @@ fn resolve<'a>(state: &'a State, spec: &ServiceSpec, name: &str) -> Option<&'a A
     let find = |name: &str| {
         state.service_named(name).filter(|other| stack_of(&other.current.spec.labels) == stack)
     };
+
     let service =
         stack.and_then(|stack| find(&format!("{stack}_{name}"))).or_else(|| find(name))?;
     Some(state.primary_of(&service.current.spec).unwrap_or(service))
@@ -94,13 +95,12 @@ impl Affinities {
                 affinities.rules.entry(service.id).or_default().missing = missing;
             }
         }
+
         for (id, (service, _)) in &labels.services {
-            affinities
-                .stacks
-                .entry(stack_of(&service.current.spec.labels).unwrap_or_default().to_owned())
-                .or_default()
-                .insert(*id);
+            let stack = stack_of(&service.current.spec.labels).unwrap_or_default();
+            affinities.stacks.entry(stack.to_owned()).or_default().insert(*id);
         }
+
         affinities.add_partners(&labels);
         affinities.share_rivals_in_cycles(&mut labels.never_with);
         affinities.add_rivals(&labels);
@@ -130,6 +130,7 @@ impl Affinities {
     fn add_partners(&mut self, labels: &ResolvedLabels<'_>) {
         let reached: BTreeMap<_, _> =
             labels.with.keys().map(|id| (*id, labels.reached_from(*id))).collect();
+
         for (&id, others) in &reached {
             self.rules.entry(id).or_default().depth = others.len();
             for &other in others.iter().filter(|other| **other != id) {
@@ -157,6 +158,7 @@ impl Affinities {
                 .filter(|(_, partner)| partner.is_mutual)
                 .map(|(id, _)| *id)
         };
+
         for (one, other) in never_with.clone() {
             let pairs = cycle(one)
                 .map(|member| (member, other))
@@ -176,6 +178,7 @@ impl Affinities {
                 && self.rules(other).is_none_or(|rules| rules.followers.is_empty());
             let is_displaced =
                 gives_way && is_global(service) && !is_global(labels.services[&id].0);
+
             let rival = Rival {
                 template: Arc::clone(template),
                 is_global: is_global(service),
@@ -218,6 +221,7 @@ impl<'a> ResolvedLabels<'a> {
         if affinity.is_empty() {
             return Vec::new();
         }
+
         let others = |names: &[String]| -> Vec<&'a Service> {
             names
                 .iter()
@@ -230,6 +234,7 @@ impl<'a> ResolvedLabels<'a> {
         let rivals = others(&affinity.never_with);
         self.with.insert(service.id, partners.iter().map(|partner| partner.id).collect());
         self.never_with.extend(rivals.iter().map(|rival| (service.id, rival.id)));
+
         for related in partners.into_iter().chain(rivals).chain([service]) {
             let template = state
                 .spec(related.current.template)
@@ -241,10 +246,12 @@ impl<'a> ResolvedLabels<'a> {
             {
                 self.stateless.insert(related.id);
             }
+
             self.services
                 .entry(related.id)
                 .or_insert_with(|| (related, Arc::new(Template::new(Arc::clone(template)))));
         }
+
         affinity.with.into_iter().filter(|name| resolve(state, spec, name).is_none()).collect()
     }
 
@@ -252,11 +259,14 @@ impl<'a> ResolvedLabels<'a> {
     fn reached_from(&self, id: ServiceId) -> BTreeSet<ServiceId> {
         let mut reached = BTreeSet::from([id]);
         let mut unvisited = vec![id];
-        while let Some(next) = unvisited.pop().filter(|_| reached.len() < REACHED_MAX) {
+        while reached.len() < REACHED_MAX
+            && let Some(next) = unvisited.pop()
+        {
             unvisited.extend(
                 self.with.get(&next).into_iter().flatten().filter(|other| reached.insert(**other)),
             );
         }
+
         reached
     }
 

@@ -25,6 +25,7 @@ pub(crate) struct Allocations {
 pub(crate) fn network_changes(state: &State, allocations: &Allocations) -> Vec<Change> {
     let networks: BTreeSet<NetworkId> =
         allocations.cursors.keys().chain(allocations.quarantined.keys()).copied().collect();
+
     let changed = networks.into_iter().filter_map(|id| {
         let stored = state.network(id)?;
         let mut network = (**stored).clone();
@@ -34,7 +35,12 @@ pub(crate) fn network_changes(state: &State, allocations: &Allocations) -> Vec<C
         if let Some(quarantined) = allocations.quarantined.get(&id) {
             network.quarantined.clone_from(quarantined);
         }
-        (network != **stored).then(|| Change::update(Object::Network(Arc::new(network))))
+
+        if network == **stored {
+            None
+        } else {
+            Some(Change::update(Object::Network(Arc::new(network))))
+        }
     });
     changed.collect()
 }

@@ -34,6 +34,7 @@ pub(crate) fn claim_devices(
     let is_free = |device: &NodeDevice| {
         !usage.held_names(NodeDevice::KIND).any(|name| is_named(device, name))
     };
+
     let Some(chosen) = choose_devices(settings, &node.devices, is_free) else {
         let needs_cdi = settings.gpus.is_some() || !settings.cdi_devices.is_empty();
         return Err(if needs_cdi && has_old_engine(node) {
@@ -45,6 +46,7 @@ pub(crate) fn claim_devices(
     if !chosen.iter().all(|device| is_free(device)) {
         return Err(DeviceShortage::InUse);
     }
+
     Ok(chosen
         .iter()
         .map(|device| GenericResource::Named {
@@ -61,13 +63,15 @@ fn choose_devices<'a>(
     is_free: impl Fn(&NodeDevice) -> bool,
 ) -> Option<BTreeSet<&'a NodeDevice>> {
     let find = |name: &str| {
-        Some(Vec::from_iter(devices.iter().filter(|device| is_named(device, name))))
-            .filter(|found| !found.is_empty())
+        let found = Vec::from_iter(devices.iter().filter(|device| is_named(device, name)));
+        if found.is_empty() { None } else { Some(found) }
     };
+
     let mut chosen = BTreeSet::new();
     for name in settings.counted_devices() {
         chosen.extend(find(name)?);
     }
+
     let Some(gpus) = &settings.gpus else { return Some(chosen) };
     let kind = gpus.kind.as_deref().or_else(|| default_gpu_kind(devices))?;
     match &gpus.selection {
@@ -83,6 +87,7 @@ fn choose_devices<'a>(
             chosen.extend(candidates.get(..*count)?);
         }
     }
+
     Some(chosen)
 }
 
@@ -100,13 +105,8 @@ fn kind_of(device: &NodeDevice) -> Option<&str> {
 fn default_gpu_kind(devices: &[NodeDevice]) -> Option<&str> {
     let kinds = devices.iter().filter_map(kind_of).filter(|kind| kind.ends_with("/gpu"));
     kinds.min_by_key(|kind| {
-        (
-            PREFERRED_GPU_KINDS
-                .iter()
-                .position(|preferred| preferred == kind)
-                .unwrap_or(usize::MAX),
-            *kind,
-        )
+        let preference = PREFERRED_GPU_KINDS.iter().position(|preferred| preferred == kind);
+        (preference.unwrap_or(usize::MAX), *kind)
     })
 }
 
@@ -134,6 +134,7 @@ pub fn device_statuses(state: &State, node: &Node) -> Vec<DeviceStatus> {
     if !state.has_host_access() {
         return statuses;
     }
+
     for task in state.tasks_of_node(node.id()).filter(|task| is_on_node(task)) {
         for name in held_devices(&task.generic_resources) {
             let task = state
@@ -151,5 +152,6 @@ pub fn device_statuses(state: &State, node: &Node) -> Vec<DeviceStatus> {
             }
         }
     }
+
     statuses
 }

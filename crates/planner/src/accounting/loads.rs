@@ -85,7 +85,11 @@ impl Footprint {
     /// Returns `None` if the task has no node or has ended. A stopping task still holds its
     /// resources.
     fn of(task: &Task) -> Option<Self> {
-        let node = task.node_id.filter(|_| is_on_node(task))?;
+        let node = task.node_id?;
+        if !is_on_node(task) {
+            return None;
+        }
+
         let desired = task.desired_state <= TaskState::Complete;
         Some(Self {
             node,
@@ -112,11 +116,18 @@ impl Loads {
         for id in std::mem::take(&mut self.unsorted) {
             let Some(load) = self.nodes.get_mut(&id) else { continue };
             load.is_unsorted = false;
+
             let position = load.node.is_some().then_some(load.staying);
             let before = std::mem::replace(&mut load.sorted_as, position);
-            if before != position {
-                before.map(|staying| self.by_staying.remove(&(staying, id.into())));
-                position.map(|staying| self.by_staying.insert((staying, id.into())));
+            if before == position {
+                continue;
+            }
+
+            if let Some(staying) = before {
+                self.by_staying.remove(&(staying, id.into()));
+            }
+            if let Some(staying) = position {
+                self.by_staying.insert((staying, id.into()));
             }
         }
     }
@@ -181,6 +192,7 @@ impl Loads {
         if before == after {
             return;
         }
+
         self.changed = true;
         if let (Some(footprint), Some(task)) = (before, old) {
             self.account(footprint, &task.generic_resources, -1, templates);
@@ -213,6 +225,7 @@ impl Loads {
         let changed = self.changed;
         tasks.clone().for_each(|task| self.replace(Some(task), None, templates));
         let result = query(self);
+
         tasks.for_each(|task| self.replace(None, Some(task), templates));
         self.changed = changed;
         result
@@ -234,10 +247,12 @@ impl Loads {
             }
         }
         load.generic.account(generic, sign);
+
         if task.staying {
             load.staying = add(load.staying, sign);
             self.set_unsorted(task.node);
         }
+
         if let Some(service) = task.service {
             let nodes = self.by_service.entry(service).or_default();
             let tasks = nodes.entry(task.node).or_default();
@@ -252,6 +267,7 @@ impl Loads {
                 self.by_service.remove(&service);
             }
         }
+
         if sign < 0 {
             self.remove_if_empty(task.node);
         }
@@ -266,7 +282,9 @@ impl Loads {
 
     fn remove_if_empty(&mut self, id: NodeId) {
         if let Some(load) = self.nodes.get(&id).filter(|load| load.is_empty()) {
-            load.sorted_as.map(|staying| self.by_staying.remove(&(staying, id.into())));
+            if let Some(staying) = load.sorted_as {
+                self.by_staying.remove(&(staying, id.into()));
+            }
             self.nodes.remove(&id);
         }
     }
@@ -301,9 +319,10 @@ impl NodeLoad {
     pub(crate) fn is_overcommitted(&self) -> bool {
         let Some(node) = &self.node else { return false };
         let total = &node.api.description.resources;
-        self.nano_cpus > 0 && self.nano_cpus > total.nano_cpus
-            || self.memory_bytes > 0 && self.memory_bytes > total.memory_bytes
-            || !self.generic.is_within(&total.generic_resources)
+
+        let lacks_cpus = self.nano_cpus > 0 && self.nano_cpus > total.nano_cpus;
+        let lacks_memory = self.memory_bytes > 0 && self.memory_bytes > total.memory_bytes;
+        lacks_cpus || lacks_memory || !self.generic.is_within(&total.generic_resources)
     }
 }
 

@@ -33,6 +33,7 @@ impl AddressQuarantine {
         if !is_end_unconfirmed(task) {
             return;
         }
+
         let until = task.status.timestamp.after(QUARANTINE_PERIOD);
         for attachment in &task.attachments {
             let pending = self.0.entry(attachment.network).or_default();
@@ -52,12 +53,14 @@ impl AddressQuarantine {
             let Some(network) = state.network(*id) else { return false };
             let stored = newest(network.quarantined.iter(), now);
             let all = newest(network.quarantined.iter().chain(&*pending), now);
+
             let is_changed = all != stored;
             if is_changed {
                 unstored_lists.insert(*id, all);
             }
             is_changed
         });
+
         unstored_lists
     }
 }
@@ -72,6 +75,7 @@ fn newest<'a>(
         let known = latest.entry(*address).or_insert(*until);
         *known = (*known).max(*until);
     }
+
     let by_age: BTreeSet<(Timestamp, IpAddr)> =
         latest.into_iter().map(|(address, until)| (until, address)).collect();
     by_age

@@ -50,18 +50,21 @@ impl GenericUsage {
         if self.is_empty() {
             return true;
         }
+
         let (counts, named) = inventory(total);
-        self.counts
+        let has_counts = self
+            .counts
             .iter()
-            .all(|(kind, held)| counts.get(kind.as_str()).is_some_and(|has| held <= has))
-            && self.named.iter().filter(|((kind, _), _)| kind != NodeDevice::KIND).all(
-                |((kind, name), holders)| {
-                    *holders == 1
-                        && named
-                            .get(kind.as_str())
-                            .is_some_and(|names| names.contains(name.as_str()))
-                },
-            )
+            .all(|(kind, held)| counts.get(kind.as_str()).is_some_and(|has| held <= has));
+        if !has_counts {
+            return false;
+        }
+
+        let mut held_names = self.named.iter().filter(|((kind, _), _)| kind != NodeDevice::KIND);
+        held_names.all(|((kind, name), holders)| {
+            *holders == 1
+                && named.get(kind.as_str()).is_some_and(|names| names.contains(name.as_str()))
+        })
     }
 
     /// Chooses free resources, or returns `None` if too few are free. A count takes named resources
@@ -74,6 +77,7 @@ impl GenericUsage {
         if requested.counts.is_empty() && requested.named.is_empty() {
             return Some(Vec::new());
         }
+
         let (counts, mut named) = inventory(total);
         let mut claimed = Vec::new();
         for key @ (kind, name) in &requested.named {
@@ -83,6 +87,7 @@ impl GenericUsage {
             }
             claimed.push(GenericResource::Named { kind: kind.clone(), value: name.clone() });
         }
+
         for (kind, required) in requested.counts.iter().filter(|(_, required)| **required > 0) {
             if let Some(has) = counts.get(kind.as_str()) {
                 let held = self.counts.get(kind).copied().unwrap_or(0);
@@ -106,6 +111,7 @@ impl GenericUsage {
                 }));
             }
         }
+
         Some(claimed)
     }
 
@@ -119,12 +125,14 @@ impl GenericUsage {
         for (kind, names) in &mut named {
             self.held_names(kind).for_each(|held| names.retain(|name| *name != held));
         }
+
         let mut missing = Vec::new();
         for (kind, name) in &requested.named {
             if !named.get_mut(kind.as_str()).is_some_and(|names| names.remove(name.as_str())) {
                 missing.push(GenericResource::Named { kind: kind.clone(), value: name.clone() });
             }
         }
+
         for (kind, required) in &requested.counts {
             let free = match counts.get(kind.as_str()) {
                 Some(has) => has - self.counts.get(kind).copied().unwrap_or(0),
@@ -139,6 +147,7 @@ impl GenericUsage {
                 });
             }
         }
+
         missing
     }
 }
@@ -157,6 +166,7 @@ fn inventory(total: &[GenericResource]) -> Inventory<'_> {
             }
         }
     }
+
     (counts, named)
 }
 

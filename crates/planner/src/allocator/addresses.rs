@@ -43,12 +43,14 @@ pub(crate) fn required_networks(
             networks.push(id);
         }
     }
+
     if needs_ingress {
         let ingress = state
             .ingress()
             .ok_or("service needs ingress network, but no ingress network is present")?;
         networks.push(ingress.id);
     }
+
     Ok(networks)
 }
 
@@ -73,6 +75,7 @@ impl FreeAddresses {
             capacity(s).saturating_sub(reserved.range(first..=last.max(first)).count() as u128)
         });
         let all = all.sum();
+
         let held =
             state.addresses_of(network.id).take_while(|(address, _)| address.is_ipv4()).count()
                 as u128;
@@ -94,6 +97,7 @@ pub(crate) fn allocate_task_addresses(
     {
         return Err(reason.clone());
     }
+
     let mut attachments: Vec<Attachment> = Vec::new();
     let mut old_cursors: Vec<(NetworkId, Option<Vec<IpAddr>>)> = Vec::new();
     for network in networks {
@@ -101,6 +105,7 @@ pub(crate) fn allocate_task_addresses(
             attachments.push(attachment.clone());
             continue;
         }
+
         let cursors = pass.allocations.cursors.get(&network).cloned();
         match allocate_addresses(pass, network, &FAMILIES) {
             Ok(addresses) => attachments.push(Attachment { network, addresses }),
@@ -111,6 +116,7 @@ pub(crate) fn allocate_task_addresses(
         }
         old_cursors.push((network, cursors));
     }
+
     Ok(attachments)
 }
 
@@ -126,6 +132,7 @@ fn undo_allocations(
         for address in allocations {
             pass.allocations.addresses.remove(&(network, address.addr()));
         }
+
         match cursors {
             Some(cursors) => drop(pass.allocations.cursors.insert(network, cursors)),
             None => drop(pass.allocations.cursors.remove(&network)),
@@ -151,10 +158,12 @@ pub(crate) fn allocate_addresses(
     if let Some(reason) = pass.allocations.exhausted.get(&id) {
         return Err(reason.clone());
     }
+
     let network =
         pass.state.network(id).cloned().ok_or_else(|| format!("network {id} not found"))?;
     let mut cursors =
         pass.allocations.cursors.get(&id).cloned().unwrap_or_else(|| cursors_of(&network));
+
     let mut addresses = Vec::new();
     for is_v4 in families.iter().copied() {
         let of_family: Vec<(usize, &Subnet)> = network
@@ -166,6 +175,7 @@ pub(crate) fn allocate_addresses(
         if of_family.is_empty() {
             continue;
         }
+
         let quarantined = pass.allocations.quarantined.get(&id).unwrap_or(&network.quarantined);
         let free = |address: IpAddr| {
             pass.state.address_holder(id, address).is_none()
@@ -184,12 +194,14 @@ pub(crate) fn allocate_addresses(
             pass.allocations.exhausted.insert(id, reason.clone());
             return Err(reason);
         };
+
         cursors[index] = address;
         addresses.push(
             IpNet::new(address, network.subnets[index].subnet.prefix_len())
                 .expect("the prefix length comes from a valid subnet"),
         );
     }
+
     pass.allocations.addresses.extend(addresses.iter().map(|net| (id, net.addr())));
     pass.allocations.cursors.insert(id, cursors);
     Ok(addresses)
@@ -221,6 +233,7 @@ pub(crate) fn choose_for_container(
 ) -> Result<Vec<IpNet>, String> {
     let cursors = cursors_of(network);
     let free = |address: IpAddr| state.address_holder(network.id, address).is_none();
+
     let mut addresses = Vec::new();
     for is_v4 in FAMILIES {
         let of_family: Vec<(usize, &Subnet)> = network
@@ -232,6 +245,7 @@ pub(crate) fn choose_for_container(
         if of_family.is_empty() {
             continue;
         }
+
         let found = match requested.iter().find(|a| a.is_ipv4() == is_v4) {
             Some(address) => {
                 let subnet = of_family.iter().map(|(_, s)| *s).find(|s| is_usable(s, *address));
@@ -250,12 +264,14 @@ pub(crate) fn choose_for_container(
                 found.map(|(index, address)| (&network.subnets[index], address))
             }
         };
+
         let (subnet, address) = found.ok_or_else(|| exhausted_message(network, is_v4))?;
         addresses.push(
             IpNet::new(address, subnet.subnet.prefix_len())
                 .expect("the prefix length comes from a valid subnet"),
         );
     }
+
     match requested.iter().find(|a| !addresses.iter().any(|net| net.addr() == **a)) {
         Some(other) => {
             Err(format!("address {other} does not belong to network {}", network.spec.name))
@@ -274,6 +290,7 @@ pub(crate) fn allocate_data_path_indexes(
     if without_data_path_index.is_empty() || state.networks().next().is_none() {
         return;
     }
+
     // With N nodes, the indexes up to N suffice.
     let mut is_taken = vec![false; state.node_count() + 1];
     for node in state.nodes() {
@@ -281,6 +298,7 @@ pub(crate) fn allocate_data_path_indexes(
             *is_taken = true;
         }
     }
+
     let mut free =
         (0..).zip(is_taken).skip(1).filter(|(_, is_taken)| !is_taken).map(|(index, _)| index);
     for (node, index) in
@@ -320,6 +338,7 @@ fn bounds(subnet: &Subnet) -> (u128, u128) {
     let high = to_integer(all.broadcast());
     // Excludes the network and broadcast addresses, unless the subnet has no others.
     let (low, high) = if high - low >= 2 { (low + 1, high - 1) } else { (low, high) };
+
     match subnet.range {
         Some(range) => {
             (low.max(to_integer(range.network())), high.min(to_integer(range.broadcast())))
@@ -334,6 +353,7 @@ fn next_free(subnet: &Subnet, cursor: IpAddr, free: impl Fn(IpAddr) -> bool) -> 
     if first > last {
         return None;
     }
+
     let count = last - first + 1;
     let cursor = to_integer(cursor);
     let start = if (first..last).contains(&cursor) { cursor + 1 } else { first };

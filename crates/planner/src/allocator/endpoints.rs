@@ -32,11 +32,13 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
         )?,
         EndpointMode::Dnsrr => Vec::new(),
     };
+
     let mut endpoint = service.endpoint.clone();
     let mut result = Ok(());
     endpoint
         .virtual_ips
         .retain(|vip| NetworkId::parse(&vip.network_id).is_ok_and(|id| networks.contains(&id)));
+
     for network in networks {
         // A service that an earlier version stored has only one VIP on a dual-stack network.
         let has = |is_v4: &bool| {
@@ -49,6 +51,7 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
         if lacking.is_empty() {
             continue;
         }
+
         match allocate_addresses(pass, network, &lacking) {
             Ok(addresses) => {
                 let vip = |net: &IpNet| VirtualIp {
@@ -60,23 +63,27 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
             Err(reason) => result = Err(reason),
         }
     }
+
     // An automatic rollback drops a port that another service holds. The service gets the port back
     // when it is free.
     for port in requested.iter().filter(|p| is_ingress_port(p) && p.published_port != 0) {
         let port_key = (port.protocol, port.published_port);
-        if endpoint
+        let is_published = endpoint
             .ports
             .iter()
-            .any(|have| is_ingress_port(have) && (have.protocol, have.published_port) == port_key)
-        {
+            .any(|have| is_ingress_port(have) && (have.protocol, have.published_port) == port_key);
+        if is_published {
             continue;
         }
+
         match pass.state.port_holder(port_key.0, port_key.1).filter(|holder| *holder != id) {
             Some(holder) => result = Err(port_conflict(pass.state, port, holder)),
             None if pass.allocations.ports.insert(port_key) => endpoint.ports.push(port.clone()),
             None => {}
         }
     }
+
+    // A port whose spec names no number gets the lowest free one.
     for port in endpoint
         .ports
         .iter_mut()
@@ -98,6 +105,7 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
             None => result = Err("no port of the routing mesh is free".to_owned()),
         }
     }
+
     if endpoint != service.endpoint {
         pass.edit_service(id, |service| service.endpoint = endpoint);
     }
@@ -131,8 +139,11 @@ pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoin
     if spec.endpoint_spec.as_ref().is_some_and(|desired| *desired == endpoint.spec) {
         return endpoint.clone();
     }
+
     // The allocator releases the VIPs on networks that the service leaves.
     let mut after = Endpoint { virtual_ips: endpoint.virtual_ips.clone(), ..endpoint_of(spec) };
+
+    // A dynamic port keeps its number, unless the spec now names that number for a port.
     let is_dynamic =
         |port: &PortConfig| port.publish_mode == PublishMode::Ingress && port.published_port == 0;
     let fixed_ports: Vec<(PortProtocol, u32)> =
@@ -149,5 +160,6 @@ pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoin
             .filter(|old| !fixed_ports.contains(&(old.protocol, old.published_port)));
         port.published_port = kept.map_or(0, |old| old.published_port);
     }
+
     after
 }

@@ -34,7 +34,8 @@ pub enum CreateNetworkError {
     #[error("invalid pool request: Pool overlaps with other one on this address space")]
     Overlap,
     #[error(
-        "could not find an available, non-overlapping {0} address pool among the defaults to assign to the network"
+        "could not find an available, non-overlapping {0} address pool among the defaults to \
+         assign to the network"
     )]
     NoSubnet(&'static str),
     #[error("vxlan id {vni} is already in use by network {name}")]
@@ -64,9 +65,12 @@ pub fn new_network(
     if state.network_named(&spec.name).is_some() {
         return Err(CreateNetworkError::NameTaken(spec.name));
     }
-    if let Some(present) = state.ingress().filter(|_| spec.ingress) {
+    if spec.ingress
+        && let Some(present) = state.ingress()
+    {
         return Err(CreateNetworkError::IngressPresent(present.id));
     }
+
     let (subnets, vni) =
         if spec.is_node_local() { (Vec::new(), 0) } else { allocate_overlay(state, checked)? };
     let id = NetworkId::from_random(ids.random());
@@ -81,6 +85,7 @@ pub fn new_network(
         quarantined: Default::default(),
         removed_at: None,
     };
+
     // Two concurrent requests may choose the same subnet or VNI.
     let guards = vec![Guard::Unchanged(Table::Networks, state.changed(Table::Networks))];
     Ok((id, guards, vec![Change::create(Object::Network(Arc::new(network)))]))
@@ -101,21 +106,18 @@ fn allocate_overlay(
     if subnets.iter().any(taken) {
         return Err(CreateNetworkError::Overlap);
     }
+
     if !subnets.iter().any(|s| s.subnet.addr().is_ipv4()) {
-        subnets.insert(
-            0,
-            with_default_gateway(
-                choose_subnet(state, &subnets, ipv4_pools(state))
-                    .ok_or(CreateNetworkError::NoSubnet("IPv4"))?,
-            ),
-        );
+        let subnet = choose_subnet(state, &subnets, ipv4_pools(state))
+            .ok_or(CreateNetworkError::NoSubnet("IPv4"))?;
+        subnets.insert(0, with_default_gateway(subnet));
     }
     if checked.spec.ipv6_enabled && !subnets.iter().any(|s| s.subnet.addr().is_ipv6()) {
-        subnets.push(with_default_gateway(
-            choose_subnet(state, &subnets, ipv6_pool(state))
-                .ok_or(CreateNetworkError::NoSubnet("IPv6"))?,
-        ));
+        let subnet = choose_subnet(state, &subnets, ipv6_pool(state))
+            .ok_or(CreateNetworkError::NoSubnet("IPv6"))?;
+        subnets.push(with_default_gateway(subnet));
     }
+
     let vni = match checked.vni {
         Some(vni) => match state.live_networks().find(|n| n.vni == vni) {
             Some(other) => {
@@ -125,6 +127,7 @@ fn allocate_overlay(
         },
         None => choose_vni(state).ok_or(CreateNetworkError::NoVni)?,
     };
+
     Ok((subnets, vni))
 }
 
@@ -147,15 +150,17 @@ pub fn remove_network(
         if let Some(service) = state.services().find(|s| uses_network(s)) {
             return Err(NetworkInUse::Service(id, service.id));
         }
+
         let holders = state.addresses_of(id).filter_map(|(_, holder)| match holder {
             Key::Task(task) => state.task(task),
             _ => None,
         });
         // The tasks of a node-local network hold no addresses.
-        let unindexed = network
-            .spec
-            .is_node_local()
-            .then(|| state.tasks().filter(|t| t.attachments.iter().any(|a| a.network == id)));
+        let unindexed = if network.spec.is_node_local() {
+            Some(state.tasks().filter(|t| t.attachments.iter().any(|a| a.network == id)))
+        } else {
+            None
+        };
         // The planner is about to stop the tasks of a deleted service. The removal of a stack does
         // not wait for that.
         let is_active = |t: &&Arc<swarm_state::Task>| {
@@ -166,6 +171,7 @@ pub fn remove_network(
             return Err(NetworkInUse::Task(id, task.id));
         }
     }
+
     let removed = Network { removed_at: Some(now), ..network.clone() };
     // The guard catches a service that starts to use the network. An attachment has its own guard
     // on the network's version.
@@ -187,12 +193,14 @@ pub(crate) fn delete_removed(
             // The release of the last address triggers another pass.
             continue;
         }
+
         if until > now {
             next_check = Some(next_check.map_or(until, |other: Timestamp| other.min(until)));
         } else {
             changes.push(Change::delete(&Object::Network(Arc::clone(network))));
         }
     }
+
     next_check
 }
 
@@ -228,6 +236,7 @@ fn choose_subnet(
     let is_free = |net: &IpNet| {
         !taken.iter().any(|t| overlap(t, net)) && !nodes.iter().any(|node| net.contains(node))
     };
+
     let pool_of = |net: &IpNet| {
         all.clone().next().is_some_and(|first| {
             first.prefix_len() == net.prefix_len() && first.addr().is_ipv4() == net.addr().is_ipv4()
@@ -242,6 +251,7 @@ fn choose_subnet(
     let following =
         last.into_iter().flat_map(|last| all.clone().skip_while(move |net| *net != last).skip(1));
     let mut free = following.chain(all.clone()).filter(is_free);
+
     let routed =
         IpNet::aggregate(&state.nodes().flat_map(|node| &node.host_subnets).copied().collect());
     // The merged subnets are sorted and disjoint.
@@ -250,6 +260,7 @@ fn choose_subnet(
             .get(routed.partition_point(|r| r.broadcast() < net.network()))
             .is_some_and(|r| overlap(r, net))
     };
+
     let is_fresh = |net: &IpNet| !released.iter().any(|other| overlap(other, net));
     let mut unrouted = free.clone().filter(|net| !is_routed(net));
     unrouted.clone().find(is_fresh).or_else(|| unrouted.next()).or_else(|| free.next())
@@ -267,6 +278,7 @@ fn ipv4_pools(state: &State) -> impl Iterator<Item = IpNet> + Clone {
         [] => vec![POOL_DEFAULT.parse().expect("a subnet")],
         pools => pools.iter().filter_map(|pool| pool.parse().ok()).collect(),
     };
+
     pools
         .into_iter()
         .filter_map(move |pool| pool.trunc().subnets(size).ok())
@@ -283,6 +295,7 @@ fn ipv6_pool(state: &State) -> impl Iterator<Item = IpNet> + Clone {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
     let global = u128::from(hash >> 24);
+
     (0..=u128::from(u16::MAX)).map(move |subnet| {
         let bits = 0xfd << 120 | global << 80 | subnet << 64;
         IpNet::V6(

@@ -35,6 +35,7 @@ pub fn autoscale_status(service: &Service) -> Option<AutoscaleStatus> {
         _ if is_paused => "paused",
         _ => "waits for measurements",
     };
+
     Some(AutoscaleStatus {
         min,
         max,
@@ -83,24 +84,28 @@ impl Autoscaler {
         elapsed: Duration,
     ) -> Option<(AutoscaleStatus, Option<ScalingDecision>)> {
         let count = replicas(service);
-        let policy = AutoscalePolicy::of(&service.current.spec).filter(|_| count > 0);
+        let policy = if count > 0 { AutoscalePolicy::of(&service.current.spec) } else { None };
         if self.policy != policy {
             *self = Self { policy: policy.clone(), ..Self::default() };
         }
+
         let mut status = autoscale_status(service)?;
         let Some(policy) = policy else { return Some((status, None)) };
+
         let demands = measure_demand(state, service, &policy, sample, now);
         let long_period = LONG_PERIOD
             .div_duration_f64(sample.interval.max(Duration::from_secs(1)))
             .ceil() as usize;
         self.record_demands(&demands, count, PERIODS * long_period);
-        let peak =
-            self.record_peak(&policy, count, count > self.count || service.is_updating(), elapsed);
+        let holds_count = count > self.count || service.is_updating();
+        let peak = self.record_peak(&policy, count, holds_count, elapsed);
         self.count = count;
+
         status.metrics = self.recent_demands().map(|demand| demand.figures).collect();
         if policy.is_paused {
             return Some((status, None));
         }
+
         let excess = self
             .find_excess(1, SURGE_RATIO)
             .or_else(|| self.find_excess(long_period, 1.0 + policy.tolerance));
@@ -108,6 +113,7 @@ impl Autoscaler {
             status.obstacle = obstacle;
             status.message = message;
         }
+
         let (need, figures, reason) = match excess {
             _ if !(policy.min..=policy.max).contains(&count) => {
                 (count, None, "the count was outside of min and max".to_owned())
@@ -126,11 +132,12 @@ impl Autoscaler {
                 (peak.replicas.min(count), Some(peak.figures), reason)
             }
         };
+
         let to = need.clamp(policy.min, policy.max);
-        Some((
-            status,
-            (to != count).then_some(ScalingDecision { at: now, from: count, to, reason, figures }),
-        ))
+        if to == count {
+            return Some((status, None));
+        }
+        Some((status, Some(ScalingDecision { at: now, from: count, to, reason, figures })))
     }
 
     fn record_demands(&mut self, demands: &[Demand], count: u64, length: usize) {
@@ -138,11 +145,13 @@ impl Autoscaler {
         if count < self.count {
             self.series.iter_mut().for_each(|series| series.truncate(PERIODS));
         }
+
         self.series.resize_with(demands.len(), Vec::new);
         for (series, demand) in self.series.iter_mut().zip(demands) {
             series.insert(0, *demand);
             series.truncate(length);
         }
+
         self.missing_samples = if demands.iter().any(|demand| demand.lacks_report) {
             self.missing_samples + 1
         } else {
@@ -166,6 +175,7 @@ impl Autoscaler {
             .recent_demands()
             .max_by(|one, other| one.high.total_cmp(&other.high))
             .expect("a policy has a metric");
+
         // A leader that was suspended for a whole window knows nothing about it.
         let has_gap = self.peaks.back().is_none_or(|last| {
             at.saturating_sub(last.until) > policy.down_after.max(6 * LONG_PERIOD)
@@ -173,24 +183,23 @@ impl Autoscaler {
         let is_low =
             !holds_count && !has_gap && demand.high < count as f64 * (1.0 - policy.tolerance);
         let replicas = if is_low { round_up(demand.high).max(policy.min) } else { count };
+
         self.peaks.retain(|peak| {
             peak.replicas > replicas && at.saturating_sub(peak.until) < policy.down_after
         });
         // The average passes through several counts when the load drops. The higher one stands for
         // them, so that one step follows.
-        match self
-            .peaks
-            .back_mut()
-            .filter(|peak| at.saturating_sub(peak.since) < LONG_PERIOD.min(policy.down_after / 2))
-        {
-            Some(peak) => peak.until = at,
-            None => self.peaks.push_back(Peak {
+        let merge_period = LONG_PERIOD.min(policy.down_after / 2);
+        match self.peaks.back_mut() {
+            Some(peak) if at.saturating_sub(peak.since) < merge_period => peak.until = at,
+            _ => self.peaks.push_back(Peak {
                 since: at,
                 until: at,
                 replicas,
                 figures: demand.figures,
             }),
         }
+
         self.peaks[0]
     }
 
@@ -207,8 +216,10 @@ impl Autoscaler {
                     demand.low = demand.low.max(self.count as f64 * THROTTLED_GROWTH)
                 });
             }
+
             periods.sort_by(|one, other| one.low.total_cmp(&other.low));
-            (periods[0].low > self.count as f64 * ratio).then(|| periods[PERIODS / 2])
+            let is_always_above = periods[0].low > self.count as f64 * ratio;
+            if is_always_above { Some(periods[PERIODS / 2]) } else { None }
         });
         excesses.max_by(|one, other| one.low.total_cmp(&other.low))
     }
@@ -225,16 +236,12 @@ impl Autoscaler {
             .recent_demands()
             .find(|demand| demand.lacks_report && self.missing_samples > MISSING_SAMPLES_MAX);
         let is_above = |demand: Demand| demand.low > self.count as f64 * (1.0 + policy.tolerance);
-        let message = match (excess.filter(|_| self.count >= policy.max), unreported) {
-            (Some(excess), _) => {
-                return Some((
-                    Some(Obstacle::Max),
-                    format!(
-                        "the load needs {} replicas, and max is {}",
-                        round_up(excess.low),
-                        policy.max
-                    ),
-                ));
+
+        let message = match (excess, unreported) {
+            (Some(excess), _) if self.count >= policy.max => {
+                let need = round_up(excess.low);
+                let message = format!("the load needs {need} replicas, and max is {}", policy.max);
+                return Some((Some(Obstacle::Max), message));
             }
             (_, Some(Demand { figures, .. })) => {
                 let message = match (figures.metric, figures.usage) {
@@ -270,6 +277,7 @@ fn average(samples: &[Demand]) -> Demand {
         let values = samples.iter().filter_map(value);
         Some(values.clone().reduce(|sum, value| sum + value)? / values.count() as f64)
     };
+
     Demand {
         low: mean(|demand| Some(demand.low)).unwrap_or_default(),
         high: mean(|demand| Some(demand.high)).unwrap_or_default(),

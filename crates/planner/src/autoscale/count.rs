@@ -16,13 +16,15 @@ const DECISIONS_MAX: usize = 5;
 #[must_use]
 pub fn scaled_service(service: &Service, decision: ScalingDecision) -> Service {
     let mut scaled = service.clone();
-    let stable = scaled.previous.as_mut().filter(|_| service.canary.is_some());
-    for stored in stable.into_iter().chain([&mut scaled.current]) {
-        set_count(Arc::make_mut(&mut stored.spec), decision.to);
+    if service.canary.is_some()
+        && let Some(stable) = &mut scaled.previous
+    {
+        set_count(Arc::make_mut(&mut stable.spec), decision.to);
     }
-    scaled
-        .scaling_decisions
-        .drain(..service.scaling_decisions.len().saturating_sub(DECISIONS_MAX - 1));
+    set_count(Arc::make_mut(&mut scaled.current.spec), decision.to);
+
+    let surplus = service.scaling_decisions.len().saturating_sub(DECISIONS_MAX - 1);
+    scaled.scaling_decisions.drain(..surplus);
     scaled.scaling_decisions.push(decision);
     scaled
 }
@@ -33,13 +35,10 @@ pub fn scaled_service(service: &Service, decision: ScalingDecision) -> Service {
 pub fn autoscaled_count(spec: &ServiceSpec, stored: Option<&Service>) -> Option<u64> {
     let policy = AutoscalePolicy::of(spec)?;
     let requested = running_count(spec)?;
-    Some(
-        stored
-            .map(replicas)
-            .filter(|count| *count > 0)
-            .unwrap_or(requested)
-            .clamp(policy.min, policy.max),
-    )
+
+    // Only a new or a stopped service takes the count of the client.
+    let count = stored.map(replicas).filter(|count| *count > 0).unwrap_or(requested);
+    Some(count.clamp(policy.min, policy.max))
 }
 
 pub(crate) fn keep_count(mut spec: ServiceSpec, stored: Option<&Service>) -> ServiceSpec {
@@ -52,10 +51,15 @@ pub(crate) fn keep_count(mut spec: ServiceSpec, stored: Option<&Service>) -> Ser
 /// Returns the count after a rollback to `previous`, or `None` if that spec brings its own.
 #[must_use]
 pub fn restored_count(previous: &ServiceSpec, service: &Service) -> Option<u64> {
+    if let Some(count) = autoscaled_count(previous, Some(service)) {
+        return Some(count);
+    }
+
+    // A rollback that ends the autoscaling keeps the count, unless one of the specs is stopped.
     let current = &service.current.spec;
-    autoscaled_count(previous, Some(service)).or_else(|| {
-        AutoscalePolicy::of(current).and(running_count(previous)).and(running_count(current))
-    })
+    let ends_autoscaling =
+        AutoscalePolicy::of(current).is_some() && running_count(previous).is_some();
+    if ends_autoscaling { running_count(current) } else { None }
 }
 
 pub(crate) fn restore_count(mut previous: StoredSpec, service: &Service) -> StoredSpec {

@@ -77,6 +77,7 @@ fn measure_requests(service: &Service, figures: MetricFigures, sample: &UsageSam
         sample.requests.as_ref().map(|rates| rates.get(&service.id).copied().unwrap_or(0.0));
     let low = total.unwrap_or(0.0) / figures.target;
     let lacks_report = total.is_none() || sample.silent_proxies > 0;
+
     let figures = MetricFigures { usage: total.map(|total| total / count), ..figures };
     Demand {
         low,
@@ -107,11 +108,14 @@ impl SlotUsage {
         let mut slots = Self::default();
         for task in state.tasks_of_service(service.id).filter(|task| is_live(task) && !task.canary)
         {
-            slots.unschedulable.extend(is_unschedulable(task).then_some(task.slot));
-            let Some(node) = task.node_id.filter(|_| task.status.state == TaskState::Running)
-            else {
+            if is_unschedulable(task) {
+                slots.unschedulable.insert(task.slot);
+            }
+            if task.status.state != TaskState::Running {
                 continue;
-            };
+            }
+            let Some(node) = task.node_id else { continue };
+
             let since = task.running_since.unwrap_or(task.created_at);
             // A start in the far future precedes a backward step of the clock.
             let uptime = now.since(since).max(since.since(now));
@@ -126,6 +130,7 @@ impl SlotUsage {
                 None => slots.lacks_report |= uptime >= warmup,
             }
         }
+
         slots.unschedulable.retain(|slot| !slots.measured.contains_key(slot));
         slots
     }
@@ -145,6 +150,7 @@ impl SlotUsage {
                 ..Demand::default()
             };
         }
+
         let is_cpu = figures.metric == Metric::Cpu;
         let limit = figures
             .metric
@@ -156,11 +162,13 @@ impl SlotUsage {
             .map(|usage| if is_cpu { usage.cores } else { usage.memory_bytes }.min(limit));
         let measured = self.measured.len() as f64;
         let usage = amounts.clone().sum::<f64>() / measured;
+
         let low: f64 = amounts.map(|amount| (amount / figures.target).min(TASK_DEMAND_MAX)).sum();
         let is_throttled = is_cpu
             && usage >= (limit * THROTTLED_FRACTION).max(figures.target * (1.0 + policy.tolerance));
         let unknown = (count - measured - self.unschedulable.len() as f64).max(0.0);
         let high = if is_throttled { low.max(count) } else { low + unknown };
+
         // The load of a missing slot may be what throttles the others.
         let is_throttled = is_throttled && measured == count && !service.is_updating();
         Demand {

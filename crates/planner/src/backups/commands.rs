@@ -31,7 +31,8 @@ pub enum BackupError {
     #[error("backups are not enabled: run `swarm backup enable`")]
     Disabled,
     #[error(
-        "invalid schedule {0:?} of backups: expected minute, hour, day, month and weekday, such as \"30 2 * * *\", or @daily"
+        "invalid schedule {0:?} of backups: \
+         expected minute, hour, day, month and weekday, such as \"30 2 * * *\", or @daily"
     )]
     Schedule(String),
     #[error("unknown time zone {0:?}: expected a name such as Europe/Berlin")]
@@ -39,7 +40,8 @@ pub enum BackupError {
     #[error("the label {label} names {target}, which is not the target of a mount")]
     UnknownMount { label: &'static str, target: String },
     #[error(
-        "{0} has backups that this cluster does not know: bring them back with `swarm restore`, or choose another path"
+        "{0} has backups that this cluster does not know: \
+         bring them back with `swarm restore`, or choose another path"
     )]
     ForeignTarget(String),
     #[error("no data that the backups cover matches the request: see `swarm backup ls`")]
@@ -51,7 +53,8 @@ pub enum BackupError {
     )]
     Busy,
     #[error(
-        "{name} has so many snapshots that its next backup must wait until {until}; an admin of the cluster can start one now"
+        "{name} has so many snapshots that its next backup must wait until {until}; \
+         an admin of the cluster can start one now"
     )]
     Paused { name: String, until: Timestamp },
 }
@@ -68,42 +71,49 @@ pub fn enable(
     now: Timestamp,
 ) -> Result<Vec<Change>, BackupError> {
     check_schedule(&settings.schedule, &settings.timezone)?;
+
     let backups = state.backups();
     let address = |of: &BackupSettings| (of.target.restic_url(""), of.key.clone());
     let is_same_address = backups.settings().is_some_and(|old| address(old) == address(&settings));
     let recorded = Vec::from_iter(
         backups
             .sources()
-            .filter(|it| it.subject == BackupSubject::State)
-            .flat_map(|it| &it.snapshots),
+            .filter(|source| source.subject == BackupSubject::State)
+            .flat_map(|source| &source.snapshots),
     );
-    let continues = recorded.iter().any(|snapshot| state_snapshots.contains(&snapshot.id))
-        || is_same_address && (recorded.is_empty() || !state_snapshots.is_empty());
+
+    // The records stay valid for a copy of the bucket, and for the same one unless it was emptied.
+    let has_own_snapshot = recorded.iter().any(|snapshot| state_snapshots.contains(&snapshot.id));
+    let is_emptied = !recorded.is_empty() && state_snapshots.is_empty();
+    let continues = has_own_snapshot || (is_same_address && !is_emptied);
     if !continues && !state_snapshots.is_empty() {
         return Err(BackupError::ForeignTarget(settings.target.url));
     }
+
     // A changed schedule counts from now, so that it starts no run for a time that has passed.
     let unchanged = backups.settings().filter(|old| {
         continues && old.schedule == settings.schedule && old.timezone == settings.timezone
     });
     settings.enabled_at = unchanged.and_then(|old| old.enabled_at).or(Some(now));
     settings.version = state.version(Key::BackupSettings).unwrap_or_default();
+
     let mut changes = vec![put_settings(settings)];
     if !continues || !is_same_address {
         changes.extend(cancel_runs(state, "the target of the backups was changed", now));
     }
-    changes.extend(
-        backups
-            .sources()
-            .filter(|_| !continues)
-            .map(|source| Change::delete(&Object::BackupSource(Arc::clone(source)))),
-    );
+    if !continues {
+        for source in backups.sources() {
+            changes.push(Change::delete(&Object::BackupSource(Arc::clone(source))));
+        }
+    }
+
     Ok(changes)
 }
 
 /// Keeps the target and all records, so that restores still work.
 pub fn disable(state: &State, now: Timestamp) -> Result<Vec<Change>, BackupError> {
     let settings = state.backups().settings().ok_or(BackupError::Disabled)?;
+
     let mut changes =
         vec![put_settings(BackupSettings { enabled_at: None, ..(**settings).clone() })];
     changes.extend(cancel_runs(state, "backups were disabled", now));
@@ -123,6 +133,7 @@ pub fn plan_after_restore(state: &State, target: BackupTarget, now: Timestamp) -
         .backups()
         .active_runs()
         .map(|run| Change::delete(&Object::BackupRun(Arc::clone(run))));
+
     // A saved state cannot contain the success of its own backup.
     let own_source =
         state.backups().sources().find(|source| source.subject == BackupSubject::State);
@@ -132,6 +143,7 @@ pub fn plan_after_restore(state: &State, target: BackupTarget, now: Timestamp) -
     let cleared = failed.map(|old| {
         Object::BackupSource(Arc::new(BackupSource { last_backup: None, ..(**old).clone() }))
     });
+
     runs.chain(settings.map(put_settings)).chain(cleared.map(Change::update)).collect()
 }
 
@@ -153,20 +165,33 @@ pub fn request_run(
     ids: &mut dyn IdSource,
 ) -> Result<(BackupRun, Vec<Change>), BackupError> {
     let is_backup = kind == BackupRunKind::Backup;
-    if state.backups().settings().is_none() || is_backup && active_settings(state).is_none() {
+    // A verification only reads, so it also works while backups are disabled.
+    let is_allowed = if is_backup {
+        active_settings(state).is_some()
+    } else {
+        state.backups().settings().is_some()
+    };
+    if !is_allowed {
         return Err(BackupError::Disabled);
     }
+
     let coverage = Coverage::of(state);
     let mut sources = SourceDrafts::new(state);
     if is_backup {
         sources.reconcile(&coverage, now, ids);
     }
+
     let is_eligible = |source: &BackupSource| {
         if is_backup { !source.is_retired } else { !source.snapshots.is_empty() }
     };
     let chosen = BTreeSet::from_iter(
-        sources.all.values().filter(|it| is_eligible(it) && selects(it)).map(|it| it.id),
+        sources
+            .all
+            .values()
+            .filter(|source| is_eligible(source) && selects(source))
+            .map(|source| source.id),
     );
+
     let runs_of = |id| {
         let own = state
             .backups()
@@ -249,6 +274,7 @@ pub fn check_backup_spec(
             .get(label)
             .filter(|value| existing.is_none_or(|old| !old.has_stored_label(label, value)))
     };
+
     if let Some(schedule) = new_value(SCHEDULE_LABEL) {
         // Each run saves the state, so a label must not start one per second.
         if schedule.split_whitespace().count() > 5 {
@@ -256,17 +282,19 @@ pub fn check_backup_spec(
         }
         check_schedule(schedule, DEFAULT_TIMEZONE)?;
     }
+
     let listed = [EXCLUDE_LABEL, INCLUDE_LABEL]
         .into_iter()
-        .flat_map(|label| declared_targets(labels, label).map(move |it| (label, it)));
-    for (label, target) in listed.chain(dump_label(labels).map(|(target, _)| (DUMP_LABEL, target)))
-    {
+        .flat_map(|label| declared_targets(labels, label).map(move |target| (label, target)));
+    let dumped = dump_label(labels).map(|(target, _)| (DUMP_LABEL, target));
+    for (label, target) in listed.chain(dumped) {
         let mut mounts =
             spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
         if new_value(label).is_some() && !mounts.any(|mount| Path::new(&mount.target) == target) {
             return Err(BackupError::UnknownMount { label, target: target.display().to_string() });
         }
     }
+
     Ok(())
 }
 

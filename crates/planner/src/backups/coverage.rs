@@ -133,6 +133,7 @@ impl Coverage {
                     used.user.task.map(|task| task.id),
                 )
             });
+
             match common_gap(&uses) {
                 Some(gap) => uncovered
                     .push(UncoveredData { location: locate(state, name, node, &uses), gap }),
@@ -203,14 +204,19 @@ impl Coverage {
     /// Returns `None` for the state, the images and a retired source.
     #[must_use]
     pub fn data_of(&self, source: &BackupSource) -> Option<&CoveredData> {
-        let own = source.location().filter(|_| !source.is_retired)?;
+        if source.is_retired {
+            return None;
+        }
+
+        let own = source.location()?;
         let index = self
             .covered
             .binary_search_by_key(&(&own.name, own.node), |data| {
                 (&data.location.name, data.location.node)
             })
             .ok()?;
-        Some(&self.covered[index]).filter(|data| data.stacks.contains(&own.stack))
+        let data = &self.covered[index];
+        data.stacks.contains(&own.stack).then_some(data)
     }
 }
 
@@ -232,30 +238,51 @@ struct DataUse<'a> {
     gap: Option<CoverageGap>,
 }
 
+type UsesByCopy<'a> = BTreeMap<(String, NodeId), Vec<DataUse<'a>>>;
+
 /// A copy exists if its record says so. Some have no record, such as those of global services.
 /// Those exist once a task has run.
-fn find_uses(state: &State) -> BTreeMap<(String, NodeId), Vec<DataUse<'_>>> {
-    let mut uses = BTreeMap::<_, Vec<_>>::new();
+fn find_uses(state: &State) -> UsesByCopy<'_> {
+    let mut uses = find_recorded_uses(state);
+    add_global_uses(state, &mut uses);
+    add_task_uses(state, &mut uses);
+
+    // An outdated copy gets no backup.
+    uses.retain(|(name, node), _| {
+        state.volumes().named(name).and_then(|volume| volume.state_on(*node))
+            != Some(CopyState::Kept)
+    });
+    uses
+}
+
+fn find_recorded_uses(state: &State) -> UsesByCopy<'_> {
+    let mut uses = BTreeMap::new();
     for volume in state.volumes().iter() {
         for (node, copy) in
             volume.current_copies().filter(|(_, copy)| copy.state == CopyState::InUse)
         {
+            // A slot that has left its data behind still counts as a user.
             let mut slots = copy.slots.clone();
-            copy.left_by
-                .iter()
-                .for_each(|left| slots.entry(left.service.clone()).or_default().extend(left.slot));
+            if let Some(left) = &copy.left_by {
+                slots.entry(left.service.clone()).or_default().extend(left.slot);
+            }
+
+            // A volume with files and without users is listed too, as a gap.
             let listed = listed_uses(state, &volume.name, node, &slots);
-            if !listed.is_empty()
-                || !is_bind_path(&volume.name)
-                    && !matches!(copy.condition, CopyCondition::Empty | CopyCondition::Lost)
-            {
+            let has_files = !matches!(copy.condition, CopyCondition::Empty | CopyCondition::Lost);
+            if !listed.is_empty() || (has_files && !is_bind_path(&volume.name)) {
                 uses.insert((volume.name.clone(), node), listed);
             }
         }
     }
-    for DataLocation { name, node, slots, .. } in
-        state.backups().sources().filter(|it| !it.is_retired).filter_map(|it| it.location())
-    {
+
+    uses
+}
+
+/// Keeps the data of a global service covered while its task restarts or its node is absent.
+fn add_global_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
+    let sources = state.backups().sources().filter(|source| !source.is_retired);
+    for DataLocation { name, node, slots, .. } in sources.filter_map(|source| source.location()) {
         let is_absent = state.node(*node).is_some_and(|node| !may_run_tasks(Some(node)));
         for listed in listed_uses(state, name, *node, slots) {
             let is_own =
@@ -266,32 +293,33 @@ fn find_uses(state: &State) -> BTreeMap<(String, NodeId), Vec<DataUse<'_>>> {
             }
         }
     }
+}
+
+fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
     let has_run = |task: &Task| {
         task.status.state == TaskState::Running
-            || task.status.state == TaskState::Complete && task.slot == 0
+            || (task.status.state == TaskState::Complete && task.slot == 0)
     };
+
     for task in state.tasks().filter(|task| has_run(task) && is_desired(task)) {
-        let Some((service, node)) =
-            task.service_id.and_then(|id| state.service(id)).zip(task.node_id)
-        else {
-            continue;
-        };
+        let Some(service) = task.service_id.and_then(|id| state.service(id)) else { continue };
+        let Some(node) = task.node_id else { continue };
         let user = DataUser { service, slot: task.slot, node, task: Some(task) };
         let mut own = user.uses(state, task.spec);
+
+        // A `VOLUME` of the image appears in no spec.
         if crate::volumes::mounts::has_anonymous_data(state, task)
-            && own.iter().all(|(_, it)| it.gap != Some(CoverageGap::Anonymous))
+            && own.iter().all(|(_, used)| used.gap != Some(CoverageGap::Anonymous))
         {
             let of_image =
                 DataUse { user, target: "", is_reader: false, gap: Some(CoverageGap::Anonymous) };
             own.push((format!("{}:VOLUME", service.current.spec.name), of_image));
         }
-        own.into_iter().for_each(|(name, it)| uses.entry((name, node)).or_default().push(it));
+
+        for (name, used) in own {
+            uses.entry((name, node)).or_default().push(used);
+        }
     }
-    uses.retain(|(name, node), _| {
-        state.volumes().named(name).and_then(|volume| volume.state_on(*node))
-            != Some(CopyState::Kept)
-    });
-    uses
 }
 
 fn listed_uses<'a>(
@@ -301,19 +329,23 @@ fn listed_uses<'a>(
     slots: &BTreeMap<String, BTreeSet<u64>>,
 ) -> Vec<DataUse<'a>> {
     let mut uses = Vec::new();
-    for (owner, numbers) in
-        slots.iter().filter_map(|(service, numbers)| Some((state.service_named(service)?, numbers)))
-    {
-        let implied = numbers.is_empty().then_some(u64::from(!owner.current.spec.mode.is_global()));
+    for (owner, numbers) in slots {
+        let Some(owner) = state.service_named(owner) else { continue };
+
+        // A global service and a job are listed without slots.
+        let only_slot: u64 = if owner.current.spec.mode.is_global() { 0 } else { 1 };
+        let implied = numbers.is_empty().then_some(only_slot);
+
         for service in state.sidecars_of(&owner.current.spec).chain([owner]) {
             for slot in numbers.iter().copied().chain(implied) {
                 let user = DataUser { service, slot, node, task: None };
                 let all =
                     service.active_specs().flat_map(|stored| user.uses(state, stored.template));
-                uses.extend(all.filter(|(own, _)| own == name).map(|(_, it)| it));
+                uses.extend(all.filter(|(own, _)| own == name).map(|(_, used)| used));
             }
         }
     }
+
     uses
 }
 
@@ -338,6 +370,7 @@ impl<'a> DataUser<'a> {
                 resolve_name(&format!("{{{{{field}}}}}"), Some(self.service.id), service, self.slot)
             }
         });
+
         let copy =
             name.as_ref().and_then(|name| state.volumes().named(name)?.copies.get(&self.node));
         let has = |label| declares(self.labels(), label, mount);
@@ -345,6 +378,7 @@ impl<'a> DataUser<'a> {
             _ if has(EXCLUDE_LABEL) => Some(CoverageGap::Excluded),
             _ if has(DISPOSABLE_LABEL) && !has(INCLUDE_LABEL) => Some(CoverageGap::Disposable),
             Storage::Bind if mount.read_only && !has(INCLUDE_LABEL) => return None,
+            // No label gives the next four cases a backup.
             Storage::Network => Some(CoverageGap::Network),
             Storage::Anonymous => Some(CoverageGap::Anonymous),
             _ if name.is_none() => Some(CoverageGap::Template),
@@ -353,8 +387,10 @@ impl<'a> DataUser<'a> {
             }
             _ if has(INCLUDE_LABEL) => None,
             Storage::Bind => Some(CoverageGap::Bind),
-            _ => has(SHARED_LABEL).then_some(CoverageGap::Shared),
+            _ if has(SHARED_LABEL) => Some(CoverageGap::Shared),
+            _ => None,
         };
+
         let name = if source.is_empty() {
             format!("{service}:{}", mount.target)
         } else {
@@ -379,9 +415,12 @@ impl<'a> DataUser<'a> {
 impl<'a> DataUse<'a> {
     /// A reader must not decide what the backup of a writer's data contains.
     fn dump(&self, state: &State) -> Option<DumpCommand> {
-        let (_, command) = dump_label(self.user.labels())
-            .filter(|(target, _)| *target == Path::new(self.target) && !self.is_reader)?;
+        let (target, command) = dump_label(self.user.labels())?;
+        if self.is_reader || target != Path::new(self.target) {
+            return None;
+        }
         let task = self.user.task.filter(|task| task.status.state == TaskState::Running)?;
+
         let dump = DumpCommand {
             task: task.id,
             command: command.to_owned(),
@@ -412,13 +451,15 @@ impl<'a> DataUse<'a> {
 
 /// One user that wants a backup suffices. A reader does not overrule the labels of all writers.
 fn common_gap(uses: &[DataUse<'_>]) -> Option<CoverageGap> {
-    let least = |has_readers: bool| {
-        uses.iter().filter(|it| has_readers || !it.is_reader).map(|it| it.gap).min()
-    };
-    least(false)
-        .filter(|gap| *gap != Some(CoverageGap::Bind))
-        .or_else(|| least(true))
-        .unwrap_or(Some(CoverageGap::Unused))
+    // A use that wants a backup has the gap `None`, which is the minimum.
+    let of_writers = uses.iter().filter(|used| !used.is_reader).map(|used| used.gap).min();
+    let of_all = uses.iter().map(|used| used.gap).min();
+
+    match of_writers {
+        // The data has no writer, or one that binds it without a label. The readers then count.
+        None | Some(Some(CoverageGap::Bind)) => of_all.unwrap_or(Some(CoverageGap::Unused)),
+        Some(gap) => gap,
+    }
 }
 
 /// A label speaks for its stack, so a stack without one adds `None`. A reader outside the stack
@@ -446,6 +487,7 @@ fn label_values<'a>(
 fn locate(state: &State, name: String, node: NodeId, uses: &[DataUse<'_>]) -> DataLocation {
     let volume = state.volumes().named(&name);
     let stack = owning_stack(state, &name, uses);
+
     let mut slots = BTreeMap::<_, BTreeSet<_>>::new();
     for DataUse { user, .. } in uses {
         let spec = &user.owner(state).current.spec;
@@ -453,9 +495,11 @@ fn locate(state: &State, name: String, node: NodeId, uses: &[DataUse<'_>]) -> Da
             user.slot > 0 && !spec.mode.is_job() && user.task.is_none_or(|task| !task.canary);
         slots.entry(spec.name.clone()).or_default().extend(lasts.then_some(user.slot));
     }
-    let copy =
-        volume.and_then(|volume| volume.copies.get(&node)).filter(|_| state.node(node).is_none());
-    let hostname = copy.map_or_else(|| state.hostname(node), |copy| copy.hostname.clone());
+
+    let hostname = match volume.and_then(|volume| volume.copies.get(&node)) {
+        Some(copy) if state.node(node).is_none() => copy.hostname.clone(),
+        _ => state.hostname(node),
+    };
     DataLocation { name, stack, node, hostname, slots }
 }
 
@@ -477,9 +521,11 @@ impl<'a> Groups<'a> {
     fn add(&mut self, slots: impl Iterator<Item = (&'a str, u64, NodeId)>) {
         let index = self.parents.len();
         self.parents.push(index);
+
         for slot in slots {
             let first = *self.first_of_slot.entry(slot).or_insert(index);
-            let [own, other] = [index, first].map(|member| self.root(member));
+            let own = self.root(index);
+            let other = self.root(first);
             self.parents[own.max(other)] = own.min(other);
         }
     }

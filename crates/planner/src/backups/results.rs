@@ -40,27 +40,28 @@ pub fn record_step(
     outcome: &Result<StepOutput, String>,
     now: Timestamp,
 ) -> Vec<Change> {
-    let Some(settings) = state.backups().settings().filter(|_| step.is_current(state)) else {
+    let Some(settings) = state.backups().settings() else { return Vec::new() };
+    if !step.is_current(state) {
         return Vec::new();
-    };
+    }
+
     let mut sources = SourceDrafts::new(state);
     let answered_runs = if step.is_interim { &[] } else { step.runs.as_slice() };
     let mut runs = Vec::from_iter(
         answered_runs.iter().filter_map(|id| state.backups().run(*id)).map(|run| (**run).clone()),
     );
+
     let mut saved = Vec::new();
     for (index, before) in step.sources.iter().enumerate() {
         let Some(source) = sources.edit(before.id) else { continue };
         let outcome = outcome.as_ref().map_err(|error| printable(error));
+
         let result = match &step.action {
             StepAction::Verify(part) => record_verification(source, *part, outcome, now),
             StepAction::Prune => record_prune(state, source, before, outcome, now),
             StepAction::Measure => {
-                record_measurement(
-                    source,
-                    outcome.as_ref().ok().map(|output| output.stored_bytes),
-                    now,
-                );
+                let bytes = outcome.as_ref().ok().map(|output| output.stored_bytes);
+                record_measurement(source, bytes, now);
                 outcome.map(drop)
             }
             _ => {
@@ -70,20 +71,27 @@ pub fn record_step(
                 }
 
                 let result = outcome.and_then(|output| record_snapshot(source, output, index, now));
-                saved.extend(result.is_ok().then_some(index));
+                if result.is_ok() {
+                    saved.push(index);
+                }
+
                 source.skips_retry = !runs.is_empty()
                     && runs.iter().all(|run| matches!(run.requester, Requester::Limited { .. }));
                 record_attempt(&mut source.last_backup, result, now)
             }
         };
+
         for run in &mut runs {
             run.results.insert(before.id, Some(result.clone()));
         }
     }
+
     apply_retention(state, &mut sources, settings, step, &saved);
+
     let mut changes = Vec::from_iter(runs.into_iter().map(put_run));
-    if let (StepAction::SaveState, Ok(output), Some(cluster)) =
-        (&step.action, outcome, state.cluster())
+    if step.action == StepAction::SaveState
+        && let Ok(output) = outcome
+        && let Some(cluster) = state.cluster()
     {
         release_expired(&mut sources, &output.saved_records);
         changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
@@ -91,6 +99,7 @@ pub fn record_step(
             ..(**cluster).clone()
         }))));
     }
+
     changes.extend(sources.changes());
     changes
 }
@@ -151,14 +160,15 @@ fn release_expired(sources: &mut SourceDrafts<'_>, saved: &BackupTables) {
     for source in
         sources.all.values_mut().filter(|source| source.expired.is_some()).map(Arc::make_mut)
     {
-        let before =
-            saved.source(source.id).filter(|_| source.subject != swarm_state::BackupSubject::State);
+        let is_state = source.subject == swarm_state::BackupSubject::State;
+        let before = if is_state { None } else { saved.source(source.id) };
         let is_named = |id: &String| {
             before.is_some_and(|before| before.snapshots.iter().any(|snapshot| snapshot.id == *id))
         };
+
         let (named, released): (BTreeSet<_>, BTreeSet<_>) =
             source.expired.take().into_iter().flatten().partition(is_named);
-        source.expired = Some(named).filter(|named| !named.is_empty());
+        source.expired = if named.is_empty() { None } else { Some(named) };
         source.deletable.get_or_insert_default().extend(released);
     }
 }
@@ -202,11 +212,13 @@ fn record_prune(
             source
                 .snapshots
                 .retain(|own| output.snapshots.iter().any(|listed| listed.id == own.id));
-            remaining
-                .retain(|id| before.deletable.as_ref().is_none_or(|deleted| !deleted.contains(id)));
+            if let Some(deleted) = &before.deletable {
+                remaining.retain(|id| !deleted.contains(id));
+            }
         }
         result
     });
+
     if !remaining.is_empty() {
         source.expired.get_or_insert_default().extend(remaining);
     }
@@ -216,9 +228,13 @@ fn record_prune(
 fn require_listed(source: &BackupSource, listed: &[BackupSnapshot]) -> Result<(), String> {
     let missing =
         source.snapshots.iter().rfind(|own| listed.iter().all(|other| other.id != own.id));
-    missing.map_or(Ok(()), |snapshot| {
-        Err(format!("the snapshot of {} is missing in the target", snapshot.time))
-    })
+
+    match missing {
+        Some(snapshot) => {
+            Err(format!("the snapshot of {} is missing in the target", snapshot.time))
+        }
+        None => Ok(()),
+    }
 }
 
 fn record_attempt(
@@ -226,10 +242,11 @@ fn record_attempt(
     result: Result<(), String>,
     now: Timestamp,
 ) -> Result<(), String> {
-    let (since, count) = last
-        .take()
-        .and_then(|attempt| attempt.failure)
-        .map_or((now, 0), |failure| (failure.since, failure.count));
+    let (since, count) = match last.take().and_then(|attempt| attempt.failure) {
+        Some(earlier) => (earlier.since, earlier.count),
+        None => (now, 0),
+    };
+
     let failure = result.clone().err().map(|error| BackupFailure {
         since,
         count: count.saturating_add(1),

@@ -16,19 +16,22 @@ const UNRECORDED_AGE_MIN: Duration = Duration::from_secs(24 * 3600);
 
 /// Holds the earlier snapshots if the new one is much smaller.
 pub(super) fn add_snapshot(source: &mut BackupSource, mut new: BackupSnapshot) {
+    // A hold ends once the data has nearly its former size again.
     for snapshot in &mut source.snapshots {
         snapshot.held_below_bytes.take_if(|bytes| new.bytes >= *bytes);
     }
+
     let held =
         source.snapshots.iter().filter(|snapshot| snapshot.held_below_bytes.is_some()).count();
     if source.location().is_some()
         && held <= KEPT_SNAPSHOTS_MAX
-        && let Some(bytes) =
-            source.snapshots.last().filter(|last| has_shrunk(last, &new)).map(|last| last.bytes)
+        && let Some(last) = source.snapshots.last()
+        && has_shrunk(last, &new)
     {
-        source.snapshots.iter_mut().for_each(|snapshot| {
-            snapshot.held_below_bytes = snapshot.held_below_bytes.or(Some(bytes - bytes / 10))
-        });
+        let recovered_bytes = last.bytes - last.bytes / 10;
+        for snapshot in &mut source.snapshots {
+            snapshot.held_below_bytes.get_or_insert(recovered_bytes);
+        }
     }
 
     // A backup of unchanged images confirms the last snapshot, which keeps its date.
@@ -55,8 +58,9 @@ pub(super) fn expire_snapshots(
 }
 
 fn has_shrunk(last: &BackupSnapshot, new: &BackupSnapshot) -> bool {
-    new.bytes == 0 && last.bytes > 0
-        || last.bytes >= SHRINK_BYTES_MIN && new.bytes < last.bytes / SHRINK_FACTOR
+    let is_emptied = new.bytes == 0 && last.bytes > 0;
+    let is_much_smaller = last.bytes >= SHRINK_BYTES_MIN && new.bytes < last.bytes / SHRINK_FACTOR;
+    is_emptied || is_much_smaller
 }
 
 /// Chooses from the snapshots that the repository lists.

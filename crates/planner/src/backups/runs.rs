@@ -41,15 +41,13 @@ pub fn plan_backups(
 
     let mut sources = SourceDrafts::new(state);
     sources.reconcile(coverage, now, ids);
-    for source in sources
-        .all
-        .values_mut()
-        .filter(|source| has_outdated_dates(settings, source))
-        .take(DATED_SOURCES_PER_PASS_MAX)
-    {
+
+    let outdated = sources.all.values_mut().filter(|source| has_outdated_dates(settings, source));
+    for source in outdated.take(DATED_SOURCES_PER_PASS_MAX) {
         let data = coverage.data_of(source);
         update_dates(state, settings, data, Arc::make_mut(source));
     }
+
     plan.next_due_at = plan_cleanups(&mut sources, now);
     plan.changes.extend(sources.changes());
 
@@ -151,6 +149,7 @@ pub(super) fn with_companions(
     let is_member = |source: &BackupSource| {
         source.location().is_none() || group_of(source).is_some_and(|group| groups.contains(&group))
     };
+
     sources
         .all
         .values()
@@ -194,8 +193,10 @@ pub(super) fn cancel_runs(state: &State, reason: &str, now: Timestamp) -> Vec<Ch
 fn end_runs(state: &State, now: Timestamp) -> Vec<Change> {
     let backups = state.backups();
     let mut changes = Vec::new();
+
     for run in backups.active_runs() {
         let mut next = (**run).clone();
+
         // The removal of a service during a run is no failure.
         let is_needed = |id| {
             backups
@@ -203,28 +204,28 @@ fn end_runs(state: &State, now: Timestamp) -> Vec<Change> {
                 .is_some_and(|source| !source.is_retired || run.kind != BackupRunKind::Backup)
         };
         next.results.retain(|id, result| result.is_some() || is_needed(*id));
+
         let awaits_prune = || {
             run.results
                 .keys()
                 .filter_map(|id| backups.source(*id))
                 .any(|source| is_prune_due(state, source))
         };
-        if next.pending_sources().next().is_none()
-            && (run.kind != BackupRunKind::Backup || !awaits_prune())
-        {
+        let has_all_results = next.pending_sources().next().is_none();
+        if has_all_results && (run.kind != BackupRunKind::Backup || !awaits_prune()) {
             next.ended_at = Some(now);
         }
+
         if next != **run {
             changes.push(put_run(next));
         }
     }
+
     let mut ended = Vec::from_iter(backups.runs().filter(|run| run.ended_at.is_some()));
     ended.sort_by_key(|run| Reverse(run.version));
-    changes.extend(
-        ended
-            .into_iter()
-            .skip(ENDED_RUNS_MAX)
-            .map(|run| Change::delete(&Object::BackupRun(Arc::clone(run)))),
-    );
+    for run in ended.into_iter().skip(ENDED_RUNS_MAX) {
+        changes.push(Change::delete(&Object::BackupRun(Arc::clone(run))));
+    }
+
     changes
 }

@@ -43,6 +43,7 @@ pub fn next_backup_at(
     if source.skips_retry {
         return Some(regular);
     }
+
     Some(last.and_then(retry_at).map_or(regular, |retry| retry.min(regular)))
 }
 
@@ -60,25 +61,32 @@ pub fn overdue_since(
         .filter(|attempt| attempt.failure.is_none())
         .map(|attempt| attempt.ended_at);
     let success = success.or(source.snapshots.last().map(|snapshot| snapshot.time));
-    Some(occurrence_after(state, coverage, source, success, now)?.after(OVERDUE_AFTER))
-        .filter(|since| *since <= now)
+
+    let due_at = occurrence_after(state, coverage, source, success, now)?;
+    let since = due_at.after(OVERDUE_AFTER);
+    (since <= now).then_some(since)
 }
 
 pub(super) fn next_verification_at(source: &BackupSource, now: Timestamp) -> Option<Timestamp> {
-    source.snapshots.first()?;
+    if source.snapshots.is_empty() {
+        return None;
+    }
+
     let last = source.last_verification.as_ref();
     let since = last.map_or(source.created_at, |attempt| attempt.ended_at);
     let is_requested =
         source.next_part.is_none() && last.is_none_or(|attempt| attempt.failure.is_none());
-    Some(if is_requested || since.since(now) > SKEW_MAX {
-        now
-    } else {
-        last.and_then(retry_at).unwrap_or(since.after(VERIFICATION_PERIOD))
-    })
+    let is_from_faster_clock = since.since(now) > SKEW_MAX;
+    if is_requested || is_from_faster_clock {
+        return Some(now);
+    }
+
+    Some(last.and_then(retry_at).unwrap_or(since.after(VERIFICATION_PERIOD)))
 }
 
 fn retry_at(attempt: &BackupAttempt) -> Option<Timestamp> {
-    let delay = RETRY_DELAYS.get(attempt.failure.as_ref()?.count.checked_sub(1)? as usize)?;
+    let earlier_failures = attempt.failure.as_ref()?.count.checked_sub(1)?;
+    let delay = RETRY_DELAYS.get(earlier_failures as usize)?;
     Some(attempt.ended_at.after(*delay))
 }
 
@@ -90,12 +98,16 @@ fn occurrence_after(
     last: Option<Timestamp>,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let settings =
-        active_settings(state).filter(|_| !source.is_retired && !awaits_recovery(state, source))?;
+    let settings = active_settings(state)?;
+    if source.is_retired || awaits_recovery(state, source) {
+        return None;
+    }
+
     let starts = [last, Some(source.created_at), settings.enabled_at].into_iter().flatten();
     let Some(since) = starts.filter(|time| time.since(now) <= SKEW_MAX).max() else {
         return Some(now);
     };
+
     SourceSchedule::new(settings, coverage.data_of(source)).first_after(since)
 }
 

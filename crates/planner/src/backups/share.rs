@@ -167,7 +167,8 @@ pub fn find_spare_shares(
         };
 
         let refusal = format!(
-            "the backups of stack {stack} would exceed its quota of {} MiB; an admin raises it with `swarm stack quota {stack} \
+            "the backups of stack {stack} would exceed its quota of {} MiB; \
+             an admin raises it with `swarm stack quota {stack} \
              --backup-bytes SIZE`",
             limit_bytes >> 20
         );
@@ -190,12 +191,14 @@ fn check_source_count(state: &State, source: &BackupSource) -> Result<(), String
     }
 
     let stack = &policy.name;
-    if sources_of_stack(state, stack).filter(|other| other.is_retired).count() < RETIRED_SOURCES_MAX
-    {
+    let retired = sources_of_stack(state, stack).filter(|other| other.is_retired).count();
+    if retired < RETIRED_SOURCES_MAX {
         return Ok(());
     }
+
     Err(format!(
-        "stack {stack} has backups of {RETIRED_SOURCES_MAX} retired volumes, so a new volume gets none: see `swarm backup ls`"
+        "stack {stack} has backups of {RETIRED_SOURCES_MAX} retired volumes, \
+         so a new volume gets none: see `swarm backup ls`"
     ))
 }
 

@@ -41,6 +41,7 @@ impl<'a> SourceDrafts<'a> {
             .cloned()
             .map(Object::BackupSource)
             .map(Change::update);
+
         let removed = stored.sources().filter(|source| !self.all.contains_key(&source.id));
         puts.chain(removed.map(|source| Change::delete(&Object::BackupSource(Arc::clone(source)))))
             .collect()
@@ -56,15 +57,19 @@ impl<'a> SourceDrafts<'a> {
     ) {
         let mut missing = vec![BackupSubject::State, BackupSubject::Images];
         missing.retain(|subject| self.all.values().all(|source| source.subject != *subject));
+
         let mut unmatched = BTreeMap::<String, Vec<Arc<BackupSource>>>::new();
         for source in self.all.values().filter(|source| source.location().is_some()) {
             unmatched.entry(source.name().to_owned()).or_default().push(Arc::clone(source));
         }
+
         for copies in coverage.covered.chunk_by(|a, b| a.location.name == b.location.name) {
+            // Under each rule, a copy prefers a source that is not retired, and then the newest.
             let sources = unmatched.entry(copies[0].location.name.clone()).or_default();
             sources.sort_by_key(|source| {
                 (source.is_retired, Reverse(source.snapshots.last().map(|snapshot| snapshot.time)))
             });
+
             let mut open = Vec::from_iter(copies);
             for rule in MATCH_RULES {
                 open.retain(|data| {
@@ -78,18 +83,22 @@ impl<'a> SourceDrafts<'a> {
                     false
                 });
             }
+
             missing.extend(open.into_iter().map(|data| BackupSubject::Data(data.location.clone())));
         }
+
         for source in unmatched.into_values().flatten().filter(|source| !source.is_retired) {
             self.all.insert(
                 source.id,
                 Arc::new(BackupSource { is_retired: true, ..(*source).clone() }),
             );
         }
+
         for subject in missing {
             let id = BackupSourceId::from_random(ids.random());
             self.all.insert(id, Arc::new(BackupSource::new(id, subject, now)));
         }
+
         self.bound_retired();
     }
 
@@ -98,6 +107,7 @@ impl<'a> SourceDrafts<'a> {
             stack: source.stack().unwrap_or_default().to_owned(),
             ..data.location.clone()
         });
+
         if source.is_retired || source.subject != subject {
             self.all.insert(
                 source.id,
@@ -146,12 +156,15 @@ impl<'a> SourceDrafts<'a> {
 /// Each rule tells whether a source, with its last location, belongs to a copy of the same name. An
 /// earlier rule chooses first.
 const MATCH_RULES: [fn(&BackupSource, &DataLocation, &DataLocation) -> bool; 3] = [
+    // The data is still on its node.
     |source, old, new| !source.is_retired && old.node == new.node,
+    // A slot has its data on another node by now.
     |_, old, new| {
         old.slots.iter().any(|(service, slots)| {
             new.slots.get(service).is_some_and(|own| !own.is_disjoint(slots))
         })
     },
+    // The data of a retired source is covered again.
     |_, old, new| old.node == new.node,
 ];
 
@@ -159,12 +172,17 @@ const MATCH_RULES: [fn(&BackupSource, &DataLocation, &DataLocation) -> bool; 3] 
 /// on `to` retires.
 #[must_use]
 pub fn follow_data(state: &State, name: &str, from: NodeId, to: NodeId) -> Vec<Change> {
+    if from == to {
+        return Vec::new();
+    }
+
     let on =
         |node| state.backups().sources_of(name).filter(move |(_, location)| location.node == node);
     let newest = on(from).max_by_key(|(source, _)| {
         (!source.is_retired, source.snapshots.last().map(|snapshot| snapshot.time))
     });
-    let Some((source, location)) = newest.filter(|_| from != to) else { return Vec::new() };
+    let Some((source, location)) = newest else { return Vec::new() };
+
     let subject = BackupSubject::Data(DataLocation {
         node: to,
         hostname: state.hostname(to),

@@ -104,11 +104,13 @@ impl BackupStep {
     }
 
     pub(super) fn has_dump(&self) -> bool {
-        matches!(&self.action, StepAction::SaveData(_, data) if data.iter().any(|data| data.dump.is_some()))
+        let StepAction::SaveData(_, data) = &self.action else { return false };
+        data.iter().any(|data| data.dump.is_some())
     }
 
     pub(super) fn has_frozen_copy(&self) -> bool {
-        matches!(&self.action, StepAction::SaveData(_, data) if data.iter().any(|data| data.dump.is_none()))
+        let StepAction::SaveData(_, data) = &self.action else { return false };
+        data.iter().any(|data| data.dump.is_none())
     }
 }
 
@@ -277,6 +279,7 @@ pub(super) fn is_prune_due(state: &State, source: &BackupSource) -> bool {
         .active_moves()
         .flat_map(|moving| &moving.restore)
         .flat_map(|restore| restore.snapshots.values());
+
     source.deletable.is_some()
         && active_settings(state).is_some()
         && !awaits_recovery(state, source)
@@ -292,6 +295,7 @@ fn open_steps(
     let mut steps = Vec::new();
     let mut groups = BTreeMap::<usize, (Vec<Arc<BackupSource>>, Vec<CoveredData>)>::new();
     let mut waiting = BTreeSet::new();
+
     for source in run.pending_sources().filter_map(|id| state.backups().source(id)) {
         let action = match (run.kind, &source.subject) {
             (BackupRunKind::Verification, _) => StepAction::Verify(None),
@@ -300,26 +304,31 @@ fn open_steps(
             (BackupRunKind::Backup, BackupSubject::State | BackupSubject::Images) => continue,
             (BackupRunKind::Backup, BackupSubject::Data(location)) => {
                 let Some(data) = coverage.data_of(source) else { continue };
-                let delay = find_delay(state, location);
-                let Some(reason) =
-                    find_obstacle(state, source, location).or(delay.clone().filter(|_| !may_wait))
-                else {
-                    waiting.extend(delay.map(|_| data.group));
-                    groups
-                        .entry(data.group)
-                        .or_default()
-                        .extend([(Arc::clone(source), data.clone())]);
-                    continue;
-                };
-                StepAction::Fail(reason)
+                match (find_obstacle(state, source, location), find_delay(state, location)) {
+                    (Some(obstacle), _) => StepAction::Fail(obstacle),
+                    (None, Some(delay)) if !may_wait => StepAction::Fail(delay),
+                    // The data that is frozen together waits together.
+                    (None, Some(_)) => {
+                        waiting.insert(data.group);
+                        continue;
+                    }
+                    (None, None) => {
+                        let (sources, covered) = groups.entry(data.group).or_default();
+                        sources.push(Arc::clone(source));
+                        covered.push(data.clone());
+                        continue;
+                    }
+                }
             }
         };
         steps.push(BackupStep::new(vec![run.id], source, action));
     }
+
     for (_, (sources, data)) in groups.into_iter().filter(|(group, _)| !waiting.contains(group)) {
         let action = StepAction::SaveData(data[0].location.node, data);
         steps.push(BackupStep { runs: vec![run.id], sources, action, is_interim: false });
     }
+
     steps
 }
 
@@ -328,18 +337,17 @@ fn find_obstacle(
     source: &BackupSource,
     DataLocation { name, node, hostname, .. }: &DataLocation,
 ) -> Option<String> {
+    if awaits_recovery(state, source) {
+        return Some("the data is not restored yet".to_owned());
+    }
+
     match state.node(*node).map(|node| node.api.status.state) {
-        _ if awaits_recovery(state, source) => Some("the data is not restored yet".to_owned()),
         None => Some(format!("node {hostname} was removed")),
         Some(NodeState::Down) => Some(format!("node {hostname} is down")),
-        Some(_) => state
-            .volumes()
-            .named(name)?
-            .copies
-            .get(node)?
-            .condition
-            .explain(name, hostname)
-            .map(|(cause, _)| cause),
+        Some(_) => {
+            let copy = state.volumes().named(name)?.copies.get(node)?;
+            copy.condition.explain(name, hostname).map(|(cause, _)| cause)
+        }
     }
 }
 
@@ -350,6 +358,9 @@ fn find_delay(
     if state.volumes().named(name).is_some_and(|volume| volume.move_id.is_some()) {
         return Some("a move or a restore of the data has not ended".to_owned());
     }
-    (state.node(*node)?.api.status.state != NodeState::Ready)
-        .then(|| format!("node {hostname} is not connected"))
+
+    match state.node(*node)?.api.status.state {
+        NodeState::Ready => None,
+        _ => Some(format!("node {hostname} is not connected")),
+    }
 }

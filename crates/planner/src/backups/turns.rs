@@ -135,10 +135,8 @@ impl<'a> Turns<'a> {
 
             // A new source counts too, so that a stack cannot get ahead by replacing its volumes.
             turns.record_turn(&location.stack, source.created_at);
-            for attempt in [&source.last_backup, &source.last_verification, &source.last_prune]
-                .into_iter()
-                .flatten()
-            {
+            let attempts = [&source.last_backup, &source.last_verification, &source.last_prune];
+            for attempt in attempts.into_iter().flatten() {
                 turns.record_turn(&location.stack, attempt.ended_at);
             }
         }
@@ -172,10 +170,8 @@ impl<'a> Turns<'a> {
             return false;
         }
 
-        if list_limited_stacks(self.state, step)
-            .into_iter()
-            .any(|stack| self.busy_shares.contains(stack))
-        {
+        let limited_stacks = list_limited_stacks(self.state, step);
+        if limited_stacks.into_iter().any(|stack| self.busy_shares.contains(stack)) {
             return false;
         }
 
@@ -194,13 +190,15 @@ impl<'a> Turns<'a> {
 
         let stack = stack_of_step(step);
         let group = self.group_of(stack);
-        let limits = lane.limits();
+        let in_turn = others.iter().filter(|other| other.is_in_turn).count();
+        let of_group = others.iter().filter(|other| self.group_of(&other.stack) == group).count();
+        let of_stack = others.iter().filter(|other| other.stack == stack).count();
 
+        let limits = lane.limits();
         others.len() < limits.total
-            && others.iter().filter(|other| other.is_in_turn).count() < limits.in_turn
-            && others.iter().filter(|other| self.group_of(&other.stack) == group).count()
-                < limits.per_group
-            && others.iter().filter(|other| other.stack == stack).count() < limits.per_stack
+            && in_turn < limits.in_turn
+            && of_group < limits.per_group
+            && of_stack < limits.per_stack
     }
 
     fn rank(&self, step: &BackupStep) -> (Option<Timestamp>, Option<Timestamp>) {

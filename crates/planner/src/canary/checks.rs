@@ -13,19 +13,23 @@ pub enum CanaryError {
     #[error("a canary needs a replicated service: remove the label swarm.canary")]
     Mode,
     #[error(
-        "a canary cannot run beside the writable local mount {0}: it would start empty, or be a second writer; remove the label swarm.canary"
+        "a canary cannot run beside the writable local mount {0}: it would start empty, or be a \
+         second writer; remove the label swarm.canary"
     )]
     LocalMount(String),
     #[error(
-        "a canary cannot run beside a port in host mode: publish it in ingress mode, or remove the label swarm.canary"
+        "a canary cannot run beside a port in host mode: publish it in ingress mode, or remove the \
+         label swarm.canary"
     )]
     HostPort,
     #[error(
-        "a canary cannot change the published ports or leave a network, because the old tasks need them; deploy this change with swarm.canary=0"
+        "a canary cannot change the published ports or leave a network, because the old tasks need \
+         them; deploy this change with swarm.canary=0"
     )]
     Endpoint,
     #[error(
-        "a canary would keep starting tasks of a spec that only an admin may deploy; deploy this change with swarm.canary=0"
+        "a canary would keep starting tasks of a spec that only an admin may deploy; deploy this \
+         change with swarm.canary=0"
     )]
     Privileged,
     #[error("service {0} has no canary")]
@@ -39,6 +43,7 @@ pub fn check_canary_spec(spec: &ServiceSpec) -> Result<(), CanaryError> {
     if CanaryPolicy::of(spec).count == 0 {
         return Ok(());
     }
+
     if spec.mode.replicated.is_none() {
         return Err(CanaryError::Mode);
     }
@@ -58,13 +63,12 @@ pub fn check_canary_sidecars(state: &State, spec: &ServiceSpec) -> Result<(), Ca
         }
         _ => Ok(()),
     };
+    let Err(error) = check(spec) else { return Ok(()) };
+
     let stored = state.service_named(&spec.name).map(|service| &*service.current.spec);
-    check(spec).or_else(|error| {
-        stored
-            .filter(|old| old.task_template == spec.task_template && check(old).is_err())
-            .map(drop)
-            .ok_or(error)
-    })
+    let is_stored_pair =
+        stored.is_some_and(|old| old.task_template == spec.task_template && check(old).is_err());
+    if is_stored_pair { Ok(()) } else { Err(error) }
 }
 
 fn check_claims(spec: &ServiceSpec) -> Result<(), CanaryError> {
@@ -77,7 +81,9 @@ fn check_claims(spec: &ServiceSpec) -> Result<(), CanaryError> {
 /// tasks of both versions.
 pub fn check_canary_update(service: &Service) -> Result<(), CanaryError> {
     let Some(stable) = service.stable() else { return Ok(()) };
-    let [old, new] = [stable, &service.current].map(|stored| canonical_spec(&stored.spec));
+    let old = canonical_spec(&stable.spec);
+    let new = canonical_spec(&service.current.spec);
+
     let keeps_networks = old
         .task_template
         .networks

@@ -18,9 +18,11 @@ pub(crate) const ROLLED_BACK: &str = "canary rolled back";
 pub(crate) fn continue_or_start_canary(old: &Service, updated: &mut Service, now: Timestamp) {
     let spec = &updated.current.spec;
     let has_label = CanaryPolicy::of(spec).count > 0 && check_canary_spec(spec).is_ok();
-    if old.canary.is_none() && !(has_label && replicas(old) > 0 && replicas(updated) > 0) {
+    let may_start = has_label && replicas(old) > 0 && replicas(updated) > 0;
+    if old.canary.is_none() && !may_start {
         return;
     }
+
     let template = |stored: &StoredSpec| {
         new_template(old.id, &stored.spec, &stored.payload_versions, &mut || [0; 16])
     };
@@ -28,20 +30,21 @@ pub(crate) fn continue_or_start_canary(old: &Service, updated: &mut Service, now
     let desired = template(&updated.current);
     let mut restarted = template(&stable);
     restarted.template.force_update = desired.template.force_update;
-    updated.canary =
-        (has_label && SpecDiff::of(&restarted, &desired) == SpecDiff::Different).then(|| match old
-            .canary
-        {
+
+    let needs_canary = has_label && SpecDiff::of(&restarted, &desired) == SpecDiff::Different;
+    updated.canary = match old.canary {
+        _ if !needs_canary => None,
+        // The tasks of the running canary stay, for example when the service is scaled.
+        Some(canary) if SpecDiff::of(&template(&old.current), &desired) != SpecDiff::Different => {
             Some(canary)
-                if SpecDiff::of(&template(&old.current), &desired) != SpecDiff::Different =>
-            {
-                canary
-            }
-            Some(canary) => {
-                Canary { started: now.max(canary.started.after(Duration::from_nanos(1))) }
-            }
-            None => Canary { started: now },
-        });
+        }
+        // Another spec replaces the one that the canary tested.
+        Some(canary) => {
+            Some(Canary { started: now.max(canary.started.after(Duration::from_nanos(1))) })
+        }
+        None => Some(Canary { started: now }),
+    };
+
     if old.canary.is_some() || updated.canary.is_some() {
         Arc::make_mut(&mut stable.spec).mode = spec.mode.clone();
         updated.previous = Some(stable);
@@ -60,6 +63,7 @@ pub fn promote_canary(
     if service.canary.is_none() {
         return Err(CanaryError::Absent(service.current.spec.name.clone()));
     }
+
     // A task in a crash loop runs for a moment after each restart.
     let is_steady = |task: &&Task| {
         task.failures.is_empty()
@@ -70,6 +74,7 @@ pub fn promote_canary(
     if running < desired {
         return Err(CanaryError::NotRunning { running, desired });
     }
+
     Ok(Change::update(Object::Service(Arc::new(promoted(service, now)))))
 }
 
@@ -84,7 +89,11 @@ pub(super) fn promoted(service: &Service, now: Timestamp) -> Service {
 
 /// Restores the stable spec. Like the rollback of a failed update, it leaves no previous spec.
 pub(crate) fn roll_back_canary(service: &mut Service, reason: &str, now: Timestamp) {
-    let Some(stable) = service.canary.take().and_then(|_| service.previous.take()) else { return };
+    if service.canary.take().is_none() {
+        return;
+    }
+    let Some(stable) = service.previous.take() else { return };
+
     service.endpoint = endpoint_after(&service.endpoint, &stable.spec);
     service.current = stable;
     service.spec_version = Version::default();

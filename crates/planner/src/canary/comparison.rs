@@ -36,12 +36,14 @@ pub(super) fn compare(proxies: &[CanaryCounts]) -> Comparison {
     let total = each().fold([Sample::default(); 2], |sum, one| {
         [0, 1].map(|group| sum[group].add(one[group], 1.0))
     });
+
     let without_one = each().map(|one| [0, 1].map(|group| total[group].add(one[group], -1.0)));
     let is_worse = |result: &Comparison| matches!(result, Comparison::Worse(_));
     // Among many proxies, chance makes some doubtful.
     let alone = each().map(compare_samples).filter(is_worse);
     let results: Vec<_> =
         std::iter::once(total).chain(without_one).map(compare_samples).chain(alone).collect();
+
     // The first result has the figures of all proxies.
     let worst = results
         .iter()
@@ -88,38 +90,37 @@ fn compare_samples([canary, stable]: [Sample; 2]) -> Comparison {
     let compare_counts = |what: &str, of_canary, of_stable, margin| {
         let figures = || {
             format!(
-                "{of_canary} of its {} requests {what}, against {of_stable} of {} for the old tasks",
+                "{of_canary} of its {} requests {what}, against {of_stable} of {} for the old \
+                 tasks",
                 canary.requests, stable.requests
             )
         };
+
         // Without requests of the stable tasks, a flawless sample of the same size takes their
         // place.
         let stable_total = if stable.requests > 0.0 { stable.requests } else { canary.requests };
-        match weigh_evidence(
-            Rate { bad: of_canary, total: canary.requests },
-            Rate { bad: of_stable, total: stable_total },
-            margin,
-        ) {
+        let canary_rate = Rate { bad: of_canary, total: canary.requests };
+        let stable_rate = Rate { bad: of_stable, total: stable_total };
+        match weigh_evidence(canary_rate, stable_rate, margin) {
             EVIDENCE_FOR_ROLLBACK.. => Comparison::Worse(figures()),
             EVIDENCE_FOR_DOUBT.. => Comparison::Doubtful(figures()),
             _ => Comparison::NoWorse,
         }
     };
+
     let by_failures = compare_counts("failed", canary.failed, stable.failed, FAILED_MARGIN);
+    if matches!(by_failures, Comparison::Worse(_)) {
+        return by_failures;
+    }
+
     let last = stable.slower_than.len() - 1;
     let usual =
         stable.slower_than.iter().position(|slower| *slower < stable.requests * (1.0 - USUAL_PART));
     let slow = usual.map_or(last, |usual| last.min(usual + 1));
     let what = format!("took over {} ms", ResponseCounts::LATENCY_BOUNDS_MS[slow]);
-    match by_failures {
-        Comparison::Worse(_) => by_failures,
-        _ => by_failures.max(compare_counts(
-            &what,
-            canary.slower_than[slow],
-            stable.slower_than[slow],
-            SLOW_MARGIN,
-        )),
-    }
+    let by_latency =
+        compare_counts(&what, canary.slower_than[slow], stable.slower_than[slow], SLOW_MARGIN);
+    by_failures.max(by_latency)
 }
 
 #[derive(Clone, Copy)]
@@ -146,6 +147,7 @@ fn weigh_evidence(canary: Rate, stable: Rate, margin: f64) -> f64 {
     {
         return 0.0;
     }
+
     let common = Rate { bad: canary.bad + stable.bad, total: canary.total + stable.total };
     canary.log_likelihood() + stable.log_likelihood() - common.log_likelihood()
 }

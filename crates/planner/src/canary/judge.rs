@@ -54,10 +54,16 @@ impl CanaryJudge {
             let Some(period) = canary_policy(service).and_then(|policy| policy.auto_after) else {
                 continue;
             };
+
+            // The period begins again whenever the set of healthy tasks changes.
             let tasks = healthy_tasks(state, service);
             let key = (service.id, tasks.iter().map(|task| task.id).collect());
-            let since = earlier.get(&key).copied().filter(|_| !tasks.is_empty()).unwrap_or(clock);
+            let since = match earlier.get(&key) {
+                Some(since) if !tasks.is_empty() => *since,
+                _ => clock,
+            };
             self.healthy_since.insert(key, since);
+
             let mut decision =
                 decide(period, clock.saturating_sub(since), traffic(service).as_deref());
             if matches!(decision, CanaryDecision::Promote)
@@ -65,6 +71,7 @@ impl CanaryJudge {
             {
                 decision = CanaryDecision::RollBack(refusal);
             }
+
             let decided = match decision {
                 CanaryDecision::Wait(_) => continue,
                 CanaryDecision::Promote => promoted(service, now),
@@ -75,6 +82,7 @@ impl CanaryJudge {
                     service
                 }
             };
+
             let guards =
                 tasks.iter().map(|task| Guard::At(Key::Task(task.id), task.version)).collect();
             batches.push(Batch {
@@ -83,6 +91,7 @@ impl CanaryJudge {
                 changes: vec![Change::update(Object::Service(Arc::new(decided)))],
             });
         }
+
         batches
     }
 }
@@ -97,6 +106,7 @@ pub(super) fn healthy_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a 
     let tasks: Vec<_> = canary_tasks(state, service)
         .filter(|task| is_running(task) && has_ready_node(task))
         .collect();
+
     if count_running_slots(tasks.iter().copied()) == canary_count(service) {
         tasks
     } else {
@@ -121,9 +131,11 @@ pub(super) fn decide(
         Comparison::Doubtful(figures) => Some(figures),
         Comparison::NoWorse => None,
     };
+
     let Some(overtime) = healthy_for.checked_sub(period) else {
         return CanaryDecision::Wait(format!("it must stay healthy for {period:?}"));
     };
+
     let covers_period = |report: &ProxyReport| {
         report.age <= overtime.min(REPORT_AGE_MAX)
             && report.counts.is_some_and(|counts| counts.counted_for >= period)
@@ -133,8 +145,10 @@ pub(super) fn decide(
             Some(report) => {
                 Some(format!("the proxy on {} has not reported the whole period", report.hostname))
             }
-            None => reports.is_empty().then(|| "no node runs a proxy".to_owned()),
+            None if reports.is_empty() => Some("no node runs a proxy".to_owned()),
+            None => None,
         });
+
     match missing.or(doubt) {
         None => CanaryDecision::Promote,
         Some(reason) if overtime >= period + EXTRA_TIME => CanaryDecision::RollBack(reason),

@@ -21,6 +21,7 @@ pub fn canary_status(
     traffic: Option<&[ProxyReport]>,
 ) -> Option<CanaryStatus> {
     let policy = canary_policy(service)?;
+
     let group =
         |stored: &StoredSpec, running, desired, select: fn(CanaryCounts) -> ResponseCounts| {
             let counts =
@@ -39,6 +40,7 @@ pub fn canary_status(
                 failed_requests: counts().map(|counts| u64::from(counts.failed)).sum(),
             }
         };
+
     let healthy_since =
         healthy_tasks(state, service).iter().filter_map(|task| task.running_since).max();
     let message = match (healthy_since, policy.auto_after) {
@@ -52,6 +54,11 @@ pub fn canary_status(
             CanaryDecision::Promote => "waits for the verdict".to_owned(),
         },
     };
+    let promotes_at = match (healthy_since, policy.auto_after) {
+        (Some(since), Some(period)) => Some(since.after(period)),
+        _ => None,
+    };
+
     let stable_tasks =
         state.tasks_of_service(service.id).map(|task| &**task).filter(|task| !task.canary);
     Some(CanaryStatus {
@@ -68,9 +75,7 @@ pub fn canary_status(
             |counts| counts.canary,
         ),
         share_percent: traffic.and(canary_share(service)),
-        promotes_at: healthy_since
-            .zip(policy.auto_after)
-            .map(|(since, period)| since.after(period)),
+        promotes_at,
         tasks: canary_tasks(state, service).map(|task| task.id).collect(),
         is_automatic: policy.auto_after.is_some(),
         message,

@@ -50,6 +50,7 @@ impl Calendar {
                 "more than {EXPRESSION_BYTES_MAX} characters, or one that is not ASCII"
             )));
         }
+
         let parser = CronParser::builder().year(Year::Disallowed);
         let wildcards: Vec<bool> =
             expression.split_whitespace().map(|field| field.starts_with('*')).collect();
@@ -62,15 +63,14 @@ impl Calendar {
             [_] if expression.contains('@') => parser,
             _ => return Err(ScheduleError::Expression("wrong number of fields".to_owned())),
         };
+
         let describe = |error: CronError| {
             ScheduleError::Expression(error.to_string().trim_end_matches('.').to_lowercase())
         };
         let cron = parser.build().parse(expression).map_err(describe)?;
-        Ok(Self {
-            cron,
-            zone: find_zone(timezone)
-                .ok_or_else(|| ScheduleError::Timezone(timezone.to_owned()))?,
-        })
+        let zone =
+            find_zone(timezone).ok_or_else(|| ScheduleError::Timezone(timezone.to_owned()))?;
+        Ok(Self { cron, zone })
     }
 
     /// Whether the schedule occurs in every cycle of years. Searches the last one that croner
@@ -152,18 +152,15 @@ impl CronDateTime for LocalTime {
                 .map(|at| self.moved_to(at.to_zoned(zone.clone())))
                 .or(Err(CronError::InvalidTime))
         };
+
         Ok(match zone.to_ambiguous_timestamp(time).offset() {
             AmbiguousOffset::Unambiguous { offset } => Resolution::Single(with(offset)?),
             AmbiguousOffset::Fold { before, after } => {
                 Resolution::Ambiguous(with(before)?, with(after)?)
             }
             AmbiguousOffset::Gap { .. } => {
-                self.gap_steps_left.set(
-                    self.gap_steps_left
-                        .get()
-                        .checked_sub(1)
-                        .ok_or(CronError::TimeSearchLimitExceeded)?,
-                );
+                let steps_left = self.gap_steps_left.get().checked_sub(1);
+                self.gap_steps_left.set(steps_left.ok_or(CronError::TimeSearchLimitExceeded)?);
                 Resolution::Gap
             }
         })

@@ -16,13 +16,15 @@ const RETRIES_MAX: u64 = 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
     #[error(
-        "invalid label swarm.schedule ({0}): expected minute, hour, day, month and weekday, such as \"30 2 * * *\", or @daily"
+        "invalid label swarm.schedule ({0}): expected minute, hour, day, month and weekday, such \
+         as \"30 2 * * *\", or @daily"
     )]
     Expression(String),
     #[error("the schedule {0:?} never occurs")]
     Never(String),
     #[error(
-        "unknown time zone {0:?} in the label swarm.schedule.timezone: expected a name such as Europe/Berlin"
+        "unknown time zone {0:?} in the label swarm.schedule.timezone: expected a name such as \
+         Europe/Berlin"
     )]
     Timezone(String),
     #[error("a schedule needs the mode replicated-job or global-job")]
@@ -30,7 +32,8 @@ pub enum ScheduleError {
     #[error("the label {0} needs the label swarm.schedule")]
     NoSchedule(&'static str),
     #[error(
-        "a job on a schedule has at most {COMPLETIONS_MAX} completions and {RETRIES_MAX} restart attempts"
+        "a job on a schedule has at most {COMPLETIONS_MAX} completions and {RETRIES_MAX} restart \
+         attempts"
     )]
     Size,
 }
@@ -46,13 +49,16 @@ pub fn check_schedule_spec(
     if is_scheduled(spec) && (completions > Some(COMPLETIONS_MAX) || retries > Some(RETRIES_MAX)) {
         return Err(ScheduleError::Size);
     }
-    if existing.is_some_and(|old| {
+
+    let keeps_labels = existing.is_some_and(|old| {
         SCHEDULE_LABELS
             .iter()
             .all(|name| old.current.spec.labels.get(*name) == spec.labels.get(*name))
-    }) {
+    });
+    if keeps_labels {
         return Ok(());
     }
+
     let Some(expression) = spec.labels.get(SCHEDULE_LABEL) else {
         let stray = SCHEDULE_LABELS.into_iter().find(|name| spec.labels.contains_key(*name));
         return stray.map_or(Ok(()), |name| Err(ScheduleError::NoSchedule(name)));
@@ -60,6 +66,7 @@ pub fn check_schedule_spec(
     if !is_scheduled(spec) {
         return Err(ScheduleError::Mode);
     }
+
     let calendar = Calendar::parse(expression, timezone_of(spec))?;
     if calendar.recurs() && calendar.first_after(now).is_some() {
         Ok(())

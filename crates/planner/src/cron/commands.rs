@@ -43,6 +43,7 @@ pub(crate) fn follow_spec(service: &mut Service, old: Option<&ServiceSpec>, now:
         None if is_scheduled(spec) => adopt_iteration(service, old, now),
         _ => return,
     };
+
     if old.map(timing_of) != Some(timing_of(spec)) {
         count_from(&mut schedule, now);
     }
@@ -52,7 +53,7 @@ pub(crate) fn follow_spec(service: &mut Service, old: Option<&ServiceSpec>, now:
 /// The current iteration of an ordinary job becomes a run, so that its tasks continue.
 fn adopt_iteration(service: &Service, old: Option<&ServiceSpec>, now: Timestamp) -> ScheduleState {
     let mut schedule = ScheduleState::default();
-    if let Some((job, old)) = service.job.zip(old) {
+    if let (Some(job), Some(old)) = (service.job, old) {
         schedule.last_number = job.job_iteration.index;
         // A job that is scaled to zero has no tasks to adopt.
         schedule.last_number =
@@ -82,6 +83,7 @@ pub fn suspend_job(service: &Service, suspends: bool, now: Timestamp) -> Result<
     if !suspends && SchedulePolicy::of(spec).is_suspended {
         return Err(RunError::SuspendedByLabel(spec.name.clone()));
     }
+
     if schedule.is_suspended && !suspends {
         count_from(&mut schedule, now);
     }

@@ -31,11 +31,16 @@ pub(crate) fn handle_due(
     now: Timestamp,
     admit: impl FnOnce() -> Result<(), String>,
 ) -> Option<Timestamp> {
-    let calendar = Calendar::of(spec).filter(|_| !is_suspended(schedule, spec))?;
+    let calendar = Calendar::of(spec)?;
+    if is_suspended(schedule, spec) {
+        return None;
+    }
+
     let first = calendar.first_after(schedule.cursor)?;
     if now < first {
         return Some(first);
     }
+
     let newest = calendar.last_until(now).map_or(first, |newest| newest.max(first));
     let is_late = now.since(newest) > SchedulePolicy::of(spec).catch_up.max(CATCH_UP_MIN);
     let older = std::iter::successors(Some(first), |at| calendar.first_after(*at))
@@ -50,6 +55,7 @@ pub(crate) fn handle_due(
             now,
         );
     }
+
     schedule.cursor = now;
     if !is_late
         && let Err(reason) = mark_handled(schedule, &calendar, newest)
@@ -58,6 +64,7 @@ pub(crate) fn handle_due(
     {
         record_skipped(schedule, newest, 1, reason, now);
     }
+
     calendar.first_after(now)
 }
 
@@ -72,6 +79,7 @@ fn mark_handled(
             series.end()
         ));
     }
+
     let continued =
         schedule.handled.pop_if(|series| calendar.first_after(*series.end()) == Some(occurrence));
     schedule.handled.push(continued.map_or(occurrence, |series| *series.start())..=occurrence);
@@ -91,6 +99,7 @@ pub(crate) fn follow_clock_back(schedule: &mut ScheduleState, now: Timestamp) {
         record_skipped(schedule, now, 0, message, now);
         schedule.cursor = now;
     }
+
     let starts = schedule
         .runs
         .iter_mut()

@@ -22,6 +22,7 @@ pub(super) fn begin_run(
     if spec.mode.replicated_job.is_some() && run_size(spec).1 == 0 {
         return Err("the job is scaled to 0".to_owned());
     }
+
     let policy = SchedulePolicy::of(spec);
     let number = schedule.last_number + 1;
     let active: Vec<u64> = schedule.active.keys().copied().collect();
@@ -35,6 +36,7 @@ pub(super) fn begin_run(
             _ => format!("{} runs have not ended", active.len()),
         });
     }
+
     schedule.last_number = number;
     schedule
         .active
@@ -51,9 +53,10 @@ pub(super) fn begin_run(
 /// Returns the concurrency and the completions of a replicated job. Either both are zero, or
 /// neither.
 pub(crate) fn run_size(spec: &ServiceSpec) -> (u64, u64) {
-    let size =
-        spec.mode.replicated_job.as_ref().map(job_size).filter(|(concurrent, _)| *concurrent > 0);
-    size.map_or((0, 0), |(concurrent, total)| (concurrent.min(total), total))
+    match spec.mode.replicated_job.as_ref().map(job_size) {
+        Some((concurrent, total)) if concurrent > 0 => (concurrent.min(total), total),
+        _ => (0, 0),
+    }
 }
 
 pub(crate) fn end_run(
@@ -67,10 +70,12 @@ pub(crate) fn end_run(
     // survives its own end.
     make_room(schedule, state);
     schedule.active.remove(&number);
+
     *schedule.totals.entry(state).or_default() += 1;
     if state == RunState::Succeeded {
         schedule.last_success_at = Some(now);
     }
+
     if let Some(run) = schedule.runs.iter_mut().find(|run| run.number == Some(number)) {
         *run = Run { state, message, ended_at: Some(now), ..*run };
     }
@@ -87,13 +92,16 @@ pub(super) fn record_skipped(
 ) {
     let state = RunState::Skipped;
     *schedule.totals.entry(state).or_default() += count;
-    if let Some(last) =
-        schedule.runs.last_mut().filter(|last| last.state == state && last.message == message)
+
+    if let Some(last) = schedule.runs.last_mut()
+        && last.state == state
+        && last.message == message
     {
         last.skipped += count;
         last.ended_at = Some(now);
         return;
     }
+
     make_room(schedule, state);
     schedule.runs.push(Run {
         number: None,

@@ -12,12 +12,14 @@ use swarm_types::{
 pub fn schedule_status(state: &State, service: &Service) -> Option<ScheduleStatus> {
     let schedule = service.schedule.as_ref()?;
     let spec = &service.current.spec;
+
     let mut tasks: Vec<_> = state.tasks_of_service(service.id).collect();
     tasks.sort_by_key(|task| (task.created_at, task.slot, task.id));
     let describe_run = |run: &Run| {
         let own = tasks.iter().filter(|task| run.number == Some(run_of(task)));
         RunStatus { run: run.clone(), tasks: own.map(|task| describe_task(task)).collect() }
     };
+
     Some(ScheduleStatus {
         schedule: spec.labels.get(SCHEDULE_LABEL).cloned().unwrap_or_default(),
         timezone: timezone_of(spec).to_owned(),
@@ -41,6 +43,7 @@ fn describe_task(task: &Task) -> RunTask {
     // A container that has not started or not ended also has the code zero.
     let exit_code = status.container_status.as_ref().map(|container| container.exit_code);
     let exit_code = exit_code.filter(|code| *code != 0 || status.state == TaskState::Complete);
+
     RunTask {
         id: task.id,
         node_id: task.node_id,

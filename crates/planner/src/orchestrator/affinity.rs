@@ -37,15 +37,9 @@ impl OccupiedNodes {
                 .filter(|task| is_on_node(task) || awaits_restart(task))
                 .filter_map(|task| task.node_id)
         };
-        Self(
-            rules
-                .with
-                .keys()
-                .chain(rules.never_with.keys())
-                .chain([&service])
-                .map(|id| (*id, nodes(*id).collect()))
-                .collect(),
-        )
+
+        let services = rules.with.keys().chain(rules.never_with.keys()).chain([&service]);
+        Self(services.map(|id| (*id, nodes(*id).collect())).collect())
     }
 
     fn contains(&self, service: ServiceId, node: NodeId) -> bool {
@@ -55,6 +49,12 @@ impl OccupiedNodes {
     /// Whether a global service or job has a task on the node.
     fn admits(&self, service: &Service, rules: &AffinityRules, node: &Node) -> bool {
         let is_present = |id: &ServiceId| self.contains(*id, node.id());
+
+        // A job's task finishes on the node that it has.
+        if service.job.is_some() && is_present(&service.id) {
+            return true;
+        }
+
         let has_partners = rules.with.iter().all(|(id, partner)| {
             if partner.is_mutual && partner.is_global {
                 partner.template.fits(node)
@@ -62,6 +62,7 @@ impl OccupiedNodes {
                 is_present(id)
             }
         });
+
         let excludes = |(id, rival): (&ServiceId, &Rival)| match rival {
             Rival { is_displaced: true, .. } => false,
             Rival { stays: true, .. } => {
@@ -69,8 +70,8 @@ impl OccupiedNodes {
             }
             Rival { stays: false, .. } => is_present(id) && !is_present(&service.id),
         };
-        service.job.is_some() && is_present(&service.id)
-            || has_partners && rules.missing.is_empty() && !rules.never_with.iter().any(excludes)
+
+        has_partners && rules.missing.is_empty() && !rules.never_with.iter().any(excludes)
     }
 }
 
@@ -79,6 +80,7 @@ impl OccupiedNodes {
 pub fn nodes_excluded_by_affinity(state: &State, service: &Service) -> BTreeSet<NodeId> {
     let affinities = Affinities::of(state);
     let Some(rules) = affinities.rules(service.id) else { return BTreeSet::new() };
+
     let occupied = OccupiedNodes::of(state, service.id, rules);
     state
         .nodes()
@@ -91,10 +93,9 @@ fn rules_and_nodes<'p>(
     pass: &'p ServicePass<'_, '_>,
 ) -> Option<(&'p AffinityRules, &'p OccupiedNodes)> {
     let rules = pass.planning.loads.affinities.rules(pass.id)?;
-    Some((
-        rules,
-        pass.occupied_nodes.get_or_init(|| OccupiedNodes::of(pass.planning.state, pass.id, rules)),
-    ))
+    let occupied =
+        pass.occupied_nodes.get_or_init(|| OccupiedNodes::of(pass.planning.state, pass.id, rules));
+    Some((rules, occupied))
 }
 
 pub(super) fn admits_global_task(pass: &ServicePass<'_, '_>, node: &Node) -> bool {
@@ -106,6 +107,7 @@ pub(super) fn admits_global_task(pass: &ServicePass<'_, '_>, node: &Node) -> boo
 /// is no reason to move.
 pub(super) fn conflicting_services(pass: &ServicePass<'_, '_>, node: NodeId) -> Vec<ServiceId> {
     let Some((rules, occupied)) = rules_and_nodes(pass) else { return Vec::new() };
+
     let absent = rules
         .with
         .iter()
@@ -113,10 +115,12 @@ pub(super) fn conflicting_services(pass: &ServicePass<'_, '_>, node: NodeId) -> 
     // A global partner in a cycle comes to this node by itself.
     let partners =
         absent.filter(|(_, partner)| !(partner.is_mutual && partner.is_global)).map(|(id, _)| *id);
+
     let affinities = &pass.planning.loads.affinities;
     let rivals = rules.never_with.iter().filter(|(id, rival)| {
         rival.stays && occupied.contains(**id, node) || affinities.has_claimed(**id, node)
     });
+
     partners.chain(rivals.map(|(id, _)| *id)).collect()
 }
 
@@ -125,17 +129,24 @@ pub(super) fn misplaced_slots(pass: &ServicePass<'_, '_>) -> BTreeMap<SlotKey, T
     let loads = &*pass.planning.loads;
     let state = pass.planning.state;
     let Some(rules) = loads.affinities.rules(pass.id) else { return BTreeMap::new() };
+
     // Of two mutual partners, the second sees that the first has begun to move, and stays.
     let partners = rules.with.keys().filter(|id| has_staying_task(**id, loads));
     let stable: BTreeMap<_, _> =
         partners.filter_map(|id| Some((*id, stable_since(state, *id)?))).collect();
+
     let due = |node| {
         let holds_node = |id| {
             loads.of_service_on(id, node).staying > 0 || loads.affinities.has_claimed(id, node)
         };
-        let due_for = |id| stable.get(&id).copied().or(holds_node(id).then(Timestamp::default));
+        let due_for = |id: ServiceId| match stable.get(&id) {
+            Some(since) => Some(*since),
+            None if holds_node(id) => Some(Timestamp::default()),
+            None => None,
+        };
         conflicting_services(pass, node).into_iter().filter_map(due_for).min()
     };
+
     let tasks = state.tasks_of_service(pass.id).filter(|task| is_live(task) && !task.replaced);
     tasks.filter_map(|task| Some((SlotKey::of(task), due(task.node_id?)?))).collect()
 }
@@ -156,7 +167,8 @@ pub(super) fn awaits_displaced_task(pass: &ServicePass<'_, '_>, task: &Task) -> 
     let loads = &*pass.planning.loads;
     let mut rivals =
         loads.affinities.rules(pass.id).into_iter().flat_map(|rules| &rules.never_with);
-    let node = task.node_id.filter(|_| is_on_node(task));
+    let node = if is_on_node(task) { task.node_id } else { None };
+
     rivals.any(|(id, rival)| {
         rival.is_displaced && node.is_none_or(|node| loads.of_service_on(*id, node).all > 0)
     })
@@ -168,6 +180,7 @@ pub(super) fn hold_pending_tasks(pass: &mut ServicePass<'_, '_>) {
     if pass.planning.loads.affinities.rules(pass.id).is_none() {
         return;
     }
+
     for (key, task) in pass.planning.unplaced(pass.id) {
         if task.desired_state > TaskState::Ready
             && awaits_displaced_task(pass, &task)

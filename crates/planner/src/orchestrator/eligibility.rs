@@ -27,8 +27,9 @@ pub(crate) fn eligibility(pass: &ServicePass<'_, '_>, key: SlotKey) -> NodeEligi
     if !pass.is_global {
         return NodeEligibility::Eligible;
     }
-    if let Some(primary) =
-        pass.primary(key).filter(|primary| primary.desired_state < TaskState::Remove)
+
+    if let Some(primary) = pass.primary(key)
+        && primary.desired_state < TaskState::Remove
     {
         return match (is_live(&primary), is_on_node(&primary)) {
             (false, _) => NodeEligibility::Unsuitable,
@@ -36,6 +37,7 @@ pub(crate) fn eligibility(pass: &ServicePass<'_, '_>, key: SlotKey) -> NodeEligi
             (true, true) => NodeEligibility::Eligible,
         };
     }
+
     let SlotKey::Node(id) = key else { return NodeEligibility::Deleted };
     let node: Option<&Node> = pass.planning.node(Some(id)).map(|n| &**n);
     match node {

@@ -29,6 +29,7 @@ fn reconcile_slots(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> Progre
         orphans::end_lost_tasks(pass, *key);
         reconcile_slot(pass, *key);
     }
+
     let started = if pass.is_global { Progress::Complete } else { start_slots(pass) };
     let reaped = keys.into_iter().map(|key| reaper::reap(pass, key)).max();
     started.max(reaped.unwrap_or(Progress::Complete))
@@ -38,12 +39,10 @@ fn reconcile_slots(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> Progre
 /// failed and the next deployment runs it.
 fn stop_unstarted_tasks(pass: &mut ServicePass<'_, '_>) {
     for key in pass.all_slots() {
-        for task in pass
-            .tasks(key)
-            .iter()
-            .filter(|task| is_live(task) && task.status.state < TaskState::Starting)
-        {
-            pass.stop(key, task.id, false);
+        for task in pass.tasks(key).iter() {
+            if is_live(task) && task.status.state < TaskState::Starting {
+                pass.stop(key, task.id, false);
+            }
         }
     }
 }
@@ -55,12 +54,14 @@ fn start_slots(pass: &mut ServicePass<'_, '_>) -> Progress {
     else {
         return Progress::Complete;
     };
+
     let taken: BTreeSet<SlotKey> =
         pass.all_slots().into_iter().filter(|key| pass.is_taken(*key)).collect();
     let active =
         taken.iter().filter(|key| pass.tasks(**key).iter().any(|t| is_live(t))).count() as u64;
     let remaining = total.saturating_sub(taken.len() as u64);
     let mut missing = remaining.min(concurrent.saturating_sub(active));
+
     for number in 1.. {
         let key = SlotKey::Number(number);
         if missing == 0 {
@@ -72,8 +73,10 @@ fn start_slots(pass: &mut ServicePass<'_, '_>) -> Progress {
         if pass.is_full() {
             return Progress::SlotsOnly;
         }
+
         step::fill(pass, key);
         missing -= 1;
     }
+
     Progress::Complete
 }

@@ -38,16 +38,19 @@ pub(crate) fn reconcile_service(
     let Some(service) = planning.state.service(id) else {
         return remove_deleted_service(planning, id, dirty);
     };
+
     let is_global = service.current.spec.mode.is_global();
     let mut pass = ServicePass::new(planning, id, is_global);
     record_volumes(&mut pass, dirty);
     affinity::hold_pending_tasks(&mut pass);
+
     if let Some(schedule) = &pass.service().schedule {
         return scheduled_job::reconcile_scheduled_job(&mut pass, schedule);
     }
     if pass.is_job {
         return job::reconcile_job(&mut pass, dirty);
     }
+
     let mut keys = pass.dirty_keys(dirty);
     keys.extend(causes::drain::drained_slots(&pass));
     keys.extend(pass.view.into_iter().flat_map(|view| view.relocations()));
@@ -55,11 +58,13 @@ pub(crate) fn reconcile_service(
     keys.extend(pass.view.into_iter().flat_map(|view| view.canaries()));
     keys.retain(|key| !pass.is_held_by_volume_move(*key));
     keys.retain(|key| !steady_state::is_steady(&mut pass, *key));
+
     let Some(mut keys) = detect_failures(&mut pass, keys) else { return Progress::Partial };
     if missing_rotations(pass.planning.state, &pass.service()).is_some() {
         // This pass stores the template of the rollback, and the next one creates its tasks.
         return Progress::Complete;
     }
+
     canary::stop_surplus(&mut pass);
     for key in &keys {
         if pass.is_full() {
@@ -69,6 +74,7 @@ pub(crate) fn reconcile_service(
         slot::reconcile_slot(&mut pass, *key);
         replacement::deferred_stop::advance_slot(&mut pass, *key);
     }
+
     let scaled = if pass.is_global { Progress::Complete } else { scaling::scale(&mut pass, &keys) };
     let updated = update::progress::advance_update(&mut pass, &keys);
     let begun = causes::begin_replacements(&mut pass);
@@ -77,6 +83,7 @@ pub(crate) fn reconcile_service(
         // The update may have ended in this pass.
         canary::stop_surplus(&mut pass);
     }
+
     if pass.service().rollout.is_some() {
         keys.extend(pass.planning.edited_slots(id));
     }
@@ -86,14 +93,15 @@ pub(crate) fn reconcile_service(
 
 /// Runs before the pass stops a task, so that its successor finds the record.
 fn record_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) {
-    if !pass
+    let has_data_with_home = pass
         .service()
         .active_specs()
         .flat_map(|stored| DataClaim::of_spec(&stored.spec))
-        .any(DataClaim::has_home)
-    {
+        .any(DataClaim::has_home);
+    if !has_data_with_home {
         return;
     }
+
     for key in pass.dirty_keys(dirty) {
         let tasks = pass.tasks(key);
         if pass.planning.volumes.record_slot(&tasks, pass.planning.now) {
@@ -114,6 +122,7 @@ fn detect_failures(
         if pass.is_full() {
             return None;
         }
+
         orphans::end_lost_tasks(pass, *key);
         update::verdict::monitor_slot(pass, *key);
         canary::monitor_slot(pass, *key);
@@ -124,6 +133,7 @@ fn detect_failures(
             return detect_failures(pass, all);
         }
     }
+
     Some(keys)
 }
 
@@ -138,14 +148,17 @@ fn remove_deleted_service(
     if dirty.all {
         *dirty = DirtySlots { all: false, slots: pass.dirty_keys(dirty) };
     }
+
     while let Some(key) = dirty.slots.first().copied() {
         if pass.is_full() {
             return Progress::Partial;
         }
+
         dirty.slots.remove(&key);
         pass.remove_all(key);
         orphans::end_lost_tasks(&mut pass, key);
         pass.remove_all(key);
     }
+
     Progress::Complete
 }

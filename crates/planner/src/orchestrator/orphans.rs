@@ -57,22 +57,21 @@ pub(crate) fn awaits_node(
     if is_replaceable && task.status.state < TaskState::Starting {
         return false;
     }
-    let is_away = |node: &Node| {
-        node.api.status.state == NodeState::Down
-            && node.api.spec.availability != Availability::Drain
-    };
-    let Some(node) = pass
-        .planning
-        .node(task.node_id)
-        .filter(|node| pass.is_job && is_on_node(task) && is_away(node))
-    else {
+
+    let Some(node) = pass.planning.node(task.node_id) else { return false };
+    let is_away = node.api.status.state == NodeState::Down
+        && node.api.spec.availability != Availability::Drain;
+    if !pass.is_job || !is_on_node(task) || !is_away {
         return false;
-    };
-    let until = node.state_since.after(NODE_RETURN_TIMEOUT);
-    if pass.planning.now < until {
-        pass.recheck_at(until, key);
     }
-    pass.planning.now < until
+
+    let until = node.state_since.after(NODE_RETURN_TIMEOUT);
+    if pass.planning.now >= until {
+        return false;
+    }
+
+    pass.recheck_at(until, key);
+    true
 }
 
 pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
@@ -81,6 +80,7 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         if !is_on_node(task) {
             continue;
         }
+
         let node = pass.planning.node(task.node_id).map(|n| &**n);
         match orphan_decision(node, now) {
             OrphanDecision::Orphan(message) => {
@@ -110,23 +110,34 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 /// and the service's current template. The updater moves a task that violates only the current
 /// template. A global service checks its constraints per node instead.
 fn should_reject(pass: &ServicePass<'_, '_>, task: &Task, node: Option<&Node>) -> bool {
-    let Some(node) = node.filter(|n| is_ready(n) && is_desired(task)) else { return false };
-    let is_unfit = || {
-        violates_own_placement(task, node, pass.planning.templates)
-            && !pass.template_for(task).fits(node)
-    };
-    pass.planning.evicted.contains(&task.id) || (!pass.is_global || pass.is_sidecar) && is_unfit()
+    let Some(node) = node else { return false };
+    if !is_ready(node) || !is_desired(task) {
+        return false;
+    }
+    if pass.planning.evicted.contains(&task.id) {
+        return true;
+    }
+
+    let is_checked_per_node = pass.is_global && !pass.is_sidecar;
+    !is_checked_per_node
+        && violates_own_placement(task, node, pass.planning.templates)
+        && !pass.template_for(task).fits(node)
 }
 
 /// Whether the node of a restricted task was promoted. Neither a pause of the node nor a newer
 /// template excuses that.
 fn is_on_forbidden_manager(pass: &ServicePass<'_, '_>, task: &Task, node: &Node) -> bool {
-    let state = pass.planning.state;
-    let policy = || state.access().restriction(state.task_owner_labels(task)?);
-    node.role == Role::Manager
+    let is_misplaced_on_manager = node.role == Role::Manager
         && is_desired(task)
-        && violates_own_placement(task, node, pass.planning.templates)
-        && policy().is_some_and(|policy| !policy.grants.has(GrantKind::Managers, ""))
+        && violates_own_placement(task, node, pass.planning.templates);
+    if !is_misplaced_on_manager {
+        return false;
+    }
+
+    let state = pass.planning.state;
+    let policy =
+        state.task_owner_labels(task).and_then(|labels| state.access().restriction(labels));
+    policy.is_some_and(|policy| !policy.grants.has(GrantKind::Managers, ""))
 }
 
 /// Returns the tasks that must leave an overcommitted node. The oldest tasks stay.
@@ -135,6 +146,7 @@ pub(crate) fn evictions(state: &State, id: NodeId, templates: &Templates) -> BTr
     let mut tasks: Vec<_> =
         state.tasks_of_node(id).filter(|t| is_on_node(t) && is_desired(t)).collect();
     tasks.sort_by_key(|t| (t.created_at, t.id));
+
     let total = &node.api.description.resources;
     let mut cpus = total.nano_cpus;
     let mut memory = total.memory_bytes;
@@ -144,6 +156,7 @@ pub(crate) fn evictions(state: &State, id: NodeId, templates: &Templates) -> BTr
         let Some(template) = templates.get(task.spec) else { continue };
         let fits = (template.nano_cpus <= 0 || template.nano_cpus <= cpus)
             && (template.memory_bytes <= 0 || template.memory_bytes <= memory);
+
         generic.account(&task.generic_resources, 1);
         if fits && generic.is_within(&total.generic_resources) {
             cpus -= template.nano_cpus;
@@ -153,5 +166,6 @@ pub(crate) fn evictions(state: &State, id: NodeId, templates: &Templates) -> BTr
             evicted.insert(task.id);
         }
     }
+
     evicted
 }

@@ -19,9 +19,10 @@ pub fn tasks_per_slot(state: &State, template: &TaskSpec, is_scheduled: bool) ->
     let attempts =
         template.restart_policy.as_ref().and_then(|policy| policy.max_attempts).unwrap_or_default();
     if is_scheduled {
-        return KEPT_RUNS_MAX
-            .saturating_mul(if attempts == 0 { RETRIES } else { attempts }.saturating_add(1));
+        let retries = if attempts == 0 { RETRIES } else { attempts };
+        return KEPT_RUNS_MAX.saturating_mul(retries.saturating_add(1));
     }
+
     // A task and its successor exist together under any limit.
     history_limit(state, attempts).max(2).unsigned_abs()
 }
@@ -32,15 +33,19 @@ pub(crate) fn reap(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Progress {
     // Otherwise the history of a sidecar would grow to the square of the limit.
     let is_beside_history = pass.primary(key).is_some_and(|primary| !is_desired(&primary));
     let limit = if is_beside_history { pass.history_limit.min(1) } else { pass.history_limit };
-    let tasks = pass.tasks(key);
-    let Some((_, older)) = tasks.split_last().filter(|_| limit >= 0) else {
+    if limit < 0 {
+        // The history has no limit.
         return Progress::Complete;
+    }
+
+    let tasks = pass.tasks(key);
+    let Some((_, older)) = tasks.split_last() else { return Progress::Complete };
+    let older = match older.split_last() {
+        // The scheduler needs this rejection to place the newest task.
+        Some((last, rest)) if last.status.has_wrong_architecture() => rest,
+        _ => older,
     };
-    // The scheduler needs this rejection to place the newest task.
-    let older = older
-        .split_last()
-        .filter(|(last, _)| last.status.has_wrong_architecture())
-        .map_or(older, |(_, rest)| rest);
+
     let mut surplus = tasks.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
     for task in older {
         if surplus == 0 {
@@ -57,5 +62,6 @@ pub(crate) fn reap(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Progress {
             surplus -= 1;
         }
     }
+
     Progress::Complete
 }

@@ -11,9 +11,9 @@ pub(super) fn reload_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     for task in pass.tasks(key).iter().filter(|task| is_live(task)) {
         let desired = service.spec_for(task);
         let old = pass.planning.template(task.spec);
-        if old.is_some_and(|old| old.spec.payload_versions != desired.payload_versions)
-            && !pass.is_outdated(task)
-        {
+        let has_other_versions =
+            old.is_some_and(|old| old.spec.payload_versions != desired.payload_versions);
+        if has_other_versions && !pass.is_outdated(task) {
             pass.edit(key, task.id, |task| task.spec = desired.template);
         }
     }

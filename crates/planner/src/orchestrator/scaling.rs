@@ -25,6 +25,7 @@ pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKe
     let missing_canaries = canary::missing_count(pass);
     let before: Vec<SlotKey> =
         reconciled.iter().copied().filter(|key| !pass.is_taken(*key)).collect();
+
     let progress = match taken.cmp(&desired) {
         Ordering::Less => add_slots(pass, desired - taken, false),
         Ordering::Equal => Progress::Complete,
@@ -36,6 +37,7 @@ pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKe
     } else {
         progress
     };
+
     for key in before {
         if Occupancy::of(&pass.tasks(key)) != Occupancy::Free || canary::keeps_history(pass, key) {
             continue;
@@ -58,6 +60,7 @@ fn taken_count(pass: &ServicePass<'_, '_>) -> u64 {
         taken = taken + usize::from(pass.is_taken(key))
             - usize::from(view.is_some_and(|v| v.is_taken(key)));
     }
+
     (taken - pass.canary_slots().len()) as u64
 }
 
@@ -65,26 +68,32 @@ fn taken_count(pass: &ServicePass<'_, '_>) -> u64 {
 fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) -> Progress {
     let view = pass.view;
     let edited_slots: BTreeSet<SlotKey> = pass.planning.edited_slots(pass.id).collect();
+
     // This pass may have freed a slot below the first free one in the state.
     let first = edited_slots
         .iter()
         .find_map(|key| if let SlotKey::Number(number) = key { Some(*number) } else { None });
     let first = view.map_or(1, |v| v.first_free()).min(first.unwrap_or(u64::MAX));
+
     let mut stored = view.into_iter().flat_map(|v| v.slots_from(first)).peekable();
     for number in first.. {
         if missing == 0 {
             break;
         }
+
         let key = SlotKey::Number(number);
         while stored.next_if(|(stored, _)| *stored < key).is_some() {}
         let slot = stored.peek().filter(|(stored, _)| *stored == key).map(|(_, slot)| *slot);
         let is_edited = edited_slots.contains(&key);
-        if if is_edited { pass.is_taken(key) } else { slot.is_some_and(Slot::is_taken) } {
+        let is_taken =
+            if is_edited { pass.is_taken(key) } else { slot.is_some_and(Slot::is_taken) };
+        if is_taken {
             continue;
         }
         if pass.is_full() {
             return Progress::SlotsOnly;
         }
+
         let predecessor =
             if is_edited || slot.is_some() { stopping_predecessor(pass, key) } else { None };
         pass.create(key, |task| {
@@ -93,6 +102,7 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) 
         });
         missing -= 1;
     }
+
     Progress::Complete
 }
 
@@ -108,6 +118,7 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
         slots.push((!runs, key, only_node(&tasks)));
     }
     slots.sort();
+
     let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
     let mut ranked: Vec<(u64, SlotKey)> = Vec::new();
     for (_, key, node) in slots {
@@ -119,6 +130,7 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
         ranked.push((rank, key));
     }
     ranked.sort_by_key(|(rank, _)| *rank); // The sort is stable, so the order above breaks ties.
+
     let service = pass.service();
     let has_home = !accepts_loss(&service.current.spec)
         && group_claims(pass.planning.state, &service).any(DataClaim::has_home);
@@ -127,6 +139,7 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
         // use last.
         ranked.sort_by_key(|(_, key)| *key);
     }
+
     let kept = usize::try_from(desired).unwrap_or(usize::MAX).min(ranked.len());
     // Removes from the end, so that the next pass finds the same order if this one becomes full.
     for (_, key) in ranked.split_off(kept).into_iter().rev() {
@@ -135,6 +148,7 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
         }
         pass.remove_all(key);
     }
+
     Progress::Complete
 }
 

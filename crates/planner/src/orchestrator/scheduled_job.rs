@@ -48,11 +48,13 @@ pub(super) fn reconcile_scheduled_job(
     if pass.is_full() {
         return Progress::Partial;
     }
+
     let now = pass.planning.now;
     let mut schedule = stored.clone();
     follow_clock_back(&mut schedule, now);
     pass.all_slots().into_iter().for_each(|key| orphans::end_lost_tasks(pass, key));
     end_finished_runs(pass, &mut schedule);
+
     let grace_end = schedule
         .active
         .keys()
@@ -65,20 +67,18 @@ pub(super) fn reconcile_scheduled_job(
         // A global run without a node fails at once.
         end_finished_runs(pass, &mut schedule);
     }
+
     retire_tasks(pass, &schedule);
     start_tasks(pass, &schedule);
-    if let Some(at) = schedule
-        .active
-        .keys()
-        .filter_map(|number| deadline(pass, &schedule, *number))
-        .chain(next)
-        .min()
-    {
+
+    let deadlines = schedule.active.keys().filter_map(|number| deadline(pass, &schedule, *number));
+    if let Some(at) = deadlines.chain(next).min() {
         pass.planning.dirty_set.mark_at(at, pass.id, None);
     }
     if schedule != *stored {
         pass.edit_service(|service| store_schedule(service, schedule));
     }
+
     if pass.is_full() { Progress::Partial } else { Progress::Complete }
 }
 
@@ -96,18 +96,20 @@ fn end_finished_runs(pass: &mut ServicePass<'_, '_>, schedule: &mut ScheduleStat
                 retry_if_failed(pass, key, &task);
             }
         }
+
         let attempts = last_attempts(pass, number);
-        let total = attempts.len().max(usize::try_from(limits.completions).unwrap_or(usize::MAX));
-        let missing = total
-            - attempts.values().filter(|task| task.status.state == TaskState::Complete).count();
         let is_finished = !attempts.values().any(|task| is_open(task))
             && unstarted_slots(pass, limits, &attempts).is_empty();
+
+        if !is_finished && deadline(pass, schedule, number).is_none_or(|deadline| now < deadline) {
+            continue;
+        }
+
+        let total = attempts.len().max(usize::try_from(limits.completions).unwrap_or(usize::MAX));
+        let completed =
+            attempts.values().filter(|task| task.status.state == TaskState::Complete).count();
+        let missing = total - completed;
         let (state, message) = match (total, missing) {
-            _ if !is_finished
-                && deadline(pass, schedule, number).is_none_or(|deadline| now < deadline) =>
-            {
-                continue;
-            }
             _ if !is_finished => (
                 RunState::TimedOut,
                 format!("it did not end within {}", format_duration(limits.timeout)),
@@ -153,9 +155,12 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     if !is_open(task) || !has_failed {
         return;
     }
-    if let Some(at) = waits_until(pass, key, task).filter(|_| task.status.state.is_terminal()) {
+    if let Some(at) = waits_until(pass, key, task)
+        && task.status.state.is_terminal()
+    {
         return pass.recheck_at(at, key);
     }
+
     let rules = pass.template().restart;
     let retries_max = if rules.max_attempts == 0 { RETRIES } else { rules.max_attempts };
     let attempts = pass
@@ -169,32 +174,37 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     if orphans::awaits_node(pass, key, task, retries) {
         return;
     }
+
     pass.stop(key, task.id, retries);
-    if retries {
-        let start_after = (ended_by_itself(task) && !rules.delay.is_zero())
-            .then(|| pass.planning.now.after(rules.delay));
-        let predecessor = stopping_predecessor(pass, key).or(task.predecessor());
-        let (_, failures) = inherited_history(pass, task);
-        pass.create(key, |new| {
-            new.job_iteration = task.job_iteration;
-            new.start_after = start_after;
-            new.predecessor = predecessor.map(Box::new);
-            new.failures = failures.into();
-        });
+    if !retries {
+        return;
     }
+
+    let is_delayed = ended_by_itself(task) && !rules.delay.is_zero();
+    let start_after = if is_delayed { Some(pass.planning.now.after(rules.delay)) } else { None };
+    let predecessor = stopping_predecessor(pass, key).or(task.predecessor());
+    let (_, failures) = inherited_history(pass, task);
+    pass.create(key, |new| {
+        new.job_iteration = task.job_iteration;
+        new.start_after = start_after;
+        new.predecessor = predecessor.map(Box::new);
+        new.failures = failures.into();
+    });
 }
 
 /// Whether the node gets a task of a global job. A node that reconnects after an election does.
 fn takes_part(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     let SlotKey::Node(id) = key else { return false };
-    matches!(eligibility(pass, key), NodeEligibility::Eligible | NodeEligibility::NotReady)
-        && pass.planning.node(Some(id)).is_some_and(|node| {
-            let engine = &node.api.description.engine;
-            node.api.spec.availability == Availability::Active
-                && !engine.unresponsive
-                && !engine.disk_full
-                && !is_unregistered(node)
-        })
+    if !matches!(eligibility(pass, key), NodeEligibility::Eligible | NodeEligibility::NotReady) {
+        return false;
+    }
+    let Some(node) = pass.planning.node(Some(id)) else { return false };
+
+    let engine = &node.api.description.engine;
+    node.api.spec.availability == Availability::Active
+        && !engine.unresponsive
+        && !engine.disk_full
+        && !is_unregistered(node)
 }
 
 /// A global run chooses its nodes once, at its start.
@@ -212,6 +222,7 @@ fn unstarted_slots(
             .filter(|key| takes_part(pass, *key))
             .collect();
     }
+
     let (concurrent, _) = run_size(&pass.service().current.spec);
     (1..=limits.completions)
         .map(SlotKey::Number)
@@ -226,7 +237,8 @@ fn grace_end(
     number: u64,
 ) -> Option<Timestamp> {
     let leader_since = pass.planning.leader_since;
-    (schedule.run(number)?.started_at < leader_since).then(|| leader_since.after(REPORT_GRACE))
+    let started_at = schedule.run(number)?.started_at;
+    if started_at < leader_since { Some(leader_since.after(REPORT_GRACE)) } else { None }
 }
 
 /// A timeout that has passed without a leader, or in a forward step of the clock, begins again.
@@ -235,12 +247,15 @@ fn deadline(
     schedule: &ScheduleState,
     number: u64,
 ) -> Option<Timestamp> {
-    let timeout =
-        Some(schedule.active.get(&number)?.timeout).filter(|timeout| !timeout.is_zero())?;
+    let timeout = schedule.active.get(&number)?.timeout;
+    if timeout.is_zero() {
+        return None;
+    }
+
     let leader_since = pass.planning.leader_since;
     let regular = schedule.run(number)?.started_at.after(timeout);
-    Some(if regular < leader_since { leader_since.after(timeout) } else { regular })
-        .max(grace_end(pass, schedule, number))
+    let end = if regular < leader_since { leader_since.after(timeout) } else { regular };
+    Some(end).max(grace_end(pass, schedule, number))
 }
 
 /// Stops the tasks of the ended runs, and removes those of the runs that have left the history.
@@ -271,21 +286,23 @@ fn start_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
     let count_open = |pass: &ServicePass<'_, '_>, run| {
         last_attempts(pass, run).values().filter(|task| is_open(task)).count() as u64
     };
+
     for (&number, &limits) in &schedule.active {
         // After a change of the overlap more runs may be active than the quota covers.
         let open: u64 = schedule.active.keys().map(|run| count_open(pass, *run)).sum();
-        let free = concurrent
-            .saturating_sub(count_open(pass, number))
-            .min(concurrent.saturating_mul(policy.runs_max()).saturating_sub(open));
-        for (key, _) in
-            unstarted_slots(pass, limits, &last_attempts(pass, number)).into_iter().zip(0..free)
-        {
+        let free_in_run = concurrent.saturating_sub(count_open(pass, number));
+        let free_in_all_runs = concurrent.saturating_mul(policy.runs_max()).saturating_sub(open);
+        let free = free_in_run.min(free_in_all_runs);
+
+        let unstarted = unstarted_slots(pass, limits, &last_attempts(pass, number));
+        for key in unstarted.into_iter().take(usize::try_from(free).unwrap_or(usize::MAX)) {
             pass.create(key, |task| {
                 task.job_iteration = Some(iteration_of(number));
                 task.predecessor = stopping.map(Box::new);
             });
         }
     }
+
     for key in pass.all_slots() {
         let held_until = pass
             .tasks(key)
@@ -293,9 +310,11 @@ fn start_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
             .filter(|task| is_live(task))
             .filter_map(|task| Some(task.predecessor()?.until))
             .max();
-        match held_until.filter(|until| stopping.is_some() && pass.planning.now < *until) {
-            Some(until) => pass.recheck_at(until, key),
-            None => handover::advance_slot(pass, key),
+        match held_until {
+            Some(until) if stopping.is_some() && pass.planning.now < until => {
+                pass.recheck_at(until, key)
+            }
+            _ => handover::advance_slot(pass, key),
         }
     }
 }

@@ -59,6 +59,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let history_limit = history_limit(planning.state, attempts);
         let is_job = service.as_ref().is_some_and(|s| s.job.is_some());
         let is_sidecar = is_sidecar_service(planning.state, id);
+
         Self {
             sidecar_count: sidecars_of(planning.state, id).count(),
             planning,
@@ -85,12 +86,13 @@ impl<'w, 'a> ServicePass<'w, 'a> {
                 let primaries = state
                     .primary_of(&self.service().current.spec)
                     .into_iter()
-                    .flat_map(|it| state.tasks_of_service(it.id));
+                    .flat_map(|primary| state.tasks_of_service(primary.id));
                 keys.extend(primaries.map(|task| SlotKey::Primary(task.id)));
             } else if self.is_global {
                 keys.extend(self.planning.state.nodes().map(|n| SlotKey::Node(n.api.id)));
             }
         }
+
         keys
     }
 
@@ -107,6 +109,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let before = self.service().current.template;
         self.planning.edit_service(self.id, edit);
         self.service = self.planning.service(self.id).cloned();
+
         let after = self.service().current.template;
         if before != after {
             self.template = self.planning.template(after).cloned();
@@ -242,23 +245,29 @@ impl<'w, 'a> ServicePass<'w, 'a> {
                 now,
             )
         };
+
         finish(&mut task);
         if let Some(primary) = self.primary(key) {
             attach(&mut task, &primary);
         }
         self.planning.expect_changes(self.sidecar_count);
         task.spec = self.service().spec_for(&task).template;
-        if let Some(rollout) = self.service().rollout.as_ref().filter(|_| task.by_update) {
+
+        if task.by_update
+            && let Some(rollout) = &self.service().rollout
+        {
             // An update recognizes its tasks by their creation time, and the leader that started it
             // may have had a fast clock.
             task.created_at = task.created_at.max(rollout.started);
         }
-        if task.start_after.is_some()
+
+        let must_wait = task.start_after.is_some()
             || task.predecessor.is_some()
-            || awaits_displaced_task(self, &task)
-        {
+            || awaits_displaced_task(self, &task);
+        if must_wait {
             task.desired_state = TaskState::Ready;
         }
+
         self.planning.create(self.id, key, task);
     }
 
@@ -325,6 +334,7 @@ pub(super) fn history_limit(state: &State, attempts: u64) -> i64 {
     let configured =
         state.cluster().and_then(|c| c.api.spec.orchestration.task_history_retention_limit);
     let configured = configured.unwrap_or(TASK_HISTORY_LIMIT);
+
     if attempts > 0 && configured >= 0 {
         i64::try_from(attempts).unwrap_or(i64::MAX).saturating_add(1)
     } else {

@@ -19,9 +19,11 @@ pub(super) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     if eligibility == NodeEligibility::Deleted {
         return pass.remove_all(key);
     }
+
     if !pass.is_global && !pass.is_job {
         overlap::advance_move(pass, key);
     }
+
     let iteration = pass.service().job.map(|job| job.job_iteration);
     for task in pass.tasks(key).iter() {
         let is_record_of_completion =
@@ -32,11 +34,13 @@ pub(super) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             ended::reconcile_task(pass, key, task, eligibility);
         }
     }
+
     if pass.is_global
         && eligibility == NodeEligibility::Eligible
         && Occupancy::of(&pass.tasks(key)) == Occupancy::Free
     {
         step::fill(pass, key);
     }
+
     handover::advance_slot(pass, key);
 }

@@ -33,36 +33,40 @@ fn assert_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     let service = pass.service();
     let tasks = pass.tasks(key);
-    if service.rollout.is_some()
-        || pass.history_limit >= 0 && tasks.len() as u64 > pass.history_limit.unsigned_abs()
-    {
+    let exceeds_history =
+        pass.history_limit >= 0 && tasks.len() as u64 > pass.history_limit.unsigned_abs();
+    if service.rollout.is_some() || exceeds_history {
         return false;
     }
     if tasks.iter().any(|task| has_open_relocation(task)) {
         return false;
     }
+
     let Some((task, history)) = tasks.split_last() else { return false };
-    if !history
+    let has_history_ended = history
         .iter()
-        .all(|t| t.status.state.is_terminal() && t.desired_state == TaskState::Shutdown)
-    {
+        .all(|t| t.status.state.is_terminal() && t.desired_state == TaskState::Shutdown);
+    if !has_history_ended {
         return false;
     }
+
     let is_current = is_desired(task)
         && task.desired_state == TaskState::Running
         && !task.status.state.is_terminal()
         && !task.replaced
         && !task.canary
         && task.spec == service.spec_for(task).template;
-    is_current && (is_well_placed(pass, task) || !pass.is_global && task.node_id.is_none())
+    let awaits_scheduler = !pass.is_global && task.node_id.is_none();
+    is_current && (is_well_placed(pass, task) || awaits_scheduler)
 }
 
 fn is_well_placed(pass: &ServicePass<'_, '_>, task: &swarm_state::Task) -> bool {
     let load = task.node_id.and_then(|id| pass.planning.loads.node(id));
-    let node = load
-        .and_then(|load| load.node.as_deref())
-        .filter(|node| is_on_node(task) && is_ready(node));
-    let node = node.filter(|node| !pass.is_global || admits_global_task(pass, node));
-    node.is_some_and(|node| !violates_own_placement(task, node, pass.planning.templates))
+    let Some(node) = load.and_then(|load| load.node.as_deref()) else { return false };
+
+    is_on_node(task)
+        && is_ready(node)
+        && (!pass.is_global || admits_global_task(pass, node))
+        && !violates_own_placement(task, node, pass.planning.templates)
         && !pass.planning.evicted.contains(&task.id)
 }

@@ -26,6 +26,7 @@ pub fn choose_payload_versions(
         service.current.spec.task_template.payloads(&service.current.payload_versions)
     });
     let stored: BTreeMap<PayloadId, u64> = stored.map(|id| (id.payload, id.number)).collect();
+
     let pin = spec.labels.get(PIN_LABEL);
     let moves_pin = existing
         .and_then(|service| service.current.spec.labels.get(PIN_LABEL))
@@ -36,21 +37,29 @@ pub fn choose_payload_versions(
                 runs_on_update(service) && of_stack.is_none() || changes_template(service, spec)
             })
     });
+
     let choose = |id: PayloadId| {
         let current = state.current_payload_version(id);
         let of_file = of_stack.and_then(|versions| versions.get(id.as_str())).copied();
-        let Some((service, &stored)) = existing.zip(stored.get(&id)) else {
+        // A new service, or one that has not used this secret or config so far.
+        let (Some(service), Some(&stored)) = (existing, stored.get(&id)) else {
             return of_file.unwrap_or(current);
         };
         if pin.is_some() && !moves_pin {
             return stored;
         }
+        if let Some(of_file) = of_file {
+            return of_file;
+        }
+
+        // A running deployment has given the service a version that is not current yet.
         let is_staged = stored > current && running_deployment(state, service).is_some();
         let advances = stored != current
             && !is_staged
             && (has_newer_version(state, service, id) || *takes_current);
-        of_file.unwrap_or(if advances { current } else { stored })
+        if advances { current } else { stored }
     };
+
     let chosen = spec.task_template.payload_ids().map(|id| (id, choose(id)));
     chosen.filter(|(_, number)| *number != 1).map(|(id, number)| (id.to_string(), number)).collect()
 }
@@ -61,7 +70,7 @@ pub fn due_payload_versions(state: &State, service: &Service) -> Option<PayloadV
     let spec = &service.current.spec;
     let lags = !spec.labels.contains_key(PIN_LABEL)
         && spec.task_template.payload_ids().any(|id| has_newer_version(state, service, id));
-    lags.then(|| choose_payload_versions(state, Some(service), spec, None))
+    if lags { Some(choose_payload_versions(state, Some(service), spec, None)) } else { None }
 }
 
 /// Whether the service should follow the current version. That would run a job again, or replace
@@ -76,25 +85,29 @@ pub(super) fn has_newer_version(state: &State, service: &Service, id: PayloadId)
 /// Whether a new version waits for the deployment of the service's stack. A canary may wait for
 /// days, so it holds back no other service.
 pub(super) fn awaits_deployment(state: &State, service: &Service) -> bool {
-    running_deployment(state, service).is_some_and(|deployment| {
-        let has_step = |phase| deployment.steps.iter().any(|step| step.phase == phase);
-        let is_updated = deployment.steps.iter().any(|step| {
-            step.phase == ServicePhase::Updating && step.name == service.current.spec.name
-        });
-        is_updated
-            || !has_step(ServicePhase::Canary)
-                && (has_step(ServicePhase::Updating) || has_step(ServicePhase::Waiting))
-    })
+    let Some(deployment) = running_deployment(state, service) else { return false };
+
+    let is_updated = deployment
+        .steps
+        .iter()
+        .any(|step| step.phase == ServicePhase::Updating && step.name == service.current.spec.name);
+    if is_updated {
+        return true;
+    }
+
+    let has_step = |phase| deployment.steps.iter().any(|step| step.phase == phase);
+    !has_step(ServicePhase::Canary)
+        && (has_step(ServicePhase::Updating) || has_step(ServicePhase::Waiting))
 }
 
 fn running_deployment<'a>(state: &'a State, service: &Service) -> Option<&'a StackDeployment> {
     let stack = state.stacks().named(stack_of(&service.current.spec.labels)?)?;
-    Some(&stack.deployment).filter(|deployment| !deployment.outcome.is_final())
+    if stack.deployment.outcome.is_final() { None } else { Some(&stack.deployment) }
 }
 
 /// A forced restart is no change.
 fn changes_template(service: &Service, spec: &ServiceSpec) -> bool {
-    let [old, new] = [&*service.current.spec, spec]
-        .map(|spec| TaskSpec { force_update: 0, ..normalized(&spec.task_template) });
-    old != new
+    let template =
+        |spec: &ServiceSpec| TaskSpec { force_update: 0, ..normalized(&spec.task_template) };
+    template(&service.current.spec) != template(spec)
 }

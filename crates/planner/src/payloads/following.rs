@@ -38,6 +38,7 @@ pub fn plan_payloads(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> P
     if state.payload_versions().next().is_none() {
         return plan;
     }
+
     let mut last_writes = BTreeMap::new();
     for service in
         state.services().filter(|service| !service.current.spec.labels.contains_key(PIN_LABEL))
@@ -54,18 +55,24 @@ pub fn plan_payloads(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> P
             }
             _ => now,
         });
+        let Some(due) = due.min() else { continue };
+
         // A running update keeps its verdict and its rollback.
-        match due.min().filter(|_| !service.is_updating() && !awaits_deployment(state, service)) {
-            Some(due) if due <= now => plan.batches.push(follow_versions(state, service, now, ids)),
-            due => plan.next_pass_at = plan.next_pass_at.into_iter().chain(due).min(),
+        if service.is_updating() || awaits_deployment(state, service) {
+            continue;
+        }
+
+        if due <= now {
+            plan.batches.push(follow_versions(state, service, now, ids));
+        } else {
+            plan.next_pass_at = Some(plan.next_pass_at.map_or(due, |other| other.min(due)));
         }
     }
+
     let changes: Vec<_> = delete_unused_versions(state).take(CHANGES_PER_PASS_MAX).collect();
-    plan.batches.extend((!changes.is_empty()).then_some(Batch {
-        by: Actor::Planner,
-        guards: Vec::new(),
-        changes,
-    }));
+    if !changes.is_empty() {
+        plan.batches.push(Batch { by: Actor::Planner, guards: Vec::new(), changes });
+    }
     plan
 }
 
@@ -75,9 +82,13 @@ fn hold_of<'a>(
     spec: &ServiceSpec,
     id: PayloadId,
 ) -> Option<(&'a str, Timestamp)> {
-    let stack =
-        stack_of(&state.payload(id)?.labels).filter(|stack| stack_of(&spec.labels) == Some(*stack));
-    stack.zip(current_version(state, id).1.held_since)
+    let stack = stack_of(&state.payload(id)?.labels)?;
+    if stack_of(&spec.labels) != Some(stack) {
+        return None;
+    }
+
+    let (_, details) = current_version(state, id);
+    Some((stack, details.held_since?))
 }
 
 fn last_write(state: &State, stack: &str) -> Timestamp {
@@ -100,11 +111,13 @@ fn follow_versions(
 ) -> Batch {
     let spec = &service.current.spec;
     let versions = choose_payload_versions(state, Some(service), spec, None);
+
     let keys = spec.task_template.payloads(&versions).map(Key::PayloadVersion);
     let mut guards: Vec<_> =
         keys.filter_map(|key| Some(Guard::At(key, state.version(key)?))).collect();
     let stack = stack_of(&spec.labels).and_then(|name| state.stacks().named(name));
     guards.extend(stack.map(|stack| Guard::At(Key::Stack(stack.id), stack.version)));
+
     // The spec of an update that has failed or not begun must not become the target of a rollback.
     let keeps_previous = match &service.update {
         Some(update) => update.state == UpdateState::Paused,
@@ -112,6 +125,7 @@ fn follow_versions(
             .tasks_of_service(service.id)
             .any(|task| is_live(task) && !is_up_to_date(state, task)),
     };
+
     let mut changes = update_service_with(service, ServiceSpec::clone(spec), versions, now, ids);
     for change in &mut changes {
         if let Change::Put { object: Object::Service(updated), .. } = change {
@@ -122,5 +136,6 @@ fn follow_versions(
             record_revision(state, updated, "", now);
         }
     }
+
     Batch { by: Actor::Planner, guards, changes }
 }

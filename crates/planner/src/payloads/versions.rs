@@ -15,6 +15,7 @@ pub fn stage_payload(state: &State, id: PayloadId, data: &Payload) -> (u64, Vec<
     if state.payload(id).is_none_or(|spec| spec.data == *data) {
         return (current, Vec::new());
     }
+
     let content = VersionContent::Stored(data.clone());
     // A deployment that is tried again gets the same number, so it keeps the tasks that already
     // have the data.
@@ -22,14 +23,13 @@ pub fn stage_payload(state: &State, id: PayloadId, data: &Payload) -> (u64, Vec<
         .versions_of_payload(id)
         .find(|stored| stored.id.number > current && stored.content == content);
     let number = staged.map_or(details.number_max + 1, |staged| staged.id.number);
+
     let details = CurrentVersion { number_max: details.number_max.max(number), ..details };
-    (
-        number,
-        vec![
-            put_version(state, id, current, VersionContent::Current(details)),
-            put_version(state, id, number, content),
-        ],
-    )
+    let changes = vec![
+        put_version(state, id, current, VersionContent::Current(details)),
+        put_version(state, id, number, content),
+    ];
+    (number, changes)
 }
 
 /// Returns `None` if the version is not stored, and no changes if it is current.
@@ -44,15 +44,13 @@ pub fn make_payload_current(
     if number == state.current_payload_version(id) {
         return Some(Vec::new());
     }
+
     let object = match state.secret(id.into()) {
         Some(secret) => Object::Secret(with_data(secret, data, now)),
         None => Object::Config(with_data(state.config(id.into())?, data, now)),
     };
-    Some(
-        std::iter::once(Change::update(object))
-            .chain(switch_version(state, id, number, |_| {}))
-            .collect(),
-    )
+    let switch = switch_version(state, id, number, |_| {});
+    Some(std::iter::once(Change::update(object)).chain(switch).collect())
 }
 
 /// Keeps the stored data as a former version, and returns the number of a new current one. The same
@@ -74,6 +72,7 @@ pub fn replace_payload_data(
             details.last_rotation = number;
         }
     };
+
     (number, switch_version(state, id, number, describe))
 }
 
@@ -92,6 +91,7 @@ pub(super) fn delete_unused_versions(state: &State) -> impl Iterator<Item = Chan
         .payload_versions()
         .filter(|stored| matches!(stored.content, VersionContent::Stored(_)) && !is_orphan(stored));
     let mut unused: BTreeMap<_, _> = former.map(|stored| (stored.id, stored)).collect();
+
     let of_templates =
         state.specs().flat_map(|spec| spec.template.payloads(&spec.payload_versions));
     let revisions = state
@@ -114,6 +114,7 @@ pub(super) fn delete_unused_versions(state: &State) -> impl Iterator<Item = Chan
     for id in of_templates.chain(of_revisions).chain(of_stacks) {
         unused.remove(&id);
     }
+
     state.payload_versions().filter(is_orphan).chain(unused.into_values()).map(delete_version)
 }
 
@@ -132,10 +133,12 @@ fn switch_version(
     edit: impl FnOnce(&mut CurrentVersion),
 ) -> Vec<Change> {
     let Some(spec) = state.payload(id) else { return Vec::new() };
+
     let (former, details) = current_version(state, id);
     let mut details =
         CurrentVersion { number_max: details.number_max.max(number), held_since: None, ..details };
     edit(&mut details);
+
     vec![
         put_version(state, id, former, VersionContent::Stored(spec.data.clone())),
         put_version(state, id, number, VersionContent::Current(details)),

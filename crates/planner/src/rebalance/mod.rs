@@ -29,7 +29,8 @@ pub struct RebalancePlan {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a rebalance is running; `swarm node rebalance` follows it, and `swarm node rebalance --cancel` ends it"
+    "a rebalance is running; `swarm node rebalance` follows it, and \
+     `swarm node rebalance --cancel` ends it"
 )]
 pub struct RebalanceRunning;
 
@@ -49,6 +50,7 @@ impl RebalancePlan {
         if rebalance_status(state).is_running() {
             return Err(RebalanceRunning);
         }
+
         Ok(self.marked_tasks(state).map(|task| update(task, now)).collect())
     }
 
@@ -77,6 +79,7 @@ pub fn cancel_rebalance(state: &State, now: Timestamp) -> Vec<Change> {
         "the operator has cancelled the rebalance".clone_into(&mut relocation.error);
         update(task, now)
     };
+
     state
         .tasks()
         .filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting))
@@ -92,6 +95,7 @@ pub fn rebalance_status(state: &State) -> Rebalance {
         .filter_map(|task| Some((task.relocation.as_ref()?.rebalance?.planned_at, task)))
         .collect();
     let last = tasks.iter().map(|(planned_at, _)| *planned_at).max();
+
     let shown = tasks
         .into_iter()
         .filter(|(planned_at, task)| Some(*planned_at) == last || has_open_relocation(task));
@@ -109,6 +113,7 @@ fn describe_move(state: &State, task: &Task) -> Option<TaskMove> {
     let relocation = task.relocation.as_ref()?;
     let RebalanceMove { from, to, .. } = relocation.rebalance?;
     let service = state.service(task.service_id?)?;
+
     Some(TaskMove {
         service_id: service.id,
         service: service.current.spec.name.clone(),

@@ -32,6 +32,7 @@ pub fn plan_rebalance(state: &State) -> RebalancePlan {
     let templates = Templates::of(state);
     let mut search = Search::new(state, &templates);
     let mut plan = RebalancePlan::default();
+
     let mut services = Vec::new();
     for service in state.services().filter(|service| !is_sidecar(&service.current.spec.labels)) {
         match exclusion_reason(state, service, &search.loads.affinities) {
@@ -41,21 +42,25 @@ pub fn plan_rebalance(state: &State) -> RebalancePlan {
             None => services.extend(MovableService::of(state, service, &templates)),
         }
     }
+
     // A step may free the resources that an earlier one lacked.
     let mut steps_before = None;
     while steps_before.replace(search.steps) != Some(search.steps) {
         services.iter_mut().for_each(|service| search.spread_service(service));
         search.level_nodes(&mut services);
     }
+
     for service in services {
         let moves = service.net_moves(state.applied());
-        let reason = service.obstacle.filter(|_| moves.is_empty());
-        plan.skipped.extend(reason.map(|reason| SkippedService {
-            service: service.request.template.spec.service_name.clone(),
-            reason,
-        }));
+        if moves.is_empty()
+            && let Some(reason) = service.obstacle
+        {
+            let service = service.request.template.spec.service_name.clone();
+            plan.skipped.push(SkippedService { service, reason });
+        }
         plan.moves.extend(moves);
     }
+
     plan.skipped.sort();
     RebalancePlan { is_truncated: search.is_exhausted(), ..plan }
 }
@@ -85,11 +90,13 @@ impl<'a> MovableService<'a> {
     fn of(state: &'a State, service: &'a Service, templates: &'a Templates) -> Option<Self> {
         let placed =
             |id| state.tasks_of_service(id).filter(|task| is_live(task) && is_on_node(task));
+
         let mut sidecars: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for task in state.sidecars_of(&service.current.spec).flat_map(|sidecar| placed(sidecar.id))
         {
             sidecars.entry(task.primary()).or_default().push(as_counted(task));
         }
+
         let mut replicas: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for task in placed(service.id) {
             // A paused node keeps its tasks.
@@ -106,6 +113,7 @@ impl<'a> MovableService<'a> {
         replicas
             .values_mut()
             .for_each(|replicas| replicas.sort_by_key(|replica| replica.tasks[0].slot));
+
         let request =
             PlacementRequest::of(state, service.id, templates.get(service.current.template)?);
         Some(Self { state, request, replicas, obstacle: None })
@@ -129,6 +137,7 @@ impl<'a> MovableService<'a> {
                 *counts.entry(branch[..depth].to_vec()).or_default() += tasks.staying
             });
         }
+
         move |node| {
             let branch = self.branch(node);
             let in_branches = (1..=branch.len())
@@ -147,15 +156,18 @@ impl<'a> MovableService<'a> {
             .replicas
             .iter()
             .flat_map(|(node, replicas)| replicas.iter().map(move |replica| (replica, *node)));
-        let (mut leaving, mut targets): (Vec<_>, Vec<_>) =
+        let (mut leaving, mut targets): (Vec<_>, Vec<NodeId>) =
             replicas.filter(|(replica, node)| replica.origin != *node).unzip();
+
         leaving.retain(|replica| {
-            targets
-                .iter()
-                .position(|node| *node == replica.origin)
-                .map(|index| targets.remove(index))
-                .is_none()
+            let Some(index) = targets.iter().position(|node| *node == replica.origin) else {
+                return true;
+            };
+            // Another replica would take its place, so it stays.
+            targets.remove(index);
+            false
         });
+
         leaving
             .iter()
             .zip(targets)
@@ -194,6 +206,7 @@ impl<'a> Search<'a> {
             .tasks()
             .filter(|task| is_live(task))
             .for_each(|task| loads.replace(None, Some(&as_counted(task)), templates));
+
         Self { state, templates, loads, steps: 0, ranked_nodes: 0 }
     }
 
@@ -217,6 +230,7 @@ impl<'a> Search<'a> {
                     .max_by_key(|node| rank(*node))
             };
             let Some(source) = worst else { return };
+
             if !self.try_step(service, source, |target, source| target.0 < source.0) {
                 even_branches.insert(service.branch(source));
             }
@@ -232,6 +246,7 @@ impl<'a> Search<'a> {
                 .keys()
                 .for_each(|node| candidates.entry(*node).or_default().push(index));
         }
+
         // A step that failed for a fuller node with the same counts of the service fails again.
         let mut failed = BTreeSet::new();
         while let Some((&source, indexes)) =
@@ -247,7 +262,9 @@ impl<'a> Search<'a> {
                 let has_moved = !failed.contains(&attempt)
                     && !self.is_exhausted()
                     && self.try_step(service, source, NodeRank::lt);
-                failed.extend((!has_moved).then_some(attempt));
+                if !has_moved {
+                    failed.insert(attempt);
+                }
                 has_moved
             });
             if !has_moved {
@@ -268,6 +285,7 @@ impl<'a> Search<'a> {
             return false;
         };
         replica.tasks.iter().for_each(|task| self.loads.replace(Some(task), None, self.templates));
+
         self.ranked_nodes += self.state.node_count() * (1 + service.request.template.spread.len());
         let mut better: Vec<_> = {
             let rank = service.ranking(&self.loads);
@@ -279,6 +297,7 @@ impl<'a> Search<'a> {
                 .collect()
         };
         better.sort_unstable();
+
         let mut failures = FilterFailures::default();
         let target = better.into_iter().find_map(|(_, node)| {
             match service.request.check(node, &self.loads) {
@@ -290,6 +309,7 @@ impl<'a> Search<'a> {
                 }
             }
         });
+
         let node = target.as_ref().map_or(source, |(node, _)| *node);
         if let Some((_, generic)) = target {
             self.steps += 1;
@@ -298,6 +318,7 @@ impl<'a> Search<'a> {
         } else if failures != FilterFailures::default() {
             service.obstacle = Some(failures.explain_for(service.request.service, &self.loads));
         }
+
         replica.tasks.iter().for_each(|task| self.loads.replace(None, Some(task), self.templates));
         service.replicas.entry(node).or_default().push(replica);
         service.replicas.retain(|_, replicas| !replicas.is_empty());

@@ -11,15 +11,20 @@ const RIVAL_NAMES_MAX: usize = 16;
 
 pub(super) fn has_partners(service: ServiceId, node: &Node, loads: &Loads) -> bool {
     let Some(rules) = loads.affinities.rules(service) else { return true };
-    rules.missing.is_empty()
-        && rules.with.iter().all(|(id, partner)| {
-            let tasks = loads.of_service_on(*id, node.id());
-            // In a cycle one service goes first, to a node on which the others may follow.
-            let may_follow = || partner.is_mutual && partner.template.fits(node);
-            tasks.staying > 0
-                || partner.is_global && may_follow()
-                || !has_staying_task(*id, loads) && (tasks.all > 0 || may_follow())
-        })
+    if !rules.missing.is_empty() {
+        return false;
+    }
+
+    rules.with.iter().all(|(id, partner)| {
+        let tasks = loads.of_service_on(*id, node.id());
+        // In a cycle one service goes first, to a node on which the others may follow.
+        let may_follow = || partner.is_mutual && partner.template.fits(node);
+        if tasks.staying > 0 || partner.is_global && may_follow() {
+            return true;
+        }
+
+        !has_staying_task(*id, loads) && (tasks.all > 0 || may_follow())
+    })
 }
 
 /// A task that is being stopped still counts.

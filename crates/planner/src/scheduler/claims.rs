@@ -31,6 +31,7 @@ pub(crate) fn claim_nodes(
             loads.affinities.claims.insert(service, node);
         }
     }
+
     former != loads.affinities.claims
 }
 
@@ -41,22 +42,18 @@ fn claim_of(
     loads: &Loads,
 ) -> Option<NodeId> {
     loads.affinities.rules(service)?;
+
     let is_kept_out = |task: &Task| {
         is_unplaced(task) && task.node_id.is_none() && is_rejected_by(task, Filter::NeverWith)
     };
     let task = state.tasks_of_service(service).find(|task| is_kept_out(task))?;
-    let data_node =
-        if let Binding::Node { node, .. } = VolumeRecords::new(state).binding(task, templates) {
-            Some(node)
-        } else {
-            None
-        };
-    node_to_claim(
-        state,
-        &PlacementRequest::of(state, service, templates.get(task.spec)?),
-        data_node,
-        loads,
-    )
+
+    let data_node = match VolumeRecords::new(state).binding(task, templates) {
+        Binding::Node { node, .. } => Some(node),
+        _ => None,
+    };
+    let request = PlacementRequest::of(state, service, templates.get(task.spec)?);
+    node_to_claim(state, &request, data_node, loads)
 }
 
 /// Returns the node with the fewest tasks of rivals, all of which fit elsewhere. The choice is
@@ -69,10 +66,11 @@ pub(super) fn node_to_claim(
     loads: &Loads,
 ) -> Option<NodeId> {
     let service = request.service;
-    let rules = loads
-        .affinities
-        .rules(service)
-        .filter(|_| data_node.is_some() || !has_staying_task(service, loads))?;
+    let rules = loads.affinities.rules(service)?;
+    if data_node.is_none() && has_staying_task(service, loads) {
+        return None;
+    }
+
     let mut rivals = Vec::new();
     for (id, rival) in rules.never_with.iter().filter(|(_, rival)| !rival.is_displaced) {
         let request = PlacementRequest::of(state, *id, &rival.template);
@@ -89,6 +87,7 @@ pub(super) fn node_to_claim(
             .filter(|node| may_move && request.check(*node, loads).is_ok());
         rivals.push((*id, fitting.take(2).collect::<Vec<_>>()));
     }
+
     let tasks_to_move = |node: NodeId| -> Option<u32> {
         let of_rival = |(id, fitting): &(ServiceId, Vec<NodeId>)| {
             let tasks = loads.of_service_on(*id, node).staying;
@@ -97,6 +96,7 @@ pub(super) fn node_to_claim(
         };
         rivals.iter().map(of_rival).sum()
     };
+
     let allowed = loads.nodes().filter(|(node, _)| data_node.is_none_or(|only| only == *node));
     let suitable = allowed
         .filter(|(node, _)| matches!(request.check(*node, loads), Ok(_) | Err(Filter::NeverWith)));

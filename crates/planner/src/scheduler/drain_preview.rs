@@ -40,6 +40,7 @@ pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome
         .tasks()
         .filter(|task| task.node_id != Some(drained))
         .for_each(|task| loads.replace(None, Some(task), &templates));
+
     let mut tasks: Vec<_> =
         state.tasks_of_node(drained).filter(|task| is_live(task) && !is_draining(task)).collect();
     tasks.sort_by_key(|task| {
@@ -49,6 +50,8 @@ pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome
     let outcomes: BTreeMap<_, _> = primaries
         .filter_map(|task| Some((task.id, place_successor(state, task, &templates, &mut loads)?)))
         .collect();
+
+    // A sidecar has the outcome of its primary.
     tasks
         .into_iter()
         .filter_map(|task| {
@@ -67,6 +70,7 @@ fn place_successor(
     if task.slot == 0 || templates.get(task.spec)?.restart.condition == RestartCondition::None {
         return Some(DrainOutcome::Stops);
     }
+
     let spec = service.spec_for(task).template;
     let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
     let records = VolumeRecords::new(state);
@@ -74,11 +78,13 @@ fn place_successor(
     if let Binding::Node { volume, .. } = &binding {
         return Some(DrainOutcome::Waits(format!("volume {volume} is on this node")));
     }
+
     let (node, generic) =
         match choose_node(&records, binding, None, &request, loads, &BTreeSet::new()) {
             Ok(choice) => choice,
             Err(reason) => return Some(DrainOutcome::Waits(reason)),
         };
+
     let successor =
         Task { node_id: Some(node), spec, generic_resources: generic.into(), ..task.clone() };
     loads.replace(None, Some(&successor), templates);

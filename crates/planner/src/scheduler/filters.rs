@@ -37,11 +37,15 @@ pub(crate) struct PlacementRequest<'a> {
 
 impl<'a> PlacementRequest<'a> {
     pub(crate) fn of(state: &'a State, service: ServiceId, template: &'a Template) -> Self {
-        let devices = template.devices.as_deref().filter(|_| state.has_host_access());
+        let devices = match template.devices.as_deref() {
+            Some(devices) if state.has_host_access() => Some(devices),
+            _ => None,
+        };
         let driver = state
             .cluster()
             .and_then(|c| c.api.spec.task_defaults.log_driver.as_ref())
             .map(|d| d.name.as_str());
+
         let networks = template
             .spec
             .template
@@ -52,6 +56,7 @@ impl<'a> PlacementRequest<'a> {
             .filter(|n| n.spec.is_node_local())
             .map(|n| n.spec.driver_configuration.name.as_str())
             .collect();
+
         let is_reported = |address: &IpAddr| {
             !address.is_loopback()
                 && state.nodes().any(|node| node.host_addresses.contains(address))
@@ -71,15 +76,13 @@ impl<'a> PlacementRequest<'a> {
     /// Checks that the node fits one more task. Returns the task's generic resources, or the filter
     /// that fails.
     pub(crate) fn check(&self, id: NodeId, loads: &Loads) -> Result<Vec<GenericResource>, Filter> {
-        let Some((load, node)) =
-            loads.node(id).and_then(|load| Some((load, load.node.as_deref()?)))
-        else {
-            return Err(Filter::Ready);
-        };
+        let load = loads.node(id).ok_or(Filter::Ready)?;
+        let node = load.node.as_deref().ok_or(Filter::Ready)?;
         // A sidecar follows its primary, also on a node that takes no other task.
         if !is_ready(node) && !is_sidecar(&self.template.spec.service_labels) {
             return Err(Filter::Ready);
         }
+
         let mut generic = self.claim(load, node).ok_or(Filter::Resource)?;
         if !self.has_plugins(node) {
             return Err(Filter::Plugin);
@@ -95,20 +98,25 @@ impl<'a> PlacementRequest<'a> {
         {
             return Err(Filter::DiskFull);
         }
+
         if let Some(settings) = self.devices {
-            generic.extend(claim_devices(settings, node, &load.generic).map_err(|shortage| {
-                match shortage {
-                    DeviceShortage::OldEngine => Filter::CdiEngine,
-                    DeviceShortage::Missing => Filter::MissingDevice,
-                    DeviceShortage::InUse => Filter::DeviceInUse,
-                }
-            })?);
+            let devices =
+                claim_devices(settings, node, &load.generic).map_err(
+                    |shortage| match shortage {
+                        DeviceShortage::OldEngine => Filter::CdiEngine,
+                        DeviceShortage::Missing => Filter::MissingDevice,
+                        DeviceShortage::InUse => Filter::DeviceInUse,
+                    },
+                )?;
+            generic.extend(devices);
         }
         self.sidecars.check(node, loads, || load.with_reservation(self.template, &generic))?;
+
         self.check_bound_ports(node)?;
         if self.template.host_ports.iter().any(|port| load.ports.contains_key(port)) {
             return Err(Filter::HostPort);
         }
+
         let limit = self.template.max_replicas;
         if limit > 0 && u64::from(loads.of_service_on(self.service, id).all) >= limit {
             return Err(Filter::MaxReplicas);
@@ -119,6 +127,7 @@ impl<'a> PlacementRequest<'a> {
         if affinity::has_rival(self.service, id, loads) {
             return Err(Filter::NeverWith);
         }
+
         Ok(generic)
     }
 
@@ -143,6 +152,7 @@ impl<'a> PlacementRequest<'a> {
         if !(cpus && memory) {
             return None;
         }
+
         load.generic.claim(&total.generic_resources, &required.generic)
     }
 
@@ -165,6 +175,7 @@ impl<'a> PlacementRequest<'a> {
         {
             return false;
         }
+
         match self.template.log_driver.as_deref().or(self.default_log_driver) {
             // An engine that lists no log drivers may still have this one.
             Some(driver) if driver != "none" => {
@@ -230,6 +241,7 @@ impl FilterFailures {
         if reasons.is_empty() {
             return NO_NODE.to_owned();
         }
+
         let texts: Vec<String> = reasons
             .into_iter()
             .map(|(nodes, filter)| filter.explain(nodes, partners, rivals))

@@ -59,6 +59,7 @@ pub(crate) fn schedule(
     if marked.is_empty() && !pass.loads.is_changed() {
         return (placement_failures, progress);
     }
+
     let mut returning = BTreeSet::from_iter(
         marked.union(waiting).copied().filter(|id| !volumes::returning_tasks(pass, *id).is_empty()),
     );
@@ -72,15 +73,19 @@ pub(crate) fn schedule(
         )
     };
     let services: BTreeSet<_> = marked.union(waiting).map(|id| (order(*id), *id)).collect();
+
     let mut reserved = Vec::new();
-    for &(order, service) in &services {
-        if matches!(order, (true, true, _)) && !returning.is_empty() {
+    for &((is_no_sidecar, is_not_returning, _), service) in &services {
+        // From here on the services can choose their nodes. The room of the tasks that still wait
+        // for the node of their data is reserved against them.
+        if is_no_sidecar && is_not_returning && !returning.is_empty() {
             reserved = std::mem::take(&mut returning)
                 .into_iter()
                 .flat_map(|id| volumes::returning_tasks(pass, id))
                 .collect();
             reserved.iter().for_each(|task| pass.loads.replace(None, Some(task), pass.templates));
         }
+
         if !marked.contains(&service) && !pass.loads.is_changed() {
             continue;
         }
@@ -99,11 +104,13 @@ pub(crate) fn schedule(
         }
     }
     reserved.iter().for_each(|task| pass.loads.replace(Some(task), None, pass.templates));
+
     for (_, service) in services {
         if marked.contains(&service) || pass.loads.is_changed() {
             shortage::record_shortages(pass, service, &mut progress);
         }
     }
+
     (placement_failures, progress)
 }
 
@@ -125,6 +132,7 @@ fn unplaced(
             groups.entry(task.spec).or_default().push((key, task));
         }
     }
+
     groups
 }
 
@@ -149,16 +157,14 @@ fn with_addresses(
                 let id = task.id;
                 drop(task); // An unshared task is edited in place.
                 pass.edit(service, key, id, |task| task.attachments = attachments.into());
-                ready.extend(
-                    pass.tasks(service, key)
-                        .iter()
-                        .find(|t| t.id == id)
-                        .map(|t| (key, Arc::clone(t))),
-                );
+                if let Some(edited) = pass.tasks(service, key).iter().find(|t| t.id == id) {
+                    ready.push((key, Arc::clone(edited)));
+                }
             }
             Err(reason) => keep_pending(pass, service, key, &task, &reason, &mut reasons),
         }
     }
+
     placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure {
         service,
         tasks,
@@ -176,6 +182,7 @@ fn place_tasks(
 ) {
     let request = PlacementRequest::of(pass.state, service, template);
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
+
     let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty()
         || may_await_restore(pass.state, template.spec.id);
     let tasks = if has_volumes {
@@ -183,13 +190,18 @@ fn place_tasks(
     } else {
         tasks
     };
-    let to_record: Vec<_> =
-        tasks.iter().filter(|_| has_volumes).map(|(key, task)| (*key, task.id)).collect();
+    let to_record: Vec<_> = if has_volumes {
+        tasks.iter().map(|(key, task)| (*key, task.id)).collect()
+    } else {
+        Vec::new()
+    };
+
     let (preset, mut free): (Group, Group) =
         tasks.into_iter().partition(|(_, task)| task.node_id.is_some());
     // A task that an update stops frees its node for its own successor, not for a slot that waited
     // before.
     free.sort_by_key(|(_, task)| !task.by_update);
+
     for (key, task) in preset {
         let Some(node) = task.node_id else { continue };
         match request.check(node, pass.loads) {
@@ -197,17 +209,12 @@ fn place_tasks(
             Err(filter) => {
                 let mut filter_failures = FilterFailures::default();
                 filter_failures.record(filter);
-                keep_pending(
-                    pass,
-                    service,
-                    key,
-                    &task,
-                    &filter_failures.explain_for(service, pass.loads),
-                    &mut reasons,
-                );
+                let reason = filter_failures.explain_for(service, pass.loads);
+                keep_pending(pass, service, key, &task, &reason, &mut reasons);
             }
         }
     }
+
     let mut free = VecDeque::from(free);
     if !free.is_empty() {
         // A low rank does not suffice, because a spread preference ranks only the nodes of one
@@ -218,14 +225,16 @@ fn place_tasks(
             narrowed.excluded_nodes = unfit;
             assign_best_nodes(pass, &narrowed, &mut free);
         }
+
         let reason = assign_best_nodes(pass, &request, &mut free).explain_for(service, pass.loads);
         for (key, task) in free {
             keep_pending(pass, service, key, &task, &reason, &mut reasons);
         }
     }
-    to_record
-        .into_iter()
-        .for_each(|(key, task)| volumes::record_placement(pass, service, key, task));
+
+    for (key, task) in to_record {
+        volumes::record_placement(pass, service, key, task);
+    }
     placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure {
         service,
         tasks,
@@ -243,11 +252,13 @@ fn assign_best_nodes(
     let mut filter_failures = FilterFailures::default();
     pass.loads.sort();
     let mut nodes = NodeSource::new(request, pass.loads, failing);
+
     while let Some((key, id)) = tasks.front().map(|(key, task)| (*key, task.id)) {
         let Some(choice) = nodes.next(request, pass.loads, &mut filter_failures) else { break };
         tasks.pop_front(); // An unshared task is edited in place.
         assign(pass, request.service, key, id, choice, ASSIGNED);
     }
+
     filter_failures
 }
 
@@ -264,10 +275,9 @@ enum NodeSource {
 
 impl NodeSource {
     fn new(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
-        Self::Preferred {
-            nodes: &affinity::nodes_of_lone_followers(request.service, loads) - &failing,
-            failing,
-        }
+        let mut nodes = affinity::nodes_of_lone_followers(request.service, loads);
+        nodes.retain(|node| !failing.contains(node));
+        Self::Preferred { nodes, failing }
     }
 
     fn ranked(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
@@ -286,11 +296,12 @@ impl NodeSource {
     ) -> Option<NodeChoice> {
         match self {
             Self::Preferred { nodes, failing } => {
-                let choice = std::iter::from_fn(|| nodes.pop_first())
-                    .find_map(|node| Some((node, request.check(node, loads).ok()?)));
-                if choice.is_some() {
-                    return choice;
+                while let Some(node) = nodes.pop_first() {
+                    if let Ok(generic) = request.check(node, loads) {
+                        return Some((node, generic));
+                    }
                 }
+
                 *self = Self::ranked(request, loads, std::mem::take(failing));
                 self.next(request, loads, filter_failures)
             }
@@ -311,6 +322,7 @@ fn failing_nodes(pass: &PlanningPass<'_>, service: ServiceId, spec: SpecId) -> B
             *failures.entry(failure.node).or_default() += 1;
         }
     }
+
     let failing =
         failures.into_iter().filter(|(_, count)| *count >= FAILURES_MAX).map(|(node, _)| node);
     failing.chain(nodes_of_wrong_architecture(pass, service, spec)).collect()
@@ -334,6 +346,7 @@ fn nodes_of_wrong_architecture(
         let nodes = rejected.filter_map(|task| pass.state.node(task.node_id?));
         architectures.extend(nodes.map(|node| &node.api.description.platform.architecture));
     }
+
     let nodes_of = |name| {
         pass.state
             .nodes()
@@ -361,6 +374,7 @@ fn assign(
             ..TaskStatus::default()
         };
     });
+
     place_sidecars(pass, service, key, task);
 }
 
@@ -371,7 +385,8 @@ fn place_sidecars(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey,
         let primary = pass.tasks(service, key).iter().find(|task| task.id == id).cloned();
         let template =
             pass.service(sidecar.id).and_then(|sidecar| pass.template(sidecar.current.template));
-        let Some((primary, template)) = primary.zip(template) else { continue };
+        let (Some(primary), Some(template)) = (primary, template) else { continue };
+
         let mut task =
             Task::new(TaskId::from_random(pass.ids.random()), template.spec.id, pass.now);
         task.service_id = Some(sidecar.id);
@@ -380,6 +395,7 @@ fn place_sidecars(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey,
         // update can judge.
         task.by_update = pass.service(sidecar.id).is_some_and(|sidecar| sidecar.rollout.is_some());
         attach(&mut task, &primary);
+
         pass.create(sidecar.id, SlotKey::Primary(id), task.clone());
         place_tasks(
             pass,
@@ -403,12 +419,14 @@ fn keep_pending(
     if task.status.err == reason && task.status.state == TaskState::Pending {
         return;
     }
+
     let now = pass.now;
     let next = task.status.timestamp.after(REASON_PERIOD);
     if now < next && !task.status.err.is_empty() {
         pass.dirty_set.mark_at(next, service, Some(key));
         return;
     }
+
     let is_awaited = task.by_update && !is_new_in_idle_slot(pass, service, key, task);
     pass.edit(service, key, task.id, |task| {
         task.by_update = is_awaited;

@@ -47,6 +47,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
     if services.is_empty() {
         return PlacementForecast::default();
     }
+
     let mut preview = PlacementPreview {
         templates: Templates::of(state),
         loads: Loads::default(),
@@ -55,6 +56,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
     };
     preview.loads.affinities = Affinities::of(state);
     state.nodes().for_each(|node| preview.loads.set_node(node.id(), Some(node.clone())));
+
     let changed: BTreeSet<_> = services.iter().collect();
     let mut services: Vec<_> = services
         .iter()
@@ -62,6 +64,8 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
         .map(|service| (service, kept_tasks(state, service)))
         .collect();
     services.sort_by_key(|(service, _)| placement_order(service.id, &preview.loads));
+
+    // The loads count only the tasks that stay. A sidecar stays only with its primary.
     let others = state
         .tasks()
         .filter(|task| {
@@ -73,11 +77,13 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
     let stays = |task: &Task| {
         kept_ids.contains(&task.id) || task.service_id.is_none_or(|id| !changed.contains(&id))
     };
-    for task in others.chain(kept()).filter(|task| {
+    let staying = others.chain(kept()).filter(|task| {
         task.primary().and_then(|id| state.task(id)).is_none_or(|primary| stays(primary))
-    }) {
+    });
+    for task in staying {
         preview.loads.replace(None, Some(task), &preview.templates);
     }
+
     let mut forecast = PlacementForecast::default();
     for (service, kept) in &services {
         let has_data = concurrent_tasks(service).is_some()
@@ -87,6 +93,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
         } else {
             preview.place_service(state, service, kept)
         });
+
         let warnings = [
             departure_warnings(&preview.records, service),
             replacement_warnings(&preview.records, service),
@@ -95,6 +102,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
             .data_warnings
             .extend(warnings.concat().into_iter().map(|warning| (service.id, warning)));
     }
+
     forecast
 }
 
@@ -134,18 +142,19 @@ impl PlacementPreview<'_> {
         let Self { templates, loads, records, placements_left } = self;
         let spec = service.current.template;
         let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
+
         let live = BTreeSet::from_iter(
             state.tasks_of_service(service.id).filter(|task| is_live(task)).map(|task| task.slot),
         );
         let kept = BTreeSet::from_iter(kept.iter().map(|task| task.slot));
         let slots =
             live.difference(&kept).copied().chain((1..).filter(|slot| !live.contains(slot)));
+
         let mut failure = None;
         // Each claim of each slot may add a record.
         let cost = DATA_PLACEMENT_COST.max(group_claims(state, service).count());
-        for slot in
-            slots.take((concurrent_tasks(service)? - kept.len()).min(*placements_left / cost))
-        {
+        let missing = concurrent_tasks(service)? - kept.len();
+        for slot in slots.take(missing.min(*placements_left / cost)) {
             *placements_left -= cost;
             let mut task = Task {
                 service_id: Some(service.id),
@@ -156,8 +165,9 @@ impl PlacementPreview<'_> {
             for name in slot_data(state, spec, slot) {
                 records.edit(&name);
             }
+
             let binding = records.binding(&task, templates);
-            let home = binding.home().filter(|_| matches!(binding, Binding::Node { .. }));
+            let home = if matches!(binding, Binding::Node { .. }) { binding.home() } else { None };
             let may_claim = !matches!(binding, Binding::Blocked(_));
             match choose_node(records, binding, None, &request, loads, &BTreeSet::new()) {
                 Ok((node, generic)) => {
@@ -180,6 +190,7 @@ impl PlacementPreview<'_> {
                 }
             }
         }
+
         failure
     }
 
@@ -192,6 +203,7 @@ impl PlacementPreview<'_> {
         let Self { templates, loads, placements_left, .. } = self;
         let request =
             PlacementRequest::of(state, service.id, templates.get(service.current.template)?);
+
         let mut task =
             Task::new(TaskId::from_random([0; 16]), service.current.template, service.updated_at);
         task.service_id = Some(service.id);
@@ -205,6 +217,7 @@ impl PlacementPreview<'_> {
             request.sidecars.add_loads(&task, loads, templates);
             Some(())
         };
+
         let mut failures = FilterFailures::default();
         let mut unplaced = 0;
         if let Some(count) = concurrent_tasks(service) {
@@ -232,7 +245,11 @@ impl PlacementPreview<'_> {
                 }
             }
         }
-        (unplaced > 0).then(|| PlacementFailure {
+
+        if unplaced == 0 {
+            return None;
+        }
+        Some(PlacementFailure {
             service: service.id,
             tasks: unplaced,
             reason: failures.explain_for(service.id, loads),
@@ -259,6 +276,7 @@ fn unserved_nodes<'a>(
             .filter_map(|task| state.node(task.node_id?))
             .collect();
     }
+
     let served: BTreeSet<_> = kept.iter().filter_map(|task| task.node_id).collect();
     state.nodes().filter(|node| !served.contains(&node.id()) && template.fits(node)).collect()
 }

@@ -49,6 +49,7 @@ impl NodeQueue {
             .iter()
             .filter(|node| loads.of_service_on(request.service, **node).staying == 0)
             .map(|node| (*node, 0));
+
         let ranked = with_tasks.chain(others).filter_map(|(node, of_service)| {
             let load = loads.node(node).filter(|load| load.node.is_some())?;
             Some(Reverse(Rank {
@@ -59,7 +60,10 @@ impl NodeQueue {
             }))
         });
         let heap: BinaryHeap<_> = ranked.collect();
-        Self { cursor: (heap.len() < loads.sorted_count()).then_some(None), heap, failing }
+
+        // If the heap has all nodes, the order of the loads adds none.
+        let cursor = if heap.len() < loads.sorted_count() { Some(None) } else { None };
+        Self { heap, cursor, failing }
     }
 
     /// Returns the best node that fits. The caller must assign the task before the next call.
@@ -83,6 +87,7 @@ impl NodeQueue {
                 Err(filter) => filter_failures.record(filter),
             }
         }
+
         next_in_heap(&mut self.heap, request, loads, filter_failures)
     }
 
@@ -92,6 +97,7 @@ impl NodeQueue {
         loop {
             let position = loads.next_by_staying(self.cursor?);
             self.cursor = position.map(Some);
+
             let (staying, node) = position?;
             if loads.of_service_on(request.service, node.id).staying == 0
                 && !self.failing.contains(&node.id)
@@ -123,5 +129,6 @@ pub(crate) fn next_in_heap(
             Err(filter) => filter_failures.record(filter),
         }
     }
+
     None
 }

@@ -32,10 +32,12 @@ pub(super) fn record_shortages(
                 find_shortage(pass, service, &task, &binding).unwrap_or_default()
             }));
         }
+
         let cause = TaskCause { shortage, ..TaskCause::default() }.into_field();
         if cause == task.status.cause {
             continue;
         }
+
         let needs_own_write = pass.state.task(task.id) == Some(&task);
         let due = task.updated_at.after(SHORTAGE_PERIOD);
         if needs_own_write && pass.now < due {
@@ -66,11 +68,13 @@ fn find_shortage(
             *sum = sum.saturating_add(*count);
         }
     }
+
     let suitable = |id, load: &NodeLoad| {
         let node = load.node.as_deref().filter(|node| binding.allows(id) && request.suits(node))?;
-        Some(required.shortage_on(&node.api.description.resources, load))
-            .filter(|shortage| *shortage != Resources::default())
+        let shortage = required.shortage_on(&node.api.description.resources, load);
+        if shortage == Resources::default() { None } else { Some(shortage) }
     };
+
     match task.node_id {
         Some(id) => suitable(id, pass.loads.node(id)?),
         None => pass

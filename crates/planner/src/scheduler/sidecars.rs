@@ -49,14 +49,14 @@ impl<'a> SidecarTemplates<'a> {
         if self.templates.is_empty() {
             return Ok(());
         }
+
         let mut load = with_primary();
         for request in self.requests() {
             request.check(node.id(), loads)?;
-            load = load.with_reservation(
-                request.template,
-                &request.claim(&load, node).ok_or(Filter::Resource)?,
-            );
+            let claimed = request.claim(&load, node).ok_or(Filter::Resource)?;
+            load = load.with_reservation(request.template, &claimed);
         }
+
         Ok(())
     }
 

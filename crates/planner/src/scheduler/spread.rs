@@ -43,6 +43,7 @@ impl SpreadTree {
         let Some((key, deeper)) = keys.split_first() else {
             return Self::Leaf(nodes.into_iter().map(Reverse).collect());
         };
+
         let mut by_value: BTreeMap<&str, Vec<Rank>> = BTreeMap::new();
         for rank in nodes {
             let value = loads
@@ -51,15 +52,15 @@ impl SpreadTree {
                 .map_or("", |node| key.value(node));
             by_value.entry(value).or_default().push(rank);
         }
+
         let mut children = Vec::new();
         let mut order = BinaryHeap::new();
         for nodes in by_value.into_values() {
-            order.push(Reverse((
-                nodes.iter().map(|rank| u64::from(rank.of_service)).sum(),
-                children.len(),
-            )));
+            let tasks: u64 = nodes.iter().map(|rank| u64::from(rank.of_service)).sum();
+            order.push(Reverse((tasks, children.len())));
             children.push(Self::build(nodes, deeper, loads));
         }
+
         Self::Branch { children, order }
     }
 

@@ -48,14 +48,12 @@ pub fn place_container(
     placement: &ContainerPlacement,
 ) -> Result<NodeId, PlaceContainerError> {
     parse_constraints(&placement.constraints)?;
-    if let Some(&(protocol, port)) = placement
-        .reservation
-        .ports
-        .iter()
-        .find(|(protocol, port)| state.port_holder(*protocol, *port).is_some())
-    {
+    let mut ports = placement.reservation.ports.iter();
+    let published = ports.find(|(protocol, port)| state.port_holder(*protocol, *port).is_some());
+    if let Some(&(protocol, port)) = published {
         return Err(PlaceContainerError::IngressPort { protocol, port });
     }
+
     let template = template_of(placement);
     let templates = Templates::of(state);
     let mut loads = Loads::default();
@@ -65,6 +63,7 @@ pub fn place_container(
         containers.iter().for_each(|container| loads.add_container(*id, container));
     }
     loads.sort();
+
     // No service has this id, so all tasks count alike.
     let request = PlacementRequest::of(state, ServiceId::from_random([0; 16]), &template);
     let mut failures = FilterFailures::default();
@@ -88,6 +87,7 @@ fn template_of(placement: &ContainerPlacement) -> Template {
         },
         endpoint: None,
     }));
+
     template.memory_bytes = placement.reservation.memory_bytes;
     template.host_ports.clone_from(&placement.reservation.ports);
     // The default log driver of tasks does not apply to a container.

@@ -52,6 +52,7 @@ pub(crate) fn find_swaps(
             }
         }
     }
+
     // The orchestrator handles a node with a single replacement.
     let several = nodes.into_iter().filter(|(_, replacements)| replacements.len() > 1);
     several
@@ -69,6 +70,7 @@ fn blocked_replacement<'a>(
     let new = tasks.iter().find(|t| is_handover_blocked(t) && t.start_after.is_none())?;
     let old = task_to_replace(tasks, new)?;
     let template: &Template = templates.get(new.spec)?;
+
     Some((
         old.node_id?,
         Replacement { new, old, request: PlacementRequest::of(state, service, template) },
@@ -91,6 +93,8 @@ fn fit_together(
     for task in state.tasks_of_node(node) {
         loads.replace(None, Some(task), templates);
     }
+
+    // A task leaves together with its sidecars.
     let group = |id: TaskId| {
         state.tasks_of_node(node).filter(move |task| task.id == id || task.primary() == Some(id))
     };
@@ -101,6 +105,8 @@ fn fit_together(
     for replacement in &replacements {
         group(replacement.old.id).for_each(|task| loads.replace(Some(task), None, templates));
     }
+
+    // Each predecessor that stays may keep a further new task from fitting.
     loop {
         let (fit, stay): (Vec<_>, Vec<_>) = replacements
             .into_iter()
@@ -113,6 +119,7 @@ fn fit_together(
             group(replacement.old.id).for_each(|task| loads.replace(None, Some(task), templates));
         }
     }
+
     for replacement in &replacements {
         let Ok(generic_resources) = replacement.request.check(node, &loads) else {
             return Vec::new();
@@ -126,5 +133,6 @@ fn fit_together(
         loads.replace(None, Some(&placed), templates);
         replacement.request.sidecars.add_loads(&placed, &mut loads, templates);
     }
+
     replacements.into_iter().map(|replacement| replacement.new.id).collect()
 }

@@ -39,6 +39,7 @@ pub(super) fn place_bound_tasks(
     tasks.sort_by_cached_key(|(_, task)| {
         pass.volumes.binding(task, pass.templates).home().is_none()
     });
+
     let failing = failing_nodes(pass, service, spec);
     let mut unbound = Group::new();
     // Saves a check of all nodes for each further task that does not fit.
@@ -55,20 +56,21 @@ pub(super) fn place_bound_tasks(
                 task.status.err.clear();
             }),
             binding => {
-                let repeated = last_failure
-                    .take()
-                    .filter(|(failed, _)| *failed == binding && task.node_id.is_none());
-                let choose = || {
-                    choose_node(
+                let result = match last_failure.take() {
+                    Some((failed, reason)) if failed == binding && task.node_id.is_none() => {
+                        Err(reason)
+                    }
+                    _ => choose_node(
                         &pass.volumes,
                         binding.clone(),
                         task.node_id,
                         request,
                         pass.loads,
                         &failing,
-                    )
+                    ),
                 };
-                match repeated.map_or_else(choose, |(_, reason)| Err(reason)) {
+
+                match result {
                     Ok(choice) => {
                         pass.volumes.record_placement(&task, choice.0, pass.now);
                         assign(pass, service, key, task.id, choice, ASSIGNED);
@@ -81,6 +83,7 @@ pub(super) fn place_bound_tasks(
             }
         }
     }
+
     unbound
 }
 
@@ -97,15 +100,21 @@ fn settle_binding(
         {
             Binding::Node { node, volume }
         }
+        // The task has its node already, or its home cannot run it.
         Binding::Home { .. } => Binding::Unbound,
         binding => binding,
     };
-    let node = task
-        .node_id
-        .or(binding.home())
-        .filter(|node| pass.state.node(*node).is_some_and(|node| is_ready(node)));
-    let node = node.filter(|_| task.desired_state > TaskState::Ready);
-    node.and_then(|node| pass.explain_former_writer(task, node)).map_or(binding, Binding::Blocked)
+
+    let starts_at_once = task.desired_state > TaskState::Ready;
+    if starts_at_once
+        && let Some(node) = task.node_id.or(binding.home())
+        && pass.state.node(node).is_some_and(|node| is_ready(node))
+        && let Some(reason) = pass.explain_former_writer(task, node)
+    {
+        return Binding::Blocked(reason);
+    }
+
+    binding
 }
 
 /// Whether the node can run the task once its predecessor and all stopping tasks have ended. A node
@@ -123,13 +132,15 @@ fn will_fit(
     if request.check(id, pass.loads).is_ok() {
         return true;
     }
+
     let drafted = |stored: &Arc<Task>| {
         pass.tasks(stored.service_id?, SlotKey::of(stored))
             .iter()
-            .find(|it| it.id == stored.id)
+            .find(|draft| draft.id == stored.id)
             .cloned()
     };
     let tasks = Vec::from_iter(pass.state.tasks_of_node(id).filter_map(drafted));
+
     let is_leaving = |other: &&Arc<Task>| {
         !is_desired(other) || (other.service_id, other.slot) == (task.service_id, task.slot)
     };
@@ -147,15 +158,16 @@ fn will_fit(
 pub(super) fn returning_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) -> Vec<Task> {
     let state = pass.state;
     let mut returning = Vec::new();
-    if state
+    let has_data = state
         .service(service)
-        .is_none_or(|service| !group_claims(state, service).any(DataClaim::has_home))
-    {
+        .is_some_and(|service| group_claims(state, service).any(DataClaim::has_home));
+    if !has_data {
         return returning;
     }
+
     for (_, task) in pass.unplaced(service).into_iter().filter(|(_, task)| task.node_id.is_none()) {
-        if let Some((node, template)) =
-            pass.volumes.binding(&task, pass.templates).home().zip(pass.template(task.spec))
+        if let Some(node) = pass.volumes.binding(&task, pass.templates).home()
+            && let Some(template) = pass.template(task.spec)
             && will_fit(pass, &PlacementRequest::of(state, service, template), &task, node)
         {
             let mut load = Task {
@@ -171,6 +183,7 @@ pub(super) fn returning_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) -
             returning.push(load);
         }
     }
+
     returning
 }
 
@@ -204,12 +217,15 @@ pub(super) fn choose_node(
     let mut request = request.clone();
     let mut failures = FilterFailures::default();
     if let Binding::Home { node, .. } | Binding::New { preferred: Some(node), .. } = binding
-        && let (Ok(generic), None) = (request.check(node, loads), preset)
+        && preset.is_none()
+        && let Ok(generic) = request.check(node, loads)
     {
         return Ok((node, generic));
     }
+
     match binding {
         Binding::Blocked(reason) => return Err(reason),
+        // The task runs on the node of its data, or waits.
         Binding::Node { node, volume } => {
             let generic = if preset.is_some() {
                 Err("its primary is on another node")
@@ -223,10 +239,14 @@ pub(super) fn choose_node(
         Binding::New { excluded, .. } => request.excluded_nodes = excluded,
         Binding::Unbound | Binding::Home { .. } | Binding::Search => {}
     }
+
     loads.sort();
     let choice =
         NodeSource::new(&request, loads, failing.clone()).next(&request, loads, &mut failures);
-    choice.filter(|_| preset.is_none()).ok_or_else(|| failures.explain_for(request.service, loads))
+    match choice {
+        Some(choice) if preset.is_none() => Ok(choice),
+        _ => Err(failures.explain_for(request.service, loads)),
+    }
 }
 
 /// Checks whether a node fits all tasks of a move together.
@@ -243,6 +263,7 @@ impl<'a> TargetCheck<'a> {
         loads.affinities = Affinities::of(state);
         state.nodes().for_each(|node| loads.set_node(node.id(), Some(node.clone())));
         state.tasks().for_each(|task| loads.replace(None, Some(task), &templates));
+
         Self { state, templates, loads }
     }
 
@@ -262,9 +283,9 @@ impl<'a> TargetCheck<'a> {
     }
 
     fn place(&mut self, task: &Task, node: &Node) -> Result<(), VolumeError> {
-        let Some((service, template)) = task.service_id.zip(self.templates.get(task.spec)) else {
-            return Ok(());
-        };
+        let Some(service) = task.service_id else { return Ok(()) };
+        let Some(template) = self.templates.get(task.spec) else { return Ok(()) };
+
         let request = PlacementRequest::of(self.state, service, template);
         let generic = request.check(node.id(), &self.loads).map_err(|filter| {
             let node = node.api.description.hostname.clone();
@@ -274,6 +295,7 @@ impl<'a> TargetCheck<'a> {
                 _ => VolumeError::Unfit { node, service, reason: filter.describe() },
             }
         })?;
+
         let mut placed =
             Task { node_id: Some(node.id()), generic_resources: generic.into(), ..task.clone() };
         placed.status.state = TaskState::Assigned;

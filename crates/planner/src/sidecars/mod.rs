@@ -81,13 +81,14 @@ pub(crate) fn outgrown_slots(
     if sidecars().next().is_none() || group_claims(pass.state, primary).any(DataClaim::has_home) {
         return BTreeMap::new();
     }
+
     let views = sidecars().filter_map(|sidecar| pass.views.get(&sidecar.id));
     let waiting = views.flat_map(|view| view.unplaced().iter().map(|key| view.tasks(*key)));
     let outgrown = |tasks: &[Arc<Task>]| {
         let primary = pass.state.task(tasks.last()?.primary()?)?;
         let frees_resources = tasks.iter().any(|task| is_on_node(task) && !is_desired(task));
         let due = tasks.iter().map(|task| task.updated_at).max()?.after(MOVE_DELAY);
-        (!frees_resources).then_some((SlotKey::of(primary), due))
+        if frees_resources { None } else { Some((SlotKey::of(primary), due)) }
     };
     waiting.filter_map(outgrown).collect()
 }
@@ -98,6 +99,7 @@ pub(crate) fn mark_groups(dirty_set: &mut DirtySet, state: &State, event: &Event
     if let Some(task) = objects().find_map(Object::as_task) {
         mark_group_of_task(dirty_set, state, task);
     }
+
     for spec in objects().filter_map(Object::as_service).map(|service| &service.current.spec) {
         state
             .sidecars_of(spec)
@@ -137,10 +139,12 @@ impl ServiceQueue {
                 self.sidecars.extend(sidecars_of(state, id).map(|sidecar| sidecar.id));
                 return Some((id, dirty));
             }
+
             self.sidecars.insert(id);
             pass.dirty_set.requeue_slots(id, dirty);
         }
         self.has_only_sidecars = true;
+
         let id = self.sidecars.pop_first()?;
         let mut dirty = pass.dirty_set.take_service(id);
         if let Some(primary) =
@@ -153,6 +157,7 @@ impl ServiceQueue {
                     .map(|task| SlotKey::Primary(task.id)),
             );
         }
+
         Some((id, dirty))
     }
 }

@@ -24,6 +24,7 @@ pub(crate) fn mark_awaiting_primaries(
     let services = reconciled.iter().filter_map(|id| state.service(*id));
     let primaries =
         services.map(|service| state.primary_of(&service.current.spec).unwrap_or(service).id);
+
     for id in BTreeSet::from_iter(primaries) {
         mark_tasks(pass, id);
     }
@@ -31,13 +32,11 @@ pub(crate) fn mark_awaiting_primaries(
 
 fn mark_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) {
     let sidecars = Vec::from_iter(sidecars_of(pass.state, service).map(|sidecar| sidecar.id));
-    let Some(view) = pass
-        .views
-        .get(&service)
-        .filter(|view| !sidecars.is_empty() || !view.awaiting_sidecars().is_empty())
-    else {
+    let Some(view) = pass.views.get(&service) else { return };
+    if sidecars.is_empty() && view.awaiting_sidecars().is_empty() {
         return;
-    };
+    }
+
     let mut has_complete_group = false;
     let mut decisions = Vec::new();
     for (key, _) in view.slots() {
@@ -48,12 +47,14 @@ fn mark_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) {
                 sidecars.iter().filter_map(|sidecar| starting_sidecar(pass, *sidecar, task)),
             );
             has_complete_group |= task.can_serve() && starting.is_empty();
+
             // The mark outlasts the restarts of a new sidecar that fails.
             let awaits = starting.iter().any(|sidecar| sidecar.by_update || task.awaits_sidecar)
                 && is_balanced(pass, task);
             decisions.push((key, task.id, task.awaits_sidecar, awaits));
         }
     }
+
     for (key, id, awaited, awaits) in decisions {
         if awaited != (awaits && has_complete_group) {
             pass.edit(service, key, id, |task| task.awaits_sidecar = !awaited);
@@ -69,7 +70,7 @@ fn starting_sidecar(
 ) -> Option<Arc<Task>> {
     let tasks = pass.tasks(sidecar, SlotKey::Primary(primary.id));
     let runs = tasks.iter().any(|task| is_live(task) && task.status.state == TaskState::Running);
-    tasks.iter().rfind(|task| !runs && is_live(task)).cloned()
+    if runs { None } else { tasks.iter().rfind(|task| is_live(task)).cloned() }
 }
 
 /// Whether the task serves a published port or a route that other tasks can take over. No other

@@ -24,7 +24,8 @@ pub enum SidecarError {
     #[error("the label {0} needs the label {SIDECAR_LABEL}")]
     NoSidecar(&'static str),
     #[error(
-        "the label {SIDECAR_LABEL} cannot be added, changed or removed; remove the service and create it again"
+        "the label {SIDECAR_LABEL} cannot be added, changed or removed; remove the service and \
+         create it again"
     )]
     PrimaryChange,
     #[error("service {0} is a job, which can neither be a sidecar nor have one")]
@@ -34,13 +35,15 @@ pub enum SidecarError {
     #[error("service {0} cannot have more than {SIDECARS_MAX} sidecars")]
     TooMany(String),
     #[error(
-        "a sidecar shares the IPC namespace of service {0}, which therefore needs the IPC mode shareable"
+        "a sidecar shares the IPC namespace of service {0}, which therefore needs the IPC mode \
+         shareable"
     )]
     PrivateIpc(String),
     #[error("a sidecar cannot both set swarm.{0} and share that namespace with its primary")]
     OwnNamespace(&'static str),
     #[error(
-        "a sidecar must be in the stack of its primary {primary}; add the label com.docker.stack.namespace={stack}"
+        "a sidecar must be in the stack of its primary {primary}; add the label \
+         com.docker.stack.namespace={stack}"
     )]
     OtherStack { primary: String, stack: String },
 }
@@ -51,8 +54,10 @@ pub fn complete_sidecar(spec: &mut ServiceSpec) {
     if !is_sidecar(&spec.labels) || spec.mode.is_job() {
         return;
     }
+
     spec.mode.global = None;
     spec.mode.replicated = Some(ReplicatedService { replicas: Some(1) });
+
     let default = stack_of(&spec.labels).map(|stack| format!("{stack}_default"));
     spec.task_template.networks.retain(|network| Some(&network.target) != default.as_ref());
 }
@@ -65,18 +70,25 @@ pub fn check_sidecar_spec(spec: &ServiceSpec) -> Result<(), SidecarError> {
             .find(|label| spec.labels.contains_key(*label));
         return stray.map_or(Ok(()), |label| Err(SidecarError::NoSidecar(label)));
     };
+
+    if spec.mode.is_job() {
+        return Err(SidecarError::Job(spec.name.clone()));
+    }
+    if primary == spec.name {
+        return Err(SidecarError::Chain(primary));
+    }
+
     let sharing = SidecarSharing::of(&spec.labels);
-    match () {
-        () if spec.mode.is_job() => Err(SidecarError::Job(spec.name.clone())),
-        () if primary == spec.name => Err(SidecarError::Chain(primary)),
-        () if sharing.pid && spec.labels.contains_key(HostOption::Pid.label()) => {
-            Err(SidecarError::OwnNamespace("pid"))
-        }
-        () if sharing.ipc && spec.labels.contains_key(HostOption::Ipc.label()) => {
-            Err(SidecarError::OwnNamespace("ipc"))
-        }
-        () => find_primary_setting(spec)
-            .map_or(Ok(()), |setting| Err(SidecarError::PrimarySetting { setting, primary })),
+    if sharing.pid && spec.labels.contains_key(HostOption::Pid.label()) {
+        return Err(SidecarError::OwnNamespace("pid"));
+    }
+    if sharing.ipc && spec.labels.contains_key(HostOption::Ipc.label()) {
+        return Err(SidecarError::OwnNamespace("ipc"));
+    }
+
+    match find_primary_setting(spec) {
+        Some(setting) => Err(SidecarError::PrimarySetting { setting, primary }),
+        None => Ok(()),
     }
 }
 
@@ -94,14 +106,14 @@ fn find_primary_setting(spec: &ServiceSpec) -> Option<String> {
         ("a placement preference", !placement.preferences.is_empty()),
         ("a limit of replicas per node", placement.max_replicas > 0),
     ];
+    if let Some((name, _)) = settings.into_iter().find(|(_, is_set)| *is_set) {
+        return Some(name.to_owned());
+    }
+
     let label = spec.labels.keys().find(|name| {
         is_request_label(name) || PRIMARY_LABELS.iter().any(|start| name.starts_with(start))
     });
-    settings
-        .into_iter()
-        .find(|(_, is_set)| *is_set)
-        .map(|(name, _)| name.to_owned())
-        .or(label.map(|name| format!("the label {name}")))
+    label.map(|name| format!("the label {name}"))
 }
 
 /// Checks a spec against its primary and its sidecars, which may be created in any order. The
@@ -113,11 +125,15 @@ pub fn check_sidecar_pairs(state: &State, spec: &ServiceSpec) -> Result<(), Side
     let sidecars_of = |name| {
         state.sidecars_naming(name).map(|sidecar| &*sidecar.current.spec).filter(is_neighbour)
     };
+
+    // The sidecars may exist before their primary.
     sidecars_of(&spec.name).try_for_each(|sidecar| check_pair(spec, sidecar))?;
+
     let Some(name) = primary_name(&spec.labels) else { return Ok(()) };
     if sidecars_of(&name).count() >= SIDECARS_MAX {
         return Err(SidecarError::TooMany(name));
     }
+
     let Some(primary) = state.service_named(&name).map(|primary| &*primary.current.spec) else {
         return Ok(());
     };
@@ -134,12 +150,14 @@ fn check_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> Result<(), Sideca
     let name = primary.name.clone();
     let is_shareable =
         primary.labels.get(HostOption::Ipc.label()).is_some_and(|mode| mode == "shareable");
-    match () {
-        () if primary.mode.is_job() => Err(SidecarError::Job(name)),
-        () if is_sidecar(&primary.labels) => Err(SidecarError::Chain(name)),
-        () if SidecarSharing::of(&sidecar.labels).ipc && !is_shareable => {
-            Err(SidecarError::PrivateIpc(name))
-        }
-        () => Ok(()),
+
+    if primary.mode.is_job() {
+        Err(SidecarError::Job(name))
+    } else if is_sidecar(&primary.labels) {
+        Err(SidecarError::Chain(name))
+    } else if SidecarSharing::of(&sidecar.labels).ipc && !is_shareable {
+        Err(SidecarError::PrivateIpc(name))
+    } else {
+        Ok(())
     }
 }

@@ -61,12 +61,13 @@ pub enum ConstraintError {
     Value(String),
     /// Docker accepts such a key and then never places a task.
     #[error(
-        "key '{0}' is unknown: expected node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, \
-         node.labels.<label> or engine.labels.<label>"
+        "key '{0}' is unknown: expected node.id, node.hostname, node.ip, node.role, \
+         node.platform.os, node.platform.arch, node.labels.<label> or engine.labels.<label>"
     )]
     UnknownKey(String),
     #[error(
-        "key '{0}' is invalid: exists, <, <=, > and >= need node.labels.<label> or engine.labels.<label>"
+        "key '{0}' is invalid: exists, <, <=, > and >= need node.labels.<label> or \
+         engine.labels.<label>"
     )]
     NoLabel(String),
     #[error("value '{0}' is invalid: expected a number such as 16 or 2.5")]
@@ -90,15 +91,16 @@ impl Constraint {
     }
 
     fn parse_extended(text: &str) -> Result<Self, ConstraintError> {
-        let (key, rest) = text.split_at(
-            text.find(|c: char| c.is_whitespace() || "<>=".contains(c))
-                .ok_or(ConstraintError::Operator)?,
-        );
+        let key_end = text
+            .find(|c: char| c.is_whitespace() || "<>=".contains(c))
+            .ok_or(ConstraintError::Operator)?;
+        let (key, rest) = text.split_at(key_end);
         let rest = rest.trim_start();
-        if let Some((number, accepted)) = COMPARISONS
+
+        let comparison = COMPARISONS
             .iter()
-            .find_map(|(sign, accepted)| Some((rest.strip_prefix(sign)?.trim(), *accepted)))
-        {
+            .find_map(|(sign, accepted)| Some((rest.strip_prefix(sign)?.trim(), *accepted)));
+        if let Some((number, accepted)) = comparison {
             let subject = Subject::parse_label(key)?;
             let bound =
                 parse_number(number).ok_or_else(|| ConstraintError::Number(number.to_owned()))?;
@@ -108,6 +110,7 @@ impl Constraint {
                 is_negated: false,
             });
         }
+
         let after_not = strip_word(rest, "not");
         let is_negated = after_not.is_some();
         let rest = after_not.unwrap_or(rest);
@@ -118,6 +121,7 @@ impl Constraint {
                 is_negated,
             });
         }
+
         let list = strip_word(rest, "in").ok_or(ConstraintError::Operator)?;
         let values = list
             .strip_prefix('(')
@@ -134,19 +138,17 @@ impl Constraint {
         if let Some(value) = values.iter().find(|value| !is_value(value)) {
             return Err(invalid(value));
         }
+
         let subject = Subject::parse(key)?;
         let condition = if subject == Subject::Ip {
-            Condition::InSubnets(
-                values
-                    .iter()
-                    .map(|value| parse_subnet(value).ok_or_else(|| invalid(value)))
-                    .collect::<Result<_, _>>()?,
-            )
+            let subnets =
+                values.iter().map(|value| parse_subnet(value).ok_or_else(|| invalid(value)));
+            Condition::InSubnets(subnets.collect::<Result<_, _>>()?)
         } else {
-            Condition::OneOf(Vec::from_iter(BTreeSet::from_iter(
-                values.iter().map(|value| value.to_lowercase()),
-            )))
+            let sorted = BTreeSet::from_iter(values.iter().map(|value| value.to_lowercase()));
+            Condition::OneOf(Vec::from_iter(sorted))
         };
+
         Ok(Self { subject, condition, is_negated })
     }
 
@@ -164,6 +166,7 @@ impl Constraint {
                 .and_then(|number| number.partial_cmp(bound))
                 .is_some_and(|order| accepted.contains(&order)),
         });
+
         holds != self.is_negated
     }
 }
@@ -193,8 +196,10 @@ impl Subject {
     fn parse(key: &str) -> Result<Self, ConstraintError> {
         let label = |prefix: &str| {
             let (head, label) = key.split_at_checked(prefix.len())?;
-            (head.eq_ignore_ascii_case(prefix) && !label.is_empty()).then(|| label.to_owned())
+            let is_label = head.eq_ignore_ascii_case(prefix) && !label.is_empty();
+            if is_label { Some(label.to_owned()) } else { None }
         };
+
         Ok(match key.to_ascii_lowercase().as_str() {
             "node.id" => Self::Id,
             "node.hostname" => Self::Hostname,
@@ -275,13 +280,14 @@ fn contains_ignoring_case(sorted: &[String], actual: &str) -> bool {
 /// Returns the text after a whole word, regardless of its case.
 fn strip_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
     let (head, rest) = text.split_at_checked(word.len())?;
-    (head.eq_ignore_ascii_case(word) && !rest.starts_with(char::is_alphanumeric))
-        .then(|| rest.trim_start())
+    let is_word = head.eq_ignore_ascii_case(word) && !rest.starts_with(char::is_alphanumeric);
+    if is_word { Some(rest.trim_start()) } else { None }
 }
 
 /// Accepts only decimal notation, so that a label such as `inf` or `1e5` is no number.
 fn parse_number(text: &str) -> Option<f64> {
-    text.parse().ok().filter(|_| text.bytes().all(|b| b.is_ascii_digit() || b"+-.".contains(&b)))
+    let is_decimal = text.bytes().all(|b| b.is_ascii_digit() || b"+-.".contains(&b));
+    if is_decimal { text.parse().ok() } else { None }
 }
 
 fn parse_subnet(text: &str) -> Option<IpNet> {

@@ -33,6 +33,7 @@ pub(crate) fn duration(nanos: Option<Nanos>) -> Option<Duration> {
 pub fn insert_defaults(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec =
         ServiceSpec { task_template: template_with_defaults(&spec.task_template), ..spec.clone() };
+
     if !spec.mode.is_job() {
         for config in [&mut spec.update_config, &mut spec.rollback_config] {
             let config = config.get_or_insert_with(|| UpdateConfig {
@@ -44,6 +45,7 @@ pub fn insert_defaults(spec: &ServiceSpec) -> ServiceSpec {
             config.order.get_or_insert(UpdateOrder::StopFirst);
         }
     }
+
     spec
 }
 
@@ -53,8 +55,10 @@ fn template_with_defaults(template: &TaskSpec) -> TaskSpec {
         container.stop_grace_period.get_or_insert(nanos(STOP_GRACE));
         container.dns_config.get_or_insert_default();
     }
+
     template.resources.get_or_insert_default();
     template.placement.get_or_insert_default();
+
     let restart = template.restart_policy.get_or_insert_default();
     restart.delay.get_or_insert(nanos(RESTART_DELAY));
     restart.max_attempts.get_or_insert(0);
@@ -69,23 +73,27 @@ pub(crate) fn normalized(template: &TaskSpec) -> TaskSpec {
         // The docker CLI writes empty privileges into every service of a stack. Other clients omit
         // them.
         container.privileges.take_if(|privileges| *privileges == Privileges::default());
+
         // The clients order these lists differently. The engine mounts parent directories first,
         // whatever the order.
         container.mounts.sort_by(|one, other| one.target.cmp(&other.target));
         container.secrets.sort_by_key(|secret| secret.file.as_ref().map(|file| file.name.clone()));
         container.configs.sort_by_key(|config| config.file.as_ref().map(|file| file.name.clone()));
         container.ulimits.sort_by(|one, other| one.name.cmp(&other.name));
+
         for mount in &mut container.mounts {
             drop_default(&mut mount.bind_options);
             drop_default(&mut mount.volume_options);
             drop_default(&mut mount.tmpfs_options);
         }
+
         // The docker CLI repeats an entry that two stack files have.
         drop_repetitions(&mut container.hosts);
         let dns = container.dns_config.get_or_insert_default();
         drop_repetitions(&mut dns.nameservers);
         drop_repetitions(&mut dns.search);
     }
+
     let resources = template.resources.get_or_insert_default();
     drop_default(&mut resources.limits);
     drop_default(&mut resources.reservations);

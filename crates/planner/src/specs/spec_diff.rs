@@ -29,10 +29,12 @@ pub fn has_current_spec(state: &State, task: &Task) -> bool {
     if let Some(job) = &service.job {
         return task.job_iteration == Some(job.job_iteration);
     }
+
     let current = service.current.template;
     if task.spec == current {
         return true;
     }
+
     let (Some(old), Some(new)) = (state.spec(task.spec), state.spec(current)) else { return false };
     match SpecDiff::of(old, new) {
         _ if has_missed_reload(task, old, new) => false,
@@ -80,12 +82,14 @@ impl SpecDiff {
         if ports(old) != ports(new) || template_needs_ingress(old) != template_needs_ingress(new) {
             return Self::Different;
         }
+
         // A task gets its socket and its rights at its start.
         if ServiceAccount::rights(&old.service_labels)
             != ServiceAccount::rights(&new.service_labels)
         {
             return Self::Different;
         }
+
         if old.payload_versions != new.payload_versions
             && Extensions::parse(&new.service_labels).0.reload_signal.is_none()
         {
@@ -97,15 +101,19 @@ impl SpecDiff {
         if HostSettings::of(&old.service_labels) != HostSettings::of(&new.service_labels) {
             return Self::Different;
         }
+
         if old.template == new.template {
             return Self::Equivalent;
         }
+
         // Some clients write back the defaults that `insertDefaults` returned. That is not a
         // change.
-        let [old, new] = [old, new].map(|spec| normalized(&spec.template));
+        let old = normalized(&old.template);
+        let new = normalized(&new.template);
         if old == new {
             return Self::Equivalent;
         }
+
         let moved = TaskSpec { placement: new.placement.clone(), ..old };
         if moved == new { Self::PlacementOnly } else { Self::Different }
     }

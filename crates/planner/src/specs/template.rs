@@ -77,17 +77,16 @@ impl Template {
         let placement = template.placement.clone().unwrap_or_default();
         let host = HostSettings::of(&spec.service_labels);
         let log_driver = template.log_driver.as_ref().map(|d| d.name.clone());
+        let stop_grace = template.container_spec.as_ref().and_then(|c| c.stop_grace_period);
+        let needs_devices = host.gpus.is_some() || host.counted_devices().next().is_some();
+
         Self {
             restart: RestartRules::of(template),
-            stop_grace: duration(
-                template.container_spec.as_ref().and_then(|c| c.stop_grace_period),
-            )
-            .unwrap_or(STOP_GRACE),
+            stop_grace: duration(stop_grace).unwrap_or(STOP_GRACE),
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
             generic: GenericRequest::of(&reserved.generic_resources),
-            devices: (host.gpus.is_some() || host.counted_devices().next().is_some())
-                .then(|| Box::new(host)),
+            devices: if needs_devices { Some(Box::new(host)) } else { None },
             host_ports: spec.claimed_host_ports(),
             bound_addresses: BoundPort::of(&spec.service_labels)
                 .iter()
@@ -137,6 +136,7 @@ impl GenericRequest {
                 GenericResource::Named { kind, value } => request.named.extend([(kind, value)]),
             }
         }
+
         request
     }
 }

@@ -37,19 +37,24 @@ pub fn start_move(
     if is_bind_path(name) {
         return Err(VolumeError::Bind(name.to_owned()));
     }
+
     let volume = idle_volume(state, name)?;
-    let source = match &Vec::from_iter(
+
+    // With one copy beside that of the target, the source needs no `--from`.
+    let beside_target = Vec::from_iter(
         volume.current_copies().filter(|(id, _)| target.is_some_and(|target| target.id() != *id)),
-    )[..]
-    {
+    );
+    let source = match &beside_target[..] {
         [(id, _)] if from.is_empty() => *id,
         _ => select_copy(state, volume, from, "from")?,
     };
     if state.node(source).is_none_or(|node| node.api.status.state != NodeState::Ready) {
         return Err(VolumeError::NotReady(volume.copies[&source].hostname.clone()));
     }
+
     let (volumes, successors) = moving_group(state, name, source, now)?;
     require_no_global_user(state, &volumes, source)?;
+
     let mut copies = volumes
         .iter()
         .filter_map(|name| Some((name, state.volumes().named(name)?.copies.get(&source)?)));
@@ -58,12 +63,16 @@ pub fn start_move(
     {
         return Err(VolumeError::Unusable(cause, advice));
     }
+
     let mut placement = TargetCheck::new(state);
     let candidates = placement.nodes_by_load();
-    let mut check = |node: &Node| {
-        check_target(state, &volumes, target.map(|_| source), node)
-            .and_then(|()| placement.check(&successors, node))
+    // Only a target that the operator has named may already have a current copy.
+    let replacing_source = target.is_some().then_some(source);
+    let mut check = |node: &Node| -> Result<(), VolumeError> {
+        check_target(state, &volumes, replacing_source, node)?;
+        placement.check(&successors, node)
     };
+
     let target = match target {
         Some(target) if target.id() == source => {
             return Err(VolumeError::Occupied {
@@ -71,12 +80,16 @@ pub fn start_move(
                 node: state.hostname(source),
             });
         }
-        Some(target) => check(target).map(|()| target)?,
+        Some(target) => {
+            check(target)?;
+            target
+        }
         None => candidates
             .into_iter()
             .find(|node| check(node).is_ok())
             .ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
     };
+
     let volume_move = new_move(state, volumes, source, target.id(), now, ids);
     let changes = store_new_move(state, VolumeRecords::new(state), &volume_move)?;
     Ok((volume_move, changes))
@@ -99,14 +112,13 @@ pub(super) fn new_move(
         .filter_map(|name| state.volumes().named(name))
         .flat_map(|volume| volume.copies.values());
     let by_clock = known.map(|copy| millis(copy.recorded_at) + 1).fold(millis(now), u64::max);
+    let attempt =
+        state.volumes().moves().map(|earlier| earlier.attempt + 1).fold(by_clock, u64::max);
+
     VolumeMove {
         id: VolumeMoveId::from_random(ids.random()),
         version: Version::default(),
-        attempt: state
-            .volumes()
-            .moves()
-            .map(|earlier| earlier.attempt + 1)
-            .fold(by_clock, u64::max),
+        attempt,
         volumes,
         source,
         target,
@@ -126,17 +138,17 @@ pub(super) fn store_new_move(
     if state.volumes().active_moves().count() >= ACTIVE_MOVES_MAX {
         return Err(VolumeError::TooManyMoves(ACTIVE_MOVES_MAX));
     }
+
     records.put_move(volume_move.clone());
     let mut changes = records.changes();
+
     let mut ended: Vec<_> =
         state.volumes().moves().filter(|earlier| earlier.phase.is_terminal()).collect();
     ended.sort_by_key(|earlier| std::cmp::Reverse(earlier.version));
-    changes.extend(
-        ended
-            .into_iter()
-            .skip(ENDED_MOVES_MAX)
-            .map(|earlier| Change::delete(&Object::VolumeMove(Arc::clone(earlier)))),
-    );
+    for earlier in ended.into_iter().skip(ENDED_MOVES_MAX) {
+        changes.push(Change::delete(&Object::VolumeMove(Arc::clone(earlier))));
+    }
+
     Ok(changes)
 }
 
@@ -160,6 +172,7 @@ fn moving_group(
             "its tasks can run on any node".to_owned(),
         ));
     }
+
     let mut volumes = BTreeSet::new();
     let mut slots = BTreeSet::new();
     let mut unvisited = vec![name.to_owned()];
@@ -167,12 +180,15 @@ fn moving_group(
         if !is_on_source(&name) || !volumes.insert(name.clone()) {
             continue;
         }
+
+        // A slot that has left this copy may have left its other volumes too.
         let copy = &idle_volume(state, &name)?.copies[&source];
-        if let Some((left, service)) =
-            copy.left_by.as_ref().and_then(|left| Some((left, state.service_named(&left.service)?)))
+        if let Some(left) = &copy.left_by
+            && let Some(service) = state.service_named(&left.service)
         {
             unvisited.extend(slot_data(state, service.current.template, left.slot.unwrap_or(1)));
         }
+
         for (service, numbers) in &copy.slots {
             let Some(service) = state.service_named(service) else { continue };
             let spec = service.stable().unwrap_or(&service.current).template;
@@ -181,18 +197,23 @@ fn moving_group(
                 .filter(|task| is_live(task))
                 .map(|task| task.slot)
                 .collect();
-            for slot in numbers.iter().copied().chain(service.job.map(|_| 1)) {
+
+            // A record lists no slots for a job, so slot 1 stands for its tasks.
+            let is_job = service.job.is_some();
+            for slot in numbers.iter().copied().chain(is_job.then_some(1)) {
                 let mounted = slot_data(state, spec, slot);
-                if mounted.contains(&name) {
-                    unvisited.extend(mounted);
-                    slots.extend(
-                        (live.contains(&slot) || service.job.is_some())
-                            .then_some((service.id, slot, spec)),
-                    );
+                if !mounted.contains(&name) {
+                    continue;
+                }
+
+                unvisited.extend(mounted);
+                if is_job || live.contains(&slot) {
+                    slots.insert((service.id, slot, spec));
                 }
             }
         }
     }
+
     let model = |(service, slot, spec)| Task {
         service_id: Some(service),
         slot,
@@ -216,21 +237,18 @@ fn check_target(
         else {
             continue;
         };
+
         let is_of_left_slot = |source: &NodeId| {
-            let left = volume.copies[source].left_by.as_ref();
-            left.is_some_and(|left| {
-                present
-                    .slots
-                    .get(&left.service)
-                    .is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot))
-            })
+            let Some(left) = &volume.copies[source].left_by else { return false };
+            let started = present.slots.get(&left.service);
+            started.is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot))
         };
-        let source = source.filter(is_of_left_slot).ok_or_else(|| VolumeError::Occupied {
-            volume: volume.name.clone(),
-            node: node.clone(),
-        })?;
+        let Some(source) = source.filter(is_of_left_slot) else {
+            return Err(VolumeError::Occupied { volume: volume.name.clone(), node });
+        };
         require_no_sibling(volume, source, target)?;
     }
+
     if is_ready(target) {
         require_no_global_user(state, volumes, target.id())
     } else {
@@ -245,8 +263,11 @@ pub(crate) fn require_no_global_user(
 ) -> Result<(), VolumeError> {
     let user =
         group_users(state, volumes, node).into_iter().find(|task| task.slot == 0 && is_live(task));
-    user.and_then(|task| state.spec(task.spec))
-        .map_or(Ok(()), |spec| Err(VolumeError::GlobalUser(spec.service_name.clone())))
+
+    match user.and_then(|task| state.spec(task.spec)) {
+        Some(spec) => Err(VolumeError::GlobalUser(spec.service_name.clone())),
+        None => Ok(()),
+    }
 }
 
 /// Returns the move of the volume, and the change after which the planner resumes its tasks on the
@@ -259,13 +280,13 @@ pub fn cancel_move<'a>(
     let volume_move =
         state.volumes().named(name).and_then(|volume| state.volumes().volume_move(volume.move_id?));
     let volume_move = volume_move.ok_or_else(|| VolumeError::NotMoving(name.to_owned()))?;
+
     if volume_move.restore.is_some() {
         return Ok((volume_move, cancel_restore(state, volume_move, now)));
     }
-    Ok((
-        volume_move,
-        end_copy_pass(state, volume_move, Err("the operator cancelled the move".to_owned()), now),
-    ))
+
+    let result = Err("the operator cancelled the move".to_owned());
+    Ok((volume_move, end_copy_pass(state, volume_move, result, now)))
 }
 
 /// Stores the result of a copy pass. After the last pass this is the switch. The changes conflict
@@ -278,14 +299,10 @@ pub fn end_copy_pass(
     now: Timestamp,
 ) -> Vec<Change> {
     if let Some(restore) = &volume_move.restore {
-        return end_restore_pass(
-            state,
-            volume_move,
-            restore,
-            result.map_err(|error| printable(&error)),
-            now,
-        );
+        let result = result.map_err(|error| printable(&error));
+        return end_restore_pass(state, volume_move, restore, result, now);
     }
+
     let mut records = VolumeRecords::new(state);
     let mut changes = Vec::new();
     let mut next = VolumeMove { phase_since: now, ..volume_move.clone() };
@@ -294,17 +311,14 @@ pub fn end_copy_pass(
             .node(next.target)
             .ok_or_else(|| format!("node {} was removed", state.hostname(next.target)))
     });
+
     next.phase = match (target, volume_move.phase) {
         (Ok(_), MovePhase::Copying) => MovePhase::Preparing,
         (Ok(target), MovePhase::Finishing) => {
-            next.volumes
-                .iter()
-                .for_each(|name| transfer_slots(records.edit(name), &[next.source], target, now));
-            changes.extend(
-                next.volumes
-                    .iter()
-                    .flat_map(|name| follow_data(state, name, next.source, next.target)),
-            );
+            for name in &next.volumes {
+                transfer_slots(records.edit(name), &[next.source], target, now);
+                changes.extend(follow_data(state, name, next.source, next.target));
+            }
             MovePhase::Completed
         }
         (Err(error), phase) if phase < MovePhase::Cancelling => {
@@ -313,6 +327,7 @@ pub fn end_copy_pass(
         }
         _ => return Vec::new(),
     };
+
     records.put_move(next);
     changes.extend(records.changes());
     changes

@@ -40,14 +40,16 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
             ..(**moving).clone()
         });
     }
+
+    // A copy waits for the operator, unless the next step finds a backup of it.
     let mark = |is_manual| {
         Some(CopyRecovery { is_manual, failed_on: BTreeSet::new(), obstacle: QUEUED.to_owned() })
     };
     for volume in state.volumes().iter() {
-        for (node, _) in volume
+        let used = volume
             .homes()
-            .filter(|(_, copy)| copy.state == CopyState::InUse && !copy.slots.is_empty())
-        {
+            .filter(|(_, copy)| copy.state == CopyState::InUse && !copy.slots.is_empty());
+        for (node, _) in used {
             records
                 .edit(&volume.name)
                 .copies
@@ -55,16 +57,17 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
                 .and_modify(|copy| copy.recovery = mark(true));
         }
     }
-    for location in state
+
+    let restorable = state
         .backups()
         .sources()
-        .filter(|it| !it.is_retired && !it.snapshots.is_empty())
-        .filter_map(|it| it.location())
-    {
+        .filter(|source| !source.is_retired && !source.snapshots.is_empty());
+    for location in restorable.filter_map(|source| source.location()) {
         let volume = records.edit(&location.name);
         if volume.copies.is_empty() {
             volume.stack.clone_from(&location.stack);
         }
+
         // Data without a claim, such as that of a global service, has no record yet.
         if let Some(node) = state.node(location.node) {
             volume
@@ -72,15 +75,16 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
                 .entry(location.node)
                 .or_insert_with(|| VolumeCopy::new(node, CopyState::InUse, now));
         }
+
         let is_home = RestoreGroup::of(state, &location.name, location.node).home == location.node;
-        if let Some(copy) = volume
-            .copies
-            .get_mut(&location.node)
-            .filter(|copy| is_home && copy.state != CopyState::Kept)
+        if is_home
+            && let Some(copy) = volume.copies.get_mut(&location.node)
+            && copy.state != CopyState::Kept
         {
             copy.recovery = mark(false);
         }
     }
+
     // A node counts as returned once it is ready.
     let unconfirmed =
         state.nodes().filter(|node| node.api.status.state == NodeState::Ready).map(|stored| {
@@ -114,6 +118,7 @@ pub fn advance_data_recovery(
     let mut missing = Vec::from_iter(
         copies.filter_map(|(name, node, copy)| Some((name, node, copy, copy.recovery.as_ref()?))),
     );
+
     // A node takes one copy of a name: that of its host name, or else that of the lowest slot.
     missing.sort_by_cached_key(|(_, _, copy, _)| {
         let has_namesake = state
@@ -121,6 +126,7 @@ pub fn advance_data_recovery(
             .any(|node| is_ready(node) && node.api.description.hostname == copy.hostname);
         (!has_namesake, copy.slots.values().flatten().min().copied())
     });
+
     let mut records = VolumeRecords::new(state);
     for (name, node, copy, recovery) in missing {
         let missing = MissingCopy {
@@ -140,6 +146,7 @@ pub fn advance_data_recovery(
         };
         records.edit(name).copies.entry(node).and_modify(|copy| copy.recovery = recovery);
     }
+
     records.changes().into_iter().map(|change| vec![change]).collect()
 }
 
@@ -160,24 +167,29 @@ impl MissingCopy<'_> {
         let Self { group, name, copy, recovery } = *self;
         let RestoreGroup { state, home, .. } = group;
         let host = &copy.hostname;
+
         if state.node(home).is_some_and(|node| node.api.status.state == NodeState::Ready) {
             return RecoveryStep::Keep;
         }
         if !is_node_gone(state, home) {
             return RecoveryStep::Wait(format!(
-                "is on node {host}, which may still return: wait, or run `swarm node rm --force {home}`"
+                "is on node {host}, which may still return: \
+                 wait, or run `swarm node rm --force {home}`"
             ));
         }
+
         let users = group.users(name);
         let has_failed = !recovery.failed_on.is_empty();
         let is_idle = state.volumes().named(name).is_some_and(|volume| volume.move_id.is_none());
         if recovery.is_manual && !has_failed && is_idle && self.is_dispensable(records, &users) {
             return RecoveryStep::GiveUp;
         }
+
         let forget = format!("or start empty with `swarm volume forget --node {host} {name}`");
         let obstacle = match restore_command(state, name, home) {
             None => format!(
-                "was on node {host}, and has no backup: copy its files and run `swarm volume adopt --from {host} {name} NODE`, {forget}"
+                "was on node {host}, and has no backup: \
+                 copy its files and run `swarm volume adopt --from {host} {name} NODE`, {forget}"
             ),
             Some(command) if recovery.is_manual || !users.iter().any(UsingSlot::is_desired) => {
                 format!("was on node {host}: restore its backup with `{command}`, {forget}")
@@ -186,38 +198,41 @@ impl MissingCopy<'_> {
                 QUEUED.to_owned()
             }
             Some(_) => {
-                match plan_restore(
-                    group,
-                    RestoreRequest { volume: name, ..RestoreRequest::default() },
-                    RestoreKind::Recovery,
-                    now,
-                    ids,
-                ) {
+                let request = RestoreRequest { volume: name, ..RestoreRequest::default() };
+                match plan_restore(group, request, RestoreKind::Recovery, now, ids) {
                     Ok(started) => return RecoveryStep::Restore(started.changes),
                     Err(VolumeError::Moving(_) | VolumeError::Restoring(_)) => QUEUED.to_owned(),
                     Err(error) => format!(
-                        "waits for a node to be restored on ({error}): add or label a node, or change the service"
+                        "waits for a node to be restored on ({error}): \
+                         add or label a node, or change the service"
                     ),
                 }
             }
         };
+
+        // The error of a failed restore stays visible.
         RecoveryStep::Wait(if has_failed { recovery.obstacle.clone() } else { obstacle })
     }
 
     /// Whether the copy had no files, or is not sticky and has the label of each user for a start
     /// without it.
     fn is_dispensable(&self, records: &VolumeRecords<'_>, users: &[UsingSlot<'_>]) -> bool {
+        if self.copy.condition == CopyCondition::Empty {
+            return true;
+        }
+
         let agrees = |user: &UsingSlot<'_>| {
             let spec = &user.service.current.spec;
             let mut writes =
-                user.mounts.iter().filter(|it| it.name == self.name && !it.mount.read_only);
+                user.mounts.iter().filter(|data| data.name == self.name && !data.mount.read_only);
             !records.is_sticky_data(self.name, spec)
-                && (accepts_loss(spec) || writes.all(|it| is_excluded(it.labels, it.mount)))
+                && (accepts_loss(spec) || writes.all(|data| is_excluded(data.labels, data.mount)))
         };
+
         let has_writer = users
             .iter()
             .flat_map(|user| &user.mounts)
-            .any(|it| it.name == self.name && !it.mount.read_only);
-        self.copy.condition == CopyCondition::Empty || has_writer && users.iter().all(agrees)
+            .any(|data| data.name == self.name && !data.mount.read_only);
+        has_writer && users.iter().all(agrees)
     }
 }

@@ -49,16 +49,16 @@ impl<'a> RestoreGroup<'a> {
                     .is_some_and(|own| own == numbers || !own.is_disjoint(numbers))
             })
         };
+
         let copies =
             state.volumes().named(name).into_iter().flat_map(|volume| volume.current_copies());
         let homes = copies.filter(|(node, copy)| {
             if *node == origin { !copy.slots.is_empty() } else { has_saved_slot(copy) }
         });
-        Self {
-            state,
-            origin,
-            home: homes.map(|(node, _)| node).min_by_key(|node| *node != origin).unwrap_or(origin),
-        }
+
+        // The origin wins while it has slots.
+        let home = homes.map(|(node, _)| node).min_by_key(|node| *node != origin).unwrap_or(origin);
+        Self { state, origin, home }
     }
 
     pub(super) fn copy(self, name: &str) -> Option<&'a VolumeCopy> {
@@ -71,22 +71,24 @@ impl<'a> RestoreGroup<'a> {
     }
 
     pub(super) fn backup(self, name: &str) -> Option<&'a BackupSource> {
-        backup_of(self.state, name, self.origin)
-            .filter(|_| Self::of(self.state, name, self.origin).home == self.home)
+        let source = backup_of(self.state, name, self.origin)?;
+        let has_same_home = Self::of(self.state, name, self.origin).home == self.home;
+        has_same_home.then_some(source)
     }
 
     /// Only the backup lists the users of data without a claim, such as that of a global service.
     pub(super) fn users(self, name: &str) -> Vec<UsingSlot<'a>> {
         let saved = self.backup(name).and_then(BackupSource::location);
         let recorded = self.copy(name).map(|copy| &copy.slots).filter(|slots| !slots.is_empty());
+
+        let slots = recorded.or(saved.map(|location| &location.slots));
         let mut users = Vec::new();
-        for (service, numbers) in
-            recorded.or(saved.map(|location| &location.slots)).into_iter().flatten()
-        {
+        for (service, numbers) in slots.into_iter().flatten() {
             let Some(service) = self.state.service_named(service) else { continue };
             let spec = service.stable().unwrap_or(&service.current).template;
-            let implied =
-                numbers.is_empty().then_some(u64::from(!service.current.spec.mode.is_global()));
+            let only_slot: u64 = if service.current.spec.mode.is_global() { 0 } else { 1 };
+            let implied = numbers.is_empty().then_some(only_slot);
+
             for number in numbers.iter().copied().chain(implied) {
                 users.push(UsingSlot {
                     service,
@@ -96,10 +98,11 @@ impl<'a> RestoreGroup<'a> {
                 });
             }
         }
+
         // A name with the template of a node changes with the removal of that node.
-        users.retain(|user| {
-            recorded.is_none() || user.mounts.iter().any(|mount| mount.name == name)
-        });
+        if recorded.is_some() {
+            users.retain(|user| user.mounts.iter().any(|mount| mount.name == name));
+        }
         users
     }
 
@@ -117,8 +120,9 @@ impl<'a> RestoreGroup<'a> {
                 .and_then(|source| source.snapshots.last())
                 .is_some_and(|last| last.is_dump)
         };
-        self.connected_data(name, |user, it| {
-            !it.mount.read_only && user.service.job.is_none() && !is_dump(&it.name)
+
+        self.connected_data(name, |user, data| {
+            !data.mount.read_only && user.service.job.is_none() && !is_dump(&data.name)
         })
     }
 
@@ -128,12 +132,14 @@ impl<'a> RestoreGroup<'a> {
         connects: impl Fn(&UsingSlot<'_>, &SlotMount<'_>) -> bool,
     ) -> BTreeSet<String> {
         let mut names = BTreeSet::from([name.to_owned()]);
+
         // On a live node, a missing copy may also have been deleted, and its task must not start
         // without it.
         let may_forget = self.copy(name).is_some() && is_node_gone(self.state, self.home);
         let is_forgotten = |other: &str| {
             may_forget && self.state.volumes().named(other).is_some() && self.copy(other).is_none()
         };
+
         let mut unvisited = vec![name.to_owned()];
         while let Some(name) = unvisited.pop() {
             for user in self.users(&name) {
@@ -143,18 +149,25 @@ impl<'a> RestoreGroup<'a> {
                         .filter(|mount| connects(&user, mount))
                         .map(|mount| &mount.name),
                 );
-                for &other in mounted.iter().filter(|_| mounted.contains(&&name)) {
+                if !mounted.contains(&&name) {
+                    continue;
+                }
+
+                for other in mounted {
                     let has_backup = self.backup(other).is_some() && !is_forgotten(other);
+                    if !has_backup && self.copy(other).is_none() {
+                        continue;
+                    }
+
+                    let is_new = names.insert(other.clone());
                     // A path such as `/var/log` relates no two services.
-                    if (has_backup || self.copy(other).is_some())
-                        && names.insert(other.clone())
-                        && (has_backup || !is_bind_path(other))
-                    {
+                    if is_new && (has_backup || !is_bind_path(other)) {
                         unvisited.push(other.clone());
                     }
                 }
             }
         }
+
         names.extend(self.left_with(name).into_iter().filter(|other| !is_forgotten(other)));
         names
     }
@@ -162,24 +175,20 @@ impl<'a> RestoreGroup<'a> {
     /// Removed services have no specs, so their data belongs together if it was last frozen
     /// together.
     fn left_with(self, name: &str) -> Vec<String> {
-        let Some(own) = self
-            .backup(name)
-            .and_then(BackupSource::location)
-            .filter(|_| self.users(name).is_empty())
-        else {
+        let Some(own) = self.backup(name).and_then(BackupSource::location) else {
             return Vec::new();
         };
+        if !self.users(name).is_empty() {
+            return Vec::new();
+        }
+
         let locations = self.state.backups().sources().filter_map(|source| source.location());
         locations
-            .filter(|it| {
-                it.node == own.node
-                    && it.stack == own.stack
-                    && it.slots.keys().any(|service| own.slots.contains_key(service))
-            })
-            .filter(|it| {
-                self.was_last_frozen_with(name, &it.name) && self.users(&it.name).is_empty()
-            })
-            .map(|it| it.name.clone())
+            .filter(|other| other.node == own.node && other.stack == own.stack)
+            .filter(|other| other.slots.keys().any(|service| own.slots.contains_key(service)))
+            .filter(|other| self.was_last_frozen_with(name, &other.name))
+            .filter(|other| self.users(&other.name).is_empty())
+            .map(|other| other.name.clone())
             .collect()
     }
 
@@ -205,6 +214,7 @@ impl<'a> RestoreGroup<'a> {
         let is_complete = |snapshot: &&BackupSnapshot| {
             others.iter().all(|other| other.snapshots.iter().any(|it| it.time == snapshot.time))
         };
+
         let mut candidates = source
             .snapshots
             .iter()
@@ -212,6 +222,7 @@ impl<'a> RestoreGroup<'a> {
             .filter(|snapshot| at.is_none_or(|at| is_taken_by(snapshot, at)));
         let BackupSnapshot { id, time, bytes, .. } =
             candidates.clone().find(is_complete).or_else(|| candidates.next())?;
+
         Some(RestoredSnapshot {
             repository: source.repository.clone(),
             id: id.clone(),
@@ -225,6 +236,7 @@ impl<'a> RestoreGroup<'a> {
         let users = names.iter().flat_map(|name| self.users(name)).filter(UsingSlot::is_desired);
         let slots =
             BTreeMap::from_iter(users.map(|user| ((user.service.id, user.number), user.spec)));
+
         let model = |((service, slot), spec)| Task {
             service_id: Some(service),
             slot,

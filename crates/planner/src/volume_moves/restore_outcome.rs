@@ -28,11 +28,15 @@ pub(super) fn end_restore_pass(
     if result.is_err() && moving.phase == MovePhase::Copying {
         changes.extend(request_verification(state, restore));
     }
+
     let enter = |phase| VolumeMove { phase, phase_since: now, ..moving.clone() };
     let target = result
         .and_then(|()| state.node(moving.target).ok_or_else(|| "the node was removed".to_owned()));
+
     match (target, moving.phase) {
+        // The download is complete.
         (Ok(_), MovePhase::Copying) => records.put_move(enter(MovePhase::Preparing)),
+        // The files are installed.
         (Ok(target), MovePhase::Finishing) => {
             let group = RestoreGroup { state, origin: restore.origin, home: moving.source };
             for name in &moving.volumes {
@@ -43,15 +47,18 @@ pub(super) fn end_restore_pass(
                     changes.extend(follow_data(state, name, restore.origin, moving.target));
                 }
             }
+
             mark_missing_data(&mut records, group, &moving.volumes);
             records.put_move(enter(MovePhase::Completed));
         }
+        // The node has undone the installation.
         (Ok(_), MovePhase::Cancelling) => records.put_move(enter(MovePhase::Failed)),
         (Err(error), phase) if !phase.is_terminal() => {
             fail_restore(&mut records, state, moving, &error, now)
         }
         _ => {}
     }
+
     changes.extend(records.changes());
     changes
 }
@@ -63,6 +70,7 @@ fn request_verification(state: &State, restore: &VolumeRestore) -> Vec<Change> {
         .backups()
         .sources()
         .filter(|source| restore.snapshots.values().any(|it| it.repository == source.repository));
+
     sources
         .map(|source| {
             Change::update(Object::BackupSource(Arc::new(BackupSource {
@@ -82,10 +90,12 @@ fn switch_copy(
 ) {
     let volume = records.edit(name);
     transfer_slots(volume, &[group.home, group.origin], target, now);
+
     // The record of a removed volume is gone, and each replica must still find its own data.
-    let saved =
-        group.backup(name).and_then(BackupSource::location).filter(|_| group.copy(name).is_none());
-    if let Some((location, copy)) = saved.zip(volume.copies.get_mut(&target.id())) {
+    if group.copy(name).is_none()
+        && let Some(location) = group.backup(name).and_then(BackupSource::location)
+        && let Some(copy) = volume.copies.get_mut(&target.id())
+    {
         copy.slots
             .extend(location.slots.clone().into_iter().filter(|(_, numbers)| !numbers.is_empty()));
     }
@@ -97,10 +107,11 @@ fn mark_missing_data(
     group: RestoreGroup<'_>,
     restored: &BTreeSet<String>,
 ) {
-    let related = restored
-        .iter()
-        .filter(|_| is_node_gone(group.state, group.home))
-        .flat_map(|name| group.mounted_with(name));
+    if !is_node_gone(group.state, group.home) {
+        return;
+    }
+
+    let related = restored.iter().flat_map(|name| group.mounted_with(name));
     for name in related.filter(|name| !restored.contains(name) && group.copy(name).is_some()) {
         if let Some(copy) = records.edit(&name).copies.get_mut(&group.home) {
             let obstacle = format!("has stayed on node {}", copy.hostname);
@@ -122,6 +133,7 @@ pub(super) fn cancel_restore(state: &State, moving: &VolumeMove, now: Timestamp)
     } else if is_node_gone(state, moving.target) {
         fail_restore(&mut records, state, moving, "it is down", now);
     }
+
     edit_recoveries(&mut records, moving, |recovery, _| recovery.is_manual = true);
     records.changes()
 }
@@ -140,13 +152,17 @@ pub(crate) fn fail_restore(
         recovery.is_manual |= hostname == target;
         recovery.obstacle = format!(
             "is not back on node {target} ({error}): try again with `swarm volume restore`, \
-             accept the files of a node with `swarm volume adopt`, or start empty with `swarm volume forget`"
+             accept the files of a node with `swarm volume adopt`, \
+             or start empty with `swarm volume forget`"
         );
     });
+
     let is_in_place = moving.source == moving.target
         && moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);
     let (phase, error) = match moving.phase {
+        // The node may have exchanged some of the files, and must undo that.
         MovePhase::Finishing if is_in_place => (MovePhase::Cancelling, error.to_owned()),
+        // The undoing has failed too.
         MovePhase::Cancelling => (
             MovePhase::Failed,
             format!(

@@ -56,22 +56,21 @@ pub fn start_restore(
     ids: &mut dyn IdSource,
 ) -> Result<StartedRestore, VolumeError> {
     let group = RestoreGroup::of(state, request.volume, select_origin(state, request)?);
+
     if let Some(name) = request.beside {
-        let is_mounted = state.services().any(|it| {
-            slot_mounts(state, it.current.template, 1, None).iter().any(|mount| mount.name == name)
+        let is_mounted = state.services().any(|service| {
+            slot_mounts(state, service.current.template, 1, None)
+                .iter()
+                .any(|mount| mount.name == name)
         });
-        if is_mounted || state.volumes().named(name).is_some_and(|volume| !volume.copies.is_empty())
-        {
+        let exists = state.volumes().named(name).is_some_and(|volume| !volume.copies.is_empty());
+        if is_mounted || exists {
             return Err(VolumeError::NameTaken(name.to_owned()));
         }
     }
-    plan_restore(
-        group,
-        request,
-        if request.beside.is_some() { RestoreKind::Beside } else { RestoreKind::Replace },
-        now,
-        ids,
-    )
+
+    let kind = if request.beside.is_some() { RestoreKind::Beside } else { RestoreKind::Replace };
+    plan_restore(group, request, kind, now, ids)
 }
 
 fn select_origin(
@@ -79,19 +78,22 @@ fn select_origin(
     RestoreRequest { volume, from, .. }: RestoreRequest<'_>,
 ) -> Result<NodeId, VolumeError> {
     let mut locations = backup_locations(state, volume);
-    locations.retain(|it| {
-        from.is_empty() || [it.node.as_str(), it.node.short(), &it.hostname].contains(&from)
-    });
-    let is_current = |it: &&DataLocation| {
-        backup_of(state, volume, it.node).is_some_and(|source| !source.is_retired)
-            || state
-                .volumes()
-                .named(volume)
-                .is_some_and(|record| record.state_on(it.node) == Some(CopyState::InUse))
+    if !from.is_empty() {
+        locations.retain(|location| {
+            [location.node.as_str(), location.node.short(), &location.hostname].contains(&from)
+        });
+    }
+
+    // The backups of a former copy count only if no current copy has some.
+    let record = state.volumes().named(volume);
+    let is_current = |location: &&DataLocation| {
+        backup_of(state, volume, location.node).is_some_and(|source| !source.is_retired)
+            || record.is_some_and(|record| record.state_on(location.node) == Some(CopyState::InUse))
     };
     if locations.iter().any(is_current) {
         locations.retain(is_current);
     }
+
     let volume = volume.to_owned();
     match locations[..] {
         [only] => Ok(only.node),
@@ -121,39 +123,41 @@ pub(super) fn plan_restore(
         _ if is_node_gone(state, home) => group.mounted_with(name),
         _ => group.written_with(name),
     };
+
     // A label has excluded such a volume since its last backup.
     let is_retired = |name: &str| group.backup(name).is_none_or(|source| source.is_retired);
     let is_current = |other: &&String| {
         !is_retired(other) || is_retired(name) || group.was_last_frozen_with(name, other)
     };
     let current = BTreeSet::from_iter(related.iter().filter(is_current).cloned());
+
     let choose = |other: &String| {
-        Some((
-            request.beside.unwrap_or(other).to_owned(),
-            group.choose_snapshot(other, &current, request.at)?,
-        ))
+        let snapshot = group.choose_snapshot(other, &current, request.at)?;
+        Some((request.beside.unwrap_or(other).to_owned(), snapshot))
     };
     let snapshots = BTreeMap::from_iter(current.iter().filter_map(choose));
     if !snapshots.contains_key(request.beside.unwrap_or(name)) {
         return Err(VolumeError::NoEarlierBackup(name.to_owned()));
     }
+
     let volumes = BTreeSet::from_iter(snapshots.keys().cloned());
     let mut records = VolumeRecords::new(state);
     for volume in &volumes {
         if state.volumes().named(volume).is_some() {
             idle_volume(state, volume)?;
         } else {
+            // A new record belongs to the stack of its backup.
             let source = group.backup(if kind == RestoreKind::Beside { name } else { volume });
-            source
-                .and_then(BackupSource::stack)
-                .unwrap_or_default()
-                .clone_into(&mut records.edit(volume).stack);
+            let stack = source.and_then(BackupSource::stack).unwrap_or_default();
+            stack.clone_into(&mut records.edit(volume).stack);
         }
     }
+
     let target = TargetChoice { group, name, volumes: &volumes, kind }.choose(request.target)?;
     let without_backup =
         related.into_iter().filter(|other| other != name && !volumes.contains(other)).collect();
     let source = if kind == RestoreKind::Beside { target } else { home };
+
     let restore = VolumeRestore {
         kind,
         origin,
@@ -176,15 +180,22 @@ struct TargetChoice<'a> {
 impl TargetChoice<'_> {
     fn choose(&self, requested: Option<&Node>) -> Result<NodeId, VolumeError> {
         let RestoreGroup { state, home, .. } = self.group;
-        let live_home = state.node(home).filter(|_| !is_node_gone(state, home)).map(|node| &**node);
+        let live_home =
+            if is_node_gone(state, home) { None } else { state.node(home).map(|node| &**node) };
+
         let Some(target) = requested.or(live_home) else { return self.choose_other_node() };
         if target.api.status.state != NodeState::Ready {
             return Err(VolumeError::NotReady(state.hostname(target.id())));
         }
+
+        // The tasks follow their data to another node.
         if self.kind != RestoreKind::Beside && target.id() != home {
-            live_home.map_or(Ok(()), |_| self.require_separable())?;
+            if live_home.is_some() {
+                self.require_separable()?;
+            }
             self.check(&mut count_loads(state), target)?;
         }
+
         Ok(target.id())
     }
 
@@ -192,18 +203,16 @@ impl TargetChoice<'_> {
     /// change their node.
     fn require_separable(&self) -> Result<(), VolumeError> {
         let RestoreGroup { state, home, .. } = self.group;
-        if let Some(other) = self
-            .group
-            .mounted_with(self.name)
-            .difference(self.volumes)
-            .find(|other| !is_bind_path(other))
-        {
+        let mounted = self.group.mounted_with(self.name);
+        let left_behind = mounted.difference(self.volumes).find(|other| !is_bind_path(other));
+        if let Some(other) = left_behind {
             return Err(VolumeError::Inseparable {
                 volume: self.name.to_owned(),
                 other: other.clone(),
                 node: state.hostname(home),
             });
         }
+
         require_no_global_user(state, self.volumes, home)
     }
 
@@ -216,11 +225,14 @@ impl TargetChoice<'_> {
             .backup(self.name)
             .and_then(BackupSource::location)
             .map(|location| &location.hostname);
-        let recovery = self
-            .group
-            .copy(self.name)
-            .and_then(|copy| copy.recovery.as_ref())
-            .filter(|_| self.kind == RestoreKind::Recovery);
+
+        // Only the leader avoids the nodes on which a restore has failed. The operator may retry.
+        let recovery = if self.kind == RestoreKind::Recovery {
+            self.group.copy(self.name).and_then(|copy| copy.recovery.as_ref())
+        } else {
+            None
+        };
+
         let mut with_data = BTreeSet::new();
         for user in self.volumes.iter().flat_map(|name| self.group.users(name)) {
             let copies = user
@@ -234,6 +246,7 @@ impl TargetChoice<'_> {
                     .map(|(node, _)| node),
             );
         }
+
         let mut placement = count_loads(state);
         let mut nodes = placement.nodes_by_load();
         nodes.retain(|node| {
@@ -243,6 +256,7 @@ impl TargetChoice<'_> {
         nodes.sort_by_key(|node| {
             (!with_data.contains(&node.id()), Some(&node.api.description.hostname) != hostname)
         });
+
         let mut first_error = None;
         for node in nodes {
             match self.check(&mut placement, node) {
@@ -250,6 +264,7 @@ impl TargetChoice<'_> {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
+
         Err(first_error.unwrap_or_else(|| VolumeError::NoTarget(self.name.to_owned())))
     }
 
@@ -259,6 +274,7 @@ impl TargetChoice<'_> {
         if !is_ready(target) {
             return Err(VolumeError::Unavailable(node));
         }
+
         let is_occupied = |name: &&String| {
             let copy =
                 state.volumes().named(name).and_then(|volume| volume.copies.get(&target.id()));
@@ -267,13 +283,15 @@ impl TargetChoice<'_> {
         if let Some(volume) = self.volumes.iter().find(is_occupied) {
             return Err(VolumeError::Occupied { volume: volume.clone(), node });
         }
+
         let runs_there = |model: &Task| {
             state.tasks_of_node(target.id()).any(|task| {
-                is_on_node(task) && (task.service_id, task.slot) == (model.service_id, model.slot)
+                is_on_node(task) && task.service_id == model.service_id && task.slot == model.slot
             })
         };
         let mut successors = self.group.successors(self.volumes);
         successors.retain(|model| !runs_there(model));
+
         placement.check(&successors, target).map_err(|error| match error {
             VolumeError::Constrained { node, service } => {
                 VolumeError::Unfit { node, service, reason: "scheduling constraints not satisfied" }
@@ -287,11 +305,14 @@ impl TargetChoice<'_> {
 fn count_loads(state: &State) -> TargetCheck<'_> {
     let mut placement = TargetCheck::new(state);
     for moving in state.volumes().active_moves().filter(|moving| moving.source != moving.target) {
-        if let Some((restore, target)) = moving.restore.as_ref().zip(state.node(moving.target)) {
+        if let Some(restore) = &moving.restore
+            && let Some(target) = state.node(moving.target)
+        {
             let group = RestoreGroup { state, origin: restore.origin, home: moving.source };
             // A task that no longer fits adds no load.
             drop(placement.check(&group.successors(&moving.volumes), target));
         }
     }
+
     placement
 }

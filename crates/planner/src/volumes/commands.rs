@@ -12,7 +12,8 @@ use swarm_types::{NodeId, NodeState, TaskState, Timestamp, claims::CopyCondition
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
     #[error(
-        "the swarm has no record of volume {0}: if a node has it, run `swarm volume adopt {0} NODE` first"
+        "the swarm has no record of volume {0}: \
+         if a node has it, run `swarm volume adopt {0} NODE` first"
     )]
     Unknown(String),
     #[error("volume {volume} is not on node {node}")]
@@ -32,13 +33,15 @@ pub enum VolumeError {
     #[error("volume {volume} on node {node} has the data of another replica of service {service}")]
     Sibling { volume: String, service: String, node: String },
     #[error(
-        "{0} is a path of its host, which no move copies: copy it yourself, and run `swarm volume adopt {0} NODE`"
+        "{0} is a path of its host, which no move copies: \
+         copy it yourself, and run `swarm volume adopt {0} NODE`"
     )]
     Bind(String),
     #[error("{0}: {1}")]
     Unusable(String, String),
     #[error(
-        "node {node} cannot run service {service}: scheduling constraints not satisfied; change them together with the label \
+        "node {node} cannot run service {service}: scheduling constraints not satisfied; \
+         change them together with the label \
          swarm.volume.sticky=true, and the task keeps running until you repeat the move"
     )]
     Constrained { node: String, service: String },
@@ -61,7 +64,8 @@ pub enum VolumeError {
     #[error("volume {volume} has no backup from node {node}: `swarm backup ls` lists the backups")]
     NoBackupFromNode { volume: String, node: String },
     #[error(
-        "volume {0} has no backup from that time or earlier: `swarm backup ls {0}` lists its backups"
+        "volume {0} has no backup from that time or earlier: \
+         `swarm backup ls {0}` lists its backups"
     )]
     NoEarlierBackup(String),
     #[error("volume {volume} has backups from several nodes ({nodes}): name one with --from")]
@@ -71,7 +75,8 @@ pub enum VolumeError {
     #[error("a volume {0} exists, or a service mounts that name: choose another one")]
     NameTaken(String),
     #[error(
-        "the tasks of volume {volume} also need volume {other} on node {node}: restore it there, and then run `swarm volume move`"
+        "the tasks of volume {volume} also need volume {other} on node {node}: \
+         restore it there, and then run `swarm volume move`"
     )]
     Inseparable { volume: String, other: String, node: String },
 }
@@ -80,31 +85,34 @@ pub enum VolumeError {
 /// empty for the only current copy.
 pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change>, VolumeError> {
     let stored = idle_volume(state, name)?;
-    let node = select_copy(state, stored, node, "node").or_else(|error| {
-        let is_named = |(id, copy): &(&NodeId, &VolumeCopy)| {
-            copy.state == CopyState::Kept && names_copy(state, node, **id, copy)
-        };
-        stored
-            .copies
-            .iter()
-            .find(is_named)
-            .map(|(id, _)| *id)
-            .filter(|_| matches!(error, VolumeError::NotOnNode { .. }))
-            .ok_or(error)
-    })?;
+    let node = match select_copy(state, stored, node, "node") {
+        Ok(current) => current,
+        // The node may still have an outdated copy.
+        Err(error @ VolumeError::NotOnNode { .. }) => {
+            let outdated = stored.copies.iter().find(|(id, copy)| {
+                copy.state == CopyState::Kept && names_copy(state, node, **id, copy)
+            });
+            outdated.map(|(id, _)| *id).ok_or(error)?
+        }
+        Err(error) => return Err(error),
+    };
+
     let mut records = VolumeRecords::new(state);
     let copy = &stored.copies[&node];
     if copy.left_by.is_some() && !copy.slots.is_empty() && copy.condition != CopyCondition::Lost {
-        // The other slots keep their data.
+        // One slot has left a shared copy. The other slots keep their data.
         records.edit(name).copies.entry(node).and_modify(|copy| copy.left_by = None);
         return Ok(records.changes());
     }
+
     // A task that its agent rejects for a missing volume must not prevent this.
     require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
+
     let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
     let is_bound = stored.is_pinned
         || users.any(|service| records.is_sticky_data(name, &service.current.spec));
     let may_return = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
+
     let volume = records.edit(name);
     if is_bound && may_return && copy.state == CopyState::InUse {
         // A new slot would otherwise start on the old files.
@@ -123,6 +131,7 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
         volume.copies.remove(&node);
         volume.is_pinned &= !volume.copies.is_empty();
     }
+
     Ok(records.changes())
 }
 
@@ -139,25 +148,31 @@ pub fn adopt_volume(
     if state.volumes().named(name).is_some() || !from.is_empty() {
         let volume = idle_volume(state, name)?;
         let from =
-            (!from.is_empty()).then(|| select_copy(state, volume, from, "from")).transpose()?;
-        if from.is_none()
-            && volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty()).count() > 1
-        {
+            if from.is_empty() { None } else { Some(select_copy(state, volume, from, "from")?) };
+
+        let used_copies =
+            volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty()).count();
+        match from {
+            Some(from) => require_no_sibling(volume, from, node)?,
             // The replicas would all get one copy.
-            return Err(VolumeError::Ambiguous { volume: name.to_owned(), flag: "from" });
+            None if used_copies > 1 => {
+                return Err(VolumeError::Ambiguous { volume: name.to_owned(), flag: "from" });
+            }
+            None => {}
         }
-        from.map_or(Ok(()), |from| require_no_sibling(volume, from, node))?;
-        replaced.extend(
-            volume
-                .current_copies()
-                .map(|(id, _)| id)
-                .filter(|id| *id != node.id() && from.is_none_or(|from| from == *id)),
-        );
+
+        let others = volume.current_copies().map(|(id, _)| id).filter(|id| *id != node.id());
+        replaced.extend(others.filter(|id| from.is_none_or(|from| from == *id)));
     }
-    replaced.iter().try_for_each(|id| require_unused(state, name, *id, is_on_node))?;
+
+    for id in &replaced {
+        require_unused(state, name, *id, is_on_node)?;
+    }
+
     let mut records = VolumeRecords::new(state);
     let volume = records.edit(name);
     transfer_slots(volume, &replaced, node, now);
+
     // The copy of a host that joined again is not outdated.
     volume.copies.retain(|id, copy| {
         !replaced.contains(id) || copy.hostname != node.api.description.hostname
@@ -176,11 +191,13 @@ pub fn adopt_slot_volume(
     now: Timestamp,
 ) -> Result<Vec<Change>, VolumeError> {
     if state.volumes().named(name).is_some() {
-        let copies = idle_volume(state, name)?.current_copies();
-        let mut former =
-            copies.filter(|(id, copy)| *id != node.id() && copy.has_slot(service, slot));
-        former.try_for_each(|(id, _)| require_unused(state, name, id, is_on_node))?;
+        for (id, copy) in idle_volume(state, name)?.current_copies() {
+            if id != node.id() && copy.has_slot(service, slot) {
+                require_unused(state, name, id, is_on_node)?;
+            }
+        }
     }
+
     let mut records = VolumeRecords::new(state);
     let volume = records.edit(name);
     release_slot(volume, service, slot);
@@ -188,6 +205,7 @@ pub fn adopt_slot_volume(
     if let Some(copy) = volume.copies.get_mut(&node.id()) {
         copy.slots.entry(service.to_owned()).or_default().insert(slot);
     }
+
     Ok(records.changes())
 }
 
@@ -203,6 +221,7 @@ pub(crate) fn transfer_slots(
         if let CopyCondition::Superseded(at) = copy.condition { at } else { copy.recorded_at }
     });
     let recorded_at = known.map(|at| at.after(Duration::from_millis(1))).fold(now, Timestamp::max);
+
     let mut new = VolumeCopy::new(target, CopyState::InUse, recorded_at);
     for (_, old) in
         volume.copies.iter_mut().filter(|(id, _)| sources.contains(id) || **id == target.id())
@@ -214,6 +233,7 @@ pub(crate) fn transfer_slots(
             new.slots.entry(service).or_default().extend(slots);
         }
     }
+
     volume.copies.insert(target.id(), new);
     volume.is_pinned = true;
 }
@@ -224,26 +244,29 @@ pub(crate) fn require_no_sibling(
     source: NodeId,
     target: &Node,
 ) -> Result<(), VolumeError> {
-    let Some(present) = volume.copies.get(&target.id()).filter(|_| source != target.id()) else {
+    if source == target.id() {
         return Ok(());
-    };
-    let mut services = volume.copies[&source]
-        .slots
-        .iter()
-        .filter(|(service, slots)| !slots.is_empty() && present.slots.contains_key(*service));
-    services.next().map_or(Ok(()), |(service, _)| {
-        Err(VolumeError::Sibling {
-            volume: volume.name.clone(),
-            service: service.clone(),
-            node: present.hostname.clone(),
-        })
-    })
+    }
+    let Some(present) = volume.copies.get(&target.id()) else { return Ok(()) };
+
+    for (service, slots) in &volume.copies[&source].slots {
+        if !slots.is_empty() && present.slots.contains_key(service) {
+            return Err(VolumeError::Sibling {
+                volume: volume.name.clone(),
+                service: service.clone(),
+                node: present.hostname.clone(),
+            });
+        }
+    }
+
+    Ok(())
 }
 
 pub(crate) fn idle_volume<'a>(state: &'a State, name: &str) -> Result<&'a Volume, VolumeError> {
     let volume =
         state.volumes().named(name).ok_or_else(|| VolumeError::Unknown(name.to_owned()))?;
     let Some(id) = volume.move_id else { return Ok(volume) };
+
     let is_restore = state.volumes().volume_move(id).is_some_and(|moving| moving.restore.is_some());
     Err(if is_restore {
         VolumeError::Restoring(name.to_owned())
@@ -263,6 +286,7 @@ pub(crate) fn select_copy(
         .current_copies()
         .filter(|(id, copy)| node.is_empty() || names_copy(state, node, *id, copy))
         .collect();
+
     let volume = volume.name.clone();
     match matches[..] {
         [(id, _)] => Ok(id),
@@ -282,14 +306,17 @@ fn require_unused(
     node: NodeId,
     counts: impl Fn(&Task) -> bool,
 ) -> Result<(), VolumeError> {
+    // A node that is down reports no stop, so only its desired tasks count.
     let is_alive = state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
     let user = volume_users(state, name, node)
         .find(|task| counts(task) && task.slot > 0 && (is_alive || is_desired(task)));
-    user.and_then(|task| state.spec(task.spec)).map_or(Ok(()), |spec| {
-        Err(VolumeError::InUse {
+
+    match user.and_then(|task| state.spec(task.spec)) {
+        None => Ok(()),
+        Some(spec) => Err(VolumeError::InUse {
             volume: name.to_owned(),
             service: spec.service_name.clone(),
             node: state.hostname(node),
-        })
-    })
+        }),
+    }
 }

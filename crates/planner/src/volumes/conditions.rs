@@ -21,11 +21,13 @@ const CLOCK_ERROR_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
     let records = VolumeRecords::new(state);
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
+
     for volume in state.volumes().iter() {
         let has_user = find_user(&records, volume).is_some();
         let awaits_first_user =
             volume.is_pinned && volume.copies.values().all(|copy| copy.slots.is_empty());
         let is_protected = has_user || awaits_first_user || volume.move_id.is_some();
+
         let mut add = |node, role, recorded_at, condition| {
             let is_protected = is_protected && condition != CopyCondition::Exempt;
             by_node.entry(node).or_default().push(ClaimedCopy {
@@ -36,10 +38,12 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
                 is_protected,
             });
         };
+
         let target = records.move_of(volume).map(|moving| moving.target);
-        target.into_iter().for_each(|node| {
-            add(node, CopyRole::Expected, Timestamp::default(), CopyCondition::Unchecked)
-        });
+        if let Some(node) = target {
+            add(node, CopyRole::Expected, Timestamp::default(), CopyCondition::Unchecked);
+        }
+
         for (node, copy) in volume.copies.iter().filter(|(node, _)| Some(**node) != target) {
             let role = match copy.state {
                 CopyState::Planned => CopyRole::Expected,
@@ -52,6 +56,7 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
             add(*node, role, copy.recorded_at, copy.condition);
         }
     }
+
     by_node
 }
 
@@ -64,9 +69,11 @@ fn find_user<'a>(records: &VolumeRecords<'a>, volume: &Volume) -> Option<&'a Ser
         let claims = service
             .active_specs()
             .any(|stored| slot_data(state, stored.template, slot).contains(&volume.name));
-        (claims && (!accepts_loss(spec) || records.is_sticky_data(&volume.name, spec)))
-            .then_some(&**service)
+        let is_needed =
+            claims && (!accepts_loss(spec) || records.is_sticky_data(&volume.name, spec));
+        is_needed.then_some(&**service)
     };
+
     let listed = volume.copies.values().flat_map(|copy| &copy.slots);
     let user = listed
         .map(|(service, slots)| (service, slots.first().copied().unwrap_or(1)))
@@ -101,22 +108,32 @@ pub fn record_conditions(
     now: Timestamp,
 ) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
+
     for CopyReport { name, recorded_at, condition } in reports {
         let Some(volume) = state.volumes().named(name) else { continue };
-        let copy = volume
-            .copies
-            .get(&node)
-            .filter(|copy| copy.state == CopyState::InUse && copy.recorded_at == *recorded_at);
-        let Some(copy) = copy.filter(|_| !matches!(condition, CopyCondition::Superseded(at) if at.since(now) > CLOCK_ERROR_MAX)) else {
+        let Some(copy) = volume.copies.get(&node) else { continue };
+
+        // The record may have changed since the node was told about it.
+        if copy.state != CopyState::InUse || copy.recorded_at != *recorded_at {
             continue;
-        };
+        }
+        if let CopyCondition::Superseded(at) = condition
+            && at.since(now) > CLOCK_ERROR_MAX
+        {
+            continue;
+        }
+
         let is_spare = copy.slots.is_empty()
             && copy.left_by.is_none()
             && volume.homes().any(|(_, other)| !other.slots.is_empty());
-        let is_missed = !is_spare
-            && copy.condition != CopyCondition::Exempt
-            && (is_sticky_record(state, volume)
-                || has_had_data(copy) && find_user(&records, volume).is_some());
+        let is_missed = if is_spare || copy.condition == CopyCondition::Exempt {
+            false
+        } else if is_sticky_record(state, volume) {
+            true
+        } else {
+            has_had_data(copy) && find_user(&records, volume).is_some()
+        };
+
         let copies = &mut records.edit(name).copies;
         if *condition == CopyCondition::Lost && !is_missed && volume.move_id.is_none() {
             copies.remove(&node);
@@ -124,6 +141,7 @@ pub fn record_conditions(
             copies.entry(node).and_modify(|copy| copy.condition = *condition);
         }
     }
+
     records.changes()
 }
 
@@ -132,16 +150,22 @@ pub fn record_conditions(
 #[must_use]
 pub fn release_unused_copies(state: &State) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
-    for volume in state.volumes().iter().filter(|volume| {
-        volume.copies.values().any(has_had_data) && !is_sticky_record(state, volume)
-    }) {
-        if find_user(&records, volume).is_none() {
-            records
-                .edit(&volume.name)
-                .copies
-                .retain(|_, copy| std::mem::take(&mut copy.condition) != CopyCondition::Lost);
+
+    for volume in state.volumes().iter() {
+        let is_released = volume.copies.values().any(has_had_data)
+            && !is_sticky_record(state, volume)
+            && find_user(&records, volume).is_none();
+        if !is_released {
+            continue;
+        }
+
+        let copies = &mut records.edit(&volume.name).copies;
+        copies.retain(|_, copy| copy.condition != CopyCondition::Lost);
+        for copy in copies.values_mut() {
+            copy.condition = CopyCondition::default();
         }
     }
+
     records.changes()
 }
 
@@ -152,6 +176,7 @@ pub fn existing_volumes(state: &State, task: &Task) -> BTreeMap<String, Timestam
     if task.status.state >= TaskState::Running || state.volumes().iter().len() == 0 {
         return BTreeMap::new();
     }
+
     let records = VolumeRecords::new(state);
     let required = |name: String| {
         let (_, copy) =
@@ -159,9 +184,12 @@ pub fn existing_volumes(state: &State, task: &Task) -> BTreeMap<String, Timestam
                 Some(*node) == task.node_id && copy.state == CopyState::InUse
             })?;
         let owner = &owner_of(state, task.service_id?)?.current.spec;
-        (has_had_data(copy) && !accepts_loss(owner) || records.is_sticky_data(&name, owner))
-            .then_some((name, copy.recorded_at))
+
+        let would_miss_data = has_had_data(copy) && !accepts_loss(owner);
+        let must_exist = would_miss_data || records.is_sticky_data(&name, owner);
+        must_exist.then_some((name, copy.recorded_at))
     };
+
     own_data(state, task.spec, task.slot)
         .filter(|name| !is_bind_path(name))
         .filter_map(required)
@@ -186,12 +214,16 @@ pub fn unsettled_copies(state: &State) -> Vec<UnsettledCopy<'_>> {
         .volumes()
         .iter()
         .flat_map(|volume| volume.homes().map(move |(node, copy)| (volume, node, copy)));
+
     let unsettled = copies.filter_map(|(volume, node, copy)| {
-        let left = copy.left_by.as_ref().filter(|_| copy.condition != CopyCondition::Empty);
-        let (cause, advice) = copy
-            .condition
-            .explain(&volume.name, &copy.hostname)
-            .or_else(|| Some(explain_departure(volume, copy, left?)))?;
+        // A slot that leaves an empty copy loses nothing.
+        let left =
+            if copy.condition == CopyCondition::Empty { None } else { copy.left_by.as_ref() };
+        let (cause, advice) = match copy.condition.explain(&volume.name, &copy.hostname) {
+            Some(damage) => damage,
+            None => explain_departure(volume, copy, left?),
+        };
+
         let user = find_user(&records, volume)?;
         let service = left
             .and_then(|left| state.service_named(&left.service))
@@ -209,26 +241,28 @@ pub(crate) fn explain_departure(
 ) -> (String, String) {
     let name = &volume.name;
     let host = &copy.hostname;
-    let has_task = |other: &VolumeCopy| {
-        slot.map_or(other.slots.contains_key(service), |slot| other.has_slot(service, slot))
+    let has_task = |other: &VolumeCopy| match *slot {
+        Some(slot) => other.has_slot(service, slot),
+        None => other.slots.contains_key(service),
     };
     let target = volume
         .current_copies()
         .find(|(_, other)| has_task(other))
         .map_or("NODE", |(_, other)| &other.hostname);
     let task = slot.map_or_else(|| service.clone(), |slot| format!("{service}.{slot}"));
+
     let forget = format!("`swarm volume forget --node {host} {name}`");
     let advice = if is_bind_path(name) {
         format!("copy the files if the task needs them, and then run {forget}")
     } else {
         format!(
-            "bring it to the task with `swarm volume move --from {host} {name} {target}`, or give it up with {forget}"
+            "bring it to the task with `swarm volume move --from {host} {name} {target}`, \
+             or give it up with {forget}"
         )
     };
-    (
-        format!(
-            "{task} starts on another node without the data in {name}, which stays on node {host}"
-        ),
-        advice,
-    )
+
+    let cause = format!(
+        "{task} starts on another node without the data in {name}, which stays on node {host}"
+    );
+    (cause, advice)
 }

@@ -21,6 +21,7 @@ pub fn backup_of<'a>(state: &'a State, name: &str, node: NodeId) -> Option<&'a B
         .map(|source| &**source)
         .filter(is_own)
         .filter(|source| !source.snapshots.is_empty());
+
     sources.max_by_key(|source| {
         (!source.is_retired, source.snapshots.last().map(|snapshot| snapshot.time))
     })
@@ -49,12 +50,16 @@ pub fn last_awaited_backup(state: &State, task: &Task) -> Option<Timestamp> {
     let volumes = slot_data(state, task.spec, task.slot)
         .into_iter()
         .filter_map(|name| state.volumes().named(&name));
+
     let times = volumes.filter(|volume| volume.move_id.is_none()).filter_map(|volume| {
         let (node, copy) = own_copy(state, volume, task).or_else(|| volume.homes().next())?;
         let is_unreachable = is_node_gone(state, node) || copy.condition == CopyCondition::Lost;
-        Some(
-            backup_of(state, &volume.name, node).filter(|_| is_unreachable)?.snapshots.last()?.time,
-        )
+        if !is_unreachable {
+            return None;
+        }
+
+        let backup = backup_of(state, &volume.name, node)?;
+        Some(backup.snapshots.last()?.time)
     });
     times.min()
 }
@@ -65,6 +70,7 @@ pub(crate) fn may_await_restore(state: &State, spec: SpecId) -> bool {
             .spec(spec)
             .is_some_and(|spec| spec.template.container_spec.iter().any(|it| !it.mounts.is_empty()))
     };
+
     state.backups().settings().is_some()
         && (has_mounts(spec) || !slot_mounts(state, spec, 1, None).is_empty())
 }
@@ -73,26 +79,34 @@ pub(crate) fn may_await_restore(state: &State, spec: SpecId) -> bool {
 pub(super) fn explain_missing_data(records: &VolumeRecords<'_>, task: &Task) -> Option<String> {
     let state = records.state;
     state.backups().settings()?;
+
     let claimed = slot_data(state, task.spec, task.slot);
-    slot_mounts(state, task.spec, task.slot, task.node_id)
-        .iter()
-        .filter_map(|mount| records.get(&mount.name))
-        .find_map(|volume| {
-            let is_claimed = claimed.contains(&volume.name);
-            let awaited = find_awaited_copy(state, volume, task, is_claimed);
-            // A task without a home could get the target of the restore, or start empty on another
-            // node.
-            let target = records
-                .move_of(volume)
-                .map(|moving| moving.target)
-                .filter(|_| !is_claimed || volume.homes().next().is_none());
-            let mut nodes =
-                awaited.map(|(node, _)| node).into_iter().chain(task.node_id.or(target));
-            let restore = nodes.find_map(|node| explain_restore(records, volume, node));
-            restore.or_else(|| {
-                Some(format!("volume {} {}", volume.name, awaited?.1.recovery.as_ref()?.obstacle))
-            })
-        })
+    let mounts = slot_mounts(state, task.spec, task.slot, task.node_id);
+    mounts.iter().filter_map(|mount| records.get(&mount.name)).find_map(|volume| {
+        explain_missing_volume(records, volume, task, claimed.contains(&volume.name))
+    })
+}
+
+fn explain_missing_volume(
+    records: &VolumeRecords<'_>,
+    volume: &Volume,
+    task: &Task,
+    is_claimed: bool,
+) -> Option<String> {
+    let awaited = find_awaited_copy(records.state, volume, task, is_claimed);
+
+    // A task without a home could get the target of the restore, or start empty on another node.
+    let has_home = is_claimed && volume.homes().next().is_some();
+    let target = if has_home { None } else { records.move_of(volume).map(|moving| moving.target) };
+
+    let mut nodes = awaited.map(|(node, _)| node).into_iter().chain(task.node_id.or(target));
+    if let Some(reason) = nodes.find_map(|node| explain_restore(records, volume, node)) {
+        return Some(reason);
+    }
+
+    let (_, copy) = awaited?;
+    let recovery = copy.recovery.as_ref()?;
+    Some(format!("volume {} {}", volume.name, recovery.obstacle))
 }
 
 /// Returns why a restore lets no task start on this node. Tasks may use the present files during
@@ -105,16 +119,17 @@ pub(super) fn explain_restore(
     let state = records.state;
     let moving =
         records.move_of(volume).filter(|moving| [moving.source, moving.target].contains(&node))?;
-    let has_files = moving.restore.as_ref()?.kind == RestoreKind::Replace
+    let restore = moving.restore.as_ref()?;
+
+    let has_files = restore.kind == RestoreKind::Replace
         && !is_node_gone(state, node)
         && volume.homes().any(|(home, copy)| home == node && copy.condition != CopyCondition::Lost);
-    (moving.phase != MovePhase::Copying || !has_files).then(|| {
-        format!(
-            "volume {} is being restored on node {}",
-            volume.name,
-            state.hostname(moving.target)
-        )
-    })
+    if moving.phase == MovePhase::Copying && has_files {
+        return None;
+    }
+
+    let target = state.hostname(moving.target);
+    Some(format!("volume {} is being restored on node {target}", volume.name))
 }
 
 /// A task without a copy of its own waits while no copy is back. The task of a global service waits
@@ -125,9 +140,10 @@ fn find_awaited_copy<'v>(
     task: &Task,
     is_claimed: bool,
 ) -> Option<(NodeId, &'v VolumeCopy)> {
-    if let Some(own) = own_copy(state, volume, task) {
-        return Some(own).filter(|(_, copy)| copy.recovery.is_some());
+    if let Some((node, copy)) = own_copy(state, volume, task) {
+        return copy.recovery.is_some().then_some((node, copy));
     }
+
     let owner = task.service_id.and_then(|id| owner_of(state, id));
     let is_back = |copy: &VolumeCopy| {
         copy.recovery.is_none() && copy.left_by.is_none() && (!is_claimed || !copy.slots.is_empty())
@@ -135,6 +151,7 @@ fn find_awaited_copy<'v>(
     if owner.is_some() && volume.homes().any(|(_, copy)| is_back(copy)) {
         return None;
     }
+
     volume.homes().filter(|(_, copy)| copy.recovery.is_some()).find(|(node, copy)| {
         let is_related = owner.is_some_and(|owner| {
             is_claimed && is_of_stack(volume, copy.slots.keys(), &owner.current.spec)
@@ -150,9 +167,12 @@ fn own_copy<'v>(
 ) -> Option<(NodeId, &'v VolumeCopy)> {
     let owner =
         task.service_id.and_then(|id| owner_of(state, id)).map(|owner| &owner.current.spec.name);
+
     volume.homes().find(|(node, copy)| match (owner, lasting_slot(task)) {
         (Some(owner), Some(slot)) => copy.has_slot(owner, slot),
+        // A job or a canary has no slot of its own.
         (Some(owner), None) => copy.slots.contains_key(owner),
+        // A global task has its data on its node.
         (None, _) => task.node_id == Some(*node),
     })
 }

@@ -1,5 +1,8 @@
 //! Owns the rule that local data has one home and one writer.
 //!
+//! For example, `db.1` has written the sticky volume `data` on node n1, and n1 goes down. The next
+//! task of that slot waits for n1, because it would start with an empty volume on any other node.
+//!
 //! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a
 //! name. `records` notes on which node each slot has its data, `binding` derives where its next
 //! task may run, and `writers` and `stack_files` when it may start. `conditions` exchanges the

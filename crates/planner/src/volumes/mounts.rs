@@ -27,18 +27,20 @@ pub fn has_anonymous_data(state: &State, task: &Task) -> bool {
         .container_status
         .as_ref()
         .is_some_and(|container| container.has_anonymous_volume);
-    task.service_id.filter(|_| is_reported).and_then(|id| state.service(id)).is_some_and(
-        |service| {
-            let spec = &service.current.spec;
-            let mounts =
-                || spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-            let is_named = |target| {
-                mounts().any(|mount| !mount.source.is_empty() && Path::new(&mount.target) == target)
-            };
-            DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous)
-                || declared_targets(&spec.labels, DISPOSABLE_LABEL).all(is_named)
-        },
-    )
+    if !is_reported {
+        return false;
+    }
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+
+    let spec = &service.current.spec;
+    let mounts =
+        || spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    let is_named = |target| {
+        mounts().any(|mount| !mount.source.is_empty() && Path::new(&mount.target) == target)
+    };
+
+    DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous)
+        || declared_targets(&spec.labels, DISPOSABLE_LABEL).all(is_named)
 }
 
 /// Returns the claims of a spec that have a record.
@@ -63,6 +65,7 @@ pub(crate) fn own_claims(
             .service_id
             .and_then(|id| state.service(id))
             .map_or(&spec.service_labels, |service| &service.current.spec.labels);
+
         let claims =
             DataClaim::of_template(&spec.template, labels).filter(|claim| claim.has_home());
         claims.filter_map(move |claim| {
@@ -79,6 +82,7 @@ pub(crate) fn slot_claims(
 ) -> impl Iterator<Item = (String, DataClaim<'_>)> {
     let service = state.spec(spec).and_then(|spec| state.service(spec.service_id?));
     let sidecars = service.into_iter().flat_map(|service| state.sidecars_of(&service.current.spec));
+
     sidecars
         .map(|sidecar| sidecar.current.template)
         .chain([spec])
@@ -117,18 +121,18 @@ pub(crate) fn slot_mounts(
     let service_of = |spec: SpecId| state.service(state.spec(spec)?.service_id?);
     let sidecars =
         service_of(spec).into_iter().flat_map(|service| state.sidecars_of(&service.current.spec));
+
     let mut mounts = Vec::new();
-    for spec in sidecars
-        .map(|sidecar| sidecar.current.template)
-        .chain([spec])
-        .filter_map(|id| state.spec(id))
-    {
+    let spec_ids = sidecars.map(|sidecar| sidecar.current.template).chain([spec]);
+    for spec in spec_ids.filter_map(|id| state.spec(id)) {
         let labels = service_of(spec.id)
             .map_or(&spec.service_labels, |service| &service.current.spec.labels);
+
         for mount in spec.template.container_spec.iter().flat_map(|container| &container.mounts) {
             let Some(storage @ (Storage::Volume | Storage::Bind)) = Storage::of(mount) else {
                 continue;
             };
+
             let name = expand_source(DataClaim { storage, mount }.source(), |field| match field {
                 ".Node.ID" => node.map(|id| id.to_string()),
                 ".Node.Hostname" => node.map(|id| state.hostname(id)),
@@ -142,6 +146,7 @@ pub(crate) fn slot_mounts(
             mounts.extend(name.map(|name| SlotMount { name, mount, labels }));
         }
     }
+
     mounts
 }
 
@@ -156,8 +161,9 @@ pub fn mounting_tasks<'a>(
     let mounts_one = |task: &&Arc<Task>| {
         slot_mounts(state, task.spec, task.slot, Some(node))
             .iter()
-            .any(|it| names.contains(&it.name))
+            .any(|mount| names.contains(&mount.name))
     };
+
     let mut tasks = Vec::from_iter(state.tasks_of_node(node).filter(mounts_one));
     tasks.sort_by_key(|task| task.id);
     tasks
@@ -177,8 +183,8 @@ pub(crate) fn accepts_loss(spec: &ServiceSpec) -> bool {
 /// itself. Returns `None` if that service is global, because its tasks never change their nodes.
 pub(crate) fn owner_of(state: &State, service: ServiceId) -> Option<&Arc<Service>> {
     let service = state.service(service)?;
-    Some(state.primary_of(&service.current.spec).unwrap_or(service))
-        .filter(|owner| !owner.current.spec.mode.is_global())
+    let owner = state.primary_of(&service.current.spec).unwrap_or(service);
+    if owner.current.spec.mode.is_global() { None } else { Some(owner) }
 }
 
 /// Whether the label of the service, that of a sidecar, or the default of the cluster keeps the
@@ -235,6 +241,7 @@ pub fn awaits_volumes(state: &State, task: &Task) -> bool {
             && !replaces_used_copy(state, moving)
             && !slot_data(state, task.spec, task.slot).is_disjoint(&moving.volumes)
     };
+
     task.slot > 0
         && task.desired_state == TaskState::Ready
         && state.volumes().active_moves().any(|moving| brings_volume(moving))

@@ -21,6 +21,7 @@ pub fn volume_uses<'a>(
 ) -> Vec<VolumeUse> {
     let records = VolumeRecords::new(state);
     let mut uses = Vec::new();
+
     let slots = services.flat_map(|service| {
         let tasks = state.tasks_of_service(service.id).filter(|task| is_desired(task));
         let next_run =
@@ -29,6 +30,7 @@ pub fn volume_uses<'a>(
             .map(move |task| (service.id, task.spec, task.slot, lasting_slot(task)))
             .chain(next_run)
     });
+
     for (service, spec, number, slot) in slots {
         let volumes: Vec<_> = slot_data(state, spec, number)
             .iter()
@@ -36,21 +38,23 @@ pub fn volume_uses<'a>(
             .collect();
         let Some(owner) = owner_of(state, service) else { continue };
         let service = &owner.current.spec.name;
+
         let sticky =
             volumes.iter().any(|volume| records.is_sticky_data(&volume.name, &owner.current.spec));
         if on_node.is_some() && !sticky && accepts_loss(&owner.current.spec) {
             continue;
         }
+
         for volume in volumes {
             let copies =
                 volume.homes().filter(|(node, _)| on_node.is_none_or(|only| only == *node));
             // A job that has not run yet takes the only copy.
             let has_no_choice = sticky && volume.homes().nth(1).is_none();
-            let own = copies.filter(|(_, copy)| {
-                slot.map_or(has_no_choice || copy.slots.contains_key(service), |slot| {
-                    copy.has_slot(service, slot)
-                })
+            let own = copies.filter(|(_, copy)| match slot {
+                Some(slot) => copy.has_slot(service, slot),
+                None => has_no_choice || copy.slots.contains_key(service),
             });
+
             uses.extend(own.map(|(_, copy)| VolumeUse {
                 volume: volume.name.clone(),
                 service: service.clone(),
@@ -60,6 +64,7 @@ pub fn volume_uses<'a>(
             }));
         }
     }
+
     uses.sort_by(|a, b| {
         (&a.service, a.slot, &a.volume, &a.node).cmp(&(&b.service, b.slot, &b.volume, &b.node))
     });
@@ -74,12 +79,15 @@ pub fn move_status(state: &State, volume_move: &VolumeMove, copied_bytes: u64) -
         .volumes
         .iter()
         .find_map(|name| state.volumes().named(name)?.copies.get(&volume_move.source));
+    let source = match copy {
+        Some(copy) if is_removed => copy.hostname.clone(),
+        _ => state.hostname(volume_move.source),
+    };
+
     VolumeMoveStatus {
         id: volume_move.id,
         volumes: volume_move.volumes.iter().cloned().collect(),
-        source: copy
-            .filter(|_| is_removed)
-            .map_or_else(|| state.hostname(volume_move.source), |copy| copy.hostname.clone()),
+        source,
         target: state.hostname(volume_move.target),
         phase: volume_move.phase,
         error: volume_move.error.clone(),

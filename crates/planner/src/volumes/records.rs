@@ -84,20 +84,21 @@ impl<'a> VolumeRecords<'a> {
     /// A move holds its volumes until it ends.
     pub(crate) fn put_move(&mut self, volume_move: VolumeMove) {
         let move_id = (!volume_move.phase.is_terminal()).then_some(volume_move.id);
+
         for name in &volume_move.volumes {
             let volume = self.edit(name);
             volume.move_id = move_id;
+
             // The final pass leaves its attempt on the source. The agent then starts no task there
             // for an older record.
             let is_final_pass =
                 volume_move.phase == MovePhase::Finishing && volume_move.restore.is_none();
-            if let Some(source) =
-                volume.copies.get_mut(&volume_move.source).filter(|_| is_final_pass)
-            {
+            if is_final_pass && let Some(source) = volume.copies.get_mut(&volume_move.source) {
                 source.recorded_at =
                     Timestamp::default().after(Duration::from_millis(volume_move.attempt));
             }
         }
+
         self.move_drafts.push(volume_move);
     }
 
@@ -117,17 +118,26 @@ impl<'a> VolumeRecords<'a> {
     /// Whether the slots of `owner` wait for the node of this data.
     pub(crate) fn is_sticky_data(&self, name: &str, owner: &ServiceSpec) -> bool {
         let record = self.get(name);
-        record.is_some_and(|volume| volume.is_pinned || volume.move_id.is_some())
-            || is_sticky(self.state, owner)
-            || !accepts_loss(owner)
-                && (record.is_some_and(|volume| {
-                    volume.sticky_service.is_some()
-                        && is_of_stack(volume, volume.sticky_service.iter(), owner)
-                }) || self
-                    .users
-                    .beside(name, owner)
-                    .iter()
-                    .any(|user| is_sticky(self.state, user.spec)))
+        let is_held = record.is_some_and(|volume| volume.is_pinned || volume.move_id.is_some());
+        if is_held || is_sticky(self.state, owner) {
+            return true;
+        }
+
+        // The owner's label `false` overrules the labels of other services.
+        if accepts_loss(owner) {
+            return false;
+        }
+
+        // The record keeps the label of a service that may be removed by now.
+        let was_labelled = record.is_some_and(|volume| {
+            volume.sticky_service.is_some()
+                && is_of_stack(volume, volume.sticky_service.iter(), owner)
+        });
+        if was_labelled {
+            return true;
+        }
+
+        self.users.beside(name, owner).iter().any(|user| is_sticky(self.state, user.spec))
     }
 
     pub(crate) fn has_sticky_data(&self, service: &Service) -> bool {
@@ -148,6 +158,7 @@ impl<'a> VolumeRecords<'a> {
         let is_writer = slot.is_some()
             && written(slot_claims(self.state, task.spec, task.slot)).contains(&volume.name);
         let is_removed = |service: &str| self.state.service_named(service).is_none();
+
         let rank = |copy: &VolumeCopy| {
             let is_listed = copy.slots.contains_key(&owner.name);
             let has_writer = || {
@@ -156,6 +167,9 @@ impl<'a> VolumeRecords<'a> {
                     user.is_writer && user.is_stored && copy.slots.contains_key(&user.spec.name)
                 })
             };
+            let awaits_return = copy.slots.is_empty()
+                && copy.left_by.as_ref().is_some_and(|left| !is_removed(&left.service));
+
             match slot {
                 Some(slot)
                     if copy.has_slot(&owner.name, slot) && copy.state == CopyState::InUse =>
@@ -163,23 +177,20 @@ impl<'a> VolumeRecords<'a> {
                     Some(HomeRank::Own)
                 }
                 Some(_) if copy.is_left_by(&owner.name, slot) => Some(HomeRank::Former),
-                Some(slot) if is_listed => {
-                    copy.has_slot(&owner.name, slot).then_some(HomeRank::Planned)
-                }
+                Some(slot) if copy.has_slot(&owner.name, slot) => Some(HomeRank::Planned),
+                // The copy belongs to another replica of this service.
+                Some(_) if is_listed => None,
+                // Another stack binds the same path.
                 _ if !is_of_stack(volume, copy.slots.keys(), owner) => None,
                 Some(slot) if is_inherited(self.state, copy, slot) => Some(HomeRank::Inherited),
-                Some(_)
-                    if copy.slots.is_empty()
-                        && copy.left_by.as_ref().is_some_and(|left| !is_removed(&left.service)) =>
-                {
-                    None
-                }
+                // Another slot has left its data here, and its service still exists.
+                Some(_) if awaits_return => None,
                 _ if has_writer() => (!is_writer).then_some(HomeRank::OfWriter),
-                _ => {
-                    Some(if copy.slots.is_empty() { HomeRank::Unused } else { HomeRank::LastUsed })
-                }
+                _ if copy.slots.is_empty() => Some(HomeRank::Unused),
+                _ => Some(HomeRank::LastUsed),
             }
         };
+
         volume.homes().filter_map(|(node, copy)| Some((rank(copy)?, node))).collect()
     }
 
@@ -189,12 +200,10 @@ impl<'a> VolumeRecords<'a> {
             self.record(&name, task, node, now);
             self.record_label(&name, task);
             self.drop_removed_slots(&name, task, node);
+
             // The node may fail before it reports the task's files.
-            if self
-                .get(&name)
-                .and_then(|volume| volume.copies.get(&node))
-                .is_some_and(|copy| copy.condition == CopyCondition::Empty)
-            {
+            let copy = self.get(&name).and_then(|volume| volume.copies.get(&node));
+            if copy.is_some_and(|copy| copy.condition == CopyCondition::Empty) {
                 self.edit(&name)
                     .copies
                     .entry(node)
@@ -216,16 +225,20 @@ impl<'a> VolumeRecords<'a> {
             .iter()
             .rfind(|task| is_desired(task) && is_on_node(task) && follows_slot(task))
             .map(|task| task.id);
+
         let mut is_changed = false;
         for task in tasks {
             let Some(node) = task.node_id else { continue };
             for name in own_data(self.state, task.spec, task.slot) {
-                is_changed |= Some(task.id) == newest && self.record(&name, task, node, now);
+                if Some(task.id) == newest {
+                    is_changed |= self.record(&name, task, node, now);
+                }
                 is_changed |= self.record_label(&name, task);
                 is_changed |= self.record_first_start(&name, task, node, tasks);
                 is_changed |= self.drop_removed_slots(&name, task, node);
             }
         }
+
         is_changed
     }
 
@@ -240,10 +253,11 @@ impl<'a> VolumeRecords<'a> {
         else {
             return false;
         };
+
         let has_task = |slot| {
-            state
-                .tasks_of_node(node)
-                .any(|it| it.service_id == Some(owner.id) && it.slot == slot && is_desired(it))
+            state.tasks_of_node(node).any(|other| {
+                other.service_id == Some(owner.id) && other.slot == slot && is_desired(other)
+            })
         };
         let removed = Vec::from_iter(
             slots
@@ -252,12 +266,14 @@ impl<'a> VolumeRecords<'a> {
                 .copied()
                 .filter(|slot| *slot > replicas(owner) && !has_task(*slot)),
         );
-        let is_changed = !removed.is_empty() && self.is_sticky_data(name, spec);
-        removed
-            .into_iter()
-            .filter(|_| is_changed)
-            .for_each(|slot| release_slot(self.edit(name), &spec.name, slot));
-        is_changed
+        if removed.is_empty() || !self.is_sticky_data(name, spec) {
+            return false;
+        }
+
+        for slot in removed {
+            release_slot(self.edit(name), &spec.name, slot);
+        }
+        true
     }
 
     /// A node that has rejected all tasks of a slot has none of its data, so the next task may try
@@ -276,20 +292,22 @@ impl<'a> VolumeRecords<'a> {
         else {
             return false;
         };
+
+        if has_used(task, copy) {
+            self.edit(name).copies.entry(node).and_modify(|copy| copy.state = CopyState::InUse);
+            return true;
+        }
+
+        let Some(spec) = self.state.spec(task.spec) else { return false };
         let is_rejected = |task: &Arc<Task>| {
             task.status.state == TaskState::Rejected && !is_end_unconfirmed(task)
         };
-        if has_used(task, copy) {
-            self.edit(name).copies.entry(node).and_modify(|copy| copy.state = CopyState::InUse);
-        } else if let Some(spec) =
-            self.state.spec(task.spec).filter(|spec| copy.has_slot(&spec.service_name, task.slot))
-            && of_slot.iter().filter(|task| task.node_id == Some(node)).all(is_rejected)
-        {
+        let is_slot_rejected = copy.has_slot(&spec.service_name, task.slot)
+            && of_slot.iter().filter(|task| task.node_id == Some(node)).all(is_rejected);
+        if is_slot_rejected {
             release_slot(self.edit(name), &spec.service_name, task.slot);
-        } else {
-            return false;
         }
-        true
+        is_slot_rejected
     }
 
     /// Returns whether the record changed.
@@ -299,17 +317,21 @@ impl<'a> VolumeRecords<'a> {
             .service_id
             .filter(|id| owner_of(state, *id).is_some())
             .and_then(|id| state.service(id));
-        let Some((service, volume)) = service.zip(self.get(name)) else { return false };
+        let Some(service) = service else { return false };
+        let Some(volume) = self.get(name) else { return false };
+
         let spec = &service.current.spec;
-        let Some(declared) =
-            sticky_label(&spec.labels).map(|is_sticky| is_sticky.then(|| spec.name.clone()))
-        else {
-            return false;
+        let declared = match sticky_label(&spec.labels) {
+            Some(true) => Some(spec.name.clone()),
+            Some(false) => None,
+            None => return false,
         };
-        let is_changed = volume.sticky_service != declared
-            && volume.sticky_service.as_ref().is_none_or(|recorded| {
-                *recorded == spec.name || state.service_named(recorded).is_none()
-            });
+
+        // The label of another service stays while that service exists.
+        let may_replace = volume.sticky_service.as_ref().is_none_or(|recorded| {
+            *recorded == spec.name || state.service_named(recorded).is_none()
+        });
+        let is_changed = may_replace && volume.sticky_service != declared;
         if is_changed {
             self.edit(name).sticky_service = declared;
         }
@@ -318,19 +340,21 @@ impl<'a> VolumeRecords<'a> {
 
     fn record(&mut self, name: &str, task: &Task, node: NodeId, now: Timestamp) -> bool {
         let state = self.state;
-        let Some((owner, node)) =
-            task.service_id.and_then(|id| owner_of(state, id)).zip(state.node(node))
-        else {
-            return false;
-        };
+        let Some(owner) = task.service_id.and_then(|id| owner_of(state, id)) else { return false };
+        let Some(node) = state.node(node) else { return false };
+
         let spec = &owner.current.spec;
         let slot = lasting_slot(task);
-        // A move may fail, and the slot then returns to its binds.
-        if self.get(name).is_some_and(|volume| !self.should_record(volume, owner, slot, node))
-            || awaits_volumes(state, task)
-        {
+        if self.get(name).is_some_and(|volume| !self.should_record(volume, owner, slot, node)) {
             return false;
         }
+
+        // A move may fail, and the slot then returns to its binds.
+        if awaits_volumes(state, task) {
+            return false;
+        }
+
+        // This comes first, because only a copy in use can be left behind.
         if let Some(unreported) = self.find_unreported_start(name, spec, task) {
             self.edit(name)
                 .copies
@@ -339,16 +363,19 @@ impl<'a> VolumeRecords<'a> {
         }
         let left =
             self.get(name).and_then(|volume| self.find_left_copy(volume, spec, task, node.id()));
+
         let volume = self.edit(name);
         if volume.stack.is_empty() && (!is_bind_path(name) || volume.copies.is_empty()) {
             stack_of(&spec.labels).unwrap_or_default().clone_into(&mut volume.stack);
         }
+
         let is_new_slot = slot.is_some_and(|slot| {
             !volume.copies.values().any(|copy| copy.has_slot(&spec.name, slot))
         });
         if let Some(slot) = slot {
             release_slot(volume, &spec.name, slot);
         }
+
         if let Some(left) = left.and_then(|node| volume.copies.get_mut(&node)) {
             left.left_by = Some(Departure { service: spec.name.clone(), slot, at: now });
             // A service that returns under an earlier name must find the newer copy.
@@ -357,6 +384,7 @@ impl<'a> VolumeRecords<'a> {
                     && (*service != spec.name || !slots.is_empty())
             });
         }
+
         let copy = volume
             .copies
             .entry(node.id())
@@ -368,15 +396,19 @@ impl<'a> VolumeRecords<'a> {
             // The slot succeeds that of a removed service.
             copy.left_by.take_if(|left| state.service_named(&left.service).is_none());
             copy.slots.retain(|service, slots| {
-                state.service_named(service).is_some()
-                    || !slots.remove(&task.slot)
-                    || !slots.is_empty()
+                if state.service_named(service).is_some() {
+                    return true;
+                }
+                let was_last_slot = slots.remove(&task.slot) && slots.is_empty();
+                !was_last_slot
             });
         }
+
         copy.slots.entry(spec.name.clone()).or_default().extend(slot);
         if copy.slots.len() > SERVICES_PER_COPY_MAX {
             copy.slots.retain(|service, _| state.service_named(service).is_some());
         }
+
         true
     }
 
@@ -392,13 +424,15 @@ impl<'a> VolumeRecords<'a> {
             copy.state == CopyState::Planned && copy.has_slot(&owner.name, task.slot)
         };
         let (node, _) = self.get(name)?.current_copies().find(|(_, copy)| is_own(copy))?;
+
         let mut tasks = self
             .state
             .tasks_of_node(node)
-            .filter(|it| (it.service_id, it.slot) == (task.service_id, task.slot));
+            .filter(|other| other.service_id == task.service_id && other.slot == task.slot);
         let is_new = task.status.state <= TaskState::Assigned && !self.is_sticky_data(name, owner);
-        (is_new && tasks.any(|it| is_on_node(it) && it.desired_state >= TaskState::Running))
-            .then_some(node)
+        let may_have_started = is_new
+            && tasks.any(|other| is_on_node(other) && other.desired_state >= TaskState::Running);
+        may_have_started.then_some(node)
     }
 
     /// Returns the copy that the task leaves behind if it starts on `node`. A task that is older
@@ -410,27 +444,35 @@ impl<'a> VolumeRecords<'a> {
         task: &Task,
         node: NodeId,
     ) -> Option<NodeId> {
+        if accepts_loss(owner) || task.canary {
+            return None;
+        }
+
         let homes = self.likely_homes(volume, owner, task);
         let has_data = |home: NodeId| volume.copies[&home].state == CopyState::InUse;
         let (rank, home) =
             homes.iter().copied().filter(|(_, home)| *home != node && has_data(*home)).min()?;
-        let is_a_guess = || {
-            let copy = &volume.copies[&home];
-            let is_new = task.status.state <= TaskState::Assigned
-                && !self.is_sticky_data(&volume.name, owner);
-            let has_siblings =
-                owner.mode.replicated.as_ref().is_some_and(|mode| mode.replicas > Some(1));
-            let has_better = homes.iter().any(|(own, home)| {
-                *home == node
-                    && (*own < rank || *own == rank && (rank != HomeRank::Unused || has_siblings))
-            });
-            is_new
-                && !has_better
-                && copy.left_by.is_none()
-                && copy.condition != CopyCondition::Empty
-        };
-        (!accepts_loss(owner) && !task.canary && (rank == HomeRank::Own || is_a_guess()))
-            .then_some(home)
+        if rank == HomeRank::Own {
+            return Some(home);
+        }
+
+        // Any other copy is only a guess at where the slot has its data.
+        let copy = &volume.copies[&home];
+        let is_new =
+            task.status.state <= TaskState::Assigned && !self.is_sticky_data(&volume.name, owner);
+        if !is_new || copy.left_by.is_some() || copy.condition == CopyCondition::Empty {
+            return None;
+        }
+
+        // The task leaves nothing if its node has a copy that is as likely. A single replica that
+        // takes one of two unused copies does leave the other.
+        let has_siblings =
+            owner.mode.replicated.as_ref().is_some_and(|mode| mode.replicas > Some(1));
+        let wins_tie = rank != HomeRank::Unused || has_siblings;
+        let has_better = homes
+            .iter()
+            .any(|(own, home)| *home == node && (*own < rank || (*own == rank && wins_tie)));
+        if has_better { None } else { Some(home) }
     }
 
     fn should_record(
@@ -440,27 +482,21 @@ impl<'a> VolumeRecords<'a> {
         slot: Option<u64>,
         node: &Node,
     ) -> bool {
-        let is_listed = |slots: &BTreeSet<u64>| slot.is_none_or(|slot| slots.contains(&slot));
-        match volume.copies.get(&node.id()) {
-            Some(copy) => {
-                copy.state != CopyState::Kept
-                    && !copy.slots.get(&owner.current.spec.name).is_some_and(is_listed)
-            }
-            None if self
-                .move_of(volume)
-                .is_some_and(|volume_move| volume_move.target == node.id()) =>
-            {
-                false
-            }
-            None => {
-                volume.copies.len()
-                    < if self.is_sticky_data(&volume.name, &owner.current.spec) {
-                        COPIES_MAX
-                    } else {
-                        UNBOUND_COPIES_MAX
-                    }
-            }
+        let spec = &owner.current.spec;
+        if let Some(copy) = volume.copies.get(&node.id()) {
+            let has_slot = |slots: &BTreeSet<u64>| slot.is_none_or(|slot| slots.contains(&slot));
+            let is_listed = copy.slots.get(&spec.name).is_some_and(has_slot);
+            return copy.state != CopyState::Kept && !is_listed;
         }
+
+        // The target of a move gets its record at the switch.
+        if self.move_of(volume).is_some_and(|volume_move| volume_move.target == node.id()) {
+            return false;
+        }
+
+        let copies_max =
+            if self.is_sticky_data(&volume.name, spec) { COPIES_MAX } else { UNBOUND_COPIES_MAX };
+        volume.copies.len() < copies_max
     }
 }
 
@@ -479,31 +515,42 @@ pub(super) fn is_of_stack<'s>(
     owner: &ServiceSpec,
 ) -> bool {
     let stack = stack_of(&owner.labels).unwrap_or_default();
+    if !is_bind_path(&volume.name) || volume.stack == stack {
+        return true;
+    }
+
     // The service `shop_eu_db` is not one of `shop` in a record of the stack `shop_eu`.
     let prefix_length =
         |stack: &str, name: &str| name.starts_with(&format!("{stack}_")).then_some(stack.len());
-    !is_bind_path(&volume.name)
-        || volume.stack == stack
-        || services.any(|name| {
-            *name == owner.name || prefix_length(stack, name) > prefix_length(&volume.stack, name)
-        })
+
+    services.any(|name| {
+        *name == owner.name || prefix_length(stack, name) > prefix_length(&volume.stack, name)
+    })
 }
 
 /// A task that ended before the record may have used a volume that the operator has deleted since.
 fn has_used(task: &Task, copy: &VolumeCopy) -> bool {
+    if task.status.state == TaskState::Running {
+        return true;
+    }
+
+    let container = task.status.container_status.as_ref();
     let has_started = task.status.state == TaskState::Complete
-        || task.status.container_status.as_ref().is_some_and(|it| it.exit_code != 0 || it.pid != 0);
+        || container.is_some_and(|container| container.exit_code != 0 || container.pid != 0);
     let started_at = task.running_since.or(has_started.then_some(task.updated_at));
-    task.status.state == TaskState::Running || started_at.is_some_and(|at| at >= copy.recorded_at)
+    started_at.is_some_and(|at| at >= copy.recorded_at)
 }
 
 /// Also drops a copy on which no task has started.
 pub(super) fn release_slot(volume: &mut Volume, service: &str, slot: u64) {
     volume.copies.retain(|_, copy| {
-        if copy.slots.get_mut(service).is_some_and(|slots| slots.remove(&slot) && slots.is_empty())
-        {
-            copy.slots.remove(service);
+        if let Some(slots) = copy.slots.get_mut(service) {
+            let was_listed = slots.remove(&slot);
+            if was_listed && slots.is_empty() {
+                copy.slots.remove(service);
+            }
         }
+
         copy.state != CopyState::Planned || !copy.slots.is_empty()
     });
 }

@@ -16,34 +16,44 @@ use swarm_types::{STACK_IMAGE_LABEL, ServiceId, access::stack_of, claims::DataCl
 /// Completes the `changes` that create or update one service. `connection` is that of the client,
 /// or zero if it is unknown.
 pub fn track_writers(state: &State, changes: &mut Vec<Change>, connection: u64) {
-    let mut services = changes.iter_mut().filter_map(|change| {
-        if let Change::Put { object: Object::Service(it), .. } = change { Some(it) } else { None }
+    if connection == 0 {
+        return;
+    }
+
+    let service = changes.iter_mut().find_map(|change| match change {
+        Change::Put { object: Object::Service(service), .. } => Some(service),
+        _ => None,
     });
-    let Some(service) = services.next().filter(|_| connection != 0) else { return };
+    let Some(service) = service else { return };
+
     let spec = Arc::clone(&service.current.spec);
     let writes_data = DataClaim::of_spec(&spec).any(|claim| claim.has_home() && claim.writes());
-    let Some(stack) = stack_of(&spec.labels)
-        .filter(|_| writes_data && spec.labels.contains_key(STACK_IMAGE_LABEL))
-    else {
+    if !writes_data || !spec.labels.contains_key(STACK_IMAGE_LABEL) {
         return;
-    };
+    }
+    let Some(stack) = stack_of(&spec.labels) else { return };
+
     let Service { id, writer_origin: origin, .. } = Arc::make_mut(service);
     let id = *id;
     origin.connection = connection;
+
     let mut released = Vec::new();
-    for other in state
+    let of_stack = state
         .services()
-        .filter(|other| other.id != id && stack_of(&other.current.spec.labels) == Some(stack))
-    {
+        .filter(|other| other.id != id && stack_of(&other.current.spec.labels) == Some(stack));
+    for other in of_stack {
         if other.writer_origin.connection == connection {
+            // One connection has written both services, so one file lists them.
             origin.unlisted_writers.remove(&other.id);
             released.extend(accept_writers(other, &BTreeSet::from([id])));
         } else if state.service(id).is_none()
             && contested_sticky_data(state, &spec, other).is_some()
         {
+            // A new service writes the data of one that this client has not written so far.
             origin.unlisted_writers.insert(other.id);
         }
     }
+
     changes.append(&mut released);
 }
 
@@ -57,8 +67,12 @@ pub fn accept_listed_writers(state: &State, names: &[String]) -> Vec<Change> {
 
 fn accept_writers(service: &Service, listed: &BTreeSet<ServiceId>) -> Option<Change> {
     let unlisted = &service.writer_origin.unlisted_writers;
-    let mut service = (!unlisted.is_disjoint(listed)).then(|| service.clone())?;
-    service.writer_origin.unlisted_writers = unlisted - listed;
+    if unlisted.is_disjoint(listed) {
+        return None;
+    }
+
+    let mut service = service.clone();
+    service.writer_origin.unlisted_writers.retain(|id| !listed.contains(id));
     Some(Change::update(Object::Service(Arc::new(service))))
 }
 
@@ -66,15 +80,29 @@ fn accept_writers(service: &Service, listed: &BTreeSet<ServiceId>) -> Option<Cha
 /// up.
 #[must_use]
 pub fn explain_unlisted_writer(state: &State, service: &Service) -> Option<String> {
-    service.writer_origin.unlisted_writers.iter().filter_map(|id| state.service(*id)).find_map(|other| {
-        let on_nodes = state.tasks_of_service(other.id).filter(|task| is_on_node(task));
-        let mut held: BTreeSet<_> = on_nodes.flat_map(|task| written(own_claims(state, task.spec, task.slot))).collect();
-        held.extend(written(spec_claims(&other.current.spec, None, 1).filter(|_| replicas(other) > 0)));
-        let name = (&held & &written(spec_claims(&service.current.spec, None, 1))).pop_first()?;
+    let unlisted = &service.writer_origin.unlisted_writers;
+    unlisted.iter().filter_map(|id| state.service(*id)).find_map(|other| {
+        let held = held_data(state, other);
+        let needed = written(spec_claims(&service.current.spec, None, 1));
+        let name = held.intersection(&needed).next()?;
+
         let other = &other.current.spec.name;
         Some(format!(
-            "volume {name} has the writer {other}, which the stack file lacks: run `swarm service rm {other}`, \
+            "volume {name} has the writer {other}, which the stack file lacks: \
+             run `swarm service rm {other}`, \
              or `swarm stack deploy` with a file that has both services"
         ))
     })
+}
+
+/// Returns the data that the tasks of the service write, or that its next task will write.
+fn held_data(state: &State, service: &Service) -> BTreeSet<String> {
+    let on_nodes = state.tasks_of_service(service.id).filter(|task| is_on_node(task));
+    let mut held: BTreeSet<_> =
+        on_nodes.flat_map(|task| written(own_claims(state, task.spec, task.slot))).collect();
+
+    if replicas(service) > 0 {
+        held.extend(written(spec_claims(&service.current.spec, None, 1)));
+    }
+    held
 }

@@ -46,6 +46,7 @@ pub fn record_search(
     reports: &BTreeMap<NodeId, Vec<String>>,
 ) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
+
     for name in names.iter().filter(|name| state.volumes().named(name).is_none()) {
         let nodes = reports
             .iter()
@@ -56,6 +57,7 @@ pub fn record_search(
             .map(|node| (node.id(), VolumeCopy::new(node, CopyState::InUse, Timestamp::default())))
             .collect();
     }
+
     records.changes()
 }
 
@@ -69,22 +71,27 @@ pub fn prune_volume_records(state: &State) -> Vec<Change> {
     {
         return Vec::new();
     }
+
     let slots = state
         .tasks()
         .map(|task| (task.spec, task.slot))
         .chain(state.services().map(|service| (service.current.template, 1)));
     let used: BTreeSet<String> =
         slots.flat_map(|(spec, slot)| slot_data(state, spec, slot)).collect();
+
     let unused =
         volumes.iter().filter(|volume| volume.move_id.is_none() && !used.contains(&volume.name));
     let (empty, mut unused): (Vec<&Arc<Volume>>, Vec<_>) =
         unused.partition(|volume| volume.copies.is_empty());
+
+    // Within its stack, a pinned record ranks first, and then a newer one.
     unused.sort_by_key(|volume| (&volume.stack, !volume.is_pinned, Reverse(volume.version)));
     let mut ranked: Vec<_> = unused
         .chunk_by(|a, b| a.stack == b.stack)
         .flat_map(|of_stack| of_stack.iter().enumerate())
         .collect();
     ranked.sort_by_key(|(rank, _)| *rank);
+
     let surplus = ranked.into_iter().skip(UNUSED_RECORDS_MAX).map(|(_, volume)| *volume);
     surplus.chain(empty).map(|volume| Change::delete(&Object::Volume(Arc::clone(volume)))).collect()
 }

@@ -55,15 +55,15 @@ impl<'a> UserIndex<'a> {
     fn build(&self) -> BTreeMap<String, Vec<DataUser<'a>>> {
         let state = self.state;
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
+
         let mut add = |mounting, id: Option<_>, spec: &'a ServiceSpec| {
             let is_per_slot = |claim: DataClaim<'_>| claim.source().contains(".Task.Slot");
-            let count = spec
-                .mode
-                .replicated
-                .as_ref()
-                .and_then(|mode| mode.replicas)
-                .filter(|_| DataClaim::of_spec(mounting).any(is_per_slot));
-            for slot in 1..=count.unwrap_or(1).clamp(1, SLOTS_MAX) {
+            let count = match spec.mode.replicated.as_ref().and_then(|mode| mode.replicas) {
+                Some(count) if DataClaim::of_spec(mounting).any(is_per_slot) => count,
+                _ => 1,
+            };
+
+            for slot in 1..=count.clamp(1, SLOTS_MAX) {
                 for (name, claim) in spec_claims(mounting, id, slot)
                     .filter(|(_, claim)| slot == 1 || is_per_slot(*claim))
                 {
@@ -77,19 +77,21 @@ impl<'a> UserIndex<'a> {
                 }
             }
         };
-        for (service, owner) in
-            state.services().filter_map(|service| Some((service, owner_of(state, service.id)?)))
-        {
+
+        for service in state.services() {
+            let Some(owner) = owner_of(state, service.id) else { continue };
             add(&*service.current.spec, Some(service.id), &owner.current.spec);
         }
+
         for deployment in state.stacks().iter().map(|stack| &stack.deployment) {
             let steps = deployment.steps.iter().filter(|step| step.phase == ServicePhase::Waiting);
             let services = steps
                 .filter_map(|step| state.stacks().revision(deployment.target)?.service(&step.name));
-            services
-                .filter(|service| !service.spec.mode.is_global())
-                .for_each(|service| add(&*service.spec, None, &service.spec));
+            for service in services.filter(|service| !service.spec.mode.is_global()) {
+                add(&*service.spec, None, &service.spec);
+            }
         }
+
         by_name
     }
 }

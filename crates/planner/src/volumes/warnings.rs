@@ -30,15 +30,22 @@ pub struct UnresolvedVolume(String);
 
 /// Accepts every spec without the label.
 pub fn check_sticky_spec(spec: &ServiceSpec) -> Result<(), UnresolvedVolume> {
-    unresolved_volume(spec).filter(|_| sticky_label(&spec.labels) == Some(true)).map_or(Ok(()), Err)
+    match unresolved_volume(spec) {
+        Some(error) if sticky_label(&spec.labels) == Some(true) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 fn unresolved_volume(spec: &ServiceSpec) -> Option<UnresolvedVolume> {
+    if spec.mode.is_global() {
+        return None;
+    }
+
     let mut sources = DataClaim::of_spec(spec)
         .filter(|claim| claim.storage == Storage::Volume)
         .map(DataClaim::source);
     let source = sources.find(|source| resolve_name(source, None, &spec.name, 1).is_none())?;
-    (!spec.mode.is_global()).then(|| UnresolvedVolume(source.to_owned()))
+    Some(UnresolvedVolume(source.to_owned()))
 }
 
 /// Warns if a task of the service can start without its data. The label `false` accepts that, and a
@@ -52,6 +59,7 @@ pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     if is_sticky(state, owner) {
         return unresolved_volume(spec).map(|error| error.to_string());
     }
+
     let records = VolumeRecords::new(state);
     let (names, sources): (Vec<_>, Vec<_>) =
         spec_claims(spec, None, 1).map(|(name, claim)| (name, claim.source())).unzip();
@@ -61,8 +69,10 @@ pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     {
         return None;
     }
+
     Some(format!(
-        "a task that changes its node starts without the data in {}: set the label {STICKY_LABEL}=true, or false to accept that",
+        "a task that changes its node starts without the data in {}: \
+         set the label {STICKY_LABEL}=true, or false to accept that",
         sources.join(", ")
     ))
 }
@@ -73,6 +83,7 @@ fn is_constrained_to_one_node(state: &State, spec: &ServiceSpec) -> bool {
         .placement
         .as_ref()
         .and_then(|placement| parse_constraints(&placement.constraints).ok());
+
     constraints.is_some_and(|all| {
         !all.is_empty()
             && state.nodes().filter(|node| all.iter().all(|c| c.matches(node))).count() <= 1
@@ -82,11 +93,15 @@ fn is_constrained_to_one_node(state: &State, spec: &ServiceSpec) -> bool {
 /// Returns the sticky data that `spec` begins to write beside `other`.
 #[must_use]
 pub fn contested_sticky_data(state: &State, spec: &ServiceSpec, other: &Service) -> Option<String> {
-    let name = contested_data(state, spec, &other.current.spec)
-        .filter(|_| replicas(other) > 0 && other.job.is_none())?;
+    if replicas(other) == 0 || other.job.is_some() {
+        return None;
+    }
+    let name = contested_data(state, spec, &other.current.spec)?;
+
     let records = VolumeRecords::new(state);
-    (records.is_sticky_data(&name, spec) || records.is_sticky_data(&name, &other.current.spec))
-        .then_some(name)
+    let is_sticky_for_either =
+        records.is_sticky_data(&name, spec) || records.is_sticky_data(&name, &other.current.spec);
+    is_sticky_for_either.then_some(name)
 }
 
 /// Names the copies that the placements in `records` leave behind.
@@ -95,11 +110,13 @@ pub(crate) fn departure_warnings(records: &VolumeRecords<'_>, service: &Service)
         .drafts
         .values()
         .flat_map(|volume| volume.homes().map(move |(node, copy)| (volume, node, copy)));
+
     let warnings = copies.filter_map(|(volume, node, copy)| {
         let stored = records.state.volumes().named(&volume.name)?.copies.get(&node)?;
         let left = copy.left_by.as_ref().filter(|left| {
             left.service == service.current.spec.name && copy.left_by != stored.left_by
         })?;
+
         let (cause, advice) = explain_departure(volume, copy, left);
         Some(format!("{cause}: afterwards {advice}"))
     });
@@ -114,25 +131,30 @@ pub(crate) fn replacement_warnings(records: &VolumeRecords<'_>, service: &Servic
     if accepts_loss(spec) || service.job.is_some() || owner_of(state, service.id).is_none() {
         return Vec::new();
     }
+
     let outdated = || {
         state
             .tasks_of_service(service.id)
             .filter(|task| is_live(task) && !is_up_to_date(state, task))
     };
-    let dropped =
-        outdated().filter_map(|task| Some((task, task.node_id?))).flat_map(|(task, node)| {
-            let [old, new] = [task.spec, service.current.template]
-                .map(|spec| own_data(state, spec, task.slot).collect::<BTreeSet<_>>());
-            (&old - &new)
-                .into_iter()
-                .filter(|name| records.users.of(name).is_empty())
-                .map(move |name| (name, state.hostname(node)))
-        });
+
+    let mut dropped = BTreeSet::new();
+    for task in outdated() {
+        let Some(node) = task.node_id else { continue };
+        let kept: BTreeSet<_> = own_data(state, service.current.template, task.slot).collect();
+        for name in own_data(state, task.spec, task.slot) {
+            if !kept.contains(&name) && records.users.of(&name).is_empty() {
+                dropped.insert((name, state.hostname(node)));
+            }
+        }
+    }
+
     let describe = |(name, host)| {
         format!("the new tasks no longer mount {name}, whose data stays on node {host}")
     };
-    let mut warnings =
-        Vec::from_iter(BTreeMap::from_iter(BTreeSet::from_iter(dropped)).into_iter().map(describe));
+    let one_host_per_name = BTreeMap::from_iter(dropped);
+    let mut warnings = Vec::from_iter(one_host_per_name.into_iter().map(describe));
+
     if DataClaim::of_spec(spec).all(|claim| claim.storage != Storage::Anonymous)
         && outdated().any(|task| has_anonymous_data(state, task))
     {
@@ -141,16 +163,22 @@ pub(crate) fn replacement_warnings(records: &VolumeRecords<'_>, service: &Servic
              mount a named volume there, or list the path in the label {DISPOSABLE_LABEL}"
         ));
     }
-    if spec
+
+    let starts_first = spec
         .update_config
         .as_ref()
-        .is_some_and(|config| config.order == Some(UpdateOrder::StartFirst))
+        .is_some_and(|config| config.order == Some(UpdateOrder::StartFirst));
+    if starts_first
         && let Some(claim) =
             group_claims(state, service).find(|claim| claim.has_home() && claim.writes())
         && (claim.has_single_writer(replicas(service)) || records.has_sticky_data(service))
     {
-        warnings
-            .push(format!("the order start-first lets two tasks write {} during an update: a database needs stop-first", claim.source()));
+        warnings.push(format!(
+            "the order start-first lets two tasks write {} during an update: \
+             a database needs stop-first",
+            claim.source()
+        ));
     }
+
     warnings
 }

@@ -1,4 +1,7 @@
 //! Orders the writers of one copy when it passes from one service to another.
+//!
+//! For example, a stack file renames `db` to `postgres` and keeps the volume. The task of
+//! `postgres` starts only after that of `db` has stopped.
 
 use super::mounts::{own_claims, owner_of, slot_claims, spec_claims, written};
 use crate::{predicates::is_on_node, service_status::replicas};
@@ -12,19 +15,30 @@ use swarm_types::{
 /// Returns the data of `holder` that `spec` begins to write. A job takes no data over.
 #[must_use]
 pub fn contested_data(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> Option<String> {
-    let of = |spec: &ServiceSpec| written(spec_claims(spec, None, 1));
+    if spec.mode.is_job() || spec.name == holder.name {
+        return None;
+    }
+
+    // A service that is scaled up from 0, or that still waits for the holder, writes nothing yet.
+    let is_scaled_up = |old: &Service| replicas(old) == 0 && spec.mode != old.current.spec.mode;
+    let stored_holder = state.service_named(&holder.name);
     let waits = |old: &Service| {
-        state
-            .service_named(&holder.name)
-            .is_some_and(|it| old.writer_origin.unlisted_writers.contains(&it.id))
+        stored_holder.is_some_and(|holder| old.writer_origin.unlisted_writers.contains(&holder.id))
     };
-    let gained = &of(spec)
-        - &state
-            .service_named(&spec.name)
-            .filter(|old| (replicas(old) > 0 || spec.mode == old.current.spec.mode) && !waits(old))
-            .map(|old| of(&old.current.spec))
-            .unwrap_or_default();
-    (&gained & &of(holder)).pop_first().filter(|_| !spec.mode.is_job() && spec.name != holder.name)
+    let already_written = match state.service_named(&spec.name) {
+        Some(old) if !is_scaled_up(old) && !waits(old) => written_data(&old.current.spec),
+        _ => BTreeSet::new(),
+    };
+
+    let held = written_data(holder);
+    written_data(spec)
+        .into_iter()
+        .find(|name| held.contains(name) && !already_written.contains(name))
+}
+
+/// Returns the data that the first slot writes.
+fn written_data(spec: &ServiceSpec) -> BTreeSet<String> {
+    written(spec_claims(spec, None, 1))
 }
 
 /// Returns why the task must not start on the node yet: another task still writes its data, and no
@@ -37,20 +51,32 @@ pub(crate) fn explain_former_writer<'a>(
     task: &Task,
     node: NodeId,
 ) -> Option<String> {
-    let own =
-        Some(written(slot_claims(state, task.spec, task.slot))).filter(|own| !own.is_empty())?;
+    let own = written(slot_claims(state, task.spec, task.slot));
+    if own.is_empty() {
+        return None;
+    }
+
+    // The last stack file may take data from this service, or remove the service.
     let spec = &service.current.spec;
-    let is_pruned = deployment_of(state, spec)
-        .is_some_and(|it| !it.outcome.is_final() && it.prune.contains_key(&spec.name));
+    let is_pruned = deployment_of(state, spec).is_some_and(|deployment| {
+        !deployment.outcome.is_final() && deployment.prune.contains_key(&spec.name)
+    });
     let yielded = if is_pruned { own.clone() } else { dropped_data(state, service) };
+
     let owner = |task: &Task| owner_of(state, task.service_id?).map(|owner| owner.id);
     let describe = |other: &Task| {
-        let mut contested = &own & &released_data(state, other);
-        // A task that is only ready waits for this one.
+        // The other task is the former writer: its service has given the data up.
+        let mut contested = released_data(state, other);
+
+        // This task is the former writer, and the other one has taken over. A task that is only
+        // ready waits for this one.
         if other.desired_state > TaskState::Ready && owner(other) != owner(task) {
-            contested
-                .extend(&(&own & &yielded) & &written(own_claims(state, other.spec, other.slot)));
+            let taken = written(own_claims(state, other.spec, other.slot));
+            contested.extend(taken.into_iter().filter(|name| yielded.contains(name)));
         }
+        contested.retain(|name| own.contains(name));
+
+        // A path such as `/var/log` relates no two stacks.
         let is_related = |name: &str| {
             !is_bind_path(name)
                 || state.task_owner_labels(other).and_then(stack_of) == stack_of(&spec.labels)
@@ -58,12 +84,14 @@ pub(crate) fn explain_former_writer<'a>(
         let name = contested
             .into_iter()
             .find(|name| is_related(name) && !has_run_beside(state, task, other, name))?;
+
         // The other service may be in another stack.
         Some(format!(
             "volume {name} is on node {}, where its former writer has yet to stop",
             state.hostname(node)
         ))
     };
+
     let others = state.tasks_of_node(node).map(|other| &**other).chain(drafts);
     others
         .filter(|other| {
@@ -76,16 +104,23 @@ pub(crate) fn explain_former_writer<'a>(
 /// Returns the data that a task writes and its service has given up.
 fn released_data(state: &State, task: &Task) -> BTreeSet<String> {
     let held = written(own_claims(state, task.spec, task.slot));
-    let service = task.service_id.filter(|_| !held.is_empty()).and_then(|id| state.service(id));
-    let Some(service) = service.filter(|it| {
-        !is_sidecar(&it.current.spec.labels) || state.primary_of(&it.current.spec).is_some()
-    }) else {
+    if held.is_empty() {
         return held;
-    };
+    }
+
+    // A removed service has given up all its data, and so has the sidecar of one.
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return held };
+    let spec = &service.current.spec;
+    if is_sidecar(&spec.labels) && state.primary_of(spec).is_none() {
+        return held;
+    }
+
+    // An update has removed the mount, or the last stack file is about to.
     let kept = written(
         service.active_specs().flat_map(|stored| own_claims(state, stored.template, task.slot)),
     );
-    &held - &(&kept - &dropped_data(state, service))
+    let dropped = dropped_data(state, service);
+    held.into_iter().filter(|name| !kept.contains(name) || dropped.contains(name)).collect()
 }
 
 /// Returns the data that the last file takes from a service whose step has not begun or was rolled
@@ -96,12 +131,16 @@ fn dropped_data(state: &State, service: &Service) -> BTreeSet<String> {
         let step = deployment.steps.iter().find(|step| step.name == spec.name)?;
         let is_unwritten = matches!(step.phase, ServicePhase::Waiting | ServicePhase::Skipped)
             || service.is_rolled_back();
-        state.stacks().revision(deployment.target).filter(|_| is_unwritten)?.service(&spec.name)
+        if !is_unwritten {
+            return None;
+        }
+
+        state.stacks().revision(deployment.target)?.service(&spec.name)
     });
-    next.map(|next| {
-        &written(spec_claims(spec, None, 1)) - &written(spec_claims(&next.spec, None, 1))
-    })
-    .unwrap_or_default()
+    let Some(next) = next else { return BTreeSet::new() };
+
+    let kept = written_data(&next.spec);
+    written_data(spec).into_iter().filter(|name| !kept.contains(name)).collect()
 }
 
 fn deployment_of<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a StackDeployment> {
@@ -115,14 +154,15 @@ fn has_run_beside(state: &State, task: &Task, other: &Task, name: &str) -> bool 
             .node_id
             .into_iter()
             .flat_map(|node| state.tasks_of_node(node))
-            .filter(move |it| it.service_id == service);
-        tasks.filter(|it| written(slot_claims(state, it.spec, it.slot)).contains(name))
+            .filter(move |task| task.service_id == service);
+        tasks.filter(|task| written(slot_claims(state, task.spec, task.slot)).contains(name))
     };
     let starts_before_end = |first: &Task, second: &Task| {
         first.running_since.is_some_and(|since| {
             second.status.state == TaskState::Running || since < second.updated_at
         })
     };
+
     writers(task.service_id).any(|own| {
         writers(other.service_id)
             .any(|theirs| starts_before_end(own, theirs) && starts_before_end(theirs, own))
@@ -137,10 +177,11 @@ pub fn exclusive_data(state: &State, task: &Task) -> BTreeSet<String> {
     if task.status.state >= TaskState::Running || state.volumes().iter().len() == 0 {
         return BTreeSet::new();
     }
-    let Some((owner, node)) = task.service_id.and_then(|id| owner_of(state, id)).zip(task.node_id)
-    else {
+    let Some(owner) = task.service_id.and_then(|id| owner_of(state, id)) else {
         return BTreeSet::new();
     };
+    let Some(node) = task.node_id else { return BTreeSet::new() };
+
     let mut names = written(own_claims(state, task.spec, task.slot));
     names.retain(|name| {
         let is_other_writer = |service: &String, slot: u64| {
@@ -150,6 +191,7 @@ pub fn exclusive_data(state: &State, task: &Task) -> BTreeSet<String> {
                     && written(slot_claims(state, other.current.template, slot)).contains(name)
             })
         };
+
         let copy = state.volumes().named(name).and_then(|volume| volume.copies.get(&node));
         copy.is_some_and(|copy| {
             !copy

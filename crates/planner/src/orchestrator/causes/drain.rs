@@ -32,6 +32,7 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
     if keys.is_empty() {
         return Vec::new();
     }
+
     let UpdateSettings { parallelism, start_first, .. } =
         UpdateSettings::for_move(pass.planning.state, &service);
     let replace = |key| Replacement {
@@ -50,6 +51,7 @@ pub(crate) fn drained_slots(pass: &ServicePass<'_, '_>) -> BTreeSet<SlotKey> {
     if pass.is_global || pass.is_job {
         return BTreeSet::new(); // Their tasks stop at once, without a handover.
     }
+
     let planning = &pass.planning;
     let id = pass.id;
     let nodes =

@@ -27,6 +27,7 @@ pub(crate) fn reconcile_task(
     if !is_desired(task) {
         return pass.finish_stopping(key, task);
     }
+
     if pass.is_job {
         let is_replaceable =
             !pass.is_global && !pass.service().is_cancelled() && should_restart(pass, task);
@@ -34,6 +35,7 @@ pub(crate) fn reconcile_task(
             return;
         }
     }
+
     if eligibility == NodeEligibility::Unavailable {
         let frees_slot = should_restart(pass, task);
         defer_if_node_is_down(pass, key, task);

@@ -23,8 +23,10 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
     if pass.is_global || service.rollout.is_some() {
         return Vec::new();
     }
+
     let mut misplaced = outgrown_slots(pass.planning, &service);
     misplaced.extend(misplaced_slots(pass));
+
     let mut replacements = Vec::new();
     for (key, due) in misplaced {
         let Some(task) = movable_task(pass, key) else { continue };
@@ -37,6 +39,7 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             pass.recheck_at(due, key);
             continue;
         }
+
         replacements.push(Replacement {
             key,
             urgency: Urgency::Optional,
@@ -45,5 +48,6 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             on_failure: OnFailure::KeepOld(None),
         });
     }
+
     replacements
 }

@@ -44,9 +44,11 @@ pub(super) fn begin_replacements(pass: &mut ServicePass<'_, '_>) -> Progress {
             {
                 continue;
             }
+
             step::begin(pass, replacement);
             budget.add_begun();
         }
     }
+
     Progress::Complete
 }

@@ -34,12 +34,14 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
     if service.rollout.is_none() || !is_rolling(&service) {
         return Vec::new();
     }
+
     let UpdateSettings { parallelism, start_first, .. } = UpdateSettings::of(&service);
     let mut ranked = Vec::new();
     for key in pass.all_slots() {
         if !matches!(remaining_work(pass, key, &service), Some(UpdateWork::Begin)) {
             continue;
         }
+
         let tasks = pass.tasks(key);
         let running = tasks.iter().find(|task| {
             is_desired(task) && !is_draining(task) && task.status.state == TaskState::Running
@@ -52,17 +54,17 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
         // A slot that is already deliberately down costs no further replica, so it may exceed the
         // parallelism.
         let parallelism = if down_until(pass, key).is_some() { usize::MAX } else { parallelism };
-        ranked.push((
-            running.is_some(),
-            Replacement {
-                key,
-                urgency,
-                parallelism,
-                start_first,
-                on_failure: OnFailure::FailUpdate,
-            },
-        ));
+
+        let replacement = Replacement {
+            key,
+            urgency,
+            parallelism,
+            start_first,
+            on_failure: OnFailure::FailUpdate,
+        };
+        ranked.push((running.is_some(), replacement));
     }
+
     ranked.sort_by_key(|(runs, replacement)| {
         (*runs, Reverse((replacement.parallelism, replacement.urgency)))
     });
@@ -89,18 +91,18 @@ pub(crate) fn remaining_work(
     let is_current = |task: &Task| task.spec == service.current.template;
     let is_outdated = |task: &Task| !is_current(task) && pass.is_outdated(task);
     let desired = || tasks.iter().filter(|task| is_desired(task) && !is_draining(task));
+
     let last = tasks.last()?;
     let is_unstarted = if desired().next().is_some() {
         desired().all(|task| is_outdated(task))
     } else {
         is_outdated(last)
     };
-    if !(is_unstarted || desired().count() > 1)
-        || !is_part_of_update(pass, key)
-        || pass.is_held_by_volume_move(key)
-    {
+    let has_work = is_unstarted || desired().count() > 1;
+    if !has_work || !is_part_of_update(pass, key) || pass.is_held_by_volume_move(key) {
         return None;
     }
+
     // A removed successor has not failed.
     let has_failed = last.desired_state == TaskState::Shutdown
         && is_current(last)

@@ -17,6 +17,10 @@ use swarm_types::placement::TaskMoveState;
 /// A running update goes first. Each move starts first, unless the task must not run twice.
 pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
     let service = pass.service();
+    if service.rollout.is_some() {
+        return Vec::new();
+    }
+
     let replace = |key: &SlotKey| {
         let task = movable_task(pass, *key)
             .filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting))?;
@@ -28,10 +32,5 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             on_failure: OnFailure::KeepOld(Some(rebalance_move(&task)?)),
         })
     };
-    pass.view
-        .into_iter()
-        .filter(|_| service.rollout.is_none())
-        .flat_map(|view| view.relocations())
-        .filter_map(replace)
-        .collect()
+    pass.view.into_iter().flat_map(|view| view.relocations()).filter_map(replace).collect()
 }

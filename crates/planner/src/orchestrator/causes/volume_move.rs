@@ -21,7 +21,7 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use swarm_state::{RestoreKind, Task, Volume, VolumeMove};
 use swarm_types::{
-    NodeId, NodeState, ServiceId, TaskState, Timestamp, claims::is_bind_path, volumes::MovePhase,
+    NodeId, ServiceId, TaskState, Timestamp, claims::is_bind_path, volumes::MovePhase,
 };
 
 /// A successor may need another one on its node first, for an affinity.
@@ -50,11 +50,13 @@ pub(crate) fn advance_moves(planning: &mut PlanningPass<'_>) {
             }
             continue;
         }
-        for (service, task) in
-            [moving.source, moving.target].map(|node| pass.replicas_on(node)).concat()
-        {
+
+        let mut replicas = pass.replicas_on(moving.source);
+        replicas.extend(pass.replicas_on(moving.target));
+        for (service, task) in replicas {
             pass.planning.dirty_set.mark_slot(service, SlotKey::of(task));
         }
+
         let (phase, error) = match pass.advance() {
             Ok(phase) => (phase, String::new()),
             Err(error) => (pass.return_to_source(), printable(&error)),
@@ -82,15 +84,18 @@ impl<'a> MovePass<'_, 'a> {
         if *phase == MovePhase::Cancelling {
             return Err(error.clone());
         }
+
         self.check_nodes()?;
         if *phase == MovePhase::Copying {
             return Ok(*phase);
         }
+
         let state = self.planning.state;
         let is_replacing = replaces_used_copy(state, self.moving);
         let old_nodes = || [*source].into_iter().chain(is_replacing.then_some(*target));
         let old_tasks = Vec::from_iter(old_nodes().flat_map(|node| self.replicas_on(node)));
         let successors = self.successors();
+
         let live = old_tasks.iter().filter(|(_, task)| is_live(task));
         self.planning
             .moving_slots
@@ -98,15 +103,18 @@ impl<'a> MovePass<'_, 'a> {
         if *phase == MovePhase::Finishing {
             return Ok(*phase);
         }
+
         require_no_global_user(state, volumes, *source).map_err(|error| error.to_string())?;
         let mut running = old_nodes()
             .flat_map(|node| group_users(state, volumes, node))
             .filter(|task| is_on_node(task));
         if *phase == MovePhase::Stopping {
-            return running
-                .next()
-                .map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
+            return match running.next() {
+                Some(task) => self.wait_for(task, "did not stop"),
+                None => Ok(MovePhase::Finishing),
+            };
         }
+
         // A successor without a container does not wait for the images of its sidecars.
         let sidecars = successors
             .iter()
@@ -118,19 +126,22 @@ impl<'a> MovePass<'_, 'a> {
         if let Some(task) = arriving.iter().find(|task| task.status.state < TaskState::Ready) {
             return self.wait_for(task, "did not become ready on the target");
         }
+
         if let Some(job) = running.find(|task| task.job_iteration.is_some()) {
             return self.wait_for(job, "did not complete");
         }
-        if old_tasks
-            .iter()
-            .filter(|(service, task)| {
-                !is_replacing && is_live(task) && self.ensure_successor(*service, task)
-            })
-            .count()
-            > 0
-        {
+
+        // No old task stops while a slot has only just got its successor.
+        let mut has_new_successor = false;
+        for (service, task) in &old_tasks {
+            if !is_replacing && is_live(task) {
+                has_new_successor |= self.ensure_successor(*service, task);
+            }
+        }
+        if has_new_successor {
             return Ok(*phase);
         }
+
         for (service, task) in old_tasks {
             if self.planning.moving_slots.contains(&(service, SlotKey::of(task))) {
                 self.service_pass(service).stop(SlotKey::of(task), task.id, true);
@@ -144,8 +155,12 @@ impl<'a> MovePass<'_, 'a> {
         let state = self.planning.state;
         let VolumeMove { source, target, phase, .. } = *self.moving;
         if phase == MovePhase::Cancelling {
-            return state.node(target).map(|_| phase).ok_or_else(|| "it was removed".to_owned());
+            return match state.node(target) {
+                Some(_) => Ok(phase),
+                None => Err("it was removed".to_owned()),
+            };
         }
+
         if is_node_gone(state, target) {
             return Err(format!("node {} is down", state.hostname(target)));
         }
@@ -155,9 +170,11 @@ impl<'a> MovePass<'_, 'a> {
         if kind == RestoreKind::Recovery && !is_node_gone(state, source) {
             return Err(format!("node {} has returned with its data", state.hostname(source)));
         }
+
         if matches!(phase, MovePhase::Copying | MovePhase::Finishing) {
             return Ok(phase);
         }
+
         let nodes = [source].into_iter().chain((source != target).then_some(target));
         let users = Vec::from_iter(
             nodes.flat_map(|node| mounting_tasks(state, &self.moving.volumes, node)),
@@ -166,21 +183,25 @@ impl<'a> MovePass<'_, 'a> {
         let mut running = users.iter().filter(|task| {
             is_on_node(task) && task.node_id.is_some_and(|node| !is_node_gone(state, node))
         });
+
         if phase == MovePhase::Stopping {
-            return running
-                .next()
-                .map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
+            return match running.next() {
+                Some(task) => self.wait_for(task, "did not stop"),
+                None => Ok(MovePhase::Finishing),
+            };
         }
-        if let Some(job) = users
+
+        let running_job = users
             .iter()
-            .find(|task| task.job_iteration.is_some() && is_on_node(task) && is_desired(task))
-        {
+            .find(|task| task.job_iteration.is_some() && is_on_node(task) && is_desired(task));
+        if let Some(job) = running_job {
             return self.wait_for(job, "did not complete");
         }
-        for task in users.iter().filter(|task| {
-            task.job_iteration.is_none() && task.primary().is_none() && !is_unplaced(task)
-        }) {
-            self.restart_slot(task);
+
+        for task in &users {
+            if task.job_iteration.is_none() && task.primary().is_none() && !is_unplaced(task) {
+                self.restart_slot(task);
+            }
         }
         Ok(MovePhase::Stopping)
     }
@@ -192,17 +213,20 @@ impl<'a> MovePass<'_, 'a> {
         else {
             return;
         };
+
         let key = SlotKey::of(task);
         self.planning.dirty_set.mark_all_slots(service);
         let mut pass = ServicePass::new(self.planning, service, task.slot == 0);
         let tasks = pass.tasks(key);
-        if is_desired(task)
-            || pass.is_taken(key) && tasks.last().is_some_and(|last| last.id == task.id)
-        {
-            pass.stop(key, task.id, true);
-            if task.slot > 0 && !pass.is_taken(key) {
-                step::fill(&mut pass, key);
-            }
+        let holds_slot = is_desired(task)
+            || pass.is_taken(key) && tasks.last().is_some_and(|last| last.id == task.id);
+        if !holds_slot {
+            return;
+        }
+
+        pass.stop(key, task.id, true);
+        if task.slot > 0 && !pass.is_taken(key) {
+            step::fill(&mut pass, key);
         }
     }
 
@@ -210,10 +234,8 @@ impl<'a> MovePass<'_, 'a> {
     fn check_nodes(&self) -> Result<(), String> {
         let state = self.planning.state;
         let VolumeMove { source, target, .. } = *self.moving;
-        if let Some(lost) = [source, target]
-            .into_iter()
-            .find(|id| state.node(*id).is_none_or(|node| node.api.status.state == NodeState::Down))
-        {
+
+        if let Some(lost) = [source, target].into_iter().find(|id| is_node_gone(state, *id)) {
             return Err(format!("node {} is down", state.hostname(lost)));
         }
         if may_run_tasks(state.node(target).map(|node| &**node)) {
@@ -255,13 +277,16 @@ impl<'a> MovePass<'_, 'a> {
         let VolumeMove { volumes, target, .. } = self.moving;
         let key = SlotKey::of(old);
         let mut pass = self.service_pass(service);
+
         let tasks = pass.tasks(key);
-        if tasks.iter().any(|task| is_desired(task) && task.node_id == Some(*target))
-            || slot_data(pass.planning.state, pass.template_for(old).spec.id, old.slot)
-                .is_disjoint(volumes)
-        {
+        if tasks.iter().any(|task| is_desired(task) && task.node_id == Some(*target)) {
             return false;
         }
+        let next_data = slot_data(pass.planning.state, pass.template_for(old).spec.id, old.slot);
+        if next_data.is_disjoint(volumes) {
+            return false;
+        }
+
         tasks.iter().filter(|task| is_unplaced(task)).for_each(|task| pass.remove(key, task));
         pass.create(key, |task| {
             task.node_id = Some(*target);
@@ -271,15 +296,16 @@ impl<'a> MovePass<'_, 'a> {
     }
 
     fn check_successor(&mut self, task: &Task) -> Result<(), String> {
-        if task.status.state.is_terminal()
-            || is_unschedulable(task) && self.has_passed(task.created_at.after(PLACEMENT_TIMEOUT))
-        {
+        let cannot_run = task.status.state.is_terminal()
+            || is_unschedulable(task) && self.has_passed(task.created_at.after(PLACEMENT_TIMEOUT));
+        if cannot_run {
             return Err(format!(
                 "{} cannot run on the target: {}",
                 self.slot_name(task),
                 task.status.err
             ));
         }
+
         // An update may have added a volume since the start of the move.
         let state = self.planning.state;
         let is_elsewhere = |volume: &&Arc<Volume>| {
@@ -292,13 +318,14 @@ impl<'a> MovePass<'_, 'a> {
             .difference(&self.moving.volumes)
             .filter_map(|name| state.volumes().named(name))
             .find(is_elsewhere);
-        absent.map_or(Ok(()), |volume| {
-            Err(format!(
+        match absent {
+            None => Ok(()),
+            Some(volume) => Err(format!(
                 "{} also needs volume {}, which is not on the target",
                 self.slot_name(task),
                 volume.name
-            ))
-        })
+            )),
+        }
     }
 
     fn wait_for(&mut self, task: &Task, failure: &str) -> Result<MovePhase, String> {
@@ -307,13 +334,16 @@ impl<'a> MovePass<'_, 'a> {
             .template(task.spec)
             .map_or(Duration::ZERO, |template| template.stop_grace);
         let timeout = PROGRESS_DEADLINE.max(grace.saturating_mul(3));
-        if self.has_passed(self.moving.phase_since.max(self.planning.leader_since).after(timeout)) {
+
+        let deadline = self.moving.phase_since.max(self.planning.leader_since).after(timeout);
+        if self.has_passed(deadline) {
             return Err(format!(
                 "{} {failure} within {} s",
                 self.slot_name(task),
                 timeout.as_secs()
             ));
         }
+
         Ok(self.moving.phase)
     }
 
@@ -346,6 +376,7 @@ impl<'a> MovePass<'_, 'a> {
                 step::fill(&mut pass, key);
             }
         }
+
         MovePhase::Failed
     }
 }

@@ -38,21 +38,26 @@ impl Budget {
         pass: &mut ServicePass<'_, '_>,
         replacement: &Replacement,
     ) -> bool {
-        replacement.parallelism == usize::MAX
-            || self.0.get_or_insert_with(|| count_busy(pass))[replacement.urgency as usize..]
-                .iter()
-                .sum::<usize>()
-                < replacement.parallelism
+        if replacement.parallelism == usize::MAX {
+            return true;
+        }
+
+        let counts = self.0.get_or_insert_with(|| count_busy(pass));
+        let busy: usize = counts[replacement.urgency as usize..].iter().sum();
+        busy < replacement.parallelism
     }
 
     pub(crate) fn add_begun(&mut self) {
-        self.0.iter_mut().for_each(|counts| counts[Urgency::Eviction as usize] += 1);
+        if let Some(counts) = &mut self.0 {
+            counts[Urgency::Eviction as usize] += 1;
+        }
     }
 }
 
 fn count_busy(pass: &mut ServicePass<'_, '_>) -> [usize; 3] {
     let service = pass.service();
     let settings = UpdateSettings::of(&service);
+
     let mut counts = [0; 3];
     for key in pass.all_slots() {
         if let Some(urgency) = held_urgency(pass, key, &service, settings) {
@@ -73,45 +78,60 @@ fn held_urgency(
     if pass.is_held_by_volume_move(key) {
         return Some(Urgency::Eviction);
     }
+
     let tasks = pass.tasks(key);
     let is_updating = service.rollout.is_some() && pass.is_taken(key) && !is_excluded(pass, key);
     // A move without a node must not block the other slots.
     let has_node = !tasks.iter().any(|task| is_live(task) && is_unschedulable(task));
+
     let mut held = None;
     for task in tasks.iter() {
         let is_starting = is_live(task) && task.status.state < TaskState::Running;
         let is_of_update = is_updating && task.by_update && task.spec == service.current.template;
         let is_moved = relocation_state(task) == Some(Moved);
-        let done_at =
-            task.running_since.or(task.status.state.is_terminal().then_some(task.updated_at));
+        let done_at = match task.running_since {
+            Some(since) => Some(since),
+            None if task.status.state.is_terminal() => Some(task.updated_at),
+            None => None,
+        };
         let delay_end = done_at.map(|at| at.after(settings.delay));
-        let periods = [
-            (
-                Urgency::Eviction,
-                task.drain_deadline.filter(|_| has_node && (is_starting || is_draining(task))),
-            ),
-            (
-                Urgency::Eviction,
-                (is_of_update && is_starting)
-                    .then(|| settings.progress_deadline(task, pass.planning)),
-            ),
-            (
-                Urgency::Update,
-                delay_end.filter(|_| is_updating && is_created_by_update(task, service)),
-            ),
-            (Urgency::Optional, delay_end.filter(|_| is_moved && task.running_since.is_some())),
-        ];
-        for (urgency, until) in periods {
-            if let Some(until) = until.filter(|until| pass.planning.now < *until) {
-                pass.planning.dirty_set.mark_at(until, pass.id, None);
-                held = held.max(Some(urgency));
+
+        // The replacement is under way.
+        if has_node && (is_starting || is_draining(task)) && wait_until(pass, task.drain_deadline) {
+            held = Some(Urgency::Eviction);
+        }
+        if is_of_update && is_starting {
+            let deadline = settings.progress_deadline(task, pass.planning);
+            if wait_until(pass, Some(deadline)) {
+                held = Some(Urgency::Eviction);
             }
         }
+
+        // The replacement is done, and the update delay follows.
+        if is_updating && is_created_by_update(task, service) && wait_until(pass, delay_end) {
+            held = held.max(Some(Urgency::Update));
+        }
+        if is_moved && task.running_since.is_some() && wait_until(pass, delay_end) {
+            held = held.max(Some(Urgency::Optional));
+        }
+
         if relocation_state(task) == Some(Moving) || is_moved && is_starting && is_on_node(task) {
             held = held.max(Some(Urgency::Optional));
         }
     }
+
     held
+}
+
+/// Whether `until` lies in the future. Schedules a pass for that time if so.
+fn wait_until(pass: &mut ServicePass<'_, '_>, until: Option<Timestamp>) -> bool {
+    match until {
+        Some(until) if pass.planning.now < until => {
+            pass.planning.dirty_set.mark_at(until, pass.id, None);
+            true
+        }
+        _ => false,
+    }
 }
 
 /// Whether `old` may stop before its successor runs. If `old` is running, this uses up one of the
@@ -120,11 +140,13 @@ pub(super) fn try_reserve_downtime(pass: &mut ServicePass<'_, '_>, old: &Task) -
     if old.status.state != TaskState::Running {
         return true;
     }
+
     let parallelism = UpdateSettings::of(&pass.service()).parallelism;
     let down = match pass.down {
         Some(down) => down,
         None => pass.all_slots().into_iter().filter_map(|key| down_until(pass, key)).count(),
     };
+
     let is_allowed = down < parallelism;
     pass.down = Some(down + usize::from(is_allowed));
     is_allowed
@@ -139,6 +161,7 @@ pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option
         return None;
     }
     let new = tasks.iter().rfind(|t| is_live(t))?;
+
     // Both tasks are checked: the reaper may have deleted the old one, and the flags of the new one
     // do not cover every cause.
     let ran_last = tasks.iter().rfind(|t| t.running_since.is_some() && t.id != new.id);
@@ -148,12 +171,14 @@ pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option
     });
     let is_deliberate =
         new.by_update || (new.drain_deadline.is_some() || was_stopped) && !is_unschedulable(new);
+
     let until = new.created_at.after(PROGRESS_DEADLINE);
-    let is_down = is_deliberate && pass.planning.now < until;
-    is_down.then(|| {
-        pass.planning.dirty_set.mark_at(until, pass.id, None);
-        until
-    })
+    if !is_deliberate || pass.planning.now >= until {
+        return None;
+    }
+
+    pass.planning.dirty_set.mark_at(until, pass.id, None);
+    Some(until)
 }
 
 /// Whether a successor of `old` failed after `old` had ended. The slot is then down because of the

@@ -57,31 +57,39 @@ fn plan_deferral(
     let may_stay = node.api.spec.availability != Availability::Drain
         && (awaits_update || !pass.is_outdated(task))
         && pass.template_for(task).fits(&node);
+    if !may_stay || !may_run_twice(pass, task) {
+        return None;
+    }
+
     let tasks = pass.tasks(key);
-    if !may_stay
-        || !may_run_twice(pass, task)
-        || tasks.iter().any(|other| is_desired(other) && other.status.state == TaskState::Running)
-    {
+    let successor_runs =
+        tasks.iter().any(|other| is_desired(other) && other.status.state == TaskState::Running);
+    if successor_runs {
         return None;
     }
     if node.api.status.state == NodeState::Down {
         return Some(DeferredStop::NodeDown);
     }
+
     let Some(successor) = tasks.iter().rfind(|other| is_desired(other)) else {
         // A paused node gets no new task of a global service.
-        return (pass.is_global && !is_ready(&node)).then_some(DeferredStop::Serving);
+        let gets_no_successor = pass.is_global && !is_ready(&node);
+        return if gets_no_successor { Some(DeferredStop::Serving) } else { None };
     };
     if is_unschedulable(successor) {
         // The deadline ends a wait for anything else that such tasks hold, for example the last
         // addresses of a network.
         let deadline = node.state_since.after(PROGRESS_DEADLINE);
-        if deadline <= pass.planning.now
-            || fits_in_place_of(pass, successor, task) && !fits_anywhere(pass, successor)
-        {
+        if deadline <= pass.planning.now {
+            return None;
+        }
+        // Only this task keeps its successor from a node.
+        if fits_in_place_of(pass, successor, task) && !fits_anywhere(pass, successor) {
             return None;
         }
         pass.recheck_at(deadline, key);
     }
+
     Some(DeferredStop::Serving)
 }
 
@@ -94,15 +102,34 @@ fn may_run_twice(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
         spec.labels.contains_key(HostOption::Device.label())
             || spec.task_template.networks.iter().any(|network| network.target == "host")
     };
+
+    // The task has an identity, data or a part of its host that a second task must not share.
+    if is_stop_first_singleton(&service) {
+        return false;
+    }
+    let has_exclusive_claim = group_claims(state, &service).any(|claim| {
+        claim.has_home()
+            || claim.storage == Storage::Device
+            || claim.has_single_writer(replicas(&service))
+    });
+    if has_exclusive_claim {
+        return false;
+    }
     let sidecars = state.sidecars_of(spec).map(|sidecar| &sidecar.current);
-    let is_exclusive = is_stop_first_singleton(&service)
-        || group_claims(state, &service)
-            .any(|claim| claim.has_home() || claim.storage == Storage::Device || claim.has_single_writer(replicas(&service)))
-        || service.active_specs().chain(sidecars).any(|stored| uses_host(&stored.spec))
-        // The writes that the task would acknowledge never reach its successor.
-        || has_anonymous_data(state, task)
-        // A node-local network may have a single address.
-        || task.attachments.iter().any(|attachment| attachment.addresses.is_empty());
+    if service.active_specs().chain(sidecars).any(|stored| uses_host(&stored.spec)) {
+        return false;
+    }
+
+    // The writes that the task would acknowledge never reach its successor.
+    if has_anonymous_data(state, task) {
+        return false;
+    }
+
+    // A node-local network may have a single address.
+    if task.attachments.iter().any(|attachment| attachment.addresses.is_empty()) {
+        return false;
+    }
+
     // The task of a rival service may wait for the end of this one.
-    !is_exclusive && !task.canary && pass.planning.loads.affinities.rules(pass.id).is_none()
+    !task.canary && pass.planning.loads.affinities.rules(pass.id).is_none()
 }

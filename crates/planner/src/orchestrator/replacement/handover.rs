@@ -30,11 +30,13 @@ pub(crate) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     {
         try_stop_old_task(pass, key, old, new);
     }
+
     if let SlotPhase::Abandoned(old) = SlotPhase::of(&pass.tasks(key))
         && old.drain_deadline.is_none_or(|until| until <= pass.planning.now)
     {
         pass.edit(key, old.id, |task| task.replaced = false);
     }
+
     if may_start {
         start_ready_tasks(pass, key);
     }
@@ -45,6 +47,7 @@ fn try_stop_old_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, n
     if !is_live(new) || is_delayed || !is_ready_for_handover(pass, new, old) {
         return;
     }
+
     if try_reserve_downtime(pass, old) {
         pass.stop(key, old.id, true);
     } else if new.by_update && !is_draining(old) && blocks_down_slot(pass, new) {
@@ -60,25 +63,27 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         if task.desired_state != TaskState::Ready || task.status.state.is_terminal() {
             continue;
         }
+
         if awaits_handover(&task) {
-            if let Some(after) = task.start_after.filter(|after| pass.planning.now < *after) {
+            if let Some(after) = task.start_after
+                && pass.planning.now < after
+            {
                 pass.recheck_at(after, key);
                 continue;
             }
             if task_to_replace(&pass.tasks(key), &task).is_some() {
                 continue;
             }
+
             let predecessor = stopping_predecessor(pass, key);
             pass.edit(key, task.id, |task| task.predecessor = predecessor.map(Box::new));
             Arc::make_mut(&mut task).predecessor = predecessor.map(Box::new);
         }
+
         match waits_until(pass, key, &task) {
             Some(at) => pass.recheck_at(at, key),
             None if awaits_displaced_task(pass, &task) => {}
-            None if task
-                .node_id
-                .is_some_and(|node| pass.planning.explain_former_writer(&task, node).is_some()) => {
-            }
+            None if awaits_former_writer(pass, &task) => {}
             None => pass.edit(key, task.id, |task| {
                 task.desired_state = target_state;
                 task.start_after = None;
@@ -86,6 +91,10 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             }),
         }
     }
+}
+
+fn awaits_former_writer(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    task.node_id.is_some_and(|node| pass.planning.explain_former_writer(task, node).is_some())
 }
 
 /// Turns a start-first replacement into a handover if the new task fits only in the place of the
@@ -100,6 +109,7 @@ pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey
     let Some(old) = tasks.iter().find(|t| is_live(t) && t.replaced && t.id != new.id) else {
         return;
     };
+
     if !fits_in_place_of(pass, new, old) || fits_anywhere(pass, new) {
         return;
     }
@@ -107,6 +117,7 @@ pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey
     if rivals.into_iter().any(|key| stopping_predecessor(pass, key).is_some()) {
         return;
     }
+
     // The desired state of a task cannot go back to `ready`, so another task takes its place.
     pass.remove(key, new);
     pass.create(key, |task| {
@@ -124,6 +135,7 @@ pub(super) fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let loads = &*pass.planning.loads;
     let binding = pass.planning.volumes.binding(task, pass.planning.templates);
+
     loads.nodes().any(|(node, _)| {
         binding.allows(node)
             && task.node_id.or(binding.home()).is_none_or(|own| own == node)
@@ -134,14 +146,14 @@ pub(super) fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
 /// Whether `task` is ready, or is unschedulable and fits once `old` stops, alone or as part of a
 /// swap.
 fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
-    if task.status.state >= TaskState::Ready
-        || is_unschedulable(task)
-            && pass.planning.swappable.contains(&task.id)
-            && has_volumes_at(pass, task, old)
-    {
+    if task.status.state >= TaskState::Ready {
         return true;
     }
-    fits_in_place_of(pass, task, old)
+
+    let fits_after_swap = is_unschedulable(task)
+        && pass.planning.swappable.contains(&task.id)
+        && has_volumes_at(pass, task, old);
+    fits_after_swap || fits_in_place_of(pass, task, old)
 }
 
 /// Whether a slot that is deliberately down has an unschedulable task that fits on the node of
@@ -155,20 +167,21 @@ fn blocks_down_slot(pass: &mut ServicePass<'_, '_>, holder: &Task) -> bool {
 
 /// Whether `task` is unschedulable, and fits on the node of `old` without `old`.
 pub(super) fn fits_in_place_of(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
-    let (Some(template), Some(node)) =
-        (pass.planning.template(task.spec).filter(|_| is_unschedulable(task)), old.node_id)
-    else {
+    if !is_unschedulable(task) {
         return false;
-    };
+    }
+    let Some(template) = pass.planning.template(task.spec) else { return false };
+    let Some(node) = old.node_id else { return false };
+
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let templates = pass.planning.templates;
     let sidecars = sidecar_tasks(pass.planning, old);
-    has_volumes_at(pass, task, old)
-        && pass.planning.loads.without(
-            sidecars.iter().map(|task| &**task).chain([old]),
-            templates,
-            |loads| request.check(node, loads).is_ok(),
-        )
+    if !has_volumes_at(pass, task, old) {
+        return false;
+    }
+
+    let leaving = sidecars.iter().map(|task| &**task).chain([old]);
+    pass.planning.loads.without(leaving, templates, |loads| request.check(node, loads).is_ok())
 }
 
 /// Whether the volumes of `task` allow the node of `old`.

@@ -27,12 +27,13 @@ use swarm_types::TaskState;
 /// successor.
 pub(crate) fn advance_move(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     relocation::advance_slot(pass, key);
+
     let tasks = pass.tasks(key);
-    let Some((old, new)) =
-        SlotPhase::of(&tasks).pair().filter(|(old, _)| is_live(old) && !has_open_relocation(old))
-    else {
+    let Some((old, new)) = SlotPhase::of(&tasks).pair() else { return };
+    if !is_live(old) || has_open_relocation(old) {
         return;
-    };
+    }
+
     let new = new.map(|new| &**new);
     if may_outstay_drain(pass, old) {
         advance_eviction(pass, key, old, new.filter(|new| is_live(new)));
@@ -58,11 +59,13 @@ fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, ne
         let until = pass.planning.now.after(PROGRESS_DEADLINE);
         if new.is_some() {
             pass.edit(key, old.id, |task| {
-                (task.replaced, task.drain_deadline) = (true, Some(until))
+                task.replaced = true;
+                task.drain_deadline = Some(until);
             });
         }
         return;
     }
+
     let until = old
         .drain_deadline
         .unwrap_or_default()
@@ -84,7 +87,9 @@ fn cancel_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, new
     } else if new.is_some_and(|new| new.status.state == TaskState::Running) {
         pass.stop(key, old.id, true);
     } else {
-        new.into_iter().for_each(|new| pass.stop(key, new.id, true));
+        if let Some(new) = new {
+            pass.stop(key, new.id, true);
+        }
         step::keep(pass, key, old);
     }
 }
@@ -102,6 +107,7 @@ pub(crate) fn stop_superseded_tasks(
     else {
         return;
     };
+
     let is_starting = start_first
         || task_to_replace(&tasks, &kept).is_some()
         || kept.desired_state == TaskState::Running;
@@ -112,18 +118,21 @@ pub(crate) fn stop_superseded_tasks(
     {
         return;
     }
+
     // A cancelled drain can leave a waiting successor beside a running task. A handover makes that
     // slot respect the parallelism.
-    if let Some(old) =
-        tasks.iter().find(|t| runs(t)).filter(|_| kept.status.state != TaskState::Running)
+    if kept.status.state != TaskState::Running
+        && let Some(old) = tasks.iter().find(|t| runs(t))
     {
         return pass.edit(key, kept.id, |task| {
             task.predecessor = Some(Box::new(running_predecessor(old)))
         });
     }
+
     for task in tasks.iter().filter(|t| is_desired(t) && t.id != kept.id) {
         pass.stop(key, task.id, true);
     }
+
     let predecessor = if kept.desired_state == TaskState::Ready {
         kept.predecessor().or_else(|| stopping_predecessor(pass, key))
     } else {
@@ -152,12 +161,13 @@ pub(crate) fn stop_duplicate_tasks(
                 is_desired(t) && !is_draining(t) && t.status.state == TaskState::Running
             })
         };
-        let Some(kept) = running()
-            .max_by_key(|t| (!pass.is_outdated(t), t.created_at))
-            .filter(|_| running().count() > 1)
-        else {
+        if running().count() <= 1 {
+            continue;
+        }
+        let Some(kept) = running().max_by_key(|t| (!pass.is_outdated(t), t.created_at)) else {
             continue;
         };
+
         // An agent cannot report a failure while there is no leader.
         let monitor_end = kept
             .running_since
@@ -171,8 +181,10 @@ pub(crate) fn stop_duplicate_tasks(
         if pass.is_full() {
             return Progress::Partial;
         }
+
         running().filter(|t| t.id != kept.id).for_each(|task| pass.stop(key, task.id, true));
         pass.edit(key, kept.id, |task| task.replaced = false);
     }
+
     Progress::Complete
 }

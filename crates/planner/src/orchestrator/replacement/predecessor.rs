@@ -43,9 +43,10 @@ fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
     let grace_of =
         |task: &Task| pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
     // The sidecars stop after the task.
-    let grace = grace_of(task).saturating_add(
-        sidecar_tasks(pass.planning, task).iter().map(|t| grace_of(t)).max().unwrap_or_default(),
-    );
+    let sidecar_grace =
+        sidecar_tasks(pass.planning, task).iter().map(|t| grace_of(t)).max().unwrap_or_default();
+    let grace = grace_of(task).saturating_add(sidecar_grace);
+
     // The open requests of a routed task get one more period, before the stop signal.
     let periods = if pass.planning.state.proxy().is_some() { 2 } else { 1 };
     PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_mul(periods).saturating_add(KILL_MARGIN))
@@ -67,9 +68,12 @@ pub(crate) fn waits_until(
     task: &Task,
 ) -> Option<Timestamp> {
     let now = pass.planning.now;
-    if let Some(after) = task.start_after.filter(|after| now < *after) {
+    if let Some(after) = task.start_after
+        && now < after
+    {
         return Some(after);
     }
+
     let predecessor = task.predecessor().filter(|predecessor| !predecessor.until.is_zero())?;
     let timeout = pass
         .tasks(key)
@@ -77,7 +81,8 @@ pub(crate) fn waits_until(
         .filter(|t| t.id != task.id && is_stopping(pass, t))
         .map(|t| stop_timeout(pass, t))
         .max()?;
+
     // The agent may have learned of the stop only from this leader.
-    Some(predecessor.until.max(pass.planning.leader_since.after(timeout)))
-        .filter(|until| now < *until)
+    let until = predecessor.until.max(pass.planning.leader_since.after(timeout));
+    if now < until { Some(until) } else { None }
 }

@@ -45,29 +45,32 @@ enum RelocationStep {
 pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let tasks = pass.tasks(key);
     let Some(old) = tasks.iter().find(|task| has_open_relocation(task)) else { return };
+
     if relocation_state(old) == Some(Waiting) {
-        if rebalance_move(old)
-            .is_some_and(|planned| pass.service().spec_version.index > planned.planned_at)
-        {
+        let has_service_changed = rebalance_move(old)
+            .is_some_and(|planned| pass.service().spec_version.index > planned.planned_at);
+        if has_service_changed {
             end(pass, key, old, Cancelled, SERVICE_CHANGED.to_owned());
         } else if movable_task(pass, key).is_none_or(|task| task.id != old.id) {
             end(pass, key, old, Cancelled, TASK_REPLACED.to_owned());
         }
         return;
     }
+
     let successor = tasks.iter().rfind(|task| task.id != old.id && is_desired(task));
-    let step = successor.map_or_else(
-        || RelocationStep::End(Cancelled, TASK_REPLACED.to_owned()),
-        |new| next_step(pass, old, new),
-    );
+    let step = match successor {
+        Some(new) => next_step(pass, old, new),
+        None => RelocationStep::End(Cancelled, TASK_REPLACED.to_owned()),
+    };
+
     match step {
-        RelocationStep::Wait(until) => {
-            until.into_iter().for_each(|until| pass.recheck_at(until, key))
-        }
+        RelocationStep::Wait(None) => {}
+        RelocationStep::Wait(Some(until)) => pass.recheck_at(until, key),
         RelocationStep::Complete | RelocationStep::HandOver => {
             if matches!(step, RelocationStep::Complete) {
                 pass.stop(key, old.id, true);
             }
+
             let record =
                 Relocation { state: Moved, rebalance: rebalance_move(old), error: String::new() };
             pass.edit(key, old.id, |task| task.relocation = None);
@@ -91,6 +94,7 @@ pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 
 fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationStep {
     use RelocationStep::{Complete, End, HandOver, Wait};
+
     let planning = &pass.planning;
     let detail = if new.status.err.is_empty() { &new.status.message } else { &new.status.err };
     if !is_live(new) {
@@ -102,6 +106,7 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
     if new.node_id.is_some() && is_unschedulable(new) {
         return End(Failed, detail.clone());
     }
+
     // The operator waits for the result of a rebalance, so a move that stops first still has to see
     // its new task run.
     let has_stopped_first = rebalance_move(old).is_some()
@@ -113,6 +118,7 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
     if pass.is_outdated(old) || pass.is_outdated(new) {
         return End(Cancelled, SERVICE_CHANGED.to_owned());
     }
+
     if new.node_id.is_none() {
         let is_needed =
             old.node_id.is_some_and(|node| !conflicting_services(pass, node).is_empty())
@@ -123,28 +129,21 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
             End(Cancelled, "the task may stay on its node".to_owned())
         };
     }
+
     let service = pass.service();
     let (since, period, step) = if let Some(running_since) = new.running_since {
         let monitor =
             duration(service.current.spec.update_config.as_ref().and_then(|config| config.monitor));
-        (
-            running_since,
-            monitor.filter(|monitor| !monitor.is_zero()).unwrap_or(UPDATE_MONITOR),
-            Complete,
-        )
+        let monitor = monitor.filter(|monitor| !monitor.is_zero()).unwrap_or(UPDATE_MONITOR);
+        (running_since, monitor, Complete)
     } else {
         let timeout = UpdateSettings::of(&service).progress_timeout;
         // Outside a rebalance, the task may have waited long for its node.
         let since = if rebalance_move(old).is_some() { new.created_at } else { new.updated_at };
-        (
-            since,
-            timeout,
-            End(
-                Failed,
-                format!("the new task did not run within {} s: {detail}", timeout.as_secs()),
-            ),
-        )
+        let error = format!("the new task did not run within {} s: {detail}", timeout.as_secs());
+        (since, timeout, End(Failed, error))
     };
+
     // An agent cannot report while there is no leader.
     let until = since.max(planning.leader_since).after(period);
     if planning.now < until { Wait(Some(until)) } else { step }
@@ -154,8 +153,10 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
 pub(crate) fn movable_task(pass: &ServicePass<'_, '_>, key: SlotKey) -> Option<Arc<Task>> {
     let tasks = pass.tasks(key);
     let SlotPhase::Steady(task) = SlotPhase::of(&tasks) else { return None };
-    (has_usable_node(pass, task) && !pass.is_outdated(task) && should_restart(pass, task))
-        .then(|| Arc::clone(task))
+
+    let is_movable =
+        has_usable_node(pass, task) && !pass.is_outdated(task) && should_restart(pass, task);
+    if is_movable { Some(Arc::clone(task)) } else { None }
 }
 
 /// Whether the planned node takes the task now. Ends the move if waiting cannot help.
@@ -173,10 +174,12 @@ pub(crate) fn confirm_target(
         end(pass, key, task, Cancelled, "the move no longer improves the spread".to_owned());
         return false;
     }
+
     let Err(filter) = PlacementRequest::of(pass.planning.state, pass.id, template).check(to, loads)
     else {
         return true;
     };
+
     let until = task.updated_at.max(pass.planning.leader_since).after(PROGRESS_DEADLINE);
     if pass.planning.now < until && may_fit_later(pass, to) {
         pass.recheck_at(until, key);

@@ -28,6 +28,7 @@ fn policy_allows_restart(rules: &RestartRules, task: &Task) -> bool {
     if !uses_attempt(task) || rules.max_attempts == 0 {
         return true;
     }
+
     let attempts = if rules.window.is_zero() {
         task.restarts.len()
     } else {
@@ -44,9 +45,8 @@ fn uses_attempt(task: &Task) -> bool {
 
 /// Applies the restart policy of the task's own template.
 pub(crate) fn should_restart(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    pass.planning
-        .template(task.spec)
-        .is_none_or(|template| policy_allows_restart(&template.restart, task))
+    let template = pass.planning.template(task.spec);
+    template.is_none_or(|template| policy_allows_restart(&template.restart, task))
         || is_misassigned(task)
         || is_lost_with_cluster(pass, task)
 }
@@ -54,7 +54,11 @@ pub(crate) fn should_restart(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
 /// A cluster that is restored with its data runs again what ran at the time of the backup.
 fn is_lost_with_cluster(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let state = pass.planning.state;
-    let restored_at = state.backups().settings().and_then(|_| state.cluster()?.restored_at);
+    if state.backups().settings().is_none() {
+        return false;
+    }
+
+    let restored_at = state.cluster().and_then(|cluster| cluster.restored_at);
     restored_at.is_some_and(|at| task.created_at < at)
         && !pass.is_job
         && !ended_by_itself(task)
@@ -70,10 +74,12 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
         .any(|t| t.id != task.id && is_live(t) && !is_draining(t) && !pass.is_outdated(t));
     let predecessor = task_to_replace(&tasks, task).map(|old| running_predecessor(old));
     let rolled_back = pass.is_rolled_back(task);
+
     pass.stop(key, task.id, allowed || has_successor);
     if !allowed || has_successor {
         return;
     }
+
     let now = pass.planning.now;
     let template = pass.template_for(task);
     let caused_by_node = !ended_by_itself(task);
@@ -87,6 +93,7 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     } else {
         template.restart.delay
     };
+
     let predecessor = predecessor.or_else(|| stopping_predecessor(pass, key));
     let same_template = task.spec == pass.service().spec_for(task).template;
     let (restarts, failures) = inherited_history(pass, task);
@@ -96,9 +103,10 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
         || caused_by_node && same_template && task.by_update && task.running_since.is_none();
     let drain_deadline =
         task.drain_deadline.filter(|until| now < *until && task.running_since.is_none());
+
     pass.create(key, |new| {
         new.drain_deadline = drain_deadline;
-        new.start_after = (!delay.is_zero()).then(|| now.after(delay));
+        new.start_after = if delay.is_zero() { None } else { Some(now.after(delay)) };
         new.predecessor = predecessor.map(Box::new);
         new.restarts = restarts.into();
         new.failures = failures.into();
@@ -110,10 +118,8 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
 /// declared its node down. A program that exits with the same code skips its restart delay once per
 /// election.
 fn has_lost_power(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    task.status
-        .container_status
-        .as_ref()
-        .is_some_and(|container| container.exit_code == LOST_PROCESS_EXIT_CODE)
+    let container = task.status.container_status.as_ref();
+    container.is_some_and(|container| container.exit_code == LOST_PROCESS_EXIT_CODE)
         && task.running_since.is_some_and(|since| since < pass.planning.leader_since)
 }
 
@@ -124,21 +130,22 @@ pub(crate) fn inherited_history(
 ) -> (Vec<Timestamp>, Vec<NodeFailure>) {
     let now = pass.planning.now;
     let same_template = task.spec == pass.service().spec_for(task).template;
+
     let mut restarts = if same_template { task.restarts.to_vec() } else { Vec::new() };
-    let mut failures = if same_template { task.failures.to_vec() } else { Vec::new() };
     if uses_attempt(task) {
         restarts.push(now);
     }
-    keep_newest(
-        &mut restarts,
-        usize::try_from(pass.template_for(task).restart.max_attempts).unwrap_or(usize::MAX),
-    );
+    let attempts_max = pass.template_for(task).restart.max_attempts;
+    keep_newest(&mut restarts, usize::try_from(attempts_max).unwrap_or(usize::MAX));
+
+    let mut failures = if same_template { task.failures.to_vec() } else { Vec::new() };
     failures.retain(|f| now.since(f.at) < FAILURE_WINDOW);
     if let (TaskState::Failed | TaskState::Rejected, Some(node)) = (task.status.state, task.node_id)
     {
         failures.push(NodeFailure { node, at: now });
     }
     keep_newest(&mut failures, FAILURE_HISTORY_MAX);
+
     (restarts, failures)
 }
 

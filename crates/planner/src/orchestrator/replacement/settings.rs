@@ -41,6 +41,7 @@ impl UpdateSettings {
         let parallelism = config.as_ref().map_or(UPDATE_PARALLELISM, |c| c.parallelism);
         let config = config.unwrap_or_default();
         let delay = duration(Some(config.delay)).unwrap_or_default();
+
         let container = spec.task_template.container_spec.as_ref();
         let health = container
             .and_then(|c| c.healthcheck.as_ref())
@@ -51,11 +52,13 @@ impl UpdateSettings {
         let start_time = duration(health.map(|h| h.start_period))
             .unwrap_or_default()
             .saturating_add(detection_time);
+
         // The docker CLI sends the default as soon as any update flag is set, so the default value
         // counts as unset.
         let chosen = duration(config.monitor).filter(|m| !m.is_zero() && *m != UPDATE_MONITOR);
         let monitor = chosen.unwrap_or_else(|| UPDATE_MONITOR.max(detection_time));
         let grace = duration(container.and_then(|c| c.stop_grace_period)).unwrap_or(STOP_GRACE);
+
         Self {
             parallelism: if parallelism == 0 {
                 usize::MAX
@@ -86,6 +89,7 @@ impl UpdateSettings {
         {
             return settings;
         }
+
         Self { parallelism: usize::MAX, start_first: true, ..settings }
     }
 
@@ -115,6 +119,7 @@ pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
     let is_singleton = spec.mode.replicated.is_none()
         || replicas(service) == 1
         || identities.any(|text| text.contains("{{"));
+
     is_singleton && spec.update_config.is_some() && !UpdateSettings::of(service).start_first
 }
 

@@ -30,14 +30,13 @@ pub(crate) fn begin(
             let settings = UpdateSettings::of(&pass.service());
             let relocation =
                 Relocation { state: TaskMoveState::Moving, rebalance, error: String::new() };
-            (
-                Some(now.after(settings.progress_timeout.saturating_add(settings.monitor))),
-                Some(Box::new(relocation)),
-            )
+            let deadline = now.after(settings.progress_timeout.saturating_add(settings.monitor));
+            (Some(deadline), Some(Box::new(relocation)))
         }
     };
     let target =
         relocation.as_ref().and_then(|relocation| relocation.rebalance).map(|planned| planned.to);
+
     let tasks = pass.tasks(key);
     // With stop-first, only a running task is worth keeping while the new one pulls its image. A
     // task without a node never is.
@@ -45,6 +44,7 @@ pub(crate) fn begin(
         is_live(t) && (start_first && is_on_node(t) || t.status.state == TaskState::Running)
     };
     let old = tasks.iter().filter(is_worth_keeping).max_by_key(|t| (t.status.state, t.created_at));
+
     for task in
         tasks.iter().filter(|task| is_desired(task) && old.is_none_or(|old| old.id != task.id))
     {
@@ -58,10 +58,11 @@ pub(crate) fn begin(
             task.relocation = relocation.or(task.relocation.take());
         });
     }
-    let predecessor = old
-        .filter(|_| !start_first)
-        .map(|old| running_predecessor(old))
-        .or_else(|| stopping_predecessor(pass, key));
+
+    let predecessor = match old {
+        Some(old) if !start_first => Some(running_predecessor(old)),
+        _ => stopping_predecessor(pass, key),
+    };
     let (restarts, failures) = old.map(|old| inherited_history(pass, old)).unwrap_or_default();
     pass.create(key, |new| {
         new.node_id = target.or(new.node_id);

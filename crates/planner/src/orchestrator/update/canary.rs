@@ -18,19 +18,21 @@ use swarm_types::{FailureAction, TaskState, UpdateState};
 /// if its failure action says `rollback`.
 pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let service = pass.service();
-    let Some(policy) = canary_policy(&service).filter(|_| pass.is_canary(key)) else { return };
+    let Some(policy) = canary_policy(&service) else { return };
+    if !pass.is_canary(key) {
+        return;
+    }
+
     let settings = UpdateSettings::of(&service);
     if policy.auto_after.is_none() && settings.failure_action != FailureAction::Rollback {
         return;
     }
-    let Some(task) = pass
-        .tasks(key)
-        .last()
-        .filter(|task| pass.is_taken(key) && !pass.is_outdated(task))
-        .cloned()
-    else {
+
+    let Some(task) = pass.tasks(key).last().cloned() else { return };
+    if !pass.is_taken(key) || pass.is_outdated(&task) {
         return;
-    };
+    }
+
     // The restart policy has refused to replace a task that is not desired and keeps its slot.
     let has_ended = if is_desired(&task) { ended_by_itself(&task) } else { !task.replaced };
     let reason = if has_ended {
@@ -43,6 +45,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         }
         return;
     };
+
     let now = pass.planning.now;
     pass.edit_service(|service| roll_back_canary(service, &reason, now));
 }
@@ -53,12 +56,14 @@ pub(crate) fn stop_surplus(pass: &mut ServicePass<'_, '_>) {
     if slots.is_empty() {
         return;
     }
+
     slots.sort_by_key(|key| {
         !pass
             .tasks(*key)
             .iter()
             .any(|task| is_desired(task) && task.status.state == TaskState::Running)
     });
+
     let mut allowed = canary_count(&pass.service());
     for key in slots {
         let tasks = pass.tasks(key);
@@ -77,9 +82,11 @@ pub(crate) fn stop_surplus(pass: &mut ServicePass<'_, '_>) {
 
 pub(crate) fn missing_count(pass: &ServicePass<'_, '_>) -> u64 {
     let service = pass.service();
-    service
-        .canary
-        .map_or(0, |_| canary_count(&service).saturating_sub(pass.canary_slots().len() as u64))
+    if service.canary.is_none() {
+        return 0;
+    }
+
+    canary_count(&service).saturating_sub(pass.canary_slots().len() as u64)
 }
 
 /// The tasks of a canary that was rolled back stay until the next update, because their logs

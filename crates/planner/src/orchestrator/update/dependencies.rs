@@ -12,14 +12,17 @@ use swarm_types::{ConfigId, NetworkId, SecretId, ServiceSpec};
 pub(crate) fn missing_dependencies(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let template = &spec.task_template;
     let mut missing = Vec::new();
+
     if let Some(container) = &template.container_spec {
         let has_secret = |id: &str| SecretId::parse(id).is_ok_and(|id| state.secret(id).is_some());
         let secrets = container.secrets.iter().filter(|r| !has_secret(&r.secret_id));
         missing.extend(secrets.map(|r| format!("secret {}", r.secret_name)));
+
         let has_config = |id: &str| ConfigId::parse(id).is_ok_and(|id| state.config(id).is_some());
         let configs = container.configs.iter().filter(|r| !has_config(&r.config_id));
         missing.extend(configs.map(|r| format!("config {}", r.config_name)));
     }
+
     // A target that is not an id names one of the engine's own networks.
     let networks = template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     for id in networks.filter(|id| state.live_network(*id).is_none()) {
@@ -31,5 +34,6 @@ pub(crate) fn missing_dependencies(state: &State, spec: &ServiceSpec) -> Vec<Str
     if needs_ingress(spec) && state.ingress().is_none() {
         missing.push("an ingress network".to_owned());
     }
+
     missing
 }

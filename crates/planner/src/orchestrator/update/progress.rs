@@ -33,6 +33,7 @@ pub(crate) fn advance_update(
     if !is_rolling(&service) {
         return stop_duplicate_tasks(pass, reconciled, settings);
     }
+
     if service.rollout.is_none() {
         // Without a running update, only the reconciled slots can have become outdated.
         if !service.is_updating()
@@ -45,6 +46,7 @@ pub(crate) fn advance_update(
             count => start_update(pass, count),
         }
     }
+
     let service = pass.service();
     let mut begun = pass.all_slots();
     begun.retain(|key| {
@@ -53,16 +55,19 @@ pub(crate) fn advance_update(
             Some(UpdateWork::Finish | UpdateWork::Failed(_))
         )
     });
+
     for key in &begun {
         if pass.is_full() {
             return Progress::SlotsOnly;
         }
         stop_superseded_tasks(pass, *key, settings.start_first);
     }
-    begun
-        .into_iter()
-        .filter(|_| settings.start_first)
-        .for_each(|key| stop_first_if_blocked(pass, key));
+    if settings.start_first {
+        for key in begun {
+            stop_first_if_blocked(pass, key);
+        }
+    }
+
     Progress::Complete
 }
 
@@ -72,13 +77,15 @@ pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
     if service.rollout.is_none() || !is_rolling(&service) {
         return;
     }
+
     let settings = UpdateSettings::of(&service);
     let slots = Vec::from_iter(
         pass.all_slots().into_iter().filter_map(|key| inspect_slot(pass, key, &service, settings)),
     );
     let is_open = slots.iter().any(|slot| slot.is_unfinished);
-    let stuck = slots.iter().find_map(|slot| slot.stuck.clone());
-    match stuck.filter(|_| !is_open).or_else(|| stall_reason(pass, &slots, settings)) {
+    let stuck = if is_open { None } else { slots.iter().find_map(|slot| slot.stuck.clone()) };
+
+    match stuck.or_else(|| stall_reason(pass, &slots, settings)) {
         // A slot that keeps its old task prevents completion, regardless of the tolerated failures.
         Some(reason) => pause_or_roll_back(pass, &reason, settings),
         None => complete_after_monitor(pass, is_open, settings),
@@ -104,6 +111,7 @@ fn inspect_slot(
     if !is_part_of_update(pass, key) {
         return None;
     }
+
     let mut slot = SlotProgress {
         key,
         is_unfinished: pass.is_held_by_volume_move(key),
@@ -113,6 +121,7 @@ fn inspect_slot(
     if slot.is_unfinished {
         return Some(slot);
     }
+
     // This includes the tasks of an update that this one superseded.
     for task in pass
         .tasks(key)
@@ -130,6 +139,7 @@ fn inspect_slot(
                 slot.progressed_at.max(task.running_since).max(Some(task.created_at));
         }
     }
+
     match remaining_work(pass, key, service) {
         None => slot.stuck = None,
         Some(UpdateWork::Failed(task)) => slot.stuck = Some(early_exit_reason(&task)),
@@ -148,6 +158,7 @@ fn stall_reason(
 ) -> Option<String> {
     let started = pass.service().rollout.as_ref()?.started;
     let first = slots.iter().find(|slot| slot.is_unfinished)?;
+
     let timeout = settings.progress_timeout.saturating_mul(2).saturating_add(settings.delay);
     let until = slots
         .iter()
@@ -158,6 +169,7 @@ fn stall_reason(
         pass.planning.dirty_set.mark_at(until, pass.id, None);
         return None;
     }
+
     let tasks = pass.tasks(first.key);
     let status = &tasks.iter().rev().find(|t| !t.status.err.is_empty()).or(tasks.last())?.status;
     let detail = if status.err.is_empty() { &status.message } else { &status.err };
@@ -168,6 +180,7 @@ fn stall_reason(
 fn complete_after_monitor(pass: &mut ServicePass<'_, '_>, open: bool, settings: UpdateSettings) {
     let Some(rollout) = pass.service().rollout.clone() else { return };
     let now = pass.planning.now;
+
     if open {
         if !rollout.last_slot_done.is_zero() {
             set_last_slot_done(pass, Timestamp::default());

@@ -13,9 +13,10 @@ use crate::{
     predicates::{ended_by_itself, is_created_by_update, is_desired},
     rollbacks::rollback_versions,
     slots::SlotKey,
+    specs::admission::SpecAdmission,
     status_text::is_canary_rollback,
 };
-use swarm_state::{Rollout, Service, StoredSpec, Task};
+use swarm_state::{Rollout, Service, State, StoredSpec, Task};
 use swarm_types::{FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
 
 /// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if
@@ -25,21 +26,25 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     if pass.service().rollout.is_none() || pass.is_sidecar && is_excluded(pass, key) {
         return;
     }
+
     for task in pass.tasks(key).iter() {
         let service = pass.service();
-        let Some(rollout) = service.rollout.as_ref().filter(|_| !service.is_paused()) else {
+        let Some(rollout) = &service.rollout else { return };
+        if service.is_paused() {
             return;
-        };
+        }
         let settings = UpdateSettings::of(&service);
         if settings.failure_action == FailureAction::Continue {
             return;
         }
+
         let early =
             task.running_since.is_none_or(|since| task.updated_at.since(since) <= settings.monitor);
         let ended = is_desired(task) && ended_by_itself(task);
         if !is_created_by_update(task, &service) || rollout.failed.contains(&task.id) {
             continue;
         }
+
         if ended && early {
             record_failure(pass, &service, task.id, &early_exit_reason(task), settings);
         } else if settings.is_overdue(task, pass.planning) && !is_excluded(pass, key) {
@@ -77,11 +82,13 @@ fn record_failure(
 ) {
     let mut rollout = service.rollout.clone().unwrap_or_default();
     rollout.failed.push(task);
+
     #[expect(clippy::cast_precision_loss, reason = "a ratio of slots needs no more digits")]
     let ratio = rollout.failed.len() as f32 / rollout.slots_total.max(1) as f32;
     if ratio <= settings.max_failure_ratio {
         return pass.edit_service(|service| service.rollout = Some(rollout));
     }
+
     pause_or_roll_back(pass, reason, settings);
 }
 
@@ -95,31 +102,16 @@ pub(super) fn pause_or_roll_back(
     let now = pass.planning.now;
     let admission = pass.planning.admission;
     let state = pass.planning.state;
+
     pass.edit_service(|service| {
         service.rollout = None;
         let rolling_back = is_rolling_back(service);
         let should_roll_back = settings.failure_action == FailureAction::Rollback && !rolling_back;
-        // A rollback to a spec that cannot start would stop the running tasks permanently.
         let obstacle =
-            service.previous.as_ref().filter(|_| should_roll_back).and_then(|previous| {
-                let payload_versions = rollback_versions(
-                    state,
-                    state.service(service.id)?,
-                    &previous.spec,
-                    &previous.payload_versions,
-                );
-                let restored = StoredSpec { payload_versions, ..previous.clone() };
-                match missing_dependencies(state, &previous.spec).as_slice() {
-                    [] => admission
-                        .check(state, &restored)
-                        .err()
-                        .map(|refusal| format!("it cannot be rolled back: {refusal}")),
-                    missing => {
-                        Some(format!("it cannot be rolled back without {}", missing.join(", ")))
-                    }
-                }
-            });
-        let previous = service.previous.take_if(|_| should_roll_back && obstacle.is_none());
+            if should_roll_back { rollback_obstacle(state, admission, service) } else { None };
+        let previous =
+            if should_roll_back && obstacle.is_none() { service.previous.take() } else { None };
+
         match previous {
             Some(previous) => {
                 service.endpoint = endpoint_after(&service.endpoint, &previous.spec);
@@ -150,12 +142,31 @@ pub(super) fn pause_or_roll_back(
             }
         }
     });
+
     let service = pass.service();
     if is_rolling_back(&service) {
         // The count includes the failed task's slot, so the rollback completes only when that slot
         // runs again.
         start_update(pass, count_outdated(pass));
     }
+}
+
+/// Explains why the previous spec cannot start. A rollback to it would stop the running tasks
+/// permanently.
+fn rollback_obstacle(state: &State, admission: SpecAdmission, service: &Service) -> Option<String> {
+    let previous = service.previous.as_ref()?;
+    let stored = state.service(service.id)?;
+    let payload_versions =
+        rollback_versions(state, stored, &previous.spec, &previous.payload_versions);
+    let restored = StoredSpec { payload_versions, ..previous.clone() };
+
+    let missing = missing_dependencies(state, &previous.spec);
+    if !missing.is_empty() {
+        return Some(format!("it cannot be rolled back without {}", missing.join(", ")));
+    }
+
+    let refusal = admission.check(state, &restored).err()?;
+    Some(format!("it cannot be rolled back: {refusal}"))
 }
 
 /// Returns the number of slots that the update must change.
@@ -188,6 +199,7 @@ pub(super) fn complete_update(pass: &mut ServicePass<'_, '_>) {
         } else {
             (UpdateState::Completed, "update completed")
         };
+
         // The rollback of a canary completes at once, so no client has seen its reason yet.
         let reason = service
             .update
@@ -202,6 +214,7 @@ fn set_status(service: &mut Service, state: UpdateState, message: String, now: T
     let status = service.update.get_or_insert_with(UpdateStatus::default);
     status.state = state;
     status.message = message;
+
     match state {
         UpdateState::Updating | UpdateState::RollbackStarted => {
             status.started_at.get_or_insert(now);
