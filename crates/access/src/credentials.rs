@@ -31,14 +31,18 @@ pub fn plan_origin(
             issuers.extend_from_slice(&credential.origin.issuers);
             origin.complete &= credential.origin.complete;
         }
+
         issuers.retain(|issuer| issuer.id != holder && !origin.issuers.contains(issuer));
         origin.issuers.extend(issuers);
     }
+
     if origin.issuers.len() > ISSUERS_MAX {
         return Err(Denial(format!(
-            "the credential would have a chain of more than {ISSUERS_MAX} issuers; an admin of the cluster can issue it"
+            "the credential would have a chain of more than {ISSUERS_MAX} issuers; an admin of the \
+             cluster can issue it"
         )));
     }
+
     Ok(origin)
 }
 
@@ -54,10 +58,11 @@ pub fn users_behind(state: &State, subject: Subject) -> impl Iterator<Item = Use
 fn credentials_behind(state: &State, subject: Subject) -> Vec<(&User, &Credential)> {
     match subject {
         Subject::User(user, id) => {
-            let user = state.access().user(user).map(|user| &user.api);
-            Vec::from_iter(user.and_then(|user| {
-                Some((user, user.credentials.iter().find(|credential| credential.id == id)?))
-            }))
+            let Some(user) = state.access().user(user) else { return Vec::new() };
+            match user.api.credentials.iter().find(|credential| credential.id == id) {
+                Some(credential) => vec![(&user.api, credential)],
+                None => Vec::new(),
+            }
         }
         Subject::Browser(id) => {
             let Some(session) = state.access().session(id) else { return Vec::new() };
@@ -81,10 +86,12 @@ pub fn check_promotion(user: &User, rights: &Rights, now: Timestamp) -> Result<(
     if may_exceed && user.unexpired_credentials(now).any(|credential| !credential.origin.complete) {
         let name = &user.name;
         return Err(Denial(format!(
-            "release 0.1 has not recorded the issuer of a credential of user {name}, who would gain these rights too; \
-             an admin of the cluster first replaces it with `swarm user rotate {name}`"
+            "release 0.1 has not recorded the issuer of a credential of user {name}, who would \
+             gain these rights too; an admin of the cluster first replaces it with \
+             `swarm user rotate {name}`"
         )));
     }
+
     Ok(())
 }
 
@@ -97,19 +104,16 @@ pub fn plan_suspension(state: &State) -> Vec<Change> {
         .users()
         .filter(|user| user.api.credentials.iter().any(|credential| !credential.suspended));
     let users = active.cloned().map(|mut user| {
-        Arc::make_mut(&mut user)
-            .api
-            .credentials
-            .iter_mut()
-            .for_each(|credential| credential.suspended = true);
+        for credential in &mut Arc::make_mut(&mut user).api.credentials {
+            credential.suspended = true;
+        }
         Change::update(Object::User(user))
     });
-    users
-        .chain(
-            state
-                .access()
-                .sessions()
-                .map(|session| Change::delete(&Object::BrowserSession(Arc::clone(session)))),
-        )
-        .collect()
+
+    let sessions = state
+        .access()
+        .sessions()
+        .map(|session| Change::delete(&Object::BrowserSession(Arc::clone(session))));
+
+    users.chain(sessions).collect()
 }

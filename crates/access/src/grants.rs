@@ -17,7 +17,8 @@ const VALUE_BYTES_MAX: usize = 512;
 const PRIVATE_DIRS: [&str; 6] =
     ["/proc", "/root", "/var/spool", "/var/lib/containerd", "/var/lib/docker", "/var/lib/swarm"];
 const HARMLESS_BINDS: [&str; 3] = ["/etc/localtime:ro", "/etc/timezone:ro", "/etc/ssl/certs:ro"];
-const ROOT_CAPABILITIES: &str = "ALL BPF DAC_READ_SEARCH MAC_ADMIN MAC_OVERRIDE PERFMON SYS_ADMIN SYS_BOOT SYS_MODULE SYS_PTRACE SYS_RAWIO SYS_TIME";
+const ROOT_CAPABILITIES: &str = "ALL BPF DAC_READ_SEARCH MAC_ADMIN MAC_OVERRIDE PERFMON SYS_ADMIN \
+    SYS_BOOT SYS_MODULE SYS_PTRACE SYS_RAWIO SYS_TIME";
 
 /// A rule of admission that the grant `field NAME` lifts.
 #[derive(Clone, Copy)]
@@ -72,11 +73,12 @@ pub struct InvalidGrant {
 pub(crate) fn normalize_grant(grant: &Grant) -> Result<Grant, InvalidGrant> {
     let value = grant.value.as_str();
     let word = |others: &str| {
-        (!value.is_empty()
-            && value.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c)))
-        .then(|| value.to_owned())
+        let is_word = !value.is_empty()
+            && value.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c));
+        if is_word { Some(value.to_owned()) } else { None }
     };
     let field_names = || Field::ALL.iter().map(|field| field.name);
+
     let (normal, expected) = match grant.kind {
         GrantKind::Network | GrantKind::Secret | GrantKind::Config | GrantKind::Volume => {
             (word("-_."), "a name")
@@ -132,22 +134,21 @@ pub(crate) fn normalize_grant(grant: &Grant) -> Result<Grant, InvalidGrant> {
             (value.is_empty().then(String::new), "no value")
         }
     };
-    normal
-        .filter(|value| value.len() <= VALUE_BYTES_MAX)
-        .map(|value| Grant::new(grant.kind, value))
-        .ok_or_else(|| {
-            let choices = match grant.kind {
-                GrantKind::Field => field_names().collect(),
-                GrantKind::HostOption => {
-                    HostOption::ALL.iter().map(|option| option.as_str()).collect()
-                }
-                _ => Vec::new(),
-            };
-            InvalidGrant {
-                grant: grant.clone(),
-                expected: format!("{expected}{}", choices.join(", ")),
-            }
-        })
+    if let Some(value) = normal
+        && value.len() <= VALUE_BYTES_MAX
+    {
+        return Ok(Grant::new(grant.kind, value));
+    }
+
+    let choices: Vec<&str> = match grant.kind {
+        GrantKind::Field => field_names().collect(),
+        GrantKind::HostOption => HostOption::ALL.iter().map(|option| option.as_str()).collect(),
+        _ => Vec::new(),
+    };
+    Err(InvalidGrant {
+        grant: grant.clone(),
+        expected: format!("{expected}{}", choices.join(", ")),
+    })
 }
 
 /// Recognizes the usual grants with which a deployer can become root on a host.
@@ -186,15 +187,20 @@ pub(crate) fn capability_name(text: &str) -> String {
 fn parse_registry(text: &str) -> Option<String> {
     let prefix = text.trim_end_matches('/');
     let image = ImageReference::parse(&format!("{prefix}/image")).ok()?;
-    (prefix.split('/').next() == Some(&image.domain)).then(|| prefix.to_owned())
+
+    let starts_with_host = prefix.split('/').next() == Some(&image.domain);
+    if starts_with_host { Some(prefix.to_owned()) } else { None }
 }
 
 /// Returns the grant that a stack lacks to name this image. Docker's default registry needs none.
 #[must_use]
 pub fn missing_registry_grant(grants: &Grants, image: &ImageReference) -> Option<Grant> {
     let is_default_registry = image.familiar() != image.to_string();
-    (!is_default_registry && !grants_repository(grants, image))
-        .then(|| Grant::new(GrantKind::Registry, &image.domain))
+    if is_default_registry || grants_repository(grants, image) {
+        return None;
+    }
+
+    Some(Grant::new(GrantKind::Registry, &image.domain))
 }
 
 /// Whether a grant names the repository of the image, or a prefix of it.
@@ -204,6 +210,7 @@ pub(crate) fn grants_repository(grants: &Grants, image: &ImageReference) -> bool
     let covers = |prefix: &str| {
         name.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
+
     grants.values(GrantKind::Registry).any(covers)
         || grants.has(GrantKind::Image, &repository.familiar())
 }
@@ -237,7 +244,8 @@ pub(crate) fn normalize_path(text: &str) -> Option<String> {
     let is_literal = !parts.contains(&"..")
         && !text.contains("{{")
         && !text.contains(|c: char| c == ':' || c.is_control());
-    is_literal.then(|| format!("/{}", parts.join("/")))
+
+    if is_literal { Some(format!("/{}", parts.join("/"))) } else { None }
 }
 
 /// `PORT[-PORT][/PROTOCOL]`. Port zero stands for the ports whose number the cluster chooses.
@@ -250,9 +258,14 @@ impl PortRange {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let [first, last] = [first, last].map(|port| port.parse::<u16>().ok().map(u32::from));
-        Some(Self { ports: first?..=last?, protocol: protocol.parse().ok()? })
-            .filter(|range| !range.ports.is_empty())
+
+        let first = u32::from(first.parse::<u16>().ok()?);
+        let last = u32::from(last.parse::<u16>().ok()?);
+        if first > last {
+            return None;
+        }
+
+        Some(Self { ports: first..=last, protocol: protocol.parse().ok()? })
     }
 }
 

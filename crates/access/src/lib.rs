@@ -1,5 +1,9 @@
 //! Decides what a client of the API may see and change.
 //!
+//! Example: `ann` is a deployer of the stack `shop`. Her [`View`] shows no service of another
+//! stack. When she deploys a service that binds `/srv/shop`, [`Admission`] refuses it, and names
+//! the command with which an admin grants that path.
+//!
 //! Invariants:
 //! - A credential only names a user. The state decides the rights on each request.
 //! - A credential has only the rights that its user and all its issuers have now.

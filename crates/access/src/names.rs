@@ -40,21 +40,26 @@ impl<'a> StackNames<'a> {
     /// Whether the name has the prefix of this stack, and may belong to another one.
     pub(crate) fn is_of_nested_stack(&self, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
-        let template = name.split_once("{{");
-        if !has_stack_prefix(&self.stack, &name)
-            || template.is_none() && !name[self.stack.len() + 1..].contains('_')
-        {
+        if !has_stack_prefix(&self.stack, &name) {
             return false;
         }
+
+        // `shop_web` has no second `_`, and no template that could insert one.
+        let template = name.split_once("{{");
+        if template.is_none() && !name[self.stack.len() + 1..].contains('_') {
+            return false;
+        }
+
         let find = || {
             known_stacks(self.state)
                 .into_iter()
                 .map(str::to_ascii_lowercase)
-                .filter(|it| has_stack_prefix(&self.stack, it))
+                .filter(|other| has_stack_prefix(&self.stack, other))
                 .collect()
         };
         self.nested.get_or_init(find).iter().any(|other| {
-            has_stack_prefix(other, &name) || template.is_some_and(|it| may_expand_to(it, other))
+            has_stack_prefix(other, &name)
+                || template.is_some_and(|parts| may_expand_to(parts, other))
         })
     }
 
@@ -68,6 +73,7 @@ impl<'a> StackNames<'a> {
     pub(crate) fn takes_nested_image(&self, grants: &Grants, image: &ImageName) -> bool {
         let repository = image.repository();
         let first = repository.split('/').next().unwrap_or_default();
+
         !image.has_registry()
             && !grants.has(GrantKind::Image, repository)
             && self.is_of_nested_stack(&format!("{first}_"))
@@ -76,8 +82,9 @@ impl<'a> StackNames<'a> {
     /// Lists the volumes, the image and the aliases of a service that belong to a nested stack.
     fn nested_uses(&self, grants: &Grants, spec: &ServiceSpec) -> Vec<String> {
         let Some(container) = &spec.task_template.container_spec else { return Vec::new() };
-        let volumes = container.mounts.iter().filter(|it| {
-            it.kind == MountType::Volume && !grants.has(GrantKind::Volume, &it.source)
+
+        let volumes = container.mounts.iter().filter(|mount| {
+            mount.kind == MountType::Volume && !grants.has(GrantKind::Volume, &mount.source)
         });
         let aliases = spec
             .task_template
@@ -88,11 +95,13 @@ impl<'a> StackNames<'a> {
         let names = volumes
             .map(|mount| ("volume", &mount.source))
             .chain(aliases.map(|alias| ("alias", alias)));
+
         let has_image = ImageName::parse(&container.image)
             .is_some_and(|image| self.takes_nested_image(grants, &image));
         let names = names
             .filter(|(_, name)| self.is_of_nested_stack(name))
             .chain(has_image.then_some(("image", &container.image)));
+
         names
             .map(|(kind, name)| {
                 format!(
@@ -126,16 +135,18 @@ impl<'a> NameOverlap<'a> {
         if !state.access().policies().any(|policy| policy.restricted) {
             return Vec::new();
         }
+
         known_stacks(state).into_iter().filter_map(|stack| Self::of(state, stack)).collect()
     }
 
     fn of(state: &'a State, other: &'a str) -> Option<Self> {
-        let first =
-            Some(other.split('_').next()?.to_ascii_lowercase()).filter(|first| first != other)?;
-        Some(Self {
-            restricted: state.access().policy(&first).filter(|policy| policy.restricted)?,
-            other,
-        })
+        let first = other.split('_').next()?.to_ascii_lowercase();
+        if first == other {
+            return None;
+        }
+
+        let restricted = state.access().policy(&first).filter(|policy| policy.restricted)?;
+        Some(Self { restricted, other })
     }
 
     /// No rule can keep the names of such stacks apart.
@@ -148,7 +159,8 @@ impl<'a> NameOverlap<'a> {
     /// exists.
     #[must_use]
     pub fn missing_reservation(&self, state: &State) -> Option<String> {
-        Some(self.other.to_ascii_lowercase()).filter(|name| state.access().policy(name).is_none())
+        let name = self.other.to_ascii_lowercase();
+        if state.access().policy(&name).is_some() { None } else { Some(name) }
     }
 
     /// Describes one name of the other stack that the restricted stack uses.
@@ -160,14 +172,17 @@ impl<'a> NameOverlap<'a> {
             ..StackNames::new(state, stack)
         };
         let describe = |kind: &str, name: &str| {
-            names.is_of_nested_stack(name).then(|| format!("the {kind} {name}"))
+            if names.is_of_nested_stack(name) { Some(format!("the {kind} {name}")) } else { None }
         };
+
         state.stack_objects(stack).find_map(|object| match object {
-            Object::Service(it) => describe("service", &it.current.spec.name)
-                .or_else(|| names.nested_uses(grants, &it.current.spec).pop()),
-            Object::Network(it) if !it.is_removed() => describe("network", &it.spec.name),
-            Object::Secret(it) => describe("secret", &it.spec.name),
-            Object::Config(it) => describe("config", &it.spec.name),
+            Object::Service(service) => describe("service", &service.current.spec.name)
+                .or_else(|| names.nested_uses(grants, &service.current.spec).pop()),
+            Object::Network(network) if !network.is_removed() => {
+                describe("network", &network.spec.name)
+            }
+            Object::Secret(secret) => describe("secret", &secret.spec.name),
+            Object::Config(config) => describe("config", &config.spec.name),
             _ => None,
         })
     }
@@ -188,39 +203,43 @@ pub fn check_stack_names(state: &State, changes: &[Change]) -> Result<Option<Str
         {
             return Err(refuse_case(&policy.name));
         }
-        stacks.extend(
-            new.cloned()
-                .or_else(|| state.get(change.key()))
-                .as_ref()
-                .and_then(Object::stack)
-                .map(str::to_owned),
-        );
+
+        let object = new.cloned().or_else(|| state.get(change.key()));
+        if let Some(stack) = object.as_ref().and_then(Object::stack) {
+            stacks.insert(stack.to_owned());
+        }
     }
+
     // A request changes the objects of one stack.
     let Some(overlap) = stacks.iter().find_map(|stack| NameOverlap::of(state, stack)) else {
         return Ok(None);
     };
     let NameOverlap { restricted, other } = overlap;
     let reservation = overlap.missing_reservation(state);
+
+    // The other stack exists already, so the overlap is not new.
     if state.stack_objects(other).next().is_some() || known_stacks(state).contains(other) {
         return Ok(reservation);
     }
+
     if overlap.differs_only_in_case() {
         return Err(refuse_case(other));
     }
-    match overlap.find_taken_name(state).filter(|_| reservation.is_some()) {
-        Some(taken) => Err(Denial(format!(
-            "stack {other} would share names with the restricted stack {}, which has {taken}; choose a name such as {}",
+    match overlap.find_taken_name(state) {
+        Some(taken) if reservation.is_some() => Err(Denial(format!(
+            "stack {other} would share names with the restricted stack {}, which has {taken}; \
+             choose a name such as {}",
             restricted.name,
             other.replace('_', "-")
         ))),
-        None => Ok(reservation),
+        _ => Ok(reservation),
     }
 }
 
 fn refuse_case(stack: &str) -> Denial {
     Denial(format!(
-        "the name of stack {stack} differs only in case from another, so a deployer would get the names of both; rename one"
+        "the name of stack {stack} differs only in case from another, so a deployer would get the \
+         names of both; rename one"
     ))
 }
 
@@ -228,15 +247,12 @@ fn refuse_case(stack: &str) -> Denial {
 fn known_stacks(state: &State) -> BTreeSet<&str> {
     let labels = state
         .services()
-        .map(|it| &it.current.spec.labels)
-        .chain(state.networks().map(|it| &it.spec.labels));
-    let labels = labels
-        .chain(state.secrets().map(|it| &it.spec.labels))
-        .chain(state.configs().map(|it| &it.spec.labels));
-    let policies = state.access().policies().map(|policy| policy.name.as_str());
-    labels
-        .filter_map(stack_of)
-        .chain(policies)
-        .chain(state.volumes().iter().map(|volume| volume.stack.as_str()))
-        .collect()
+        .map(|service| &service.current.spec.labels)
+        .chain(state.networks().map(|network| &network.spec.labels))
+        .chain(state.secrets().map(|secret| &secret.spec.labels))
+        .chain(state.configs().map(|config| &config.spec.labels));
+    let of_policies = state.access().policies().map(|policy| policy.name.as_str());
+    let of_volumes = state.volumes().iter().map(|volume| volume.stack.as_str());
+
+    labels.filter_map(stack_of).chain(of_policies).chain(of_volumes).collect()
 }

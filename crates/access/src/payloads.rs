@@ -24,23 +24,24 @@ const STORED_BYTES_MAX: usize = 128 << 20;
 /// This only refuses early. [`user_data`](crate::user_data) checks each later use.
 pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> {
     let View { state, principal } = view;
-    let Some(payload) = state.payload(id).filter(|_| !principal.is_cluster_admin()) else {
+    if principal.is_cluster_admin() {
         return Ok(());
-    };
+    }
+    let Some(payload) = state.payload(id) else { return Ok(()) };
     Admission::of(view, &payload.labels, None)?;
+
     let refuse = |user: &str, reason: &str| {
         let name = &payload.name;
         Denial(format!(
-            "{principal} may not change the data of {name}, because {user} uses it{reason}; an admin of the cluster may change the data"
+            "{principal} may not change the data of {name}, because {user} uses it{reason}; an \
+             admin of the cluster may change the data"
         ))
     };
     let uses = |spec: &ServiceSpec| spec.task_template.payload_ids().any(|used| used == id);
-    for spec in state
-        .services()
-        .flat_map(|service| possible_specs(service))
-        .chain(waiting_specs(state))
-        .filter(|spec| uses(spec))
-    {
+
+    let specs =
+        state.services().flat_map(|service| possible_specs(service)).chain(waiting_specs(state));
+    for spec in specs.filter(|spec| uses(spec)) {
         if Admission::of(view, &spec.labels, None).is_err() {
             return Err(refuse("a service outside its stacks", ""));
         }
@@ -51,6 +52,7 @@ pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> 
             ));
         }
     }
+
     Ok(())
 }
 
@@ -60,6 +62,7 @@ pub fn check_payload_canaries(View { state, .. }: &View, id: PayloadId) -> Resul
         !spec.labels.contains_key(PIN_LABEL)
             && spec.task_template.payload_ids().any(|used| used == id)
     };
+
     state.services().filter(|service| follows(&service.current.spec)).try_for_each(|service| {
         let mut versions = service.current.payload_versions.clone();
         versions.insert(id.to_string(), u64::MAX);
@@ -74,6 +77,7 @@ fn waiting_specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
         .iter()
         .map(|stack| &stack.deployment)
         .filter(|deployment| !deployment.outcome.is_final());
+
     running.flat_map(move |deployment| {
         let waiting = deployment.steps.iter().filter(|step| step.phase == ServicePhase::Waiting);
         waiting.filter_map(move |step| {
@@ -84,17 +88,20 @@ fn waiting_specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
 
 /// A running update or a canary may return to the previous spec by itself.
 fn possible_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
-    let previous =
-        service.previous.iter().filter(|_| service.rollout.is_some() || service.canary.is_some());
-    previous.chain([&service.current]).map(|stored| &*stored.spec)
+    let may_return = service.rollout.is_some() || service.canary.is_some();
+    let previous = if may_return { service.previous.as_ref() } else { None };
+
+    previous.into_iter().chain([&service.current]).map(|stored| &*stored.spec)
 }
 
 /// Checks that the stack of a secret or config may keep another version.
 pub fn check_version_space(View { state, principal }: &View, id: PayloadId) -> Result<(), Denial> {
-    let stack_of_payload = |id| stack_of(&state.payload(id)?.labels);
-    let Some(stack) = stack_of_payload(id).filter(|_| !principal.is_cluster_admin()) else {
+    if principal.is_cluster_admin() {
         return Ok(());
-    };
+    }
+    let stack_of_payload = |id| stack_of(&state.payload(id)?.labels);
+    let Some(stack) = stack_of_payload(id) else { return Ok(()) };
+
     let sizes = state.payload_versions().map(|stored| match &stored.content {
         VersionContent::Stored(data) if stack_of_payload(stored.id.payload) == Some(stack) => {
             data.bytes().len()
@@ -104,8 +111,10 @@ pub fn check_version_space(View { state, principal }: &View, id: PayloadId) -> R
     if sizes.sum::<usize>() < STORED_BYTES_MAX {
         return Ok(());
     }
+
     Err(Denial(format!(
-        "the former versions of the secrets and configs of stack {stack} take {} MiB; removing a secret or config removes its versions",
+        "the former versions of the secrets and configs of stack {stack} take {} MiB; removing a \
+         secret or config removes its versions",
         STORED_BYTES_MAX >> 20
     )))
 }
@@ -120,6 +129,7 @@ pub fn payload_usage(view: &View, kind: GrantKind) -> Vec<PayloadUsage> {
         .filter(|stored| stored.id.number > 1)
         .map(|stored| (stored.id.payload, BTreeMap::new()))
         .collect();
+
     for service in view.services() {
         let live = state
             .tasks_of_service(service.id)
@@ -127,17 +137,14 @@ pub fn payload_usage(view: &View, kind: GrantKind) -> Vec<PayloadUsage> {
         let templates: BTreeSet<_> =
             live.map(|task| task.spec).chain([service.current.template]).collect();
         let templates = templates.into_iter().filter_map(|id| state.spec(id));
-        for id in BTreeSet::from_iter(
-            templates.flat_map(|spec| spec.template.payloads(&spec.payload_versions)),
-        ) {
-            users
-                .entry(id.payload)
-                .or_default()
-                .entry(service.current.spec.name.clone())
-                .or_default()
-                .push(id.number);
+
+        let versions = templates.flat_map(|spec| spec.template.payloads(&spec.payload_versions));
+        for id in BTreeSet::from_iter(versions) {
+            let by_service = users.entry(id.payload).or_default();
+            by_service.entry(service.current.spec.name.clone()).or_default().push(id.number);
         }
     }
+
     users.retain(|&id, _| {
         state.secret(id.into()).is_some() == (kind == GrantKind::Secret)
             && state.payload(id).is_some_and(|spec| view.shows_payload(kind, spec))

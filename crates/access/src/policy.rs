@@ -20,7 +20,8 @@ const ENTRIES_MAX: usize = 1000;
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
     #[error(
-        "a stack with grants or a quota needs a name of up to 63 lower-case letters, digits, `-`, `_` and `.`"
+        "a stack with grants or a quota needs a name of up to 63 lower-case letters, digits, `-`, \
+         `_` and `.`"
     )]
     Name,
     #[error(transparent)]
@@ -30,8 +31,8 @@ pub enum PolicyError {
     #[error("stack {stack} does not have {entry}; `swarm stack inspect {stack}` shows what it has")]
     Absent { stack: String, entry: String },
     #[error(
-        "the bind {inner} is inside of {outer}, where stack {writer} could replace it with a symbolic link; \
-         grant paths side by side, or the outer one with :ro"
+        "the bind {inner} is inside of {outer}, where stack {writer} could replace it with a \
+         symbolic link; grant paths side by side, or the outer one with :ro"
     )]
     NestedBind { inner: String, outer: String, writer: String },
     #[error("the default limits must be at least 0.001 CPUs and 4 MiB")]
@@ -39,7 +40,8 @@ pub enum PolicyError {
     #[error("a stack has at most {ENTRIES_MAX} grants and constraints")]
     TooLarge,
     #[error(
-        "user {user} may deploy stack {stack}; first run `swarm user update {user} --stack-rm {stack}` or `swarm user rm {user}`"
+        "user {user} may deploy stack {stack}; first run \
+         `swarm user update {user} --stack-rm {stack}` or `swarm user rm {user}`"
     )]
     HasDeployer { stack: String, user: String },
 }
@@ -63,6 +65,7 @@ pub fn update_policy(
     if !is_stack_name(&policy.name) {
         return Err(PolicyError::Name);
     }
+
     // A typing error in a revocation must not look like a success.
     for grant in &revoke.0 {
         if !policy.grants.0.remove(&normalize_grant(grant)?) {
@@ -78,14 +81,17 @@ pub fn update_policy(
             entry: format!("the constraint {absent}"),
         });
     }
+
     add_constraints.iter().try_for_each(|text| Constraint::parse(text).map(drop))?;
     policy.constraints.extend(add_constraints.iter().cloned());
+
     let added = Grants(grant.0.iter().map(normalize_grant).collect::<Result<_, _>>()?);
     policy.grants.0.extend(added.0.iter().cloned());
     if policy.grants.0.len() + policy.constraints.len() > ENTRIES_MAX {
         return Err(PolicyError::TooLarge);
     }
     binds(&added).try_for_each(|bind| check_nesting(state, policy, &bind))?;
+
     policy.quota.retain(|resource, _| !unlimited.contains(resource));
     policy.quota.extend(quota);
     if unlimited.contains(&QuotaResource::BackupBytes) {
@@ -95,6 +101,7 @@ pub fn update_policy(
     if let Some(bytes) = policy.quota.remove(&QuotaResource::BackupBytes) {
         policy.backup_bytes = Some(bytes);
     }
+
     for (stored, new, minimum) in [
         (&mut policy.default_limits.nano_cpus, default_limits.nano_cpus, CPU_NANOS_MIN),
         (&mut policy.default_limits.memory_bytes, default_limits.memory_bytes, MEMORY_BYTES_MIN),
@@ -105,6 +112,7 @@ pub fn update_policy(
             return Err(PolicyError::DefaultLimit);
         }
     }
+
     let mut warnings: Vec<_> =
         added.0.iter().filter_map(|grant| warn_of_grant(state, &policy.name, grant)).collect();
     for (resource, used) in stack_usage(state, &policy.name, Some(policy)) {
@@ -124,6 +132,7 @@ pub fn update_policy(
             policy.name
         ));
     }
+
     Ok(warnings)
 }
 
@@ -152,6 +161,7 @@ fn check_nesting(state: &State, policy: &StackPolicy, new: &Bind) -> Result<(), 
             }
         }
     }
+
     Ok(())
 }
 
@@ -181,6 +191,7 @@ fn warn_of_grant(state: &State, stack: &str, grant: &Grant) -> Option<String> {
         }
         _ => return None,
     };
+
     Some(format!("with {grant}, a deployer of stack {stack} {effect}"))
 }
 
@@ -196,6 +207,7 @@ pub fn describe_update(update: &StackPolicyUpdate) -> String {
         add_constraints,
         remove_constraints,
     } = update;
+
     let mut limits: Vec<_> = quota
         .iter()
         .map(|(resource, limit)| format!("--{resource} {}", format_amount(*resource, *limit)))
@@ -205,15 +217,16 @@ pub fn describe_update(update: &StackPolicyUpdate) -> String {
         (QuotaResource::Cpu, default_limits.nano_cpus),
         (QuotaResource::Memory, default_limits.memory_bytes),
     ] {
-        limits.extend(
-            limit.map(|limit| format!("--default-{resource} {}", format_amount(resource, limit))),
-        );
+        if let Some(limit) = limit {
+            limits.push(format!("--default-{resource} {}", format_amount(resource, limit)));
+        }
     }
     limits.extend(default_limits.pids.map(|pids| format!("--default-pids {pids}")));
     limits.extend(add_constraints.iter().map(|text| format!("--constraint-add {text}")));
     limits.extend(remove_constraints.iter().map(|text| format!("--constraint-rm {text}")));
-    let [grant, revoke] =
-        [grant, revoke].map(|grants| grants.0.iter().map(Grant::to_string).collect());
+
+    let grant = Vec::from_iter(grant.0.iter().map(Grant::to_string));
+    let revoke = Vec::from_iter(revoke.0.iter().map(Grant::to_string));
     let commands = [("grant", grant), ("revoke", revoke), ("quota", limits)]
         .into_iter()
         .filter(|(_, flags)| !flags.is_empty());

@@ -33,15 +33,18 @@ pub enum PrincipalName {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCredential {
     #[error(
-        "this port needs a client certificate or a token; an admin issues one with `swarm user create`"
+        "this port needs a client certificate or a token; an admin issues one with \
+         `swarm user create`"
     )]
     Missing,
     #[error(
-        "the credential is unknown or revoked; an admin issues one with `swarm user create` or `swarm user rotate`"
+        "the credential is unknown or revoked; an admin issues one with `swarm user create` or \
+         `swarm user rotate`"
     )]
     Unknown,
     #[error(
-        "the credential of user {user} expired at {at}; an admin issues a new one with `swarm user rotate {user}`"
+        "the credential of user {user} expired at {at}; an admin issues a new one with \
+         `swarm user rotate {user}`"
     )]
     Expired { user: String, at: Timestamp },
     #[error(
@@ -91,7 +94,7 @@ impl Principal {
     /// Returns the name that marks the writes of this client as [user data](crate::user_data).
     #[must_use]
     pub fn limited_author(&self) -> Option<String> {
-        (!self.is_cluster_admin()).then(|| self.name.to_string())
+        if self.is_cluster_admin() { None } else { Some(self.name.to_string()) }
     }
 
     /// The listener must have verified that the client is `subject`.
@@ -122,6 +125,7 @@ impl Principal {
                         at: credential.expires_at,
                     });
                 }
+
                 let rights = credential_rights(state, user, credential)?;
                 Ok(Self {
                     name: PrincipalName::User(user.name.clone()),
@@ -143,6 +147,7 @@ impl Principal {
             None => Self { name: PrincipalName::LocalBrowser, ..Self::local() },
         };
         let issuer = Self::of(state, session_issuer(session), now).ok()?;
+
         let may_issue = issuer == own
             || (issuer.rights.has(Right::Users) && issuer.rights.includes(&own.rights));
         (may_issue && now < session.expires_at).then_some(own)
@@ -156,13 +161,17 @@ impl Principal {
             task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete
         })?;
         let service = &state.service(task.service_id?)?.current.spec;
+
         let at_start = ServiceAccount::rights(&state.spec(task.spec)?.service_labels)?;
         let current = ServiceAccount::rights(&service.labels)?;
         let rights = if current.includes(&at_start) {
             at_start
+        } else if at_start.includes(&current) {
+            current
         } else {
-            Some(current).filter(|current| at_start.includes(current))?
+            return None;
         };
+
         Some(Self {
             name: PrincipalName::ServiceAccount(service.name.clone()),
             rights,
@@ -180,6 +189,7 @@ impl Principal {
         if self.rights.has(right) {
             return Ok(());
         }
+
         let role = right.role();
         let advice = match &self.name {
             PrincipalName::ServiceAccount(_) if role == UserRole::Admin => {
@@ -195,7 +205,8 @@ impl Principal {
             }
             user if self.is_limited => {
                 return Err(Denial(format!(
-                    "{self} lacks the right '{right}'; an admin issues a new credential with `swarm user rotate {user}`"
+                    "{self} lacks the right '{right}'; an admin issues a new credential with \
+                     `swarm user rotate {user}`"
                 )));
             }
             user if Right::OPTIONAL.contains(&right) => {
@@ -203,6 +214,7 @@ impl Principal {
             }
             _ => self.advise_role(role, right == Right::Cluster),
         };
+
         Err(Denial(format!("{self} lacks the right '{right}'; an admin grants it with {advice}")))
     }
 
@@ -213,6 +225,7 @@ impl Principal {
             self.name,
             if adds_cluster { " --cluster" } else { "" }
         );
+
         let is_root = role == UserRole::Admin && (adds_cluster || self.rights.cluster);
         if is_root { format!("{command}, but {CLUSTER_ADMIN_WARNING}") } else { command }
     }
@@ -227,6 +240,7 @@ pub fn credential_rights(
     if credential.suspended {
         return Err(InvalidCredential::Suspended(user.name.clone()));
     }
+
     credential.origin.issuers.iter().try_fold(user.rights.clone(), |rights, issuer| {
         let issuing_user = state.access().user(issuer.id).map(|issuer| &issuer.api);
         if issuing_user
@@ -234,10 +248,13 @@ pub fn credential_rights(
         {
             return Err(InvalidCredential::Suspended(issuer.name.clone()));
         }
-        let limit = issuing_user.map(|issuer| &issuer.rights);
-        let shared = limit.and_then(|limit| {
-            if limit.includes(&rights) { Some(rights) } else { rights.intersect(limit) }
-        });
+
+        let shared = match issuing_user.map(|issuer| &issuer.rights) {
+            Some(limit) if limit.includes(&rights) => Some(rights),
+            Some(limit) => rights.intersect(limit),
+            // The issuer was removed.
+            None => None,
+        };
         shared.ok_or_else(|| InvalidCredential::Issuer {
             user: user.name.clone(),
             issuer: issuer.name.clone(),

@@ -58,18 +58,16 @@ pub fn check_quota(
         limits.extend(CEILINGS);
     }
     limits.extend(&policy.quota);
+
     let mut grown = BTreeMap::new();
     let mut steps = Vec::new();
     let sidecars = scaled_sidecars(state, written);
-    for new in written
-        .iter()
-        .copied()
-        .filter(|object| !sidecars.contains_key(&object.key()))
-        .chain(sidecars.values())
-    {
+    let unscaled = written.iter().copied().filter(|object| !sidecars.contains_key(&object.key()));
+    for new in unscaled.chain(sidecars.values()) {
         let old = replaced_object(state, new);
         // Old tasks earn no credit here, or each stalled update could take more than the last.
         let before = sum_amounts(old.iter().map(|old| held_usage(state, Some(policy), old)));
+
         let mut amounts = object_usage(state, Some(policy), new);
         if let Some(spec) = new.as_service().and_then(|new| autoscaled_rollback_target(state, new))
         {
@@ -77,45 +75,46 @@ pub fn check_quota(
         }
         amounts
             .retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
-        if let Some((old, new)) = old.as_ref().and_then(Object::as_service).zip(new.as_service()) {
+
+        if let Some(old) = old.as_ref().and_then(Object::as_service)
+            && let Some(new) = new.as_service()
+        {
             let growth = growth_beside_old_tasks(state, policy, old, new)
                 .filter(|(resource, amount)| *amount > before[resource]);
             raise_amounts(&mut amounts, growth.collect());
         }
-        steps.push(
-            amounts
-                .iter()
-                .map(|(resource, amount)| (*resource, amount - before[resource]))
-                .collect(),
-        );
+
+        let step = amounts.iter().map(|(resource, amount)| (*resource, amount - before[resource]));
+        steps.push(step.collect());
         grown.insert(new.key(), amounts);
     }
+
     let mut steps = sum_amounts(steps.into_iter());
     steps.retain(|_, step| *step > 0);
     if steps.is_empty() {
         return Ok(false);
     }
+
     let mut usage: BTreeMap<_, _> = others
         .stack_objects(stack)
         .map(|other| (other.key(), stored_usage(others, Some(policy), &other)))
         .collect();
     grown.into_iter().for_each(|(key, amounts)| usage.entry(key).or_default().extend(amounts));
-    let totals = sum_amounts(usage.into_values())
-        .into_iter()
-        .filter(|(resource, _)| steps.contains_key(resource));
-    let describe = |(resource, total)| {
-        let [limit, total] =
-            [limits[&resource], total].map(|amount| format_amount(resource, amount));
-        (
-            format!("{resource} {limit}, and this change needs {total}"),
-            format!(" --{resource} {total}"),
-        )
-    };
-    let (excesses, flags): (Vec<_>, String) =
-        totals.filter(|(resource, total)| *total > limits[resource]).map(describe).unzip();
+
+    let mut excesses = Vec::new();
+    let mut flags = String::new();
+    for (resource, total) in sum_amounts(usage.into_values()) {
+        if steps.contains_key(&resource) && total > limits[&resource] {
+            let limit = format_amount(resource, limits[&resource]);
+            let total = format_amount(resource, total);
+            excesses.push(format!("{resource} {limit}, and this change needs {total}"));
+            flags.push_str(&format!(" --{resource} {total}"));
+        }
+    }
     if !excesses.is_empty() {
         return Err(refuse(stack, &excesses.join("; it allows "), &flags));
     }
+
     // A ceiling need not be exact, so steps of up to one percent do not wait for each other.
     Ok(steps.iter().any(|(resource, step)| {
         policy.quota.contains_key(resource) || *step > limits[resource] / 100
@@ -130,6 +129,7 @@ fn scaled_sidecars(state: &State, written: &[&Object]) -> BTreeMap<Key, Object> 
         services()
             .filter_map(|service| Some((primary_name(&service.current.spec.labels)?, service))),
     );
+
     let mut scaled = BTreeMap::new();
     for primary in services() {
         let new = new
@@ -144,6 +144,7 @@ fn scaled_sidecars(state: &State, written: &[&Object]) -> BTreeMap<Key, Object> 
             scaled.insert(Key::Service(sidecar.id), Object::Service(sidecar));
         }
     }
+
     scaled
 }
 
@@ -161,6 +162,7 @@ fn growth_beside_old_tasks(
 ) -> impl Iterator<Item = (QuotaResource, u64)> {
     let declared = service_usage(state, Some(policy), old);
     let running = running_usage(state, policy, old);
+
     running_usage(state, policy, new).into_iter().filter(move |(resource, amount)| {
         declared[resource] < running[resource] && running[resource] < *amount
     })
@@ -172,21 +174,28 @@ fn check_counts(state: &State, policy: &StackPolicy, written: &[&Object]) -> Res
         .quota
         .get(&QuotaResource::Replicas)
         .map_or(COUNT_CEILING, |replicas| COUNT_CEILING.max(*replicas));
+
     let completions = |object: &Object| {
         Some(job_size(object.as_service()?.current.spec.mode.replicated_job.as_ref()?).1)
     };
+
     let created = written
         .iter()
         .filter(|new| new.stack().is_some() && replaced_object(state, new).is_none())
         .count();
-    let objects =
-        (created > 0).then(|| (state.stack_objects(&policy.name).count() + created) as u64);
+    let objects = if created > 0 {
+        Some((state.stack_objects(&policy.name).count() + created) as u64)
+    } else {
+        None
+    };
+
     let raised = |new: &&Object| {
         completions(new).filter(|total| {
             Some(*total) > replaced_object(state, new).as_ref().and_then(completions)
         })
     };
     let more_completions = written.iter().filter_map(raised).max();
+
     for (count, noun) in [
         (objects, "services, networks, secrets and configs"),
         (more_completions, "completions of a job"),
@@ -199,6 +208,7 @@ fn check_counts(state: &State, policy: &StackPolicy, written: &[&Object]) -> Res
             ));
         }
     }
+
     Ok(())
 }
 
@@ -220,25 +230,30 @@ fn check_affinity_names(
             .max()
             .filter(|names| *names > 0)
     };
+
     if written.iter().all(|new| count(new) <= replaced_object(state, new).as_ref().and_then(count))
     {
         return Ok(());
     }
+
     let mut counts: BTreeMap<_, _> =
         others.stack_objects(stack).map(|other| (other.key(), count(&other))).collect();
     counts.extend(written.iter().map(|new| (new.key(), count(new))));
     if counts.into_values().flatten().sum::<usize>() <= AFFINITY_NAMES_CEILING {
         return Ok(());
     }
+
     Err(Denial(format!(
-        "the swarm.placement labels of stack {stack} may have {AFFINITY_NAMES_CEILING} names in all; only an admin of the cluster may add more"
+        "the swarm.placement labels of stack {stack} may have {AFFINITY_NAMES_CEILING} names in \
+         all; only an admin of the cluster may add more"
     )))
 }
 
 fn refuse(stack: &str, allowed: &str, flags: &str) -> Denial {
     Denial(match is_stack_name(stack) {
         true => format!(
-            "the quota of stack {stack} allows {allowed}; an admin raises it with `swarm stack quota {stack}{flags}`"
+            "the quota of stack {stack} allows {allowed}; an admin raises it with \
+             `swarm stack quota {stack}{flags}`"
         ),
         false => format!(
             "the built-in quota allows {allowed}; only an admin of the cluster may exceed it"
@@ -248,7 +263,9 @@ fn refuse(stack: &str, allowed: &str, flags: &str) -> Denial {
 
 fn stored_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> Amounts {
     let mut usage = held_usage(state, policy, stored);
-    if let Some((service, policy)) = stored.as_service().zip(policy) {
+    if let Some(service) = stored.as_service()
+        && let Some(policy) = policy
+    {
         raise_amounts(&mut usage, running_usage(state, policy, service));
     }
     usage
@@ -283,14 +300,9 @@ fn held_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> A
     if let Some(service) = stored.as_service()
         && let Some(spec) = rollback_target(state, service)
     {
-        raise_amounts(
-            &mut usage,
-            spec_usage(
-                state,
-                policy,
-                autoscaled_rollback_target(state, service).as_ref().unwrap_or(spec),
-            ),
-        );
+        let autoscaled = autoscaled_rollback_target(state, service);
+        let target = autoscaled.as_ref().unwrap_or(spec);
+        raise_amounts(&mut usage, spec_usage(state, policy, target));
     }
     usage
 }
@@ -302,6 +314,7 @@ fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amou
     let total = |resource| {
         let replicas = count_tasks(state, spec).saturating_add(extra_run_tasks(state, service));
         let current = task_usage(Some(policy), &spec.task_template, resource);
+
         let live = state.tasks_of_service(service.id).filter(|task| {
             task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal()
         });
@@ -312,11 +325,13 @@ fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amou
             .map(|old| task_usage(Some(policy), &old.template, resource).saturating_sub(current))
             .collect();
         excesses.sort_unstable();
+
         let largest =
             excesses.into_iter().rev().take(usize::try_from(replicas).unwrap_or(usize::MAX));
         let tasks = replicas.saturating_add(held_canaries(state, service));
         (resource, largest.fold(current.saturating_mul(tasks), u64::saturating_add))
     };
+
     [QuotaResource::Cpu, QuotaResource::Memory]
         .into_iter()
         .filter(|resource| policy.quota.contains_key(resource))
@@ -328,7 +343,11 @@ fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amou
 /// resources until then.
 pub(crate) fn rollback_target<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
     let action = service.current.spec.update_config.as_ref()?.failure_action?;
-    let previous = service.previous.as_ref().filter(|_| action == FailureAction::Rollback)?;
+    if action != FailureAction::Rollback {
+        return None;
+    }
+    let previous = service.previous.as_ref()?;
+
     let mut tasks = state
         .tasks_of_service(service.id)
         .filter(|task| !task.replaced && task.desired_state <= TaskState::Shutdown);
@@ -349,11 +368,15 @@ pub(crate) fn rollback_target<'a>(state: &State, service: &'a Service) -> Option
 fn autoscaled_rollback_target(state: &State, service: &Service) -> Option<ServiceSpec> {
     let previous = &service.previous.as_ref()?.spec;
     let count = restored_count(previous, service)?;
+
     let starts_update = state.service(service.id)?.current.template != service.current.template
         && service.current.spec.update_config.as_ref()?.failure_action
             == Some(FailureAction::Rollback);
-    let mut spec = (starts_update || rollback_target(state, service).is_some())
-        .then(|| ServiceSpec::clone(previous))?;
+    if !starts_update && rollback_target(state, service).is_none() {
+        return None;
+    }
+
+    let mut spec = ServiceSpec::clone(previous);
     spec.mode.replicated.as_mut()?.replicas = Some(count);
     Some(spec)
 }
@@ -376,9 +399,10 @@ fn object_usage(state: &State, policy: Option<&StackPolicy>, object: &Object) ->
 /// rollback needs more.
 fn service_usage(state: &State, policy: Option<&StackPolicy>, service: &Service) -> Amounts {
     let mut usage = Amounts::new();
-    service
-        .active_specs()
-        .for_each(|stored| raise_amounts(&mut usage, spec_usage(state, policy, &stored.spec)));
+    for stored in service.active_specs() {
+        raise_amounts(&mut usage, spec_usage(state, policy, &stored.spec));
+    }
+
     sum_amounts([usage, extra_usage(state, policy, service)].into_iter())
 }
 
@@ -388,15 +412,16 @@ fn extra_run_tasks(state: &State, service: &Service) -> u64 {
     if service.schedule.is_none() {
         return 0;
     }
+
     let spec = &service.current.spec;
     let of_run = count_tasks(state, spec);
     let open = state.task_counts(service.id).filter(|(class, _)| {
         class.desired <= TaskState::Complete && class.observed != TaskState::Complete
     });
-    of_run
-        .saturating_mul(SchedulePolicy::of(spec).runs_max())
-        .max(open.map(|(_, count)| count).sum())
-        - of_run
+    let open_tasks: u64 = open.map(|(_, count)| count).sum();
+    let of_all_runs = of_run.saturating_mul(SchedulePolicy::of(spec).runs_max());
+
+    of_all_runs.max(open_tasks) - of_run
 }
 
 /// After a promotion only the remaining tasks count. The update status must not decide: each write
@@ -406,6 +431,7 @@ fn held_canaries(state: &State, service: &Service) -> u64 {
     if service.canary.is_some() {
         return canary_count(service);
     }
+
     let count_max =
         usize::try_from(CanaryPolicy::of(&service.current.spec).count).unwrap_or(usize::MAX);
     let tasks = state
@@ -422,6 +448,7 @@ fn extra_usage(state: &State, policy: Option<&StackPolicy>, service: &Service) -
             task_usage(policy, &service.current.spec.task_template, resource).saturating_mul(tasks),
         )
     };
+
     Amounts::from([
         (QuotaResource::Replicas, tasks),
         total(QuotaResource::Cpu),
@@ -435,11 +462,13 @@ fn task_usage(policy: Option<&StackPolicy>, template: &TaskSpec, resource: Quota
     let resources = template.resources.clone().unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
     let reserved = resources.reservations.unwrap_or_default();
+
     let (limit, reservation, default) = if resource == QuotaResource::Cpu {
         (limits.nano_cpus, reserved.nano_cpus, policy.and_then(default_cpus))
     } else {
         (limits.memory_bytes, reserved.memory_bytes, policy.and_then(default_memory))
     };
+
     let limit = if limit == 0 { default.unwrap_or_default() } else { limit.unsigned_abs() };
     limit.max(reservation.unsigned_abs())
 }
@@ -449,6 +478,7 @@ fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -
     let total = |resource| {
         (resource, task_usage(policy, &spec.task_template, resource).saturating_mul(tasks))
     };
+
     Amounts::from([
         (QuotaResource::Replicas, tasks),
         total(QuotaResource::Cpu),
@@ -463,6 +493,7 @@ fn count_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     if let Some(primary) = state.primary_of(spec) {
         return held_replicas(state, primary);
     }
+
     if let Some(replicated) = &spec.mode.replicated {
         replicated.replicas.unwrap_or(1)
     } else if let Some((concurrent, total)) = spec.mode.replicated_job.as_ref().map(job_size) {
@@ -497,10 +528,10 @@ pub(crate) fn format_amount(resource: QuotaResource, amount: u64) -> String {
             let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")]
                 .into_iter()
                 .find(|(bits, _)| amount > 0 && amount.trailing_zeros() >= *bits);
-            unit.map_or_else(
-                || amount.to_string(),
-                |(bits, unit)| format!("{}{unit}", amount >> bits),
-            )
+            match unit {
+                Some((bits, unit)) => format!("{}{unit}", amount >> bits),
+                None => amount.to_string(),
+            }
         }
     }
 }

@@ -58,15 +58,17 @@ pub fn login_for_lookup<'a>(
 ) -> Option<&'a Arc<RegistryLogin>> {
     let View { state, principal } = view;
     state.access().registry_logins().find(|login| login.registry == image.domain)?;
+
     let choose = |stack: Option<&str>| {
-        principal
-            .rights
-            .covers(stack)
-            .then(|| choose_login(state, stack, image, !principal.is_cluster_admin()))?
+        if !principal.rights.covers(stack) {
+            return None;
+        }
+        choose_login(state, stack, image, !principal.is_cluster_admin())
     };
     if stack.is_some() {
         return choose(stack);
     }
+
     let has_repository = |spec: &&ServiceSpec| {
         image_of(&spec.task_template)
             .is_some_and(|own| own.domain == image.domain && own.path == image.path)
@@ -79,6 +81,7 @@ pub fn login_for_lookup<'a>(
         .map(|spec| stack_of(&spec.labels));
     let of_logins = state.access().registry_logins().map(|login| login.stack.as_deref());
     let of_client = principal.rights.stacks.iter().map(|stack| Some(stack.as_str()));
+
     // A deployer must not choose the credentials for the look-ups of other stacks.
     let is_tenant = |stack: &str| {
         principal.rights.cluster
@@ -113,8 +116,13 @@ fn choose_login<'a>(
     let needs_grant = needs_grant || policy.is_some_and(|policy| policy.restricted);
     let may_use_cluster_login =
         !needs_grant || policy.is_some_and(|policy| grants_repository(&policy.grants, image));
+
     let own = stack.and_then(|stack| access.registry_login(&image.domain, Some(stack)));
-    own.or_else(|| access.registry_login(&image.domain, None).filter(|_| may_use_cluster_login))
+    match own {
+        Some(login) => Some(login),
+        None if may_use_cluster_login => access.registry_login(&image.domain, None),
+        None => None,
+    }
 }
 
 fn image_of(task: &TaskSpec) -> Option<ImageReference> {

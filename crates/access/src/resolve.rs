@@ -20,6 +20,7 @@ pub fn service<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Service>, Reso
     // Uniqueness ignores case, but lookup does not.
     let named = || state.service_named(input).filter(|s| s.current.spec.name == input);
     let is_shown = |object: &&Arc<_>| view.shows_service(object);
+
     match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(service) => Ok(service),
         None => single_match(
@@ -36,6 +37,7 @@ pub fn node<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Node>, ResolveErr
     if let Some(node) = NodeId::parse(input).ok().and_then(|id| state.node(id)) {
         return Ok(node);
     }
+
     let mut named = state.nodes().filter(|n| n.api.description.hostname == input).peekable();
     match named.peek() {
         Some(_) => single_match("node", input, named),
@@ -56,6 +58,7 @@ pub fn task<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Task>, ResolveErr
         state.task(id).filter(|t| state.spec(t.spec).is_some_and(|spec| t.full_name(spec) == input))
     };
     let is_shown = |object: &&Arc<_>| view.shows_task(object);
+
     match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(task) => Ok(task),
         None => single_match(
@@ -71,6 +74,7 @@ pub fn network<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Network>, Reso
     let exact = NetworkId::parse(input).ok().and_then(|id| state.live_network(id));
     let named = || state.network_named(input).filter(|n| n.spec.name == input);
     let is_shown = |object: &&Arc<_>| view.shows_network(object);
+
     match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(network) => Ok(network),
         None => single_match(
@@ -86,6 +90,7 @@ pub fn user<'a>(view: &'a View, input: &str) -> Result<&'a Arc<User>, ResolveErr
     let users = view.state.access();
     let candidates =
         input.parse().ok().and_then(|id| users.user(id)).into_iter().chain(users.user_named(input));
+
     single_match(
         "user",
         input,
@@ -100,6 +105,7 @@ pub fn single_match<'a, T>(
 ) -> Result<&'a Arc<T>, ResolveError> {
     let input = || input.to_owned();
     let first = found.next().ok_or_else(|| ResolveError::NotFound { kind, input: input() })?;
+
     match found.count() {
         0 => Ok(first),
         more => Err(ResolveError::Ambiguous { kind, input: input(), found: more + 1 }),

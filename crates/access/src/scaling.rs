@@ -18,8 +18,10 @@ pub fn scaled_spec(
     if stored.labels != requested.labels {
         return None;
     }
+
     let mut scaled = ServiceSpec { mode: requested.mode.clone(), ..stored.clone() };
     scaled.task_template.force_update = requested.task_template.force_update;
+
     let mut shown = scaled.clone();
     view.redact(&mut shown.task_template);
     (shown == *requested || canonical_spec(&shown) == canonical_spec(requested)).then_some(scaled)

@@ -64,6 +64,7 @@ impl View {
         if self.principal.rights.cluster {
             return self.state.services().collect();
         }
+
         let objects =
             self.principal.rights.stacks.iter().flat_map(|stack| self.state.stack_objects(stack));
         let mut services: Vec<_> = objects
@@ -116,6 +117,7 @@ impl View {
         if self.principal.rights.has(Right::Env) {
             return;
         }
+
         let mut drivers = Vec::from_iter(&mut template.log_driver);
         if let Some(container) = &mut template.container_spec {
             for variable in &mut container.env {
@@ -130,6 +132,7 @@ impl View {
                     .filter_map(|mount| mount.volume_options.as_mut()?.driver_config.as_mut()),
             );
         }
+
         drivers
             .into_iter()
             .flat_map(|driver| driver.options.values_mut())
@@ -139,9 +142,11 @@ impl View {
     /// Hides what the error quotes, and the output of a health check, which is as private as a log.
     pub fn redact_status(&self, status: &mut TaskStatus) {
         self.redact_error(&mut status.err);
-        if let Some(cause) = status.cause.as_mut().filter(|cause| {
-            !cause.health_output.is_empty() && !self.principal.rights.has(Right::Logs)
-        }) {
+
+        if let Some(cause) = &mut status.cause
+            && !cause.health_output.is_empty()
+            && !self.principal.rights.has(Right::Logs)
+        {
             REDACTED.clone_into(&mut cause.health_output);
         }
     }
@@ -153,11 +158,12 @@ impl View {
         let quotes =
             QUOTING_ERRORS.iter().filter(|(_, right)| !rights.has(*right)).map(|(words, _)| *words);
         let holder = (!rights.cluster).then_some("is already in use by service");
-        if let Some(end) =
-            quotes.chain(holder).filter_map(|words| Some(error.find(words)? + words.len())).min()
-        {
+        let ends = quotes.chain(holder).filter_map(|words| Some(error.find(words)? + words.len()));
+        let first_end = ends.min();
+        if let Some(end) = first_end {
             error.replace_range(end.., &format!(" {REDACTED}"));
         }
+
         if let Some(start) = error.find(RESTORE_FAILURE) {
             let cause = self.redact_backup_target(error.split_off(start));
             error.push_str(&cause);
@@ -170,15 +176,19 @@ impl View {
         let Some(target) = self.state.backups().settings().map(|settings| &settings.target) else {
             return error;
         };
+
         if !self.principal.rights.cluster {
             let address = match target.location() {
                 Ok(BackupLocation::Directory(path)) => path,
                 _ => "://",
             };
             if error.contains(address) {
-                return "the target of the backups has a fault, which an admin of the cluster can read".to_owned();
+                return "the target of the backups has a fault, which an admin of the cluster \
+                        can read"
+                    .to_owned();
             }
         }
+
         // The error of an S3 service may repeat the headers of the request.
         [&target.session_token, &target.access_key_id]
             .into_iter()
@@ -199,6 +209,7 @@ impl View {
         if self.principal.rights.cluster {
             return Cow::Borrowed(node);
         }
+
         let NodeDescription { hostname, platform, .. } = &node.description;
         Cow::Owned(Node {
             id: node.id,

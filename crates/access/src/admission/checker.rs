@@ -55,11 +55,13 @@ impl StackFile {
             networks.iter().map(|spec| (GrantKind::Network, spec.name.clone())).collect();
         names.extend(secrets.iter().map(|spec| (GrantKind::Secret, spec.name.clone())));
         names.extend(configs.iter().map(|spec| (GrantKind::Config, spec.name.clone())));
+
         let stored: Vec<_> = state.stack_objects(stack).collect();
         let specs = stored
             .iter()
             .filter_map(|object| Some(&*object.as_service()?.current.spec))
             .chain(services);
+
         Self {
             names,
             routing_objects: specs.flat_map(|spec| defined_objects(&spec.labels)).collect(),
@@ -86,23 +88,25 @@ impl Checker<'_> {
         message: impl AsRef<str>,
         grant: Option<Grant>,
     ) {
-        if matches!(self.origin, Origin::Stored(lowest) if risk < lowest)
-            || self.violations.len() == VIOLATIONS_MAX
-        {
+        let is_ignored = matches!(self.origin, Origin::Stored(lowest) if risk < lowest);
+        if is_ignored || self.violations.len() == VIOLATIONS_MAX {
             return;
         }
+
         let mut message: String = message
             .as_ref()
             .chars()
             .take(MESSAGE_CHARS_MAX)
             .map(|c| if c.is_control() { ' ' } else { c })
             .collect();
+
         let grant =
             grant.filter(|grant| grant.kind != GrantKind::Label || !grant.value.ends_with('*'));
         let grant = grant.and_then(|grant| normalize_grant(&grant).ok());
         if grant.as_ref().is_some_and(equals_root) {
             message.push_str(" (its grant equals root on the hosts)");
         }
+
         let violation = Violation {
             object: self.object.chars().take(MESSAGE_CHARS_MAX).collect(),
             field: field.to_owned(),
@@ -149,11 +153,13 @@ impl Checker<'_> {
         labels: Option<&Labels>,
     ) {
         let stack = self.policy.name.as_str();
-        let is_declared = matches!(self.origin, Origin::File(file) if file.names.contains(&(kind, name.to_owned())));
-        if !is_declared
-            && labels.and_then(stack_of) != Some(stack)
-            && !self.policy.grants.has(kind, name)
-        {
+        let is_declared = match self.origin {
+            Origin::File(file) => file.names.contains(&(kind, name.to_owned())),
+            Origin::Request | Origin::Stored(_) => false,
+        };
+        let is_own = labels.and_then(stack_of) == Some(stack);
+
+        if !is_declared && !is_own && !self.policy.grants.has(kind, name) {
             self.report(
                 Risk::OtherStacks,
                 field,
@@ -209,6 +215,7 @@ impl Checker<'_> {
                 && action.matches('"').count().is_multiple_of(2)
                 && (start.starts_with('.') || start.starts_with("index "))
         };
+
         // `--compose` writes literal braces in this form. It only shortens the text, and an action
         // around it counts as unclosed.
         let pieces = text.split(r#"{{"{{"}}"#);

@@ -17,18 +17,14 @@ const DEFAULT_PIDS: u64 = 4096;
 
 /// Returns the default that applies to every writer: an admin has set it, or a quota needs it.
 pub(crate) fn default_cpus(policy: &StackPolicy) -> Option<u64> {
-    policy
-        .default_limits
-        .nano_cpus
-        .or(policy.quota.contains_key(&QuotaResource::Cpu).then_some(DEFAULT_NANO_CPUS))
+    let has_quota = policy.quota.contains_key(&QuotaResource::Cpu);
+    policy.default_limits.nano_cpus.or(has_quota.then_some(DEFAULT_NANO_CPUS))
 }
 
 /// See [`default_cpus`].
 pub(crate) fn default_memory(policy: &StackPolicy) -> Option<u64> {
-    policy
-        .default_limits
-        .memory_bytes
-        .or(policy.quota.contains_key(&QuotaResource::Memory).then_some(DEFAULT_MEMORY_BYTES))
+    let has_quota = policy.quota.contains_key(&QuotaResource::Memory);
+    policy.default_limits.memory_bytes.or(has_quota.then_some(DEFAULT_MEMORY_BYTES))
 }
 
 /// Adds only the limits that the stack's quota needs, and the defaults that an admin has set.
@@ -51,16 +47,17 @@ pub(super) fn complete(state: &State, policy: &StackPolicy, template: &mut TaskS
         pids: Some(DEFAULT_PIDS),
     };
     let memory_bytes = insert_limits(template, built_in);
+
     let mounts = template.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
-    for options in mounts
-        .filter(|mount| mount.kind == MountType::Tmpfs)
-        .map(|mount| mount.tmpfs_options.get_or_insert_default())
-    {
+    for mount in mounts.filter(|mount| mount.kind == MountType::Tmpfs) {
+        let options = mount.tmpfs_options.get_or_insert_default();
         if options.size_bytes == 0 {
             options.size_bytes = memory_bytes;
         }
     }
+
     complete_log_driver(state, &mut template.log_driver);
+
     let constraints = &mut template.placement.get_or_insert_default().constraints;
     for required in required_constraints(policy) {
         if !constraints.iter().any(|constraint| constraint == required) {
@@ -90,6 +87,7 @@ pub(crate) fn missing_constraints<'a>(
             .flat_map(|placement| &placement.constraints)
             .map(|text| normalize(text)),
     );
+
     required_constraints(policy).filter(|required| !own.contains(&normalize(required))).collect()
 }
 
@@ -98,14 +96,18 @@ fn insert_limits(template: &mut TaskSpec, defaults: DefaultLimits) -> i64 {
     let resources = template.resources.get_or_insert_default();
     let reserved = resources.reservations.clone().unwrap_or_default();
     let limits = resources.limits.get_or_insert_default();
+
     for (limit, default, reservation) in [
         (&mut limits.nano_cpus, defaults.nano_cpus, reserved.nano_cpus),
         (&mut limits.memory_bytes, defaults.memory_bytes, reserved.memory_bytes),
         (&mut limits.pids, defaults.pids, 0),
     ] {
-        if let (0, Some(default)) = (*limit, default) {
+        if *limit == 0
+            && let Some(default) = default
+        {
             *limit = i64::try_from(default).unwrap_or(i64::MAX).max(reservation);
         }
     }
+
     limits.memory_bytes
 }

@@ -17,6 +17,7 @@ pub fn stack_host_access(View { state, principal }: &View, stack: &str) -> Stack
     let is_granted = |option: &HostOption| {
         policy.is_some_and(|policy| policy.grants.has(GrantKind::HostOption, option.as_str()))
     };
+
     let options = HostOption::ALL
         .iter()
         .copied()

@@ -38,6 +38,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             ("Labels", Risk::OtherStacks)
         }
     };
+
     let policy = checker.policy;
     let routes = RouteAdmission {
         policy,
@@ -48,15 +49,16 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             None
         },
     };
+
     for (name, value) in labels {
         // As in `traefik.http.routers.NAME.rule`.
-        if let Some(object) = name
-            .split('.')
-            .nth(3)
-            .filter(|_| routes.shares_names && name.to_ascii_lowercase().starts_with("traefik."))
+        if let Some(object) = name.split('.').nth(3)
+            && routes.shares_names
+            && name.to_ascii_lowercase().starts_with("traefik.")
         {
             checker.check_alias(field, object);
         }
+
         match (name.as_str(), owner) {
             (BUILT_LABEL | COMPOSE_LABEL, LabelOwner::Service) => {}
             // `--compose` sets it, and needs this release anyway.
@@ -162,6 +164,7 @@ fn check_retention(checker: &mut Checker<'_>, value: &str) {
 /// A malformed value gives no rights, and the API rejects it.
 pub(super) fn check_service_account(checker: &mut Checker<'_>, value: &str) {
     let Some(account) = ServiceAccount::parse(value) else { return };
+
     let free = ServiceAccount { role: UserRole::Viewer, cluster: false };
     let mut allowed = checker
         .policy
@@ -169,8 +172,10 @@ pub(super) fn check_service_account(checker: &mut Checker<'_>, value: &str) {
         .values(GrantKind::Api)
         .filter_map(ServiceAccount::parse)
         .chain([free]);
-    if !allowed.any(|allowed| allowed.role >= account.role && (allowed.cluster || !account.cluster))
-    {
+    let is_granted = allowed
+        .any(|allowed| allowed.role >= account.role && (allowed.cluster || !account.cluster));
+
+    if !is_granted {
         let grant = Grant::new(GrantKind::Api, account.to_string());
         checker.report(
             Risk::OtherStacks,

@@ -31,6 +31,7 @@ pub(super) fn complete_log_driver(state: &State, driver: &mut Option<Driver>) {
     if driver.is_none() && of_cluster.is_some_and(|default| !default.name.is_empty()) {
         return;
     }
+
     let Driver { name, options } = driver.get_or_insert_default();
     if name.is_empty() {
         FILE_DRIVERS[0].clone_into(name);
@@ -43,7 +44,10 @@ pub(super) fn complete_log_driver(state: &State, driver: &mut Option<Driver>) {
 }
 
 pub(super) fn check_log_driver(checker: &mut Checker<'_>, Driver { name, options }: &Driver) {
-    options.get("tag").into_iter().for_each(|tag| checker.check_go_template(tag));
+    if let Some(tag) = options.get("tag") {
+        checker.check_go_template(tag);
+    }
+
     if FILE_DRIVERS.contains(&name.as_str()) {
         let files = options
             .get("max-file")

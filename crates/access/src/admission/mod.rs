@@ -57,6 +57,7 @@ impl<'a> Admission<'a> {
         if principal.is_cluster_admin() {
             return Ok(None);
         }
+
         let reason = match (stack_of(labels), &principal.name) {
             (stack, _) if stored.is_some_and(|stored| stack_of(stored) != stack) => {
                 format!("only an admin of the cluster may change the label {STACK_LABEL}")
@@ -64,7 +65,8 @@ impl<'a> Admission<'a> {
             (None, _) => {
                 let stack = principal.rights.stacks.first().map_or("STACK", String::as_str);
                 format!(
-                    "{principal} may deploy only to a stack; use the label {STACK_LABEL}={stack} and a name that starts with {stack}_"
+                    "{principal} may deploy only to a stack; use the label {STACK_LABEL}={stack} \
+                     and a name that starts with {stack}_"
                 )
             }
             (Some(stack), _) if !is_deployable(stack) => STACK_NAME_RULE.to_owned(),
@@ -73,7 +75,8 @@ impl<'a> Admission<'a> {
             }
             (Some(stack), PrincipalName::User(user)) => {
                 format!(
-                    "{principal} has no rights for stack {stack}; an admin grants them with `swarm user update {user} --stack-add {stack}`"
+                    "{principal} has no rights for stack {stack}; an admin grants them with \
+                     `swarm user update {user} --stack-add {stack}`"
                 )
             }
             (Some(stack), _) => format!("{principal} has no rights for stack {stack}"),
@@ -91,6 +94,7 @@ impl<'a> Admission<'a> {
             MountType::Volume
         };
         let mount = Mount { kind, source: source.to_owned(), read_only: true, ..Mount::default() };
+
         self.list(String::new(), Origin::Request, |checker| mounts::check_mount(checker, &mount))
             .is_empty()
     }
@@ -118,11 +122,10 @@ impl<'a> Admission<'a> {
     /// Whether a stored spec reaches a host or another stack beyond the current grants.
     #[must_use]
     pub fn is_privileged(&self, spec: &ServiceSpec) -> bool {
-        !self
-            .list(String::new(), Origin::Stored(Risk::OtherStacks), |checker| {
-                service::check_service(checker, spec)
-            })
-            .is_empty()
+        let violations = self.list(String::new(), Origin::Stored(Risk::OtherStacks), |checker| {
+            service::check_service(checker, spec)
+        });
+        !violations.is_empty()
     }
 
     /// Lists what would keep a deployer from deploying a stored spec now, and the constraints that
@@ -133,11 +136,16 @@ impl<'a> Admission<'a> {
         if self.view.state.proxy().is_some() {
             spec.labels.retain(|name, _| name != ROUTE_LABEL && !name.starts_with("traefik.http."));
         }
+
         self.list(String::new(), Origin::Stored(Risk::Deployment), |checker| {
             complete_and_check(checker, &mut spec);
             for constraint in missing_constraints(&self.policy, &stored.task_template) {
-                let grant = (!self.policy.constraints.contains(constraint))
-                    .then(|| Grant::new(GrantKind::Managers, ""));
+                // A grant lifts only the constraint that keeps the tasks off the managers.
+                let grant = if self.policy.constraints.contains(constraint) {
+                    None
+                } else {
+                    Some(Grant::new(GrantKind::Managers, ""))
+                };
                 checker.report(
                     Risk::Host,
                     "Placement",
@@ -169,9 +177,9 @@ impl<'a> Admission<'a> {
 
     fn enforce(&self, object: String, check: impl FnOnce(&mut Checker<'_>)) -> Result<(), Denial> {
         let violations = self.list(object, Origin::Request, check);
-        violations.first().map_or(Ok(()), |first| {
-            Err(self.refuse(&format!("may not deploy {}", first.object), &violations))
-        })
+        let Some(first) = violations.first() else { return Ok(()) };
+
+        Err(self.refuse(&format!("may not deploy {}", first.object), &violations))
     }
 
     fn list(
@@ -199,6 +207,7 @@ impl<'a> Admission<'a> {
                 .iter()
                 .map(|violation| format!("- {}: {}", violation.field, violation.message)),
         );
+
         let grants =
             Grants(violations.iter().filter_map(|violation| violation.grant.clone()).collect());
         if !grants.0.is_empty() && is_stack_name(&self.policy.name) {
@@ -212,6 +221,7 @@ impl<'a> Admission<'a> {
                 grants.command(&self.policy.name)
             ));
         }
+
         Denial(lines.join("\n"))
     }
 }
@@ -240,6 +250,7 @@ pub fn check_stack(view: &View, stack: &str, objects: &StackCheck) -> Vec<Violat
             checker.report(Risk::OtherStacks, "Name", STACK_NAME_RULE, None)
         });
     }
+
     let StackCheck { services, networks, secrets, configs } = objects;
     let mut violations = Vec::new();
     for spec in networks {
@@ -247,20 +258,21 @@ pub fn check_stack(view: &View, stack: &str, objects: &StackCheck) -> Vec<Violat
             objects::check_network(checker, spec)
         }));
     }
-    for (kind, spec) in secrets
-        .iter()
-        .map(|spec| (GrantKind::Secret, spec))
-        .chain(configs.iter().map(|spec| (GrantKind::Config, spec)))
-    {
+
+    let secrets = secrets.iter().map(|spec| (GrantKind::Secret, spec));
+    let configs = configs.iter().map(|spec| (GrantKind::Config, spec));
+    for (kind, spec) in secrets.chain(configs) {
         violations.extend(admission.list(format!("{kind} {}", spec.name), origin, |checker| {
             objects::check_payload(checker, kind, spec, &[])
         }));
     }
+
     for spec in services {
         violations.extend(admission.list(format!("service {}", spec.name), origin, |checker| {
             complete_and_check(checker, &mut spec.clone())
         }));
     }
+
     violations
 }
 

@@ -31,14 +31,17 @@ pub(super) fn check_mount(checker: &mut Checker<'_>, mount: &Mount) {
         read_only_non_recursive,
         read_only_force_recursive: _,
     } = bind_options.clone().unwrap_or_default();
+
     checker.check_go_template(source);
     checker.check_go_template(target);
+
     match kind {
         MountType::Bind => check_bind(checker, source, !read_only || read_only_non_recursive),
         MountType::Volume if source.is_empty() || checker.names.owns(source) => {}
         MountType::Volume if source.contains("{{") => {
             let message = format!(
-                "the name of a volume must start with {}_ before any template, and not like those of another stack",
+                "the name of a volume must start with {}_ before any template, and not like those \
+                 of another stack",
                 checker.policy.name
             );
             checker.report(Risk::OtherStacks, "Mounts", message, None);
@@ -61,10 +64,12 @@ pub(super) fn check_mount(checker: &mut Checker<'_>, mount: &Mount) {
             );
         }
     }
+
     checker.check_field(
         Field::PROPAGATION,
         matches!(propagation.as_str(), "" | "private" | "rprivate"),
     );
+
     if let Some(VolumeOptions { no_copy: _, labels, subpath: _, driver_config }) = volume_options {
         check_labels(checker, LabelOwner::Volume, labels);
         labels.values().for_each(|value| checker.check_go_template(value));
@@ -84,6 +89,7 @@ fn check_bind(checker: &mut Checker<'_>, source: &str, is_writable: bool) {
             None,
         );
     };
+
     // A writable grant includes reading.
     if !checker.policy.grants.has(GrantKind::Bind, &path) {
         checker.require(

@@ -32,9 +32,11 @@ pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
     if !checker.check_size(spec) {
         return;
     }
-    checker
-        .check_name(name, checker.view.state.network_named(name).map(|stored| &stored.spec.labels));
+
+    let stored = checker.view.state.network_named(name);
+    checker.check_name(name, stored.map(|stored| &stored.spec.labels));
     check_labels(checker, LabelOwner::Network, labels);
+
     for (field, is_valid) in [
         ("Driver", matches!(driver.as_str(), "" | DRIVER_OVERLAY)),
         ("Scope", matches!(scope.as_str(), "" | SCOPE_SWARM)),
@@ -43,9 +45,12 @@ pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
         ("ConfigFrom", config_from.iter().all(is_default)),
     ] {
         if !is_valid {
-            checker.report(Risk::Host, field, "a deployer creates only plain overlay networks; an admin can create and grant others", None);
+            let message = "a deployer creates only plain overlay networks; an admin can create and \
+                           grant others";
+            checker.report(Risk::Host, field, message, None);
         }
     }
+
     if let Some(Ipam { driver, options, config }) = ipam {
         let has_default_driver =
             matches!(driver.as_str(), "" | "default") && options.iter().all(BTreeMap::is_empty);
@@ -74,6 +79,7 @@ pub(super) fn check_payload(
     if !checker.check_size(&(name, labels, &spec.templating)) {
         return;
     }
+
     let state = &checker.view.state;
     let stored = match kind {
         GrantKind::Secret => state.secret_named(name).map(|stored| &stored.spec.labels),
@@ -81,6 +87,7 @@ pub(super) fn check_payload(
     };
     checker.check_name(name, stored);
     check_labels(checker, LabelOwner::Payload, labels);
+
     if driver.is_some() {
         checker.report(Risk::OtherStacks, "Driver", "a secret must bring its own data", None);
     }

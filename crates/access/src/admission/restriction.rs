@@ -43,6 +43,7 @@ pub fn check_restriction(
     let after = with_policy(state, policy, []);
     let objects: Vec<_> = state.stack_objects(stack).collect();
     let services: Vec<_> = objects.iter().filter_map(Object::as_service).collect();
+
     let has_routes =
         services.iter().any(|service| has_routing_labels(&service.current.spec.labels));
     let mut violations =
@@ -77,6 +78,7 @@ pub fn check_restriction(
     if violations.is_empty() {
         return Ok(());
     }
+
     let mut lines =
         vec![format!("a deployer makes stack {stack} restricted, and this would stop working:")];
     lines.extend(
@@ -85,10 +87,12 @@ pub fn check_restriction(
             .map(|violation| format!("- {}: {}", violation.object, violation.message))
             .collect::<BTreeSet<_>>(),
     );
+
     let grants = Grants(violations.into_iter().filter_map(|violation| violation.grant).collect());
     if !grants.0.is_empty() {
         lines.push(format!("an admin of the cluster first runs `{}`", grants.command(stack)));
     }
+
     Err(Denial(lines.join("\n")))
 }
 
@@ -100,6 +104,7 @@ fn with_policy(
     let mut policy = policy.clone();
     policy.grants.0.extend(added);
     let changes = vec![Change::update(Object::StackPolicy(Arc::new(policy)))];
+
     let mut after = state.clone();
     // A conflict leaves the copy unchanged, and the proposal then reports it.
     after.apply(
@@ -119,14 +124,13 @@ fn check_routes(
     let policy = &*admission.policy;
     let before = (proxy.compile_routes)(&view.state);
     let find_broken = |added: Vec<Grant>| {
-        find_broken_services(
-            &before,
-            &(proxy.compile_routes)(&with_policy(&view.state, policy, added)),
-        )
+        let after = (proxy.compile_routes)(&with_policy(&view.state, policy, added));
+        find_broken_services(&before, &after)
     };
     if find_broken(Vec::new()).is_empty() {
         return Vec::new();
     }
+
     let defined =
         services.iter().flat_map(|service| defined_objects(&service.current.spec.labels)).collect();
     let routes = RouteAdmission { policy, shares_names: false, stack_objects: Some(&defined) };
@@ -151,12 +155,15 @@ fn check_routes(
             },
         ));
     }
+
+    // These routes break even with all the advised grants.
     let advised = violations.iter().filter_map(|violation| violation.grant.clone()).collect();
     for service in find_broken(advised).into_iter().filter_map(|id| view.state.service(id)) {
         let name =
             if view.shows_service(service) { &service.current.spec.name } else { HIDDEN_NAME };
-        let message =
-            "no grant keeps one of its routes; a rule of a restricted stack needs a host, and its definitions are private".to_owned();
+        let message = "no grant keeps one of its routes; a rule of a restricted stack needs a \
+                       host, and its definitions are private"
+            .to_owned();
         violations.push(Violation {
             object: format!("service {name}"),
             field: "Labels".to_owned(),
@@ -164,6 +171,7 @@ fn check_routes(
             grant: None,
         });
     }
+
     violations
 }
 
@@ -175,6 +183,7 @@ fn find_broken_services(before: &RouteSet, after: &RouteSet) -> BTreeSet<Service
             new.kind == old.kind && new.rule == old.rule && new.tls_domains == old.tls_domains
         })
     };
+
     before
         .routes
         .iter()
@@ -192,6 +201,7 @@ fn check_binds(checker: &mut Checker<'_>, after: &State, service: &Service) {
         .container_spec
         .iter()
         .flat_map(|container| &container.mounts);
+
     for source in
         mounts.filter(|mount| mount.kind == MountType::Bind).map(|mount| Path::new(&mount.source))
     {
@@ -200,9 +210,11 @@ fn check_binds(checker: &mut Checker<'_>, after: &State, service: &Service) {
             .policies()
             .filter(|policy| policy.restricted)
             .flat_map(|policy| policy.grants.values(GrantKind::Bind));
-        if granted.filter_map(Bind::parse).any(|bind| {
+        let is_replaceable = granted.filter_map(Bind::parse).any(|bind| {
             bind.is_writable && source.parent().is_some_and(|dir| dir.starts_with(&bind.path))
-        }) {
+        });
+
+        if is_replaceable {
             checker.report(
                 Risk::Deployment,
                 "Mounts",
@@ -220,7 +232,7 @@ fn check_image(checker: &mut Checker<'_>, after: &State, service: &Service) {
     else {
         return;
     };
-    let Some((name, reference)) = ImageName::parse(image).zip(ImageReference::parse(image).ok())
+    let (Some(name), Ok(reference)) = (ImageName::parse(image), ImageReference::parse(image))
     else {
         return checker.report(
             Risk::Deployment,
@@ -229,6 +241,7 @@ fn check_image(checker: &mut Checker<'_>, after: &State, service: &Service) {
             None,
         );
     };
+
     let repository = ImageReference { tag: None, digest: None, ..reference };
     let is_unconfirmed = image
         .split_once('@')

@@ -38,6 +38,7 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
     if !checker.check_size(spec) {
         return;
     }
+
     checker.check_name(
         name,
         checker.view.state.service_named(name).map(|stored| &stored.current.spec.labels),
@@ -45,11 +46,13 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
     check_labels(checker, LabelOwner::Service, labels);
     check_host_options(checker, labels);
     check_template(checker, task_template);
+
     if task_template.networks.is_empty()
         && !is_sidecar(labels)
         && !checker.policy.grants.has(GrantKind::Network, "bridge")
     {
-        let message = "a service without a network shares the engine's bridge with other stacks; add a network of the stack";
+        let message = "a service without a network shares the engine's bridge with other stacks; \
+                       add a network of the stack";
         checker.report(
             Risk::Deployment,
             "Networks",
@@ -58,6 +61,7 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
         );
     }
     networks.iter().for_each(|network| check_attachment(checker, network));
+
     let ServiceMode {
         replicated: None | Some(ReplicatedService { replicas: _ }),
         replicated_job: None | Some(ReplicatedJob { max_concurrent: _, total_completions: _ }),
@@ -67,6 +71,7 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
     if matches!((global, global_job), (Some(GlobalService {}), _) | (_, Some(GlobalJob {}))) {
         checker.require(Risk::Deployment, "Mode", GrantKind::Global, "");
     }
+
     for config in update_config.iter().chain(rollback_config) {
         let UpdateConfig {
             parallelism: _,
@@ -77,6 +82,7 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
             order: _,
         } = config;
     }
+
     let (None | Some(EndpointSpec { mode: _, ports: _ })) = endpoint_spec;
     spec.claimed_ports().for_each(|port| check_port(checker, &port));
 }
@@ -87,6 +93,7 @@ fn check_port(checker: &mut Checker<'_>, port: &PortConfig) {
         PublishMode::Ingress => GrantKind::Port,
         PublishMode::Host => GrantKind::HostPort,
     };
+
     let mut granted = checker.policy.grants.values(kind).filter_map(PortRange::parse);
     if !granted.any(|range| range.protocol == protocol && range.ports.contains(&published_port)) {
         let value = PortRange { ports: published_port..=published_port, protocol }.to_string();
@@ -117,10 +124,12 @@ pub(super) fn check_template(checker: &mut Checker<'_>, template: &TaskSpec) {
         force_update: _,
         runtime,
     } = template;
+
     match (container_spec, plugin_spec, network_attachment_spec, runtime.as_str()) {
         (Some(container), None, None, "" | "container") => check_container(checker, container),
         _ => checker.report(Risk::Host, "Runtime", "a task must be a container", None),
     }
+
     resources.iter().for_each(|resources| check_resources(checker, resources));
     if let Some(RestartPolicy { condition, delay, max_attempts: _, window: _ }) = restart_policy {
         checker.check_field(
@@ -128,6 +137,7 @@ pub(super) fn check_template(checker: &mut Checker<'_>, template: &TaskSpec) {
             *condition == RestartCondition::None || delay.is_none_or(|delay| delay >= SECOND),
         );
     }
+
     placement.iter().for_each(|placement| check_placement(checker, placement));
     networks.iter().for_each(|network| check_attachment(checker, network));
     check_unfiltered_networks(checker, template);
@@ -140,6 +150,7 @@ pub(super) fn check_unfiltered_networks(checker: &mut Checker<'_>, template: &Ta
     let view = checker.view;
     let has_hostname =
         template.container_spec.as_ref().is_some_and(|container| !container.hostname.is_empty());
+
     for NetworkAttachmentConfig { target, .. } in &template.networks {
         let network = find_network(&view.state, target)
             .filter(|network| view.shows_network(network) && network.spec.is_node_local());
@@ -148,9 +159,11 @@ pub(super) fn check_unfiltered_networks(checker: &mut Checker<'_>, template: &Ta
         {
             checker.require(Risk::Deployment, "Networks", GrantKind::HostAccess, "");
         }
-        if let Some(network) = network.filter(|network| {
-            has_hostname && stack_of(&network.spec.labels) != Some(&checker.policy.name)
-        }) {
+
+        if let Some(network) = network
+            && has_hostname
+            && stack_of(&network.spec.labels) != Some(&checker.policy.name)
+        {
             let message = format!(
                 "a service must have no hostname on the node-local network {} of another stack",
                 network.spec.name
@@ -173,15 +186,14 @@ fn check_attachment(
 ) {
     checker.check_field(Field::DRIVER_OPTS, driver_opts.is_empty());
     aliases.iter().for_each(|alias| checker.check_alias("Aliases", alias));
+
     let view = checker.view;
-    let network = find_network(&view.state, target);
     // A task shows the names of its networks anyway.
-    match (
-        target.as_str(),
-        network.filter(|network| {
-            matches!(checker.origin, Origin::Stored(_)) || view.shows_network(network)
-        }),
-    ) {
+    let is_stored = matches!(checker.origin, Origin::Stored(_));
+    let network = find_network(&view.state, target)
+        .filter(|network| is_stored || view.shows_network(network));
+
+    match (target.as_str(), network) {
         ("none", _) => {}
         ("host", _) => checker.require(Risk::Host, "Networks", GrantKind::Network, target),
         ("bridge", _) => checker.require(Risk::OtherStacks, "Networks", GrantKind::Network, target),
@@ -210,10 +222,13 @@ fn check_resources(checker: &mut Checker<'_>, resources: &ResourceRequirements) 
         limits.clone().unwrap_or_default();
     let Resources { nano_cpus: _, memory_bytes: _, generic_resources: reserved } =
         reservations.clone().unwrap_or_default();
+
     checker
         .check_field(Field::SWAP, swap_bytes.is_none_or(|swap| (0..=memory_bytes).contains(&swap)));
+
     let pids_max = checker.policy.default_limits.pids.unwrap_or_default().max(PIDS_MAX);
     checker.check_field(Field::PIDS, u64::try_from(pids).is_ok_and(|pids| pids <= pids_max));
+
     for GenericResource::Named { kind, value: _ } | GenericResource::Discrete { kind, value: _ } in
         limited.iter().chain(&reserved)
     {
@@ -231,9 +246,11 @@ pub(super) fn check_placement(
         preferences
     {}
     for Platform { architecture: _, os: _ } in platforms {}
+
     if checker.policy.grants.has(GrantKind::Managers, "") {
         return;
     }
+
     let state = &checker.view.state;
     let own: Vec<_> = constraints
         .iter()
@@ -241,6 +258,7 @@ pub(super) fn check_placement(
         .filter_map(|text| Constraint::parse(text).ok())
         .collect();
     let fits = |node: &Node| own.iter().all(|constraint| constraint.matches(node));
+
     let mut workers = state.nodes().filter(|node| node.role == Role::Worker).peekable();
     let message = if workers.peek().is_none() {
         "the stack may not run on managers, and the cluster has no worker"
@@ -249,6 +267,7 @@ pub(super) fn check_placement(
     } else {
         return;
     };
+
     checker.report(
         Risk::Deployment,
         "Placement",

@@ -19,21 +19,25 @@ pub fn check_sidecar_group(
 ) -> Result<(), Denial> {
     let View { state, principal } = view;
     let Some(stack) = stack_of(&spec.labels) else { return Ok(()) };
+
     let primary = primary_name(&spec.labels);
     // A stored sidecar is among them, because its old and its new task may run beside one primary.
     let members =
         state.sidecars_naming(primary.as_ref().unwrap_or(&spec.name)).chain(state.primary_of(spec));
-    let others =
-        Vec::from_iter(members.filter(|it| stack_of(&it.current.spec.labels) == Some(stack)));
+    let others = Vec::from_iter(
+        members.filter(|member| stack_of(&member.current.spec.labels) == Some(stack)),
+    );
     if primary.is_none() && others.is_empty() {
         return Ok(());
     }
+
     let admission = Admission::of_stack(view, stack);
     let hint = || format!("`swarm stack check -c FILE {stack}` lists the missing grants");
     if !principal.is_cluster_admin() {
         return match others.iter().find(|other| may_run_privileged(&admission, state, other)) {
             Some(other) => Err(Denial(format!(
-                "{principal} may not deploy service {}: it shares its namespaces with {}, which exceeds the grants of the stack; {}",
+                "{principal} may not deploy service {}: it shares its namespaces with {}, which \
+                 exceeds the grants of the stack; {}",
                 spec.name,
                 other.current.spec.name,
                 hint()
@@ -50,6 +54,7 @@ pub fn check_sidecar_group(
             }),
         };
     }
+
     // A deployer may have prepared a sidecar for a service that an admin deploys later.
     let gains_privileges = state.access().restriction(&spec.labels).is_some()
         && admission.is_privileged(spec)
@@ -58,11 +63,13 @@ pub fn check_sidecar_group(
         });
     if gains_privileges {
         return Err(Denial(format!(
-            "service {} exceeds the grants of the restricted stack {stack}, so it cannot be a sidecar or have one; {}",
+            "service {} exceeds the grants of the restricted stack {stack}, so it cannot be a \
+             sidecar or have one; {}",
             spec.name,
             hint()
         )));
     }
+
     Ok(())
 }
 
@@ -73,6 +80,7 @@ fn may_run_privileged(admission: &Admission<'_>, state: &State, service: &Servic
     let running =
         state.tasks_of_service(service.id).filter(|task| is_on_node(task)).map(|task| task.spec);
     let templates: BTreeSet<_> = specs.map(|stored| stored.template).chain(running).collect();
+
     templates.into_iter().filter_map(|id| state.spec(id)).any(|shared| {
         let labels = shared.service_labels.clone();
         admission.is_privileged(&ServiceSpec {

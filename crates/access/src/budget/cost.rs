@@ -74,10 +74,8 @@ impl<'a> CostModel<'a> {
         let mut cost = Cost::default();
         match object {
             Object::Service(service) => {
-                let fallback = service
-                    .previous
-                    .iter()
-                    .filter(|_| rollback_target(self.state, service).is_some());
+                let may_roll_back = rollback_target(self.state, service).is_some();
+                let fallback = if may_roll_back { service.previous.as_ref() } else { None };
                 for (measure, amount) in service
                     .active_specs()
                     .chain(fallback)
@@ -113,18 +111,21 @@ impl<'a> CostModel<'a> {
         for former in self.state.former_revisions(service.id) {
             cost.add(Measure::Records, rounded(&former.stored).saturating_sub(spec_bytes), 1);
         }
+
         let mut by_template = BTreeMap::new();
         let mut cost_of = |id| {
             *by_template.entry(id).or_insert_with(|| {
-                self.state.spec(id).map(|it| self.task_cost(it)).unwrap_or_default()
+                self.state.spec(id).map(|template| self.task_cost(template)).unwrap_or_default()
             })
         };
+
         for task in self
             .state
             .tasks_of_service(service.id)
             .filter(|task| task.spec != service.current.template)
         {
-            let [old, current] = [task.spec, service.current.template].map(&mut cost_of);
+            let old = cost_of(task.spec);
+            let current = cost_of(service.current.template);
             cost.add(Measure::Records, old.record.saturating_sub(current.record), 1);
             if is_on_node(task) {
                 cost.add(Measure::Records, old.endpoints.saturating_sub(current.endpoints), 1);
@@ -140,14 +141,14 @@ impl<'a> CostModel<'a> {
         let slots = spec.mode.replicated_job.as_ref().map_or(tasks, |job| job_size(job).1);
         let primary = state.primary_of(spec).map(|primary| &primary.current);
         // A sidecar also keeps one task beside each ended task of its primary.
-        let histories = primary
-            .into_iter()
-            .chain([stored])
-            .map(|it| tasks_per_slot(state, &it.spec.task_template, service.schedule.is_some()));
+        let histories = primary.into_iter().chain([stored]).map(|member| {
+            tasks_per_slot(state, &member.spec.task_template, service.schedule.is_some())
+        });
         let task = state
             .spec(stored.template)
             .map(|template| self.task_cost(template))
             .unwrap_or_default();
+
         let mut cost = Cost::default();
         cost.add(Measure::Records, rounded(stored), SPEC_COPIES);
         cost.add(
@@ -162,24 +163,24 @@ impl<'a> CostModel<'a> {
         if let Some(template) = primary.and_then(|primary| state.spec(primary.template)) {
             cost.add(Measure::Files, self.expanded_bytes(template), tasks);
         }
+
         let has_vip =
             spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.mode).unwrap_or_default()
                 == EndpointMode::Vip;
         // A new task has its address while the old one runs. The rest of the network has space for
         // one per service.
         let overlap = tasks.min(UpdateSettings::of(service).parallelism as u64).saturating_sub(1);
-        let ingress = state.ingress().filter(|_| needs_ingress(spec)).map(|network| &**network);
-        for network in self
-            .networks(&spec.task_template)
-            .chain(ingress)
-            .filter(|network| self.is_shared(network))
-        {
-            cost.add(
-                Measure::Addresses(network.id),
-                1,
-                tasks.saturating_add(overlap).saturating_add(u64::from(has_vip)),
-            );
+        let addresses = tasks.saturating_add(overlap).saturating_add(u64::from(has_vip));
+
+        let ingress = match state.ingress() {
+            Some(network) if needs_ingress(spec) => Some(&**network),
+            _ => None,
+        };
+        let networks = self.networks(&spec.task_template).chain(ingress);
+        for network in networks.filter(|network| self.is_shared(network)) {
+            cost.add(Measure::Addresses(network.id), 1, addresses);
         }
+
         cost
     }
 
@@ -191,9 +192,10 @@ impl<'a> CostModel<'a> {
         ));
         let node_local: u64 = self
             .networks(template)
-            .filter(|it| it.spec.is_node_local())
-            .map(|it| ROW_BYTES + footprint(&it.spec))
+            .filter(|network| network.spec.is_node_local())
+            .map(|network| ROW_BYTES + footprint(&network.spec))
             .sum();
+
         let attempts = template
             .restart_policy
             .as_ref()
@@ -202,6 +204,7 @@ impl<'a> CostModel<'a> {
         let restart_times = attempts.saturating_mul(size_of::<swarm_types::Timestamp>() as u64);
         let mounts = template.container_spec.as_ref().map_or(0, |container| container.mounts.len());
         let networks = template.networks.len() as u64;
+
         let record = ROW_BYTES
             + rounded(shared)
             + names_and_ports
@@ -220,10 +223,10 @@ impl<'a> CostModel<'a> {
     /// service may follow that one.
     fn file_bytes(self, shared: &SharedSpec) -> u64 {
         let mut targets = BTreeMap::<PayloadVersionId, u64>::new();
-        shared
-            .template
-            .payloads(&shared.payload_versions)
-            .for_each(|id| *targets.entry(id).or_default() += 1);
+        for id in shared.template.payloads(&shared.payload_versions) {
+            *targets.entry(id).or_default() += 1;
+        }
+
         let mut bytes = 0;
         let mut has_template = false;
         for (id, count) in targets {
@@ -235,6 +238,7 @@ impl<'a> CostModel<'a> {
             bytes += rounded(&(&current.labels, &current.templating));
             has_template |= current.templating.is_some();
         }
+
         bytes + u64::from(has_template) * EXPANDED_BYTES_MAX as u64
     }
 
@@ -245,6 +249,7 @@ impl<'a> CostModel<'a> {
         let texts =
             serde_json::to_string(&(&container.env, &container.hostname, &container.mounts))
                 .expect("a spec is plain JSON");
+
         match texts.matches("{{").count() as u64 {
             0 => 0,
             _ if self.policy.grants.has(GrantKind::Field, Field::TEMPLATES.name) => {

@@ -55,8 +55,10 @@ pub fn check_budget(
     policy: &StackPolicy,
     written: &[&Object],
 ) -> Result<bool, Denial> {
-    let [old_model, new_model, other_model] =
-        [&view.state, after, others].map(|state| CostModel { state, policy });
+    let old_model = CostModel { state: &view.state, policy };
+    let new_model = CostModel { state: after, policy };
+    let other_model = CostModel { state: others, policy };
+
     let mut steps = Cost::default();
     let mut objects = BTreeMap::new();
     for (key, new) in affected_objects(after, &policy.name, written) {
@@ -67,6 +69,7 @@ pub fn check_budget(
         };
         // More and smaller tasks may run beside the old ones.
         let adds_tasks = replicas(after, &new) > old.and_then(|old| replicas(&view.state, &old));
+
         for (measure, amount) in new_model.declared_cost(&new).0 {
             if amount > before.get(measure) || adds_tasks && amount > 0 {
                 steps.add(measure, amount.saturating_sub(before.get(measure)), 1);
@@ -74,21 +77,23 @@ pub fn check_budget(
             }
         }
     }
+
     steps.0.retain(|measure, _| limit(new_model, *measure).is_some());
     if steps.0.is_empty() {
         return Ok(false);
     }
+
     for other in others.stack_objects(&policy.name) {
         objects.entry(other.key()).or_insert((other_model, other));
     }
     let costs = Vec::from_iter(objects.into_values().map(|(model, object)| {
         let mut cost = model.declared_cost(&object);
-        object
-            .as_service()
-            .into_iter()
-            .for_each(|service| model.add_remainders(service, &mut cost));
+        if let Some(service) = object.as_service() {
+            model.add_remainders(service, &mut cost);
+        }
         (object, cost)
     }));
+
     let Some(BudgetExcess { message, grant }) =
         steps.0.keys().find_map(|measure| find_excess(new_model, *measure, &costs))
     else {
@@ -96,6 +101,7 @@ pub fn check_budget(
             limit(new_model, *measure).is_some_and(|limit| *step > limit / 100)
         }));
     };
+
     Err(Denial(match is_stack_name(&policy.name) {
         true => format!(
             "with this change {message}; an admin lifts the budget with `{}`",
@@ -116,6 +122,7 @@ pub fn find_budget_excesses(state: &State, policy: &StackPolicy) -> Vec<BudgetEx
             .stack_objects(&policy.name)
             .map(|object| (object.clone(), model.declared_cost(&object))),
     );
+
     let measures: BTreeSet<_> = costs.iter().flat_map(|(_, cost)| cost.0.keys()).collect();
     measures.into_iter().filter_map(|measure| find_excess(model, *measure, &costs)).collect()
 }
@@ -129,11 +136,16 @@ fn affected_objects(after: &State, stack: &str, written: &[&Object]) -> BTreeMap
         match object {
             Object::Service(service) => objects
                 .extend(after.sidecars_of(&service.current.spec).cloned().map(Object::Service)),
-            Object::Secret(secret) => drop(payloads.insert(secret.id.into())),
-            Object::Config(config) => drop(payloads.insert(config.id.into())),
+            Object::Secret(secret) => {
+                payloads.insert(secret.id.into());
+            }
+            Object::Config(config) => {
+                payloads.insert(config.id.into());
+            }
             _ => {}
         }
     }
+
     if !payloads.is_empty() {
         objects.extend(after.stack_objects(stack).filter(|object| {
             let specs = object
@@ -145,6 +157,7 @@ fn affected_objects(after: &State, stack: &str, written: &[&Object]) -> BTreeMap
                 .any(|id| payloads.contains(&id))
         }));
     }
+
     objects.into_iter().map(|object| (object.key(), object)).collect()
 }
 
@@ -171,15 +184,16 @@ fn limit(CostModel { state, policy }: CostModel<'_>, measure: Measure) -> Option
         Measure::Addresses(id) => {
             let half = u64::try_from(FreeAddresses::of(state, state.network(id)?).all / 2)
                 .unwrap_or(u64::MAX);
-            half.min(
-                quota(QuotaResource::Replicas)
-                    .unwrap_or(u64::MAX)
-                    .saturating_mul(ADDRESSES_PER_REPLICA)
-                    .saturating_add(SPARE_COUNT),
-            )
+            let by_quota = quota(QuotaResource::Replicas)
+                .unwrap_or(u64::MAX)
+                .saturating_mul(ADDRESSES_PER_REPLICA)
+                .saturating_add(SPARE_COUNT);
+            half.min(by_quota)
         }
     };
-    (!policy.grants.has(GrantKind::Field, lifting_field(measure).name)).then_some(limit)
+
+    let is_lifted = policy.grants.has(GrantKind::Field, lifting_field(measure).name);
+    if is_lifted { None } else { Some(limit) }
 }
 
 fn find_excess(
@@ -194,30 +208,39 @@ fn find_excess(
     };
     let total =
         costs.iter().map(|(_, cost)| cost.get(measure)).fold(undeclared, u64::saturating_add);
-    let limit = limit(model, measure).filter(|limit| total > *limit)?;
+    let limit = limit(model, measure)?;
+    if total <= limit {
+        return None;
+    }
+
     let bytes = format!("{} MiB, and its budget is {} MiB", total.div_ceil(1 << 20), limit >> 20);
     let mut message = match measure {
         Measure::Records => format!(
             "the stack's specs, copied for each task, restart attempt and revision, take {bytes}"
         ),
         Measure::Files => format!(
-            "the stack's secrets, configs and templates, copied for each task and target, take {bytes}"
+            "the stack's secrets, configs and templates, copied for each task and target, \
+             take {bytes}"
         ),
         Measure::Subnets => format!(
-            "the stack's networks, with those removed lately, take {total} subnets, and its budget is {limit}"
+            "the stack's networks, with those removed lately, take {total} subnets, and its budget \
+             is {limit}"
         ),
         Measure::Addresses(id) => {
             let network = &model.state.network(id)?.spec.name;
             format!(
-                "the stack's VIPs and tasks take {total} addresses of the shared network {network}, and its budget is {limit}"
+                "the stack's VIPs and tasks take {total} addresses of the shared network \
+                 {network}, and its budget is {limit}"
             )
         }
     };
+
     if let Some((Object::Service(largest), _)) =
         costs.iter().max_by_key(|(_, cost)| cost.get(measure))
     {
         message = format!("{message} (service {} takes the most)", largest.current.spec.name);
     }
+
     Some(BudgetExcess { message, grant: Grant::new(GrantKind::Field, lifting_field(measure).name) })
 }
 
@@ -229,18 +252,18 @@ fn count_undeclared_addresses(
 ) -> u64 {
     let is_ingress = state.network(network).is_some_and(|network| network.spec.ingress);
     let is_declared = |task: &Task| {
-        let spec = task
-            .service_id
-            .filter(|_| is_desired(task))
-            .and_then(|id| state.service(id))
-            .map(|service| &service.current.spec);
-        spec.is_some_and(|spec| {
-            is_ingress && needs_ingress(spec)
-                || spec.task_template.networks.iter().any(|it| it.target == network.as_str())
-        })
+        if !is_desired(task) {
+            return false;
+        }
+        let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+
+        let spec = &service.current.spec;
+        (is_ingress && needs_ingress(spec))
+            || spec.task_template.networks.iter().any(|config| config.target == network.as_str())
     };
     let is_own =
         |task: &&Arc<Task>| state.task_owner_labels(task).and_then(stack_of) == Some(&policy.name);
+
     let holders = state.addresses_of(network).take_while(|(address, _)| address.is_ipv4());
     let tasks = holders
         .filter_map(|(_, holder)| if let Key::Task(id) = holder { state.task(id) } else { None });

@@ -96,7 +96,8 @@ impl FreezeProof {
             if pauses_other_stack {
                 let name = &data.location.name;
                 return Err(Denial(format!(
-                    "{principal} may not start the backup of {name}, because it pauses the tasks of another stack"
+                    "{principal} may not start the backup of {name}, because it pauses the tasks \
+                     of another stack"
                 )));
             }
             includes_other_writers &= principal.rights.cluster;
@@ -133,6 +134,7 @@ fn tasks_of_stacks(state: &State, node: NodeId, stacks: &BTreeSet<String>) -> Pa
             .task_owner_labels(task)
             .is_some_and(|labels| stacks.contains(stack_of(labels).unwrap_or_default()))
     };
+
     PauseScope::Tasks(
         state.tasks_of_node(node).filter(|task| is_member(task)).map(|task| task.id).collect(),
     )

@@ -87,7 +87,8 @@ fn scope_of_author(state: &State, author: &SpecAuthor, name: &str) -> Result<Mou
         };
         let command = Grants([grant].into()).command(stack);
         return Err(Denial(format!(
-            "{deployer} wrote the spec that asks for the backup of {name}, which stack {stack} may not mount; an admin grants it with `{command}`"
+            "{deployer} wrote the spec that asks for the backup of {name}, which stack {stack} may \
+             not mount; an admin grants it with `{command}`"
         )));
     }
 

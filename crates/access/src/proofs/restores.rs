@@ -132,7 +132,10 @@ pub fn check_restored_name(
     if !stack.is_empty() && names.owns(saved) && names.owns(written) {
         return Ok(());
     }
-    Err(Denial("only an admin of the cluster may restore a bind, or a volume whose name does not start with that of its stack".to_owned()))
+
+    let reason = "only an admin of the cluster may restore a bind, or a volume whose name does not \
+                  start with that of its stack";
+    Err(Denial(reason.to_owned()))
 }
 
 fn find_origin<'a>(

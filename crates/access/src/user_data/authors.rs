@@ -1,4 +1,7 @@
 //! Decides which writes are user data, and when an admin of the cluster takes such data over.
+//!
+//! Example: the deployer `ann` deploys `shop_web`. An admin then adds an environment variable, and
+//! the spec stays that of `ann`. When the admin sets another image, the spec becomes the admin's.
 
 use super::{describe_excess, user_payloads};
 use crate::{Admission, View, admission::missing_constraints, scaled_spec};
@@ -21,9 +24,12 @@ pub fn attribute_payload_version(
     id: PayloadVersionId,
     changes: &mut Vec<Change>,
 ) {
+    // A deployer has sent data that the cluster already has.
     if limited_author.is_some() && state.payload_data(id.payload, id.number).is_some() {
         return;
     }
+
+    // The batch writes the version anyway.
     for change in changes.iter_mut() {
         if let Change::Put { object: Object::PayloadVersion(written), .. } = change
             && written.id == id
@@ -32,19 +38,21 @@ pub fn attribute_payload_version(
             return;
         }
     }
+
     let stored = state.payload_version(id);
-    if stored.and_then(|stored| stored.limited_author.as_ref()) != limited_author.as_ref() {
-        let version = stored.map_or(Version::default(), |stored| stored.version);
-        let content = stored.map_or(VersionContent::Current(CurrentVersion::FIRST), |stored| {
-            stored.content.clone()
-        });
-        changes.push(Change::update(Object::PayloadVersion(Arc::new(PayloadVersion {
-            id,
-            version,
-            content,
-            limited_author,
-        }))));
+    let stored_author = stored.and_then(|stored| stored.limited_author.as_ref());
+    if stored_author == limited_author.as_ref() {
+        return;
     }
+
+    let (version, content) = match stored {
+        // Only the author changes, as when an admin sends the data of a deployer again.
+        Some(stored) => (stored.version, stored.content.clone()),
+        // A first version has no record yet.
+        None => (Version::default(), VersionContent::Current(CurrentVersion::FIRST)),
+    };
+    let attributed = PayloadVersion { id, version, content, limited_author };
+    changes.push(Change::update(Object::PayloadVersion(Arc::new(attributed))));
 }
 
 /// Returns the author that remains when an admin replaces `stored`. The admin takes a spec over
@@ -55,47 +63,82 @@ pub fn attribute_payload_version(
 /// that label. So an image that contradicts the label stays user data.
 #[must_use]
 pub fn attribute_update(view: &View, stored: &StoredSpec, spec: &ServiceSpec) -> Option<String> {
-    let author =
-        stored.limited_author.as_ref().filter(|_| image_of(spec) == image_of(&stored.spec))?;
-    let remains = spec
-        .labels
-        .get(STACK_IMAGE_LABEL)
-        .zip(image_of(spec))
-        .is_some_and(|(label, image)| !names_image(label, image))
-        || scaled_spec(view, &stored.spec, spec).is_some()
-        || !adds_excess(view, author, &stored.spec, spec);
-    remains.then(|| author.clone())
+    let author = author_of_kept_image(stored, spec)?;
+
+    // The admin's stack file names one image, and the deployer has left another one running.
+    if let Some(label) = spec.labels.get(STACK_IMAGE_LABEL)
+        && let Some(image) = image_of(spec)
+        && !names_image(label, image)
+    {
+        return Some(author.to_owned());
+    }
+
+    // The admin only scales or restarts the service.
+    if scaled_spec(view, &stored.spec, spec).is_some() {
+        return Some(author.to_owned());
+    }
+
+    // The admin adds what no deployer could, such as a bind without a grant.
+    if adds_excess(view, author, &stored.spec, spec) {
+        return None;
+    }
+
+    Some(author.to_owned())
+}
+
+/// Returns the deployer that wrote `stored`, unless `spec` has another image.
+fn author_of_kept_image<'a>(stored: &'a StoredSpec, spec: &ServiceSpec) -> Option<&'a str> {
+    if image_of(spec) != image_of(&stored.spec) {
+        return None;
+    }
+
+    stored.limited_author.as_deref()
 }
 
 fn names_image(label: &str, image: &str) -> bool {
-    let [Ok(label), Ok(image)] = [label, image].map(ImageReference::parse) else {
+    let (Ok(label), Ok(image)) = (ImageReference::parse(label), ImageReference::parse(image))
+    else {
         return label == image;
     };
-    let [label_tag, image_tag] =
-        [&label, &image].map(|reference| reference.tag.as_deref().unwrap_or("latest"));
-    let is_same_version =
-        if label.digest.is_some() { label.digest == image.digest } else { label_tag == image_tag };
+
+    let is_same_version = if label.digest.is_some() {
+        label.digest == image.digest
+    } else {
+        // A label without a digest also names the image that is pinned to one.
+        label.tag.as_deref().unwrap_or("latest") == image.tag.as_deref().unwrap_or("latest")
+    };
     is_same_version && label.domain == image.domain && label.path == image.path
 }
 
 fn adds_excess(view: &View, author: &str, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    // A deployer cannot deploy outside a stack.
     let Some(stack) = stack_of(&new.labels) else { return true };
+    if describe_excess(&view.state, author, new).is_none() {
+        return false;
+    }
+
     let admission = Admission::of_stack(view, stack);
-    let known = admission.list_stored(old);
-    describe_excess(&view.state, author, new).is_some()
-        && (known.is_empty()
-            || admission.list_stored(new).iter().any(|violation| !known.contains(violation)))
+    let old_violations = admission.list_stored(old);
+    if old_violations.is_empty() {
+        return true;
+    }
+
+    // The old spec already exceeds the grants, as after a revocation. Only a new violation counts.
+    admission.list_stored(new).iter().any(|violation| !old_violations.contains(violation))
 }
 
 /// Warns an admin whose edit lets the image of a deployer exceed the policy of its stack.
 #[must_use]
 pub fn describe_takeover(view: &View, stored: &StoredSpec, spec: &ServiceSpec) -> Option<String> {
-    let author =
-        stored.limited_author.as_ref().filter(|_| image_of(spec) == image_of(&stored.spec))?;
+    let author = author_of_kept_image(stored, spec)?;
     let stack = &view.state.access().restriction(&spec.labels)?.name;
-    let excess = attribute_update(view, stored, spec)
-        .is_none()
-        .then(|| describe_excess(&view.state, author, spec))??;
+
+    // The spec stays user data, so the grants still bind it.
+    if attribute_update(view, stored, spec).is_some() {
+        return None;
+    }
+
+    let excess = describe_excess(&view.state, author, spec)?;
     Some(format!(
         "the image that {author} has deployed now runs beyond the grants of stack {stack}: {excess}"
     ))
@@ -110,17 +153,22 @@ pub fn complete_placement(
     versions: &PayloadVersions,
 ) {
     let Some(policy) = state.access().restriction(&spec.labels) else { return };
+
     let moves_tasks = state.service_named(&spec.name).is_some_and(|live| {
         !missing_constraints(policy, &live.current.spec.task_template).is_empty()
     });
-    if !moves_tasks && (has_author || user_payloads(state, spec, versions).next().is_some()) {
-        for constraint in missing_constraints(policy, &spec.task_template) {
-            spec.task_template
-                .placement
-                .get_or_insert_default()
-                .constraints
-                .push(constraint.to_owned());
-        }
+    if moves_tasks {
+        return;
+    }
+
+    let has_user_data = has_author || user_payloads(state, spec, versions).next().is_some();
+    if !has_user_data {
+        return;
+    }
+
+    for constraint in missing_constraints(policy, &spec.task_template) {
+        let placement = spec.task_template.placement.get_or_insert_default();
+        placement.constraints.push(constraint.to_owned());
     }
 }
 

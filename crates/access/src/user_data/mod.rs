@@ -2,6 +2,9 @@
 //! a spec, or a version of a secret or config, from a client that is no admin of the cluster.
 //! `authors.rs` marks it.
 //!
+//! Example: a deployer deploys `shop_web` with a bind of `/srv/shop`, and an admin then revokes
+//! that grant. The tasks keep running and may restart, but the service cannot scale up.
+//!
 //! Invariant: a change that extends the use of user data passes [`check_user_data`] with the policy
 //! of that moment. A restart and a smaller count extend nothing, so a revoked grant causes no
 //! outage.
@@ -59,30 +62,53 @@ fn check_reload(state: &State, stored: &StoredSpec, task: &Task) -> Result<(), D
 /// Checks that a deployer could deploy the spec now, if it is user data or has some.
 pub fn check_user_data(state: &State, stored: &StoredSpec) -> Result<(), Denial> {
     let spec = &*stored.spec;
-    let payload = user_payloads(state, spec, &stored.payload_versions).next();
-    let of_spec = stored
-        .limited_author
-        .as_deref()
-        .filter(|_| state.access().restriction(&spec.labels).is_some());
-    let Some(author) = of_spec.or(payload.map(|(_, author)| author)) else { return Ok(()) };
+    let Some((author, data)) = find_user_data(state, stored) else { return Ok(()) };
     let Some(excess) = describe_excess(state, author, spec) else { return Ok(()) };
-    let (data, remedy) = match payload
-        .filter(|_| of_spec.is_none())
-        .and_then(|(id, _)| Some((id, &state.payload(id.payload)?.name)))
-    {
-        Some((id, name)) => {
+
+    let (data, remedy) = match data {
+        UserData::Spec => {
+            ("its spec".to_owned(), "a new deployment can replace the spec".to_owned())
+        }
+        UserData::Payload { id, name } => {
             let kind = if state.secret(id.payload.into()).is_some() { "secret" } else { "config" };
             let remedy = format!(
                 "an admin of the cluster can supply the data with `swarm {kind} update {name} FILE`"
             );
             (format!("version {} of {kind} {name}", id.number), remedy)
         }
-        None => ("its spec".to_owned(), "a new deployment can replace the spec".to_owned()),
     };
     Err(Denial(format!(
         "service {} must stay within the grants, because {author} wrote {data}: {excess}; {remedy}",
         spec.name
     )))
+}
+
+/// The part of a service that binds it to the grants.
+enum UserData<'a> {
+    Spec,
+    /// A version of the secret or config with this name.
+    Payload {
+        id: PayloadVersionId,
+        name: &'a str,
+    },
+}
+
+/// Returns the author of the first user data of a service, and that data.
+fn find_user_data<'a>(state: &'a State, stored: &'a StoredSpec) -> Option<(&'a str, UserData<'a>)> {
+    // A deployer wrote the spec, and its stack is still restricted.
+    if let Some(author) = stored.limited_author.as_deref()
+        && state.access().restriction(&stored.spec.labels).is_some()
+    {
+        return Some((author, UserData::Spec));
+    }
+
+    // The spec counts as an admin's, but a deployer may have written a file that it mounts.
+    let (id, author) = user_payloads(state, &stored.spec, &stored.payload_versions).next()?;
+    let data = match state.payload(id.payload) {
+        Some(payload) => UserData::Payload { id, name: &payload.name },
+        None => UserData::Spec,
+    };
+    Some((author, data))
 }
 
 /// Checks a written service. `state` has the networks, secrets and configs of the same batch.
@@ -91,18 +117,27 @@ pub fn check_service_change(
     old: Option<&Service>,
     new: &Service,
 ) -> Result<(), Denial> {
-    if !has_user_data(state, &new.current) || old.is_some_and(|old| !extends_use(state, old, new)) {
+    if !has_user_data(state, &new.current) {
         return Ok(());
     }
+
+    // A restart or a smaller count passes, also after a revocation.
+    if old.is_some_and(|old| !extends_use(state, old, new)) {
+        return Ok(());
+    }
+
     check_user_data(state, &new.current)
 }
 
 /// Says why the service does not grow, or does not follow a new version.
 pub fn check_stored_service(state: &State, service: &Service) -> Result<(), Denial> {
     check_user_data(state, &service.current)?;
+
+    // The service has yet to follow a new version of a secret or config.
     let Some(payload_versions) = due_payload_versions(state, service) else { return Ok(()) };
     let due = StoredSpec { payload_versions, ..service.current.clone() };
     check_user_data(state, &due)?;
+
     if needs_admission(state, &due) {
         check_canary_quota(state, service, due.payload_versions)
     } else {
@@ -131,7 +166,12 @@ pub(crate) fn check_canary_quota(
 ) -> Result<(), Denial> {
     let spec = &*service.current.spec;
     let policy = stack_of(&spec.labels).and_then(|stack| state.access().policy(stack));
-    let Some(policy) = policy.filter(|_| CanaryPolicy::of(spec).count > 0) else { return Ok(()) };
+    let Some(policy) = policy else { return Ok(()) };
+    if CanaryPolicy::of(spec).count == 0 {
+        return Ok(());
+    }
+
+    // The update is only tried on a copy of the state, so its time and its ids do not matter.
     let changes =
         update_service_with(service, spec.clone(), versions, Timestamp::default(), &mut || [0; 16]);
     let mut after = state.clone();
@@ -140,6 +180,7 @@ pub(crate) fn check_canary_quota(
         vec![Batch { by: Actor::Planner, guards: Vec::new(), changes }],
     );
     let Some(updated) = after.get(Key::Service(service.id)) else { return Ok(()) };
+
     let view = View::of_controller(state.clone(), &spec.labels);
     let explain = |denial: Denial| {
         Denial(format!("the new version needs a canary of service {}: {denial}", spec.name))
@@ -148,6 +189,7 @@ pub(crate) fn check_canary_quota(
     if policy.restricted {
         check_budget(&view, &after, state, policy, &[&updated]).map_err(explain)?;
     }
+
     Ok(())
 }
 
@@ -156,11 +198,14 @@ pub(crate) fn describe_excess(state: &State, author: &str, spec: &ServiceSpec) -
     let Some(stack) = stack_of(&spec.labels) else {
         return Some("it belongs to no stack".to_owned());
     };
+
     let view = View { state: state.clone(), principal: Principal::deployer(author, stack) };
     let violations = Admission::of_stack(&view, stack).list_stored(spec);
     let Some(first) = violations.first() else {
+        // The spec itself is within the grants, but it may share namespaces with one that is not.
         return check_sidecar_group(&view, spec, None).err().map(|denial| denial.0);
     };
+
     let more = if violations.len() > 1 {
         format!(" (and {} more)", violations.len() - 1)
     } else {
@@ -173,6 +218,7 @@ pub(crate) fn describe_excess(state: &State, author: &str, spec: &ServiceSpec) -
     } else {
         format!("; an admin adds the grants with `{}`", grants.command(stack))
     };
+
     Some(format!("{}{more}{advice}", first.message))
 }
 
@@ -185,7 +231,10 @@ fn user_payloads<'a>(
 ) -> impl Iterator<Item = (PayloadVersionId, &'a str)> {
     spec.task_template.payloads(versions).filter_map(|id| {
         let author = state.payload_version(id)?.limited_author.as_deref()?;
-        state.access().restriction(&state.payload(id.payload)?.labels).map(|_| (id, author))
+        let payload = state.payload(id.payload)?;
+
+        let is_restricted = state.access().restriction(&payload.labels).is_some();
+        is_restricted.then_some((id, author))
     })
 }
 
@@ -193,32 +242,56 @@ fn user_payloads<'a>(
 /// rotation of a secret does none of these.
 fn extends_use(state: &State, old: &Service, new: &Service) -> bool {
     let spec = &*new.current.spec;
-    let count = |spec: &ServiceSpec| match &spec.mode.replicated_job {
+
+    // The service scales up.
+    let count = requested_tasks(spec);
+    if count > requested_tasks(&old.current.spec) {
+        return true;
+    }
+
+    // A job runs again, by an update or by its schedule.
+    if count > 0 && starts_run(old, new) {
+        return true;
+    }
+
+    let running = match old.stable() {
+        // The change ends a canary, so the comparison is with the spec of the replicas.
+        Some(stable) if new.canary.is_none() => stable,
+        _ => &old.current,
+    };
+
+    // The tasks get a deployer's version of a secret or config that they do not have yet.
+    let has_new_version = user_payloads(state, spec, &new.current.payload_versions)
+        .any(|(id, _)| PayloadVersionId::selected(id.payload, &running.payload_versions) != id);
+
+    has_new_version || !is_part_of(spec, &running.spec)
+}
+
+/// Returns the replicas, or the completions of a job. A global service counts as one.
+fn requested_tasks(spec: &ServiceSpec) -> u64 {
+    match &spec.mode.replicated_job {
         Some(job) => job_size(job).1,
         None => spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1),
-    };
-    let last_run = |service: &Service| {
-        (
-            service.job.map(|job| job.job_iteration),
-            service.schedule.as_ref().map(|it| it.last_number),
-        )
-    };
-    let running = old.stable().filter(|_| new.canary.is_none()).unwrap_or(&old.current);
-    let is_running = |id: PayloadVersionId| {
-        PayloadVersionId::selected(id.payload, &running.payload_versions) == id
-    };
-    count(spec) > count(&old.current.spec)
-        || count(spec) > 0 && last_run(new) != last_run(old)
-        || !user_payloads(state, spec, &new.current.payload_versions).all(|(id, _)| is_running(id))
-        || !is_part_of(spec, &running.spec)
+    }
+}
+
+fn starts_run(old: &Service, new: &Service) -> bool {
+    let iteration = |service: &Service| service.job.map(|job| job.job_iteration);
+    let scheduled_run =
+        |service: &Service| service.schedule.as_ref().map(|schedule| schedule.last_number);
+
+    iteration(new) != iteration(old) || scheduled_run(new) != scheduled_run(old)
 }
 
 /// Ignores the count, a forced restart, and the ports that the service gives up.
 fn is_part_of(new: &ServiceSpec, old: &ServiceSpec) -> bool {
     let mut old = ServiceSpec { mode: new.mode.clone(), ..old.clone() };
     old.task_template.force_update = new.task_template.force_update;
-    if let Some((old, new)) = old.endpoint_spec.as_mut().zip(new.endpoint_spec.as_ref()) {
-        old.ports.retain(|port| new.ports.contains(port));
+    if let Some(old_endpoint) = &mut old.endpoint_spec
+        && let Some(new_endpoint) = &new.endpoint_spec
+    {
+        old_endpoint.ports.retain(|port| new_endpoint.ports.contains(port));
     }
+
     is_same_spec(&old, new)
 }
