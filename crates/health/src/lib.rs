@@ -1,6 +1,10 @@
 //! Answers what is wrong, for the doctor, the web UI, the metrics, the alerts and the verdict of a
 //! deployment.
 //!
+//! Example: two of the three tasks of `shop_web` keep exiting. [`find_problems`] lists "shop_web
+//! runs 1 of 3 tasks", with the exit code and advice. If that problem lasts, [`AlertTracker`]
+//! plans a message for the alert channels.
+//!
 //! Invariants:
 //! - `rules/` is the only source of problems, so all clients agree.
 //! - A problem names only what its [`swarm_access::View`] shows.

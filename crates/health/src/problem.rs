@@ -64,13 +64,12 @@ impl Problem {
         cause: &str,
         advice: &str,
     ) -> Self {
-        let [cause, advice] = [cause, advice].map(to_sentence);
         Self {
             severity: Severity::Warning,
             since,
             title,
-            cause,
-            advice,
+            cause: to_sentence(cause),
+            advice: to_sentence(advice),
             object: Some(object),
             ..Self::default()
         }
@@ -96,7 +95,9 @@ impl Problem {
         title: String,
     ) -> Self {
         let Finding { severity, check, message, node_id: node, .. } = finding.clone();
-        let [cause, advice] = [&message, &finding.advice].map(|text| to_sentence(text));
+        let cause = to_sentence(&message);
+        let advice = to_sentence(&finding.advice);
+
         Self {
             check,
             severity,
@@ -120,9 +121,11 @@ impl Problem {
             std::mem::take(&mut self.parts)
         };
         parts.push(other.clone().into_finding());
+
         if other.severity > self.severity {
             std::mem::swap(self, &mut other);
         }
+
         let cause = if other.title == self.title {
             other.cause
         } else {
@@ -133,6 +136,7 @@ impl Problem {
                 *text = format!("{text} {addition}").trim_start().to_owned();
             }
         }
+
         self.since = self.since.min(other.since);
         self.parts = parts;
     }
@@ -143,22 +147,24 @@ impl Problem {
         if self.parts.is_empty() {
             return vec![self.into_finding()];
         }
+
         self.parts.into_iter().map(|part| Finding { since: Some(self.since), ..part }).collect()
     }
 
     /// Returns one line for the whole problem.
     #[must_use]
     pub fn into_finding(self) -> Finding {
-        let title = self
-            .title
-            .strip_prefix("The ")
-            .map_or_else(|| self.title.clone(), |rest| format!("the {rest}"));
+        let title = match self.title.strip_prefix("The ") {
+            Some(rest) => format!("the {rest}"),
+            None => self.title.clone(),
+        };
         let mut message = self
             .message
             .unwrap_or_else(|| format!("{title}. {}", self.cause.trim_end_matches('.')));
         if !self.health_output.is_empty() {
             message = format!("{message}. The health check printed: {}", self.health_output);
         }
+
         let finding = Finding::warning(&self.check, message, self.advice.trim_end_matches('.'));
         Finding {
             severity: self.severity,
@@ -181,11 +187,11 @@ pub struct StartTimes {
 impl StartTimes {
     pub fn backdate(&mut self, problems: &mut [Problem], now: Timestamp) {
         self.known.retain(|_, (_, listed_at)| now.since(*listed_at) < RECURRENCE);
+
         for problem in problems {
-            problem.since = self
-                .known
-                .get(&problem.key)
-                .map_or(problem.since, |(since, _)| problem.since.min(*since));
+            if let Some((since, _)) = self.known.get(&problem.key) {
+                problem.since = problem.since.min(*since);
+            }
             self.known.insert(problem.key.clone(), (problem.since, now));
         }
     }

@@ -37,9 +37,11 @@ impl Reason {
         let text = &task.status.err;
         let template = state.spec(task.spec).map(|spec| &spec.template);
         let Some(error) = TaskError::of(task) else { return explain_phase(state, task, now) };
+
         let cause = task.status.cause.as_deref();
         let oom_killed = cause.is_some_and(|cause| cause.oom_killed);
         let shortage = cause.map(|cause| describe_shortage(&cause.shortage)).unwrap_or_default();
+
         match error {
             _ if View::is_private_error(text) => Self::new(text, ""),
             _ if cause.is_some_and(|cause| cause.engine_stopped) => {
@@ -144,7 +146,9 @@ pub(crate) fn describe_age(time: Timestamp, now: Timestamp) -> String {
 /// alerts.
 #[must_use]
 pub fn health_output(view: &View, task: &Task) -> String {
-    let cause = task.status.cause.as_ref().filter(|_| view.principal.rights.has(Right::Logs));
+    let cause =
+        if view.principal.rights.has(Right::Logs) { task.status.cause.as_ref() } else { None };
+
     let words = cause.iter().flat_map(|cause| cause.health_output.split_whitespace());
     ellipsis(&Vec::from_iter(words).join(" "), OUTPUT_WIDTH_MAX)
 }
@@ -156,6 +160,7 @@ pub fn explain_cause(view: &View, task: &Task) -> String {
     if task.status.cause.is_none() || task.status.err.is_empty() {
         return String::new();
     }
+
     let reason = Reason::of(&view.state, task, task.updated_at).to_sentence(view);
     match health_output(view, task) {
         output if output.is_empty() => reason,
@@ -177,17 +182,23 @@ fn explain_oom_kill(event: &str, victim: &str, template: Option<&TaskSpec>) -> R
 
 /// Returns a list such as `0.5 CPUs and 1GiB of memory`.
 fn describe_shortage(shortage: &Resources) -> String {
-    let cpus = shortage.nano_cpus as f64 / 1e9;
-    let cpus = (shortage.nano_cpus > 0).then(|| {
-        format!("{cpus} {}", if shortage.nano_cpus == 1_000_000_000 { "CPU" } else { "CPUs" })
-    });
-    let memory = (shortage.memory_bytes > 0)
-        .then(|| format!("{} of memory", human::bytes(shortage.memory_bytes as f64)));
+    let mut parts = Vec::new();
+    if shortage.nano_cpus > 0 {
+        let cpus = shortage.nano_cpus as f64 / 1e9;
+        let noun = if shortage.nano_cpus == 1_000_000_000 { "CPU" } else { "CPUs" };
+        parts.push(format!("{cpus} {noun}"));
+    }
+    if shortage.memory_bytes > 0 {
+        parts.push(format!("{} of memory", human::bytes(shortage.memory_bytes as f64)));
+    }
+
     let generic = shortage.generic_resources.iter().map(|resource| match resource {
         GenericResource::Discrete { kind, value } => format!("{value} of the resource {kind}"),
         GenericResource::Named { kind, value } => format!("the resource {kind}={value}"),
     });
-    Vec::from_iter(cpus.into_iter().chain(memory).chain(generic)).join(" and ")
+    parts.extend(generic);
+
+    parts.join(" and ")
 }
 
 fn explain_exit(code: &str, detail: &str) -> Reason {
@@ -202,6 +213,7 @@ fn explain_exit(code: &str, detail: &str) -> Reason {
         "143" => (": another program stopped it (SIGTERM)", READ_LOG),
         _ => ("", READ_LOG),
     };
+
     Reason::new(format!("the container exited with code {code}{meaning}"), advice)
 }
 
@@ -218,7 +230,8 @@ fn placement_advice(filter: Filter) -> &'static str {
             "Free the device, or add a node that has it."
         }
         Filter::With | Filter::NeverWith => {
-            "Change the placement labels of the service, or make room on a node that satisfies them."
+            "Change the placement labels of the service, or make room on a node that \
+             satisfies them."
         }
         Filter::OutdatedAgent => "Upgrade the nodes.",
         Filter::HostAddress => {
@@ -272,12 +285,13 @@ pub(crate) fn to_redacted_sentence(view: &View, error: &str) -> String {
 /// A first word that may be a name or a path keeps its case.
 pub(crate) fn to_sentence(text: &str) -> String {
     let mut sentence = text.trim_end_matches(['.', ' ', '\n']).to_owned();
-    if sentence
-        .split(' ')
-        .next()
-        .is_some_and(|word| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase()))
-    {
+
+    let first_word = sentence.split(' ').next().unwrap_or_default();
+    let is_plain_word =
+        !first_word.is_empty() && first_word.bytes().all(|byte| byte.is_ascii_lowercase());
+    if is_plain_word {
         sentence[..1].make_ascii_uppercase();
     }
+
     if sentence.is_empty() { sentence } else { sentence + "." }
 }

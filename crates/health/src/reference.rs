@@ -74,6 +74,7 @@ impl Ord for NaturalOrder<'_> {
                 return order;
             }
         }
+
         left.len().cmp(&right.len()).then_with(|| self.0.cmp(other.0))
     }
 }

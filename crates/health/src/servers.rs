@@ -5,11 +5,12 @@ use swarm_types::{access::stack_of, deploy::DependencyCondition, is_request_labe
 
 /// Whether a task that has completed for good leaves its service without a needed task.
 pub(crate) fn is_missed(state: &State, task: &Task) -> bool {
-    let service = task
-        .service_id
-        .and_then(|id| state.service(id))
-        .filter(|service| service.job.is_none() && !task.replaced);
-    service.is_some_and(|service| is_stopped_by_client(task) || must_keep_running(state, service))
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+    if service.job.is_some() || task.replaced {
+        return false;
+    }
+
+    is_stopped_by_client(task) || must_keep_running(state, service)
 }
 
 #[must_use]
@@ -39,6 +40,7 @@ pub fn awaited_conditions<'a>(
         .and_then(|stack| state.stacks().revision(stack.deployment.target))
         .into_iter()
         .flat_map(|revision| &revision.services);
+
     services
         .flat_map(|other| &other.depends_on)
         .filter(move |entry| entry.service == spec.name)

@@ -63,6 +63,7 @@ impl Phase {
                 .and_then(|id| state.node(id))
                 .is_none_or(|node| node.api.status.state == NodeState::Down)
         };
+
         match task.status.state {
             TaskState::Failed | TaskState::Rejected => Self::Failed,
             TaskState::Complete => Self::Complete,
@@ -86,7 +87,7 @@ impl Phase {
 pub type SlotKey = (u64, Option<NodeId>);
 
 pub fn slot_key(task: &Task) -> SlotKey {
-    (task.slot, task.node_id.filter(|_| task.slot == 0))
+    if task.slot == 0 { (0, task.node_id) } else { (task.slot, None) }
 }
 
 /// Returns the desired tasks, and the newest task of each slot whose restart policy allows no
@@ -100,6 +101,7 @@ pub fn slot_holders<'a>(tasks: &[&'a Arc<Task>]) -> Vec<&'a Arc<Task>> {
             *other = std::cmp::max_by_key(*other, task, |task| slot_rank(task));
         }
     }
+
     tasks
         .iter()
         .copied()
@@ -155,16 +157,18 @@ impl Fault {
             _ if is_slow_start(task, now) && task.status.err.is_empty() => (FaultKind::Slow, task),
             _ => return None,
         };
+
         Some(Self { kind, task: Arc::clone(task) })
     }
 }
 
 /// Whether the task should restart even after the exit code 0, but may have used up its attempts.
 fn has_limited_restarts(state: &State, task: &Task) -> bool {
-    let policy = state
-        .spec(task.spec)
-        .and_then(|spec| spec.template.restart_policy.as_ref())
-        .filter(|_| task.job_iteration.is_none());
+    if task.job_iteration.is_some() {
+        return false;
+    }
+
+    let policy = state.spec(task.spec).and_then(|spec| spec.template.restart_policy.as_ref());
     policy.is_some_and(|policy| {
         policy.condition == RestartCondition::Any && policy.max_attempts > Some(0)
     })
@@ -174,18 +178,23 @@ fn is_blocked(state: &State, task: &Task, now: Timestamp) -> bool {
     if task.status.state >= TaskState::Running || task.status.err.is_empty() {
         return false;
     }
+
     // A stopping task may still hold the port or the memory that its successor needs.
     let predecessor = task.predecessor().and_then(|predecessor| state.task(predecessor.task));
     let is_certain = is_unschedulable(task) && !task.by_update && predecessor.is_none();
-    is_certain
-        || (now.since(task.created_at) > ERROR_GRACE
-            && predecessor.is_none_or(|old| Phase::of(old, state) != Phase::Stopping))
+    if is_certain {
+        return true;
+    }
+
+    now.since(task.created_at) > ERROR_GRACE
+        && predecessor.is_none_or(|old| Phase::of(old, state) != Phase::Stopping)
 }
 
 /// Whether the task repeats one that ended by itself, and has not yet run twice as long as that
 /// one.
 fn is_restarting(task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool {
     let ended_at = match ended {
+        // The task is the next run of a periodic job.
         Some(ended)
             if ended.status.state == TaskState::Complete
                 && restart_delay(task, ended) >= PERIODIC_DELAY =>
@@ -193,23 +202,26 @@ fn is_restarting(task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool
             None
         }
         Some(ended) => (ended.spec == task.spec).then_some(ended.updated_at),
+        // The history no longer has the task that ended, if there was one.
         None => task.failures.last().map(|failure| failure.at),
     };
+
     let Some(ended_at) = ended_at.filter(|at| task.created_at.since(*at) < SUCCESSION) else {
         return false;
     };
     let Some(running_since) = task.running_since else { return true };
+
     // The stop of an engine or a host says nothing about the program.
-    if ended
-        .is_some_and(|ended| ended.status.cause.as_ref().is_some_and(|cause| cause.engine_stopped))
-    {
+    let cause = ended.and_then(|ended| ended.status.cause.as_ref());
+    if cause.is_some_and(|cause| cause.engine_stopped) {
         return false;
     }
+
     let last_run = ended
         .and_then(|ended| ended.running_since)
         .map_or(Duration::ZERO, |start| ended_at.since(start));
-    (last_run < SHORT_RUN || task.failures.len() > 1)
-        && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)
+    let may_be_loop = last_run < SHORT_RUN || task.failures.len() > 1;
+    may_be_loop && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)
 }
 
 fn restart_delay(task: &Task, ended: &Task) -> Duration {
@@ -222,6 +234,7 @@ pub(crate) fn last_ended<'a>(tasks: &[&'a Arc<Task>]) -> IdMap<SlotKey, &'a Arc<
     let mut newest = IdMap::<SlotKey, &Arc<Task>>::default();
     let is_completed_job =
         |task: &Task| task.job_iteration.is_some() && task.status.state == TaskState::Complete;
+
     for task in tasks
         .iter()
         .filter(|task| ended_by_itself(task) && !is_desired(task) && !is_completed_job(task))
@@ -231,6 +244,7 @@ pub(crate) fn last_ended<'a>(tasks: &[&'a Arc<Task>]) -> IdMap<SlotKey, &'a Arc<
             *entry = task;
         }
     }
+
     newest
 }
 
@@ -250,6 +264,7 @@ impl SpecComparisons {
         if task.job_iteration.is_some() {
             return is_up_to_date(state, task);
         }
+
         let depends_on_node = *self.depends_on_node.entry(task.spec).or_insert_with(|| {
             let current = task
                 .service_id
@@ -257,10 +272,9 @@ impl SpecComparisons {
                 .map(|service| &service.current.spec.task_template.placement);
             current != state.spec(task.spec).map(|spec| &spec.template.placement)
         });
-        *self
-            .results
-            .entry((task.spec, task.node_id.filter(|_| depends_on_node)))
-            .or_insert_with(|| is_up_to_date(state, task))
+        let node = if depends_on_node { task.node_id } else { None };
+
+        *self.results.entry((task.spec, node)).or_insert_with(|| is_up_to_date(state, task))
     }
 }
 

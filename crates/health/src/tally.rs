@@ -62,9 +62,11 @@ impl Tally {
             tasks.clear();
             tasks.extend(view.state.tasks_of_service(service.id));
             tally.add_to_nodes(&view.state, service, &tasks);
+
             tasks.retain(|task| is_of_current_run(service, task));
             tally.add_service(&view.state, service, &tasks, now);
         }
+
         tally
     }
 
@@ -73,29 +75,30 @@ impl Tally {
     }
 
     fn add_to_nodes(&mut self, state: &State, service: &Service, tasks: &[&Arc<Task>]) {
-        let mut reserved =
-            (service.current.template, reservations(&service.current.spec.task_template));
+        // Most tasks share a template, so its reservations are computed once.
+        let mut template = service.current.template;
+        let mut reserved = reservations(&service.current.spec.task_template);
+
         for task in tasks.iter().filter(|task| !task.status.state.is_terminal()) {
             let Some(node) = task.node_id else {
                 self.unplaced.push(Arc::clone(task));
                 continue;
             };
-            if reserved.0 != task.spec {
-                reserved = (
-                    task.spec,
-                    state
-                        .spec(task.spec)
-                        .map(|spec| reservations(&spec.template))
-                        .unwrap_or_default(),
-                );
+            if template != task.spec {
+                template = task.spec;
+                reserved = state
+                    .spec(template)
+                    .map(|spec| reservations(&spec.template))
+                    .unwrap_or_default();
             }
+
             let node = self.nodes.entry(node).or_default();
             let phase = Phase::of(task, state);
             node.running += u64::from(phase == Phase::Running);
             node.is_changing |= phase != Phase::Running
                 || (service.is_updating() && task.spec != service.current.template);
             if is_on_node(task) && phase != Phase::Lost {
-                node.reserved = node.reserved + reserved.1;
+                node.reserved = node.reserved + reserved;
             }
         }
     }
@@ -118,30 +121,32 @@ impl Tally {
             lost_node,
             ..ServiceTally::default()
         };
+
         let mut comparisons = SpecComparisons::default();
         let ended = last_ended(tasks);
         for task in holders {
             let phase = Phase::of(task, state);
             let fault = Fault::find(state, task, ended.get(&slot_key(task)).copied(), now);
-            counts.completed += u64::from(
-                phase == Phase::Complete
-                    && fault.is_none()
-                    && (service.job.is_some() || !is_desired(task)),
-            );
-            if phase == Phase::Running {
-                counts.running += 1;
-                counts.steady += u64::from(
-                    fault.is_none()
-                        || task.running_since.is_none_or(|since| now.since(since) >= PROBATION_MIN),
-                );
-                counts.updated += u64::from(
-                    task.spec == service.current.template || comparisons.is_up_to_date(state, task),
-                );
+
+            let needs_no_restart = service.job.is_some() || !is_desired(task);
+            if phase == Phase::Complete && fault.is_none() && needs_no_restart {
+                counts.completed += 1;
             }
+            if phase == Phase::Running {
+                let is_steady = fault.is_none()
+                    || task.running_since.is_none_or(|since| now.since(since) >= PROBATION_MIN);
+                let is_updated =
+                    task.spec == service.current.template || comparisons.is_up_to_date(state, task);
+                counts.running += 1;
+                counts.steady += u64::from(is_steady);
+                counts.updated += u64::from(is_updated);
+            }
+
             let Some(fault) = fault else { continue };
-            if let Some(node) = fault.task.node_id.filter(|_| {
-                phase != Phase::Running && Phase::of(&fault.task, state) == Phase::Failed
-            }) {
+            if let Some(node) = fault.task.node_id
+                && phase != Phase::Running
+                && Phase::of(&fault.task, state) == Phase::Failed
+            {
                 self.open_failures.insert(fault.task.id);
                 self.nodes.entry(node).or_default().has_failure = true;
             }
@@ -151,6 +156,7 @@ impl Tally {
                 .chain([fault])
                 .min_by_key(|fault| (fault.kind, slot_key(&fault.task)));
         }
+
         counts.health = counts.rate_health(service);
         self.services.insert(service.id, counts);
     }
@@ -174,6 +180,7 @@ impl ServiceTally {
     fn rate_health(&self, service: &Service) -> Health {
         let has_error = self.fault.as_ref().is_some_and(|fault| fault.kind != FaultKind::Slow);
         let is_idle = is_scheduled(&service.current.spec) && self.completed >= self.desired;
+
         match service.update.as_ref().map(|update| update.state) {
             _ if failed_run(service).is_some() => Health::Degraded,
             _ if is_idle && is_suspended(service) => Health::Suspended,
@@ -223,6 +230,7 @@ fn count_desired(state: &State, service: &Service, holders: &[&Arc<Task>]) -> u6
     if spec.mode.is_global() {
         return holders.iter().map(|task| (task.node_id, ())).collect::<IdMap<_, _>>().len() as u64;
     }
+
     match (&owner.schedule, &spec.mode.replicated_job) {
         (Some(schedule), _) => schedule.active.values().map(|run| run.completions).sum(),
         (None, Some(job)) => job_size(job).1,

@@ -55,6 +55,7 @@ impl Candidate {
             .and_then(|spec| stack_of(&spec.labels))
             .or(name_of(Kind::Stack))
             .map(str::to_owned);
+
         let hostname = problem.node.map(|id| state.hostname(id));
         let subjects = [
             Some(&problem.key),
@@ -66,7 +67,8 @@ impl Candidate {
         let is_silenced = state.alerts().silences(now).any(|silence| {
             silence.subject.is_empty() || subjects.contains(&Some(&silence.subject))
         });
-        let node = problem.node.filter(|_| name_of(Kind::Node).is_some());
+
+        let node = if name_of(Kind::Node).is_some() { problem.node } else { None };
         // One result of a ready node stays listed until its next check, so it must also outlast
         // that pause.
         let is_checked = node.and_then(|id| state.node(id)).is_some_and(|node| is_ready(node));
@@ -75,9 +77,13 @@ impl Candidate {
             (false, true) => checks.pause,
             (false, false) => Duration::ZERO,
         };
-        let [title, cause, advice] = [&problem.title, &problem.cause, &problem.advice]
-            .map(|text| cut_text(&text.replace(char::is_control, " "), TEXT_BYTES_MAX));
+
+        let to_line = |text: &str| cut_text(&text.replace(char::is_control, " "), TEXT_BYTES_MAX);
+        let title = to_line(&problem.title);
+        let cause = to_line(&problem.cause);
+        let advice = to_line(&problem.advice);
         let path = page_of(problem.object.as_ref());
+
         let Problem { key, check, severity, since, object, is_slow_start, .. } = problem;
         Self {
             alert: Alert {
@@ -104,22 +110,21 @@ impl Candidate {
 
     /// Returns for how long the problem has been unexpected, if it was listed for `listed_for`.
     pub(super) fn unexpected_for(&self, listed_for: Duration, wait: Duration) -> Option<Duration> {
-        listed_for.checked_sub(if self.is_slow_start {
-            wait * SLOW_START_WAITS
-        } else {
-            self.grace
-        })
+        let expected_for = if self.is_slow_start { wait * SLOW_START_WAITS } else { self.grace };
+        listed_for.checked_sub(expected_for)
     }
 
     /// A channel of some stacks also gets its own failure. The attempts to deliver that notice the
     /// end of the failure.
     pub(super) fn is_for(&self, channel: &AlertChannel) -> bool {
-        channel.stacks.is_empty()
-            || self.stack.as_ref().is_some_and(|stack| channel.stacks.contains(stack))
-            || self
-                .object
-                .as_ref()
-                .is_some_and(|object| object.kind == Kind::Alert && object.id == channel.name)
+        let is_of_its_stacks =
+            self.stack.as_ref().is_some_and(|stack| channel.stacks.contains(stack));
+        let is_its_own_failure = self
+            .object
+            .as_ref()
+            .is_some_and(|object| object.kind == Kind::Alert && object.id == channel.name);
+
+        channel.stacks.is_empty() || is_of_its_stacks || is_its_own_failure
     }
 }
 
@@ -133,6 +138,7 @@ fn is_maintenance(state: &State, problem: &Problem) -> bool {
     let is_drained = |node: &Node| node.api.spec.availability == Availability::Drain;
     let is_rebooting =
         |node: &Node| is_drained(node) && node.api.spec.labels.contains_key(REBOOT_LABEL);
+
     match problem.node.and_then(|id| state.node(id)) {
         Some(node) if is_rebooting(node) => true,
         Some(node) => problem.service.is_none() && is_drained(node) && !is_ready(node),
@@ -149,6 +155,7 @@ fn page_of(object: Option<&Reference>) -> String {
     let is_plain = |name: &str| {
         name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     };
+
     match object {
         Some(Reference { kind: Kind::Node, id, .. }) => format!("/ui/nodes/{id}"),
         Some(Reference { kind: Kind::Service, name, .. }) if is_plain(name) => {

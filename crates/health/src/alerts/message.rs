@@ -55,12 +55,14 @@ impl Message {
             };
         let mut alerts: Vec<_> = alerts.into_iter().map(to_entry).collect();
         alerts.sort_by_key(|alert| (alert.state, Reverse(alert.severity), alert.check != "node"));
+
         let first = alerts.first().map(MessageEntry::headline).unwrap_or_default();
         let title = if alerts.len() > 1 {
             format!("{first} (and {} more)", alerts.len() - 1)
         } else {
             first
         };
+
         let paragraphs: Vec<_> = alerts.iter().map(MessageEntry::paragraph).collect();
         Self { cluster, title, text: cut_text(&paragraphs.join("\n\n"), TEXT_BYTES_MAX), alerts }
     }
@@ -102,9 +104,12 @@ impl MessageEntry {
     }
 
     fn paragraph(&self) -> String {
-        let details = [&self.cause, &self.advice, &self.link]
-            .into_iter()
-            .filter(|text| self.state == AlertState::Firing && !text.is_empty());
+        if self.state == AlertState::Resolved {
+            return self.headline();
+        }
+
+        let details =
+            [&self.cause, &self.advice, &self.link].into_iter().filter(|text| !text.is_empty());
         details.fold(self.headline(), |paragraph, line| format!("{paragraph}\n{line}"))
     }
 }
@@ -115,6 +120,7 @@ pub fn cut_text(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();
     }
+
     let end = (0..=bytes_max.saturating_sub(ELLIPSIS.len()))
         .rfind(|end| text.is_char_boundary(*end))
         .unwrap_or(0);

@@ -35,11 +35,13 @@ pub fn describe_alerts(state: &State, now: Timestamp) -> AlertStatus {
         channel: channel.api.clone(),
         failure: log.and_then(|log| log.failures.get(&channel.api.id)).cloned(),
     });
+
     let mut alerts: Vec<_> = log
         .into_iter()
         .flat_map(|log| log.open.values().map(|open| &open.api).chain(&log.closed))
         .collect();
     alerts.sort_by_key(|alert| (alert.ended_at.map(Reverse), Reverse(alert.since)));
+
     AlertStatus {
         channels: channels.collect(),
         silences: state.alerts().silences(now).cloned().collect(),
@@ -57,8 +59,11 @@ pub fn describe_missing_leader(state: &State, manager: NodeId, since: Timestamp)
         severity: Severity::Error,
         since,
         title: format!("The manager {} finds no leader", state.hostname(manager)),
-        cause: "It reaches no majority of the managers. Without a quorum the tasks keep running, but none is replaced.".to_owned(),
-        advice: "Run `swarm doctor` on that host, and start more than half of the managers.".to_owned(),
+        cause: "It reaches no majority of the managers. Without a quorum the tasks keep running, \
+                but none is replaced."
+            .to_owned(),
+        advice: "Run `swarm doctor` on that host, and start more than half of the managers."
+            .to_owned(),
         ..Problem::default()
     }
 }

@@ -107,6 +107,7 @@ impl AlertTracker {
         self.forget_removed_channels(state);
         self.observe(state, problems, checks, clock);
         self.close_alerts(state, clock);
+
         let skipped = self.skips_heartbeats.then_some(ChannelKind::Heartbeat);
         let channels =
             state.alerts().channels().filter(|channel| Some(channel.api.kind) != skipped);
@@ -123,6 +124,7 @@ impl AlertTracker {
         let Some(progress) = self.channels.get_mut(&channel.id) else { return };
         let alerts = progress.sending.take().unwrap_or_default();
         let new_notices = std::mem::take(&mut progress.new_notices);
+
         if let Err(error) = result {
             let since =
                 self.log.failures.get(&channel.id).map_or(clock.wall, |failure| failure.since);
@@ -131,17 +133,19 @@ impl AlertTracker {
                 progress.not_before =
                     clock.monotonic + (clock.wall.since(since) / 4).clamp(first_retry, RETRY_MAX);
             }
+
             for key in new_notices {
-                self.log
-                    .open
-                    .entry(key)
-                    .and_modify(|open| open.notices.retain(|id, _| *id != channel.id));
+                if let Some(open) = self.log.open.get_mut(&key) {
+                    open.notices.remove(&channel.id);
+                }
             }
+
             let failure = ChannelFailure { since, error };
             self.is_unsaved |=
                 self.log.failures.insert(channel.id, failure.clone()) != Some(failure);
             return;
         }
+
         self.is_unsaved |= self.log.failures.remove(&channel.id).is_some() || !alerts.is_empty();
         for alert in alerts {
             let Some(open) = self.log.open.get_mut(&alert.key) else { continue };
@@ -177,6 +181,7 @@ impl AlertTracker {
         self.channels.retain(|id, _| exists(id));
         self.log.failures.retain(|id, _| exists(id));
         self.log.open.values_mut().for_each(|open| open.notices.retain(|id, _| exists(id)));
+
         // Without a channel the leader no longer follows the problems, so it cannot tell when they
         // end.
         if state.alerts().shortest_wait().is_none() && self.has_open_alerts() {
@@ -194,23 +199,28 @@ impl AlertTracker {
     ) {
         let earlier = std::mem::take(&mut self.candidates);
         let Some(wait) = state.alerts().shortest_wait() else { return };
+
+        // The open alerts come first, so that they count towards the limit of their stack.
         problems.sort_by_key(|problem| !self.log.open.contains_key(&problem.key));
         let mut counts = BTreeMap::<String, usize>::new();
         for problem in problems {
             let mut candidate = Candidate::new(state, problem, checks, clock.wall, clock.monotonic);
             let key = candidate.alert.key.clone();
+
             let count = candidate.stack.clone().map_or(0, |stack| {
                 *counts.entry(stack).and_modify(|count| *count += 1).or_insert(1)
             });
             if count > PER_STACK_MAX && !self.log.open.contains_key(&key) {
                 continue;
             }
+
             if let Some(earlier) = earlier.get(&key) {
                 candidate.listed_since = earlier.listed_since;
                 candidate.alert.since = candidate.alert.since.min(earlier.alert.since);
                 candidate.error_since =
                     candidate.error_since.map(|since| earlier.error_since.unwrap_or(since));
             }
+
             if let Some(open) = self.log.open.get_mut(&key) {
                 self.is_unsaved |= open.api.ended_at.is_some();
                 candidate.alert.since = candidate.alert.since.min(open.api.since);
@@ -222,6 +232,7 @@ impl AlertTracker {
             }
             self.candidates.insert(key, candidate);
         }
+
         let is_observable = |open: &OpenAlert| match open.node.and_then(|id| state.node(id)) {
             // A node that is not ready reports nothing, which does not end its problems.
             Some(node) => checks.has_results && is_ready(node),
@@ -236,6 +247,7 @@ impl AlertTracker {
                 .iter()
                 .any(|key| self.candidates.contains_key(*key))
         };
+
         let absent =
             self.log.open.iter().filter(|(key, open)| !is_listed(key) && is_observable(open));
         self.absences = absent
@@ -246,13 +258,15 @@ impl AlertTracker {
     fn close_alerts(&mut self, state: &State, clock: ClockReading) {
         let wait = state.alerts().shortest_wait().unwrap_or_default();
         for (key, absence) in &self.absences {
-            let Some(open) =
-                self.log.open.get_mut(key).filter(|_| clock.monotonic - absence.monotonic >= wait)
-            else {
+            let Some(open) = self.log.open.get_mut(key) else { continue };
+            if clock.monotonic - absence.monotonic < wait {
                 continue;
-            };
+            }
+
             self.is_unsaved |= open.api.ended_at.is_none();
             open.api.ended_at.get_or_insert(absence.wall);
+
+            // The alert stays open until each channel that knows of it has received its end.
             let mut sending =
                 self.channels.values().flat_map(|progress| progress.sending.iter().flatten());
             if open.notices.is_empty() && sending.all(|alert| alert.key != *key) {
@@ -260,6 +274,7 @@ impl AlertTracker {
                 self.is_unsaved = true;
             }
         }
+
         self.log.closed.drain(..self.log.closed.len().saturating_sub(CLOSED_MAX));
     }
 
@@ -268,15 +283,23 @@ impl AlertTracker {
         if progress.sending.is_some() || clock.monotonic < progress.not_before {
             return None;
         }
+
         let alerts = if channel.kind == ChannelKind::Heartbeat {
             progress.not_before = clock.monotonic + channel.wait();
             Vec::new()
         } else {
-            Some(self.collect_due_alerts(channel, clock)).filter(|alerts| !alerts.is_empty())?
+            let due = self.collect_due_alerts(channel, clock);
+            if due.is_empty() {
+                return None;
+            }
+            due
         };
+
         let progress = self.channels.entry(channel.id).or_default();
         // The retries of a failing channel write nothing.
-        for alert in alerts.iter().filter(|_| !self.log.failures.contains_key(&channel.id)) {
+        let is_failing = self.log.failures.contains_key(&channel.id);
+        let first_attempts: &[Alert] = if is_failing { &[] } else { &alerts };
+        for alert in first_attempts {
             if let Some(open) = self
                 .log
                 .open
@@ -288,6 +311,7 @@ impl AlertTracker {
                 self.is_unsaved = true;
             }
         }
+
         progress.sending = Some(alerts.clone());
         Some(Delivery { channel: channel.id, alerts })
     }
@@ -297,9 +321,11 @@ impl AlertTracker {
         let changes = self.list_changes(channel, clock);
         let ages = changes.iter().map(|(age, _)| *age);
         let is_collecting = ages.clone().any(|age| age < wait / 2);
-        if ages.max() < Some(if is_collecting { wait + wait / 2 } else { wait }) {
+        let due_after = if is_collecting { wait + wait / 2 } else { wait };
+        if ages.max() < Some(due_after) {
             return Vec::new();
         }
+
         let mut alerts: Vec<_> = changes
             .into_iter()
             .filter(|(age, _)| *age >= wait / 2)
@@ -323,24 +349,29 @@ impl AlertTracker {
             .candidates
             .values()
             .filter(|candidate| candidate.is_for(channel) && !candidate.is_silenced)
-            .filter_map(|it| {
-                let reminder = if it.alert.severity == Severity::Error {
+            .filter_map(|candidate| {
+                let alert = &candidate.alert;
+                let reminder = if alert.severity == Severity::Error {
                     ERROR_REMINDER
                 } else {
                     WARNING_REMINDER
                 };
-                let listed_for = match (
-                    notice_of(&it.alert.key).filter(|notice| notice.severity != UNCONFIRMED),
-                    it.error_since,
-                ) {
-                    (None, _) => clock.monotonic - it.listed_since,
+                let received =
+                    notice_of(&alert.key).filter(|notice| notice.severity != UNCONFIRMED);
+
+                let listed_for = match (received, candidate.error_since) {
+                    // The channel does not know of the problem.
+                    (None, _) => clock.monotonic - candidate.listed_since,
+                    // The channel has received a warning, which has become an error.
                     (Some(notice), Some(since)) if notice.severity < Severity::Error => {
                         clock.monotonic - since
                     }
+                    // Only a reminder can be due.
                     (Some(notice), _) => clock.wall.since(notice.at).checked_sub(reminder)?,
                 };
-                Some((it.unexpected_for(listed_for, channel.wait())?, it.alert.clone()))
+                Some((candidate.unexpected_for(listed_for, channel.wait())?, alert.clone()))
             });
+
         let ended = self.absences.iter().filter(|(key, _)| notice_of(key).is_some()).filter_map(
             |(key, absence)| {
                 Some((
@@ -349,23 +380,22 @@ impl AlertTracker {
                 ))
             },
         );
+
         firing.chain(ended).collect()
     }
 }
 
 /// Returns `false` if the log is full.
 fn open_alert(log: &mut AlertLog, candidate: &Candidate) -> bool {
-    let has_room =
-        log.open.len() < if candidate.stack.is_some() { OPEN_FOR_STACKS_MAX } else { OPEN_MAX };
-    if has_room {
-        let open = OpenAlert {
-            api: candidate.alert.clone(),
-            node: candidate.node,
-            notices: BTreeMap::new(),
-        };
-        log.open.insert(candidate.alert.key.clone(), open);
+    let open_max = if candidate.stack.is_some() { OPEN_FOR_STACKS_MAX } else { OPEN_MAX };
+    if log.open.len() >= open_max {
+        return false;
     }
-    has_room
+
+    let open =
+        OpenAlert { api: candidate.alert.clone(), node: candidate.node, notices: BTreeMap::new() };
+    log.open.insert(candidate.alert.key.clone(), open);
+    true
 }
 
 #[cfg(test)]

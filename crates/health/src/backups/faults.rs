@@ -32,20 +32,36 @@ pub(crate) fn find_faults(
     let subject = name_source(source);
     let name = source.name();
     let failure_of = |attempt: Option<&BackupAttempt>| {
-        attempt?.failure.as_ref().map(|it| (it.since, redact_backup_error(view, &it.error)))
+        let failure = attempt?.failure.as_ref()?;
+        Some((failure.since, redact_backup_error(view, &failure.error)))
     };
+
     let unverified = failure_of(source.last_verification.as_ref()).map(|(since, cause)| {
         let advice = if source.is_retired {
-            format!("Repair the target and run `swarm backup verify {name}`, or give up these backups with `swarm backup accept {name}`")
+            format!(
+                "Repair the target and run `swarm backup verify {name}`, or give up these backups \
+                 with `swarm backup accept {name}`"
+            )
         } else {
-            format!("Check the target, and run `swarm backup run {name}` and then `swarm backup verify {name}`")
+            format!(
+                "Check the target, and run `swarm backup run {name}` and then \
+                 `swarm backup verify {name}`"
+            )
         };
         let title = format!("The backups of {subject} have failed their verification");
-        BackupFault { condition: BackupCondition::Unverified, check: "backup-verify", since, title, cause, advice }
+        BackupFault {
+            condition: BackupCondition::Unverified,
+            check: "backup-verify",
+            since,
+            title,
+            cause,
+            advice,
+        }
     });
     if source.is_retired || !takes_backups(&view.state) {
         return Vec::from_iter(unverified);
     }
+
     let failed = failure_of(source.last_backup.as_ref()).map(|(since, cause)| {
         let title = format!("The backup of {subject} has failed");
         let advice = format!(
@@ -61,21 +77,23 @@ pub(crate) fn find_faults(
             advice,
         }
     });
-    let overdue = overdue_since(&view.state, coverage, source, now)
-        .filter(|_| failed.is_none())
-        .map(|since| {
-            let title = format!("The backup of {subject} is overdue");
-            let advice =
-                format!("Run `swarm backup run {name}`, which shows the progress or the error");
-            BackupFault {
-                condition: BackupCondition::Overdue,
-                check: "backup",
-                since,
-                title,
-                cause: describe_age(source, now),
-                advice,
-            }
-        });
+
+    let due_since =
+        if failed.is_none() { overdue_since(&view.state, coverage, source, now) } else { None };
+    let overdue = due_since.map(|since| {
+        let title = format!("The backup of {subject} is overdue");
+        let advice =
+            format!("Run `swarm backup run {name}`, which shows the progress or the error");
+        BackupFault {
+            condition: BackupCondition::Overdue,
+            check: "backup",
+            since,
+            title,
+            cause: describe_age(source, now),
+            advice,
+        }
+    });
+
     let unpruned = failure_of(source.last_prune.as_ref()).map(|(since, cause)| {
         let title = format!("The expired backups of {subject} were not deleted");
         let advice = format!(
@@ -90,41 +108,37 @@ pub(crate) fn find_faults(
             advice,
         }
     });
+
     [failed, unverified, overdue, find_shrinkage(source), unpruned].into_iter().flatten().collect()
 }
 
 fn describe_age(source: &BackupSource, now: Timestamp) -> String {
-    let age = source
-        .snapshots
-        .last()
-        .map(|snapshot| human::duration(now.as_nanos().saturating_sub(snapshot.time.as_nanos())));
-    age.map_or_else(
-        || "no backup exists".to_owned(),
-        |age| format!("the newest backup is {} old", age.to_lowercase()),
-    )
+    let Some(newest) = source.snapshots.last() else { return "no backup exists".to_owned() };
+
+    let age = human::duration(now.as_nanos().saturating_sub(newest.time.as_nanos()));
+    format!("the newest backup is {} old", age.to_lowercase())
 }
 
 fn find_shrinkage(source: &BackupSource) -> Option<BackupFault> {
     let before = source.shrunk_from()?;
     let newest = source.snapshots.last()?;
-    let [old_size, new_size] =
-        [before, newest].map(|snapshot| human::decimal_bytes(snapshot.bytes as f64));
+    let first_shrunk =
+        source.snapshots.iter().find(|snapshot| snapshot.time > before.time).unwrap_or(newest);
+
+    let old_size = human::decimal_bytes(before.bytes as f64);
+    let new_size = human::decimal_bytes(newest.bytes as f64);
     let name = source.name();
-    let restore = source.location().map(|it| {
+    let restore = source.location().map(|location| {
         format!(
             " Otherwise run `swarm volume restore --from {} --at {} {name}`",
-            it.hostname, before.time
+            location.hostname, before.time
         )
     });
+
     Some(BackupFault {
         condition: BackupCondition::Shrunk,
         check: "backup-size",
-        since: source
-            .snapshots
-            .iter()
-            .find(|snapshot| snapshot.time > before.time)
-            .unwrap_or(newest)
-            .time,
+        since: first_shrunk.time,
         title: format!("The data of {} has shrunk", name_source(source)),
         cause: format!(
             "the size fell from {old_size} to {new_size}, so the earlier backups do not expire"

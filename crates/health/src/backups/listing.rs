@@ -28,27 +28,32 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
     let state = &view.state;
     let coverage = Coverage::of(state);
     let matches = |other: &str| name.is_none_or(|name| name == other);
+
     let recorded = Vec::from_iter(
-        state.backups().sources().filter(|it| shows_backup_source(view, it) && matches(it.name())),
+        state
+            .backups()
+            .sources()
+            .filter(|source| shows_backup_source(view, source) && matches(source.name())),
     );
     let snapshots_max = if name.is_some() { usize::MAX } else { 1 };
     let mut sources = Vec::from_iter(
         recorded.iter().map(|source| describe_source(view, &coverage, source, snapshots_max, now)),
     );
+
+    // The data without an active source gets a row too.
     let active = BTreeSet::from_iter(
         state
             .backups()
             .sources()
-            .filter(|it| !it.is_retired)
-            .filter_map(|it| it.location())
+            .filter(|source| !source.is_retired)
+            .filter_map(|source| source.location())
             .map(key_of),
     );
-    let covered = coverage
-        .covered
-        .iter()
-        .map(|data| (&data.location, (!takes_backups(state)).then(|| DISABLED.to_owned())));
+    let cluster_gap = if takes_backups(state) { None } else { Some(DISABLED.to_owned()) };
+    let covered = coverage.covered.iter().map(|data| (&data.location, cluster_gap.clone()));
     let uncovered =
         coverage.uncovered.iter().map(|data| (&data.location, Some(data.gap.to_string())));
+
     for (location, gap) in covered.chain(uncovered) {
         if !view.principal.rights.covers(Some(&location.stack))
             || !matches(&location.name)
@@ -56,6 +61,7 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
         {
             continue;
         }
+
         let source = name_data(location);
         let condition =
             if gap.is_some() { BackupCondition::NotCovered } else { BackupCondition::Pending };
@@ -73,6 +79,7 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
             }),
         }
     }
+
     sources.sort_by(|a, b| a.source.cmp(&b.source));
     BackupListing {
         settings: state
@@ -93,6 +100,8 @@ pub fn describe_backup_settings(
     settings: &BackupSettings,
     now: Timestamp,
 ) -> BackupSettingsStatus {
+    let is_scheduled = settings.enabled_at.is_some() && !view.state.is_rehearsal();
+
     BackupSettingsStatus {
         url: if view.principal.rights.cluster {
             settings.target.url.clone()
@@ -103,8 +112,7 @@ pub fn describe_backup_settings(
         timezone: settings.timezone.clone(),
         keep: settings.retention,
         min_age: Some(u64::try_from(settings.min_age.as_nanos()).unwrap_or(u64::MAX)),
-        next_run_at: next_run_at(settings, now)
-            .filter(|_| settings.enabled_at.is_some() && !view.state.is_rehearsal()),
+        next_run_at: if is_scheduled { next_run_at(settings, now) } else { None },
     }
 }
 
@@ -125,10 +133,13 @@ fn describe_source(
         None if !takes_backups(&view.state) => (BackupCondition::NotCovered, DISABLED.to_owned()),
         None if is_running => (BackupCondition::Running, String::new()),
         None if source.snapshots.is_empty() => (BackupCondition::Pending, String::new()),
-        None => find_image_gap(&view.state, source)
-            .map_or((BackupCondition::Ok, String::new()), |gap| (BackupCondition::NotCovered, gap)),
+        None => match find_image_gap(&view.state, source) {
+            Some(gap) => (BackupCondition::NotCovered, gap),
+            None => (BackupCondition::Ok, String::new()),
+        },
     };
-    let settings = backups.settings().filter(|_| view.principal.rights.cluster);
+
+    let settings = if view.principal.rights.cluster { backups.settings() } else { None };
     BackupSourceStatus {
         id: Some(source.id),
         source: name_source(source),
@@ -155,7 +166,11 @@ fn describe_source(
 
 /// A backup has only the images that the nodes share.
 fn find_image_gap(state: &State, source: &BackupSource) -> Option<String> {
-    let cluster = state.cluster().filter(|_| source.subject == BackupSubject::Images)?;
+    if source.subject != BackupSubject::Images {
+        return None;
+    }
+
+    let cluster = state.cluster()?;
     if cluster.api.spec.image_sharing == Some(ImageSharing::Off) {
         return Some("image sharing is off".to_owned());
     }
@@ -164,6 +179,7 @@ fn find_image_gap(state: &State, source: &BackupSource) -> Option<String> {
     {
         return Some(format!("only the worker {worker} has {image}; load it on a manager"));
     }
+
     let is_id = |image: &str| {
         image.len() >= 12
             && image.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -190,16 +206,21 @@ pub fn check_missing_backups(state: &State) -> Option<Finding> {
         state
             .backups()
             .sources()
-            .filter(|it| !it.snapshots.is_empty())
-            .filter_map(|it| it.location())
+            .filter(|source| !source.snapshots.is_empty())
+            .filter_map(|source| source.location())
             .map(key_of),
     );
+
     let is_intended =
         |gap| matches!(gap, CoverageGap::Excluded | CoverageGap::Disposable | CoverageGap::Unused);
     let uncovered =
         coverage.uncovered.iter().filter(|data| !is_intended(data.gap)).map(|data| &data.location);
     let keys = coverage.covered.iter().map(|data| &data.location).chain(uncovered).map(key_of);
     let names = BTreeSet::from_iter(keys.filter(|key| !saved.contains(key)).map(|(name, _)| name));
+    if names.is_empty() {
+        return None;
+    }
+
     let listed = Vec::from_iter(names.iter().copied().take(NAMES_MAX)).join(", ");
     let others = if names.len() > NAMES_MAX {
         format!(" and {} more", names.len() - NAMES_MAX)
@@ -211,7 +232,6 @@ pub fn check_missing_backups(state: &State) -> Option<Finding> {
     } else {
         "Run `swarm backup enable URL --key-file FILE`"
     };
-    (!names.is_empty()).then(|| {
-        Finding::note("backup", format!("the data in {listed}{others} never had a backup"), advice)
-    })
+    let message = format!("the data in {listed}{others} never had a backup");
+    Some(Finding::note("backup", message, advice))
 }

@@ -22,6 +22,7 @@ pub fn describe_backup_run(
     now: Timestamp,
 ) -> Option<BackupRunStatus> {
     let coverage = run.ended_at.map(|_| Coverage::of(&view.state));
+
     let mut steps = Vec::new();
     let mut warnings = Vec::new();
     for (id, result) in &run.results {
@@ -30,6 +31,7 @@ pub fn describe_backup_run(
         else {
             continue;
         };
+
         let step = BackupStepStatus { source: name_source(source), ..BackupStepStatus::default() };
         steps.push(match (result, progress_of(*id)) {
             (None, None) => step,
@@ -52,6 +54,7 @@ pub fn describe_backup_run(
                         .map(|text| to_sentence(&text))
                         .join(" ")
                 }));
+
                 let (total_bytes, added_bytes) = source
                     .snapshots
                     .last()
@@ -66,16 +69,14 @@ pub fn describe_backup_run(
             }
         });
     }
+    if steps.is_empty() {
+        return None;
+    }
+
     // A run saves the state last.
     steps.sort_by(|a, b| b.source.kind.cmp(&a.source.kind).then_with(|| a.source.cmp(&b.source)));
+
     let BackupRun { id, started_at, ended_at, kind, .. } = *run;
     let is_verification = kind != BackupRunKind::Backup;
-    (!steps.is_empty()).then_some(BackupRunStatus {
-        id,
-        is_verification,
-        started_at,
-        ended_at,
-        steps,
-        warnings,
-    })
+    Some(BackupRunStatus { id, is_verification, started_at, ended_at, steps, warnings })
 }

@@ -40,14 +40,16 @@ pub(super) fn check_sources(&Observations { view, now, .. }: &Observations<'_>) 
             });
         }
     }
+
     problems
 }
 
 pub(super) fn check_slow_steps(
     &Observations { view, slow_backups, .. }: &Observations<'_>,
 ) -> Vec<Problem> {
-    const ADVICE: &str = "Check the dump command, the size of the data and the target. `swarm backup ls` shows which backups still run, and \
-                          `swarm service update --force SERVICE` ends a dump together with its task";
+    const ADVICE: &str = "Check the dump command, the size of the data and the target. \
+        `swarm backup ls` shows which backups still run, and \
+        `swarm service update --force SERVICE` ends a dump together with its task";
 
     let mut problems = Vec::new();
     for slow in slow_backups {
@@ -84,12 +86,14 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
             continue;
         }
 
-        let [used, limit] = [used_bytes, limit_bytes].map(|bytes| human::bytes(bytes as f64));
+        let used = human::bytes(used_bytes as f64);
+        let limit = human::bytes(limit_bytes as f64);
         let verb = if used_bytes < limit_bytes { "nearly fill" } else { "fill" };
         let title = format!("The backups of stack {stack} {verb} its quota");
         let cause = format!("they take {used} of {limit}, and a backup that needs more fails");
         let advice =
             format!("Raise the quota with `swarm stack quota {stack} --backup-bytes SIZE`");
+
         let service = state
             .backups()
             .sources()
@@ -127,8 +131,9 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
             source.snapshots.len(),
             format_duration(pause)
         );
-        let advice = "Look for `backup.run` in `swarm audit`, and for the label swarm.backup.schedule. If all these backups are intended, \
-                      lower `--keep` or `--min-age` of `swarm backup enable`";
+        let advice = "Look for `backup.run` in `swarm audit`, and for the label \
+            swarm.backup.schedule. If all these backups are intended, \
+            lower `--keep` or `--min-age` of `swarm backup enable`";
         problems.push(Problem {
             service: find_service(state, source),
             ..Problem::warning(object, now, title, &cause, advice)

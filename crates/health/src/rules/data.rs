@@ -8,25 +8,29 @@ pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) ->
     let visible = unsettled_copies(&view.state)
         .into_iter()
         .filter(|unsettled| view.shows_service(unsettled.service));
+
     let problems = visible.map(|UnsettledCopy { name, node, copy, service, cause, mut advice }| {
         let last = backup_of(&view.state, name, node).and_then(|source| source.snapshots.last());
-        if let Some((snapshot, command)) = last.zip(restore_command(&view.state, name, node)) {
+        if let Some(snapshot) = last
+            && let Some(command) = restore_command(&view.state, name, node)
+        {
             advice = format!(
                 "{advice}; `{command}` returns to the last backup, which is {} old",
                 describe_age(snapshot.time, *now)
             );
         }
+
         let (severity, verdict) = match copy.condition {
             CopyCondition::Lost => (Severity::Error, "is lost"),
             CopyCondition::Superseded(_) => (Severity::Error, "is outdated"),
             _ => (Severity::Warning, "was left behind"),
         };
         let title = format!("The data of {} {verdict}", service.current.spec.name);
-        let since = copy
-            .left_by
-            .as_ref()
-            .filter(|_| severity == Severity::Warning)
-            .map_or(*now, |left| left.at);
+        let since = match &copy.left_by {
+            Some(left) if severity == Severity::Warning => left.at,
+            _ => *now,
+        };
+
         let problem = Problem::warning(
             Reference::new(Kind::Volume, &format!("{name}@{node}"), name),
             since,

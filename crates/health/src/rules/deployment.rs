@@ -18,9 +18,11 @@ pub(super) fn check_deployments(Observations { view, .. }: &Observations<'_>) ->
             "Deploy a corrected file with `swarm stack deploy`.".to_owned()
         } else {
             format!(
-                "Deploy a corrected file with `swarm stack deploy`, or run `swarm stack rollback {name}`."
+                "Deploy a corrected file with `swarm stack deploy`, or run \
+                 `swarm stack rollback {name}`."
             )
         };
+
         let problem = Problem::warning(
             Reference::new(Kind::Stack, name, name),
             deployment.progressed_at,
@@ -28,15 +30,11 @@ pub(super) fn check_deployments(Observations { view, .. }: &Observations<'_>) ->
             &cause,
             &advice,
         );
-        Some(Problem {
-            task_id: deployment
-                .failed_steps
-                .iter()
-                .chain(&deployment.steps)
-                .find_map(|step| step.failed_task),
-            ..problem
-        })
+        let mut steps = deployment.failed_steps.iter().chain(&deployment.steps);
+        let task_id = steps.find_map(|step| step.failed_task);
+        Some(Problem { task_id, ..problem })
     };
+
     let stacks =
         view.state.stacks().iter().filter(|stack| view.principal.rights.covers(Some(&stack.name)));
     stacks

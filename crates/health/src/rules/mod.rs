@@ -63,21 +63,21 @@ pub fn find_problems(inputs: &Observations<'_>) -> Vec<Problem> {
     let view = inputs.view;
     let mut services = view.services();
     services.sort_by_key(|&service| NaturalOrder(&service.current.spec.name));
+
     let mut positions = BTreeMap::new();
     let mut problems = Vec::<Problem>::new();
     for (check, rule) in RULES {
         let found = match rule {
             Rule::Cluster(find) => find(inputs),
-            Rule::Node(find) => view
-                .state
-                .nodes()
-                .filter(|_| view.principal.rights.cluster)
-                .flat_map(|node| find(inputs, node))
-                .collect(),
+            Rule::Node(find) if view.principal.rights.cluster => {
+                view.state.nodes().flat_map(|node| find(inputs, node)).collect()
+            }
+            Rule::Node(_) => Vec::new(),
             Rule::Service(find) => {
                 services.iter().filter_map(|service| find(inputs, service)).collect()
             }
         };
+
         for problem in found {
             let problem = identify(&view.state, check, problem);
             let position = *positions.entry(problem.key.clone()).or_insert(problems.len());
@@ -87,6 +87,7 @@ pub fn find_problems(inputs: &Observations<'_>) -> Vec<Problem> {
             }
         }
     }
+
     problems.sort_by_key(|problem| Reverse(problem.severity));
     problems
 }
@@ -105,6 +106,7 @@ fn identify(state: &State, check: &str, problem: Problem) -> Problem {
         (Some(object), _) => format!("{check}/{}", object.id),
         (None, _) => format!("{check}/cluster"),
     };
+
     let alert = state
         .alerts()
         .log()

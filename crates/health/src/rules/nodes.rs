@@ -14,7 +14,8 @@ use swarm_types::{Availability, Finding, NodeState, Severity, Timestamp};
 const CONNECT_GRACE: Duration = Duration::from_secs(30);
 /// A problem of many nodes names this many.
 const NAMES_MAX: usize = 5;
-const NO_HEARTBEAT: &str = "No heartbeat arrives: the host is off or cut off, its agent has stopped or left, or its dockerd does not respond.";
+const NO_HEARTBEAT: &str = "No heartbeat arrives: the host is off or cut off, its agent has \
+    stopped or left, or its dockerd does not respond.";
 
 pub(super) fn check_nodes(
     &Observations { view, findings, routes, now, .. }: &Observations<'_>,
@@ -22,6 +23,7 @@ pub(super) fn check_nodes(
     if !view.principal.rights.cluster {
         return Vec::new();
     }
+
     // The doctor needs the right `cluster`. Only the quorum follows from the list of nodes.
     let visible = findings
         .iter()
@@ -32,6 +34,7 @@ pub(super) fn check_nodes(
         .nodes()
         .filter(|node| node.api.status.state == NodeState::Down || !reporting.contains(&node.id()));
     let mut problems: Vec<_> = others.filter_map(|node| check_status(node, now)).collect();
+
     for finding in visible.filter(|finding| finding.severity != Severity::Ok) {
         match finding.node_id {
             Some(id) => {
@@ -45,18 +48,22 @@ pub(super) fn check_nodes(
             )),
         }
     }
+
     for node in view.state.nodes().filter(|node| {
         node.api.status.state == NodeState::Ready && node.api.description.engine.disk_full
     }) {
         report_full_disk(node, now, &mut problems);
     }
+
     // A proxy also reports the wrong port of a route, which is no fault of its node.
     let of_routes = routes.routes.iter().flat_map(|route| &route.problems);
-    let repeated: BTreeSet<_> =
-        of_routes.flat_map(|it| [it.message.clone(), format!("proxy: {}", it.message)]).collect();
+    let repeated: BTreeSet<_> = of_routes
+        .flat_map(|finding| [finding.message.clone(), format!("proxy: {}", finding.message)])
+        .collect();
     problems.retain(|problem| {
         problem.message.as_ref().is_none_or(|message| !repeated.contains(message))
     });
+
     problems.sort_by(|a, b| rank(a).cmp(&rank(b)));
     problems
 }
@@ -76,6 +83,7 @@ fn report_full_disk(node: &Node, now: Timestamp, problems: &mut Vec<Problem>) {
             "Free some space in the directory of dockerd; `swarm doctor` names what takes it",
         ),
     };
+
     problems.push(describe_node(&finding, node, now));
 }
 
@@ -94,6 +102,7 @@ fn check_status(node: &Node, now: Timestamp) -> Option<Problem> {
             node.id()
         )
     };
+
     let finding = match status.state {
         NodeState::Down => {
             let time = human::duration(now.as_nanos().saturating_sub(node.state_since.as_nanos()))
@@ -114,10 +123,13 @@ fn check_status(node: &Node, now: Timestamp) -> Option<Problem> {
             });
         }
         NodeState::Unknown | NodeState::Disconnected => {
+            if now.since(node.state_since) <= CONNECT_GRACE {
+                return None;
+            }
+
             let finding =
                 Finding::warning("session", "the agent has no session with a manager", advice());
-            return (now.since(node.state_since) > CONNECT_GRACE)
-                .then(|| describe_node(&finding, node, node.state_since));
+            return Some(describe_node(&finding, node, node.state_since));
         }
         NodeState::Ready if node.api.description.engine.unresponsive => Finding::error(
             "engine",
@@ -129,6 +141,7 @@ fn check_status(node: &Node, now: Timestamp) -> Option<Problem> {
             Finding::warning("status", &status.message, "Run `swarm doctor` on the host")
         }
     };
+
     Some(describe_node(&finding, node, now))
 }
 
@@ -178,18 +191,20 @@ pub fn merge_nodes(problems: Vec<Problem>) -> Vec<Problem> {
             .object
             .as_ref()
             .filter(|object| object.kind == Kind::Node && problem.message.is_some())
-            .map(|it| it.name.clone());
+            .map(|object| object.name.clone());
         let key = (problem.check.clone(), problem.cause.clone(), problem.severity);
         let position = if name.is_some() {
             *positions.entry(key).or_insert(groups.len())
         } else {
             groups.len()
         };
+
         match groups.get_mut(position) {
             Some((_, names)) => names.extend(name),
             None => groups.push((problem, Vec::from_iter(name))),
         }
     }
+
     for (problem, names) in groups.iter_mut().filter(|(_, names)| names.len() > 1) {
         let rest = if names.len() > NAMES_MAX {
             format!(" and {} more", names.len() - NAMES_MAX)
@@ -197,11 +212,12 @@ pub fn merge_nodes(problems: Vec<Problem>) -> Vec<Problem> {
             String::new()
         };
         problem.title = node_title(&problem.check, &format!("{} nodes", names.len()), "are");
-        problem.advice = problem
-            .node
-            .map_or(problem.advice.clone(), |first| problem.advice.replace(first.as_str(), "NODE"));
+        if let Some(first) = problem.node {
+            problem.advice = problem.advice.replace(first.as_str(), "NODE");
+        }
         problem.cause +=
             &format!(" This affects {}{rest}.", names[..names.len().min(NAMES_MAX)].join(", "));
     }
+
     groups.into_iter().map(|(problem, _)| problem).collect()
 }

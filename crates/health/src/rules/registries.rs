@@ -25,22 +25,29 @@ pub(super) fn check_logins(
                 )
             }
         };
+        if !view.principal.rights.covers(stack) {
+            return None;
+        }
+
         let name = object.as_ref().map_or("the cluster", |object| object.name.as_str());
         let title = format!("The login of {name} to {registry} does not work");
         let message = format!(
-            "the login of {name} to {registry} does not work, so a node that lacks an image cannot pull it: {error}"
+            "the login of {name} to {registry} does not work, so a node that lacks an image cannot \
+             pull it: {error}"
         );
         let flag = stack.map(|stack| format!(" --stack {stack}")).unwrap_or_default();
         let advice = format!(
             "Store a lasting login with `swarm registry login{flag} --username USER {registry}`"
         );
+
         let problem = Problem::of_finding(
             &Finding::warning("registry", message, advice),
             object,
             *since,
             title,
         );
-        view.principal.rights.covers(stack).then_some(Problem { service, ..problem })
+        Some(Problem { service, ..problem })
     };
+
     login_failures.iter().filter_map(describe).collect()
 }

@@ -6,10 +6,12 @@ use std::collections::BTreeSet;
 use swarm_types::Finding;
 
 pub(super) fn check_rehearsal(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
-    let cluster = view.state.cluster().filter(|_| view.principal.rights.cluster);
-    let Some(rehearsal) = cluster.and_then(|cluster| cluster.rehearsal.as_ref()) else {
+    if !view.principal.rights.cluster {
         return Vec::new();
-    };
+    }
+    let Some(cluster) = view.state.cluster() else { return Vec::new() };
+    let Some(rehearsal) = cluster.rehearsal.as_ref() else { return Vec::new() };
+
     let join = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(", ");
     let stacks =
         if rehearsal.stacks.is_empty() { "no stack".to_owned() } else { join(&rehearsal.stacks) };
@@ -20,8 +22,9 @@ pub(super) fn check_rehearsal(&Observations { view, now, .. }: &Observations<'_>
             join(&rehearsal.omitted_services)
         );
     }
+
     let finding =
         Finding::warning("rehearsal", message, "To end it, run `swarm leave --force` on its hosts");
-    let since = cluster.and_then(|cluster| cluster.restored_at).unwrap_or(now);
+    let since = cluster.restored_at.unwrap_or(now);
     vec![Problem::of_finding(&finding, None, since, "This swarm is a rehearsal".to_owned())]
 }

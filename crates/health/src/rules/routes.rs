@@ -12,13 +12,14 @@ pub(super) fn check_routes(
     // A service that desires tasks and runs none either starts, or has a problem of its own.
     let is_explained =
         |finding: &Finding| finding.check == Finding::TASKS && finding.severity == Severity::Error;
+
     for route in &routes.routes {
         let name = if route.host.is_empty() { &route.service } else { &route.host };
-        for finding in route
-            .problems
-            .iter()
-            .filter(|finding| !is_explained(finding) && messages.insert(&finding.message))
-        {
+        for finding in &route.problems {
+            if is_explained(finding) || !messages.insert(&finding.message) {
+                continue;
+            }
+
             let subject =
                 if finding.check == Finding::ROUTE_CERTIFICATE { "certificate" } else { "route" };
             let title = format!("The {subject} of {name} needs attention");
@@ -34,5 +35,6 @@ pub(super) fn check_routes(
             });
         }
     }
+
     problems
 }

@@ -28,17 +28,18 @@ pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Optio
     if tally.health >= Health::Complete && !lacks_node {
         return None;
     }
-    match (
-        tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault)),
-        describe_update(inputs, service),
-    ) {
+
+    let of_tasks = tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault));
+    let of_update = describe_update(inputs, service);
+    match (of_tasks, of_update) {
         (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
             Some(Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks })
         }
         (None, Some(update)) if !lacks_node => Some(Problem { is_update_only: true, ..update }),
-        (tasks, update) => update
-            .or(tasks)
-            .or_else(|| lacks_node.then(|| describe_missing_node(service, inputs.now))),
+        (_, Some(update)) => Some(update),
+        (Some(tasks), None) => Some(tasks),
+        (None, None) if lacks_node => Some(describe_missing_node(service, inputs.now)),
+        (None, None) => None,
     }
 }
 
@@ -63,6 +64,7 @@ fn describe_fault(
         }
         _ => format!("{name} waits for a new task"),
     };
+
     let reason = match kind {
         FaultKind::Restarting if !ended_by_itself(task) => Reason {
             text: "A task failed, and the history no longer has it.".into(),
@@ -70,6 +72,7 @@ fn describe_fault(
         },
         _ => Reason::of_fault(&inputs.view.state, task, inputs.now),
     };
+
     let mut advice = reason.advice.to_owned();
     let context = match (kind, tally.lost_node.and_then(|id| inputs.view.state.node(id))) {
         (FaultKind::NotRestarted, _) if service.schedule.is_none() => {
@@ -86,6 +89,7 @@ fn describe_fault(
         }
         _ => String::new(),
     };
+
     let began_at = if *kind == FaultKind::Blocked { task.created_at } else { task.updated_at };
     let since = task.failures.first().map_or(began_at, |failure| failure.at);
     Problem {
@@ -128,6 +132,7 @@ fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {
         matches!(update.state, UpdateState::Updating | UpdateState::Paused | UpdateState::Completed)
             && update.completed_at.is_none_or(|at| inputs.now.since(at) < RECENT_UPDATE)
     });
+
     is_recent
         && !has_just_rotated(&inputs.view.state, service)
         && service
@@ -139,6 +144,7 @@ fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {
 fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let name = &service.current.spec.name;
     let update = service.update.as_ref()?;
+
     // Only an automatic rollback drops the previous spec.
     let is_noticeable = service.previous.is_none()
         && update.completed_at.is_none_or(|at| inputs.now.since(at) < ROLLBACK_NOTICE);
@@ -152,6 +158,7 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
         }
         _ => return None,
     };
+
     let tasks = inputs
         .view
         .state
@@ -170,6 +177,7 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
         }
         None => to_redacted_sentence(inputs.view, &update.message),
     };
+
     let since = update.started_at.unwrap_or(service.updated_at);
     Some(Problem {
         severity,

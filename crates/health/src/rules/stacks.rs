@@ -30,12 +30,17 @@ pub(super) fn check_budgets(&Observations { view, now, .. }: &Observations<'_>) 
             ));
         }
     }
+
     problems
 }
 
 /// The problem is one of the other stack, because the users and the alerts of the restricted stack
 /// must not learn its name.
 pub(super) fn check_names(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
+    if !view.principal.rights.cluster {
+        return Vec::new();
+    }
+
     let describe = |overlap: NameOverlap<'_>| {
         let stack = &overlap.restricted.name;
         let other = overlap.other;
@@ -55,13 +60,16 @@ pub(super) fn check_names(&Observations { view, now, .. }: &Observations<'_>) ->
             let name = overlap.missing_reservation(&view.state)?;
             (
                 format!(
-                    "A deployer of {stack} cannot use the names that start with {name}_, and release 0.1 let it run those images"
+                    "A deployer of {stack} cannot use the names that start with {name}_, and \
+                     release 0.1 let it run those images"
                 ),
                 format!(
-                    "Confirm that the names belong to {other} with `swarm stack quota {name} --replicas unlimited`"
+                    "Confirm that the names belong to {other} with \
+                     `swarm stack quota {name} --replicas unlimited`"
                 ),
             )
         };
+
         let title = format!(
             "The names of stack {other} overlap with those of the restricted stack {stack}"
         );
@@ -73,9 +81,6 @@ pub(super) fn check_names(&Observations { view, now, .. }: &Observations<'_>) ->
             &advice,
         ))
     };
-    if view.principal.rights.cluster {
-        NameOverlap::find_all(&view.state).into_iter().filter_map(describe).collect()
-    } else {
-        Vec::new()
-    }
+
+    NameOverlap::find_all(&view.state).into_iter().filter_map(describe).collect()
 }

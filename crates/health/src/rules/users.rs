@@ -18,18 +18,18 @@ const USERS_MAX: usize = 20;
 pub(super) fn check_credentials(
     &Observations { view, now, .. }: &Observations<'_>,
 ) -> Vec<Problem> {
-    let mut users: Vec<_> = view
-        .state
-        .access()
-        .users()
-        .filter(|_| view.principal.is_cluster_admin())
-        .map(|user| &user.api)
-        .collect();
+    if !view.principal.is_cluster_admin() {
+        return Vec::new();
+    }
+
+    let mut users: Vec<_> = view.state.access().users().map(|user| &user.api).collect();
     users.sort_by_key(|&user| (!user.rights.cluster, user.created_at, &user.name));
+
     let mut expiries =
         users.iter().filter_map(|user| Some((user.name.as_str(), check_expiry(user, now)?)));
     let mut problems: Vec<_> =
         expiries.by_ref().take(USERS_MAX).map(|(_, problem)| problem).collect();
+
     let select = |applies: &dyn Fn(&User, &Credential) -> bool| -> Vec<&str> {
         let affected = users.iter().filter(|user| {
             user.unexpired_credentials(now).any(|credential| applies(user, credential))
@@ -41,7 +41,8 @@ pub(super) fn check_credentials(
         (
             select(&|_, credential| credential.suspended),
             "a restore or a forced cluster has suspended the credentials of",
-            "Repeat the removals, rotations and changes of rights that the state has lost. Then run `swarm user resume NAME`",
+            "Repeat the removals, rotations and changes of rights that the state has lost. Then \
+             run `swarm user resume NAME`",
         ),
         (
             select(&|user, credential| {
@@ -58,6 +59,7 @@ pub(super) fn check_credentials(
         ),
         (expiries.map(|(name, _)| name).collect(), "the last credential also expires for", replace),
     ];
+
     for (names, text, advice) in shared.into_iter().filter(|(names, ..)| !names.is_empty()) {
         let rest = if names.len() > USERS_MAX {
             format!(" and {} more", names.len() - USERS_MAX)
@@ -76,14 +78,19 @@ pub(super) fn check_credentials(
             "The credentials of some users need an admin".to_owned(),
         ));
     }
+
     problems
 }
 
 fn check_expiry(User { id, name, credentials, .. }: &User, now: Timestamp) -> Option<Problem> {
     let last = credentials.iter().max_by_key(|credential| credential.expires_at)?;
     let validity = last.expires_at.since(last.created_at);
-    let since = Some(last.created_at.after(validity - EXPIRY_NOTICE.min(validity / 3)))
-        .filter(|since| *since <= now)?;
+    let notice = EXPIRY_NOTICE.min(validity / 3);
+    let since = last.created_at.after(validity - notice);
+    if now < since {
+        return None;
+    }
+
     let verb = if last.expires_at <= now { "expired" } else { "expires" };
     let advice = format!(
         "Issue a new one with `swarm user rotate --keep {name}`, or run `swarm user rm {name}`"

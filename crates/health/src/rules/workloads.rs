@@ -65,6 +65,7 @@ pub(super) fn check_moves(
 
 pub(super) fn check_autoscaling(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let message = inputs.autoscale_obstacles.get(&service.id)?;
+
     let name = &service.current.spec.name;
     let advice = format!("See `swarm service inspect --pretty {name}`.");
     Some(Problem::of_service(
@@ -79,6 +80,7 @@ pub(super) fn check_autoscaling(inputs: &Observations<'_>, service: &Service) ->
 pub(super) fn check_grants(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let denial =
         swarm_access::user_data::check_stored_service(&inputs.view.state, service).err()?;
+
     let title = format!("{} is held back by the policy of its stack", service.current.spec.name);
     let advice = "Its tasks keep running. Change the policy, or deploy the service within it.";
     Some(Problem::of_service(service, inputs.now, title, &denial.0, advice))
@@ -95,12 +97,14 @@ pub(super) fn check_rotations(
     if spec.labels.contains_key(PIN_LABEL) || runs_on_update(service) || service.canary.is_some() {
         return None;
     }
+
     let due = due_payload_versions(state, service);
     let versions = due.as_ref().unwrap_or(&service.current.payload_versions);
     let revoked = spec
         .task_template
         .payloads(versions)
         .find(|id| rotated_version(state, id.payload, id.number).is_some())?;
+
     let name = &spec.name;
     let secret = &state.payload(revoked.payload)?.name;
     let title = format!("{name} stays on a replaced version of the secret {secret}");
@@ -108,7 +112,8 @@ pub(super) fn check_rotations(
         format!("a rollback has rejected the rotation, so it keeps version {}", revoked.number);
     let advice = format!(
         "If the new data is wrong, run `swarm secret update {secret} FILE` with other data. \
-         To try it again, run `swarm service update --pin old {name}` and then `swarm service update --pin '' {name}`."
+         To try it again, run `swarm service update --pin old {name}` and then \
+         `swarm service update --pin '' {name}`."
     );
     Some(Problem::of_service(service, *now, title, &cause, &advice))
 }
@@ -123,14 +128,15 @@ fn describe_failed_run(view: &View, service: &Service, now: Timestamp) -> Option
     let tasks = view
         .state
         .tasks_of_service(service.id)
-        .filter(|task| task.job_iteration.map(|it| it.index + 1) == run.number);
+        .filter(|task| task.job_iteration.map(|iteration| iteration.index + 1) == run.number);
     let task = tasks
         .filter(|task| task.status.state != TaskState::Complete)
         .max_by_key(|task| (ended_by_itself(task), task.created_at));
-    let cause = task.filter(|task| ended_by_itself(task)).map_or_else(
-        || run.message.clone(),
-        |task| Reason::of(&view.state, task, now).to_sentence(view),
-    );
+
+    let cause = match task {
+        Some(task) if ended_by_itself(task) => Reason::of(&view.state, task, now).to_sentence(view),
+        _ => run.message.clone(),
+    };
     let verdict = if run.state == RunState::TimedOut { "timed out" } else { "failed" };
     let advice =
         format!("See `swarm service runs {name}`. `swarm service run {name}` starts another run.");
@@ -141,6 +147,7 @@ fn describe_failed_run(view: &View, service: &Service, now: Timestamp) -> Option
         &cause,
         &advice,
     );
+
     let health_output = task.map(|task| crate::health_output(view, task)).unwrap_or_default();
     Some(Problem {
         task_id: task.filter(|task| has_container(task)).map(|task| task.id),
@@ -150,12 +157,11 @@ fn describe_failed_run(view: &View, service: &Service, now: Timestamp) -> Option
 }
 
 fn describe_skipped_run(service: &Service) -> Option<Problem> {
-    let run = service
-        .schedule
-        .as_ref()?
-        .runs
-        .last()
-        .filter(|run| run.state == RunState::Skipped && !is_suspended(service))?;
+    let run = service.schedule.as_ref()?.runs.last()?;
+    if run.state != RunState::Skipped || is_suspended(service) {
+        return None;
+    }
+
     let name = &service.current.spec.name;
     let advice = format!("See `swarm service runs {name}`.");
     Some(Problem::of_service(
@@ -171,9 +177,16 @@ pub(super) fn check_primary(
     Observations { view, now, .. }: &Observations<'_>,
     service: &Service,
 ) -> Option<Problem> {
-    let spec =
-        (now.since(service.created_at) > REFERENCE_GRACE).then_some(&service.current.spec)?;
-    let primary = primary_name(&spec.labels).filter(|_| view.state.primary_of(spec).is_none())?;
+    if now.since(service.created_at) <= REFERENCE_GRACE {
+        return None;
+    }
+
+    let spec = &service.current.spec;
+    let primary = primary_name(&spec.labels)?;
+    if view.state.primary_of(spec).is_some() {
+        return None;
+    }
+
     let cause = format!("its stack has no service {primary} that can have a sidecar");
     let advice = format!("Create that service, or run `swarm service rm {}`.", spec.name);
     Some(Problem::of_service(
@@ -189,8 +202,11 @@ pub(super) fn check_affinities(
     Observations { view, now, .. }: &Observations<'_>,
     service: &Service,
 ) -> Option<Problem> {
-    let spec =
-        (now.since(service.created_at) > REFERENCE_GRACE).then_some(&service.current.spec)?;
+    if now.since(service.created_at) <= REFERENCE_GRACE {
+        return None;
+    }
+
+    let spec = &service.current.spec;
     let cause =
         format!("its stack has no service {}", unresolved_affinities(&view.state, spec).first()?);
     let title = format!("The placement of {} names an unknown service", spec.name);
@@ -230,10 +246,14 @@ fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
             later.attempt > ended.attempt && !later.volumes.is_disjoint(&ended.volumes)
         })
     };
-    let name =
-        ended.volumes.first().filter(|_| ended.phase == MovePhase::Failed && !is_repeated())?;
+    let name = ended.volumes.first()?;
+    if ended.phase != MovePhase::Failed || is_repeated() {
+        return None;
+    }
+
     let mut status = move_status(&view.state, ended, 0);
     view.redact_error(&mut status.error);
+
     let (verdict, advice) = match ended.restore {
         Some(_) => (
             "was not restored on",
