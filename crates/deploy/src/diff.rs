@@ -23,8 +23,10 @@ pub fn diff_services(
     let specs = [old.0, new.0].map(|spec| without_ids(&view.state, spec));
     let mut shown = specs.clone();
     shown.iter_mut().for_each(|spec| view.redact(&mut spec.task_template));
+
     let mut changes = diff_fields(&shown[0], &shown[1]);
     changes.iter_mut().for_each(add_units);
+
     if shown != specs {
         let mut hidden: BTreeSet<_> =
             diff_fields(&specs[0], &specs[1]).into_iter().map(|change| change.path).collect();
@@ -37,10 +39,12 @@ pub fn diff_services(
             new: Some(REDACTED.to_owned()),
         }));
     }
+
     // This label only repeats the tag.
     if changes.iter().any(|change| change.path == "TaskTemplate.ContainerSpec.Image") {
         changes.retain(|change| change.path != "Labels.com.docker.stack.image");
     }
+
     let versions = diff_fields(&versions_by_path(old), &versions_by_path(new));
     changes
         .extend(versions.into_iter().filter(|change| change.old.is_some() && change.new.is_some()));
@@ -68,6 +72,7 @@ pub(crate) fn list_new_fields(view: &View, spec: &ServiceSpec) -> Vec<FieldChang
     );
     let mut empty = ServiceSpec::default();
     empty.task_template.container_spec.get_or_insert_default().labels = labels;
+
     let mut spec = spec.clone();
     for variable in
         spec.task_template.container_spec.iter_mut().flat_map(|container| &mut container.env)
@@ -76,14 +81,11 @@ pub(crate) fn list_new_fields(view: &View, spec: &ServiceSpec) -> Vec<FieldChang
             variable.replace_range(at + 1.., REDACTED);
         }
     }
-    let fields =
+
+    let mut fields =
         diff_services(view, (&empty, &PayloadVersions::new()), (&spec, &PayloadVersions::new()));
-    as_added(
-        fields
-            .into_iter()
-            .filter(|field| !ROUTINE_FIELDS.iter().any(|routine| field.path.starts_with(routine)))
-            .collect(),
-    )
+    fields.retain(|field| !ROUTINE_FIELDS.iter().any(|routine| field.path.starts_with(routine)));
+    as_added(fields)
 }
 
 /// Turns the differences from an empty spec into the fields of a new object.
@@ -94,6 +96,7 @@ pub fn as_added(fields: Vec<FieldChange>) -> Vec<FieldChange> {
             && field.path != "Name"
             && field.path.strip_prefix("Labels.") != Some(STACK_LABEL)
     };
+
     fields.into_iter().filter(is_shown).map(|field| FieldChange { old: None, ..field }).collect()
 }
 
@@ -115,6 +118,7 @@ fn add_units(FieldChange { path, old, new }: &mut FieldChange) {
         ) => (1000, ["ns", "us", "ms", "s"]),
         _ => return,
     };
+
     for text in old.iter_mut().chain(new) {
         let Ok(value) = text.parse::<i64>() else { continue };
         let power = (1..4).rfind(|power| value % base.pow(*power) == 0).unwrap_or(0);
@@ -150,6 +154,7 @@ fn versions_by_path((spec, versions): VersionedSpec<'_>) -> BTreeMap<String, u64
         container.secrets.iter().map(|secret| ("Secret", &secret.secret_name, &secret.secret_id));
     let configs =
         container.configs.iter().map(|config| ("Config", &config.config_name, &config.config_id));
+
     secrets
         .chain(configs)
         .map(|(kind, name, id)| {

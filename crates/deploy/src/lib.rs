@@ -1,6 +1,10 @@
 //! Decides how a stack is deployed: the order of its services, the next steps, the verdict and the
 //! history.
 //!
+//! Example: `web` waits for the job `migrate` to complete, and `migrate` waits for `db` to be
+//! healthy. The deployment writes `db`, then `migrate`, then `web`. If `migrate` fails, the
+//! deployment fails, and `web` keeps its old spec.
+//!
 //! Invariants:
 //! - The state holds everything that a decision needs, so a new leader continues where the old one
 //!   stopped.

@@ -19,7 +19,8 @@ pub enum OrderError {
     #[error("service {service} depends on {dependency}, which the stack does not define")]
     UnknownDependency { service: String, dependency: String },
     #[error(
-        "service {service} waits for {dependency} to complete, which needs the mode replicated-job or global-job, and no schedule"
+        "service {service} waits for {dependency} to complete, which needs the mode \
+         replicated-job or global-job, and no schedule"
     )]
     NotAJob { service: String, dependency: String },
     /// The first service is also the last.
@@ -35,6 +36,8 @@ pub fn deploy_order(services: &[StackServiceSpec]) -> Result<Vec<usize>, OrderEr
     for (index, dependencies) in dependencies.iter().enumerate() {
         dependencies.iter().for_each(|dependency| dependents[*dependency].push(index));
     }
+
+    // A service joins the order when all its dependencies are in it.
     let mut open: Vec<usize> = dependencies.iter().map(BTreeSet::len).collect();
     let mut order: Vec<usize> = (0..services.len()).filter(|index| open[*index] == 0).collect();
     let mut visited = 0;
@@ -42,14 +45,19 @@ pub fn deploy_order(services: &[StackServiceSpec]) -> Result<Vec<usize>, OrderEr
         visited += 1;
         for &dependent in &dependents[index] {
             open[dependent] -= 1;
-            order.extend((open[dependent] == 0).then_some(dependent));
+            if open[dependent] == 0 {
+                order.push(dependent);
+            }
         }
     }
+
     if let Some(cycle) = find_cycle(&dependencies, &open) {
         return Err(OrderError::Cycle(
             cycle.into_iter().map(|index| services[index].spec.name.clone()).collect(),
         ));
     }
+
+    // The sort is stable, so each service stays behind its dependencies.
     let graph = DependencyGraph::new(
         services.iter().map(|service| (&service.spec, &service.depends_on[..])),
     );
@@ -69,6 +77,7 @@ pub fn awaits_healthy_primary(state: &State, task: &Task) -> bool {
         let deployed = state.stacks().revision(stack.deployment.target)?.service(&spec.name)?;
         Some(deployed.depends_on.iter().find(|entry| entry.service == primary)?.condition)
     };
+
     find_condition() == Some(DependencyCondition::Healthy)
 }
 
@@ -79,6 +88,7 @@ fn resolve_dependencies(services: &[StackServiceSpec]) -> Result<Vec<BTreeSet<us
             return Err(OrderError::Duplicate(service.spec.name.clone()));
         }
     }
+
     let resolve = |service: &StackServiceSpec, entry: &Dependency| {
         let service = service.spec.name.clone();
         let dependency = entry.service.clone();
@@ -92,23 +102,20 @@ fn resolve_dependencies(services: &[StackServiceSpec]) -> Result<Vec<BTreeSet<us
         }
     };
     let resolve_primary = |service: &StackServiceSpec| {
-        resolve(
-            service,
-            &Dependency {
-                service: primary_name(&service.spec.labels)?,
-                condition: DependencyCondition::Started,
-                optional: false,
-            },
-        )
+        let primary = primary_name(&service.spec.labels)?;
+        let entry = Dependency {
+            service: primary,
+            condition: DependencyCondition::Started,
+            optional: false,
+        };
+        resolve(service, &entry)
     };
+
     services
         .iter()
-        .map(|it| {
-            it.depends_on
-                .iter()
-                .filter_map(|entry| resolve(it, entry))
-                .chain(resolve_primary(it))
-                .collect()
+        .map(|service| {
+            let declared = service.depends_on.iter().filter_map(|entry| resolve(service, entry));
+            declared.chain(resolve_primary(service)).collect()
         })
         .collect()
 }
@@ -151,33 +158,31 @@ impl<'a> DependencyGraph<'a> {
         let mut primaries = BTreeMap::new();
         for (spec, dependencies) in services {
             declared.insert(spec.name.as_str(), dependencies);
-            primaries
-                .extend(primary_name(&spec.labels).map(|primary| (spec.name.as_str(), primary)));
+            if let Some(primary) = primary_name(&spec.labels) {
+                primaries.insert(spec.name.as_str(), primary);
+            }
         }
         let primaries: BTreeMap<_, _> = primaries
             .into_iter()
             .filter_map(|(name, of)| Some((name, *declared.get_key_value(&*of)?.0)))
             .collect();
+
         let entries = || declared.values().copied().flatten();
         let migrations: BTreeSet<_> = entries()
             .filter(|entry| awaits_completion(entry))
             .map(|entry| entry.service.as_str())
             .collect();
+
         let mut first = BTreeSet::new();
         let mut unvisited = Vec::from_iter(migrations.iter().copied());
         while let Some(name) = unvisited.pop() {
             if first.insert(name) {
                 unvisited.extend(primaries.get(name));
-                unvisited.extend(
-                    declared
-                        .get(name)
-                        .copied()
-                        .into_iter()
-                        .flatten()
-                        .map(|entry| entry.service.as_str()),
-                );
+                let dependencies = declared.get(name).copied().unwrap_or_default();
+                unvisited.extend(dependencies.iter().map(|entry| entry.service.as_str()));
             }
         }
+
         Self { declared, primaries, migrations, first }
     }
 
@@ -199,13 +204,15 @@ impl<'a> DependencyGraph<'a> {
         let declared = declared
             .map(|entry| (&*entry.service, entry.condition))
             .filter(move |(other, _)| Some(*other) != primary);
-        let migrations = (!self.goes_first(primary.unwrap_or(name)))
-            .then_some(&self.migrations)
+
+        let goes_first = self.goes_first(primary.unwrap_or(name));
+        let awaited = if goes_first { None } else { Some(&self.migrations) };
+        let migrations = awaited
             .into_iter()
-            .flatten();
-        declared.chain(
-            migrations.map(|migration| (*migration, DependencyCondition::CompletedSuccessfully)),
-        )
+            .flatten()
+            .map(|migration| (*migration, DependencyCondition::CompletedSuccessfully));
+
+        declared.chain(migrations)
     }
 
     /// Whether services depend on this one, and none requires it.
@@ -217,6 +224,7 @@ impl<'a> DependencyGraph<'a> {
             .flatten()
             .filter(|entry| entry.service == name)
             .peekable();
+
         entries.peek().is_some() && entries.all(|entry| entry.optional)
     }
 

@@ -25,6 +25,7 @@ pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<O
         name: new.current.spec.name.clone(),
         ..ObjectChange::default()
     };
+
     let Some(old) = before.service(new.id) else {
         let fields = list_new_fields(after, &new.current.spec);
         let labels = &new.current.spec.labels;
@@ -40,16 +41,21 @@ pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<O
         };
         return Some(ObjectChange { action: ObjectAction::Create, fields, effect, ..change });
     };
+
     let change = ObjectChange { id: old.id.to_string(), action: ObjectAction::Update, ..change };
     if old.spec_version == new.spec_version {
+        if !needs_retry(before, old) {
+            return None;
+        }
+
         let effect = if old.job.is_some() {
             "runs the job again, because it has failed"
         } else {
             "tries again, because tasks have failed"
         };
-        return needs_retry(before, old)
-            .then(|| ObjectChange { effect: effect.to_owned(), ..change });
+        return Some(ObjectChange { effect: effect.to_owned(), ..change });
     }
+
     let fields = diff_services(
         after,
         (&old.current.spec, &old.current.payload_versions),
@@ -68,6 +74,7 @@ pub fn plan_update(before: &State, after: &View, id: ServiceId) -> StackPlan {
     let mut plan = StackPlan::default();
     let Some(new) = after.state.service(id) else { return plan };
     let Some(mut change) = describe_service(before, after, new) else { return plan };
+
     let outdated = count_outdated(&after.state, new);
     if outdated > 0 && new.job.is_none() && new.canary.is_none() {
         let UpdateSettings { parallelism, start_first, .. } = UpdateSettings::of(new);
@@ -82,12 +89,14 @@ pub fn plan_update(before: &State, after: &View, id: ServiceId) -> StackPlan {
         } else {
             format!(". {order}, {at_once} at a time")
         };
+
         let stops_all = !start_first
             && (1..=at_once).contains(&service_status(&after.state, new).running_tasks);
-        plan.warnings.extend(
-            stops_all.then(|| "The service is unavailable until a new task runs.".to_owned()),
-        );
+        if stops_all {
+            plan.warnings.push("The service is unavailable until a new task runs.".to_owned());
+        }
     }
+
     StackPlan { changes: vec![change], ..plan }
 }
 
@@ -98,6 +107,7 @@ pub fn describe_removal(state: &State, service: &Service) -> ObjectChange {
         .tasks_of_service(service.id)
         .filter(|task| is_desired(task) && !task.status.state.is_terminal())
         .count();
+
     ObjectChange {
         kind: ObjectKind::Service,
         name: service.current.spec.name.clone(),
@@ -128,19 +138,19 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
             explain(fields).as_deref().unwrap_or("its spec changes")
         );
     }
+
     let mut outdated = count_outdated(state, new);
     let mut effects = Vec::new();
     if new.current.spec.mode.replicated.is_some() && !is_sidecar(&new.current.spec.labels) {
-        let [from, to] = [old, new].map(replicas);
+        let from = replicas(old);
+        let to = replicas(new);
         outdated = outdated.min(to);
-        effects.extend((from != to).then(|| {
-            format!(
-                "{} {}",
-                if from < to { "adds" } else { "stops" },
-                count_tasks(from.abs_diff(to))
-            )
-        }));
+        if from != to {
+            let verb = if from < to { "adds" } else { "stops" };
+            effects.push(format!("{verb} {}", count_tasks(from.abs_diff(to))));
+        }
     }
+
     let reason = explain(fields).unwrap_or_else(|| "an earlier update is unfinished".to_owned());
     let reloads = old.current.payload_versions != new.current.payload_versions
         && Extensions::parse(&new.current.spec.labels).0.reload_signal.is_some();
@@ -154,6 +164,7 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
         ),
         (_, None) => replacement,
     });
+
     effects.join(" and ")
 }
 
@@ -161,10 +172,11 @@ fn count_outdated(state: &State, new: &Service) -> u64 {
     let tasks = state
         .tasks_of_service(new.id)
         .filter(|task| is_desired(task) && !task.canary && !is_up_to_date(state, task));
-    tasks
-        .map(|task| (task.slot, task.node_id.filter(|_| task.slot == 0)))
-        .collect::<BTreeSet<_>>()
-        .len() as u64
+
+    // The node identifies the slot of a global service.
+    let slots: BTreeSet<_> =
+        tasks.map(|task| (task.slot, if task.slot == 0 { task.node_id } else { None })).collect();
+    slots.len() as u64
 }
 
 fn describe_schedule(old: Option<&Service>, new: &Service) -> String {
@@ -174,6 +186,7 @@ fn describe_schedule(old: Option<&Service>, new: &Service) -> String {
             .as_ref()
             .is_some_and(|schedule| is_suspended(schedule, &service.current.spec))
     };
+
     let effect = match (old.is_some_and(suspended), suspended(new)) {
         _ if runs_on_update(new) => "removes the schedule",
         (true, true) => "leaves the schedule suspended",
@@ -181,6 +194,7 @@ fn describe_schedule(old: Option<&Service>, new: &Service) -> String {
         (false, true) => "suspends the schedule",
         (false, false) => "applies from the next run of the schedule",
     };
+
     format!("starts no run, and {effect}")
 }
 
@@ -206,6 +220,7 @@ fn explain(fields: &[FieldChange]) -> Option<String> {
             _ => return None,
         })
     };
+
     let names = Vec::from_iter(fields.iter().filter_map(name).collect::<BTreeSet<_>>());
     Some(match names.split_last()? {
         (only, []) => format!("{only} changes"),

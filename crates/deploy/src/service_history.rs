@@ -24,9 +24,12 @@ pub fn diff_service_revisions(
     let to = find_revision(service, &revisions, to, |_| true)?;
     let from =
         find_revision(service, &revisions, from, |revision| revision.api.number < to.api.number)?;
-    let [old, new] = [from, to].map(|revision| with_current_count(service, revision));
+
+    let old = with_current_count(service, from);
+    let new = with_current_count(service, to);
     let fields =
         diff_services(view, (&old.spec, &old.payload_versions), (&new.spec, &new.payload_versions));
+
     let change = ObjectChange {
         name: new.spec.name.clone(),
         id: service.id.to_string(),
@@ -46,6 +49,7 @@ pub fn restored_spec(
     if runs_on_update(service) {
         return Err(RevisionError::Job(service.current.spec.name.clone()));
     }
+
     let revisions = service_revisions(state, service);
     let is_settled = service.canary.is_none() && !service.is_paused();
     let is_default = |ServiceRevision { api, stored, .. }: &ServiceRevision| {
@@ -55,9 +59,11 @@ pub fn restored_spec(
             && !is_same_revision(stored, &service.current)
             && !undoes_rotation
     };
+
     let revision = find_revision(service, &revisions, number, is_default)?;
     let number = revision.api.number;
     let mut stored = with_current_count(service, revision);
+
     // A rollback to the newest revision would promote its canary, or resume its failed update.
     if number == revisions[0].api.number {
         return Err(RevisionError::Newest { service: stored.spec.name.clone(), number });
@@ -68,6 +74,7 @@ pub fn restored_spec(
     if is_rejected_canary(state, service, |other| is_same_revision(other, &stored)) {
         return Err(RevisionError::RejectedCanary { number, service: stored.spec.name.clone() });
     }
+
     stored.payload_versions =
         rollback_versions(state, service, &stored.spec, &stored.payload_versions);
     Ok(stored)
@@ -87,6 +94,7 @@ pub fn rollback_target(
     service: &Service,
 ) -> Result<Option<RollbackTarget>, RevisionError> {
     let Some(mut stored) = service.previous.clone() else { return Ok(None) };
+
     let mut warning = None;
     if !has_just_rotated(state, service) {
         stored.payload_versions =
@@ -94,13 +102,18 @@ pub fn rollback_target(
     } else if stored.spec.mode != service.current.spec.mode || runs_on_update(service) {
         stored.payload_versions.clone_from(&service.current.payload_versions);
     } else {
-        let number = find_revision(service, &service_revisions(state, service), None, |it| {
-            is_same_revision(&it.stored, &stored)
-        })?
-        .api
-        .number;
+        let revisions = service_revisions(state, service);
+        let previous = find_revision(service, &revisions, None, |revision| {
+            is_same_revision(&revision.stored, &stored)
+        })?;
+        let number = previous.api.number;
         let kept = RevisionError::KeptRotation { service: stored.spec.name.clone(), number };
-        warning = Some("the last change rotated a secret; the service keeps it, and returns to its earlier spec".to_owned());
+
+        warning = Some(
+            "the last change rotated a secret; the service keeps it, and returns to its \
+             earlier spec"
+                .to_owned(),
+        );
         stored = match restored_spec(state, service, None) {
             // The client probably wants to stop this rotation, and would get an older release
             // instead.
@@ -109,6 +122,7 @@ pub fn rollback_target(
             restored => restored?,
         };
     }
+
     Ok(Some(RollbackTarget { stored, warning }))
 }
 
@@ -118,9 +132,11 @@ fn find_revision<'a>(
     number: Option<u64>,
     is_default: impl Fn(&ServiceRevision) -> bool,
 ) -> Result<&'a ServiceRevision, RevisionError> {
-    let found = revisions.iter().find(|revision| {
-        number.map_or_else(|| is_default(revision), |number| revision.api.number == number)
+    let found = revisions.iter().find(|revision| match number {
+        Some(number) => revision.api.number == number,
+        None => is_default(revision),
     });
+
     let service = service.current.spec.name.clone();
     found.ok_or(match number {
         Some(number) => RevisionError::UnknownOfService { service, number },

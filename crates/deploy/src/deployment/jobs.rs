@@ -3,7 +3,7 @@
 use super::{baseline::find_other_author, observation::Observation};
 use crate::{history::revision_of, order::awaits_completion};
 use std::sync::Arc;
-use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State};
+use swarm_state::{Change, Object, Service, StackDeployment, State};
 use swarm_types::{Timestamp, deploy::ServicePhase};
 
 /// Keeps the jobs of an unsuccessful deployment from starting later. Without a rollback this
@@ -22,25 +22,30 @@ pub(super) fn cancel_jobs(
     let is_migration = |name: &str| {
         dependencies().any(|dependency| dependency.service == name && awaits_completion(dependency))
     };
-    let cancel = |step: &DeploymentStep| {
-        let baseline = step
-            .baseline
-            .filter(|_| !matches!(step.phase, ServicePhase::Done | ServicePhase::Unchanged))?;
-        let service = state
-            .service(baseline.id)
-            .filter(|service| service.schedule.is_none() && !service.is_cancelled())?;
-        let cancelled_iteration = Some(service.job?.job_iteration);
+
+    let mut changes = Vec::new();
+    for step in &deployment.steps {
+        if matches!(step.phase, ServicePhase::Done | ServicePhase::Unchanged) {
+            continue;
+        }
+        let Some(baseline) = step.baseline else { continue };
+        let Some(service) = state.service(baseline.id) else { continue };
+        let Some(job) = service.job else { continue };
+        if service.schedule.is_some() || service.is_cancelled() {
+            continue;
+        }
+
         let is_due = (is_rollback || is_migration(&step.name))
             && find_other_author(state, service, baseline).is_none()
             && !Observation::of(state, service, Timestamp::default()).is_ready();
-        is_due.then(|| {
-            Change::update(Object::Service(Arc::new(Service {
-                cancelled_iteration,
-                ..Service::clone(service)
-            })))
-        })
-    };
-    deployment.steps.iter().filter_map(cancel).collect()
+        if is_due {
+            let cancelled =
+                Service { cancelled_iteration: Some(job.job_iteration), ..Service::clone(service) };
+            changes.push(Change::update(Object::Service(Arc::new(cancelled))));
+        }
+    }
+
+    changes
 }
 
 /// Returns the pruned jobs that delay the prune, each with its run. A run that has started since

@@ -29,17 +29,19 @@ impl Judge<'_> {
     /// Updates the phase of a step. Returns the changes that resume its update or stop its failed
     /// job.
     pub(super) fn judge(&self, step: &mut DeploymentStep) -> Vec<Change> {
-        let Some(observed) =
-            self.view.observations.get(&*step.name).filter(|_| !has_failed(step.phase))
-        else {
+        if has_failed(step.phase) {
             return Vec::new();
-        };
+        }
+        let Some(observed) = self.view.observations.get(&*step.name) else { return Vec::new() };
+
+        // A client that changes a service after its step does not change the result of the step.
         let service = observed.service;
         let is_replaced =
             step.baseline.is_some_and(|baseline| service.revision.index > baseline.revision_index);
         if is_replaced && !service.revision.created_by.is_empty() && !is_open(step.phase) {
             return Vec::new();
         }
+
         if is_replaced && service.is_rolled_back() {
             self.record_failed_update(step, service, ServicePhase::RolledBack);
         } else if service.is_paused() && step.owns_update {
@@ -58,32 +60,40 @@ impl Judge<'_> {
             // A service may have lost a task since its step, so the verdict checks each one again.
             return self.advance_phase(step, observed);
         }
+
         Vec::new()
     }
 
     fn advance_phase(&self, step: &mut DeploymentStep, observed: &Observation<'_>) -> Vec<Change> {
         let service = observed.service;
         let is_stable = self.is_stable(step, observed);
+
         if service.is_paused() {
             // An update that resumed while its tasks still fail would take another replica at each
             // attempt.
             step.owns_update = observed.unready.is_empty() && is_stable;
-            let resumed = step.owns_update.then(|| Service { update: None, ..service.clone() });
-            return resumed
-                .map(|service| Change::update(Object::Service(Arc::new(service))))
-                .into_iter()
-                .collect();
+            if !step.owns_update {
+                return Vec::new();
+            }
+
+            let resumed = Service { update: None, ..service.clone() };
+            return vec![Change::update(Object::Service(Arc::new(resumed)))];
         }
+
         step.owns_update |= service.is_updating() && !observed.is_ready();
         // The updater may monitor a health check for longer, and its failure must still take the
         // stack back.
         let awaits_updater =
             self.deployment.fallback.is_some() && step.owns_update && service.is_updating();
-        step.phase = match () {
-            () if service.canary.is_some() => ServicePhase::Canary,
-            () if !observed.is_ready() || !is_stable || awaits_updater => ServicePhase::Updating,
-            () if step.owns_update => ServicePhase::Done,
-            () => ServicePhase::Unchanged,
+
+        step.phase = if service.canary.is_some() {
+            ServicePhase::Canary
+        } else if !observed.is_ready() || !is_stable || awaits_updater {
+            ServicePhase::Updating
+        } else if step.owns_update {
+            ServicePhase::Done
+        } else {
+            ServicePhase::Unchanged
         };
         Vec::new()
     }
@@ -93,16 +103,15 @@ impl Judge<'_> {
         let reloads = step.owns_update
             && observed.service.current.spec.labels.contains_key(RELOAD_LABEL)
             && observed.desired > 0;
-        let since = if reloads {
-            observed.running_since.max(step.started_at)
-        } else {
-            observed.running_since
-        };
-        let since = if reloads || since > step.started_at {
-            since.max(self.time.leader_since)
-        } else {
-            since
-        };
+
+        let mut since = observed.running_since;
+        if reloads {
+            since = since.max(step.started_at);
+        }
+        if reloads || since > step.started_at {
+            since = since.max(self.time.leader_since);
+        }
+
         self.time.now >= since.after(observed.monitor())
     }
 
@@ -115,23 +124,30 @@ impl Judge<'_> {
             return self.time.now
                 >= step.started_at.max(self.time.leader_since).after(RELOAD_TIMEOUT);
         }
-        let may_cure = |other: &DeploymentStep, crashed_at: Timestamp| {
-            self.view
-                .observations
-                .get(&*other.name)
-                .filter(|_| other.name != step.name)
-                .is_some_and(|tasks| {
-                    let is_new =
-                        tasks.progressed_at > other.started_at && tasks.service.job.is_none();
-                    other.phase == ServicePhase::Updating && tasks.is_starting()
-                        || is_new && crashed_at < tasks.progressed_at.after(WARM_UP)
-                })
-        };
-        let is_hopeless =
-            |crashed_at| !self.deployment.steps.iter().any(|other| may_cure(other, crashed_at));
+
         // The attempt of a job that is under way may still succeed.
-        !(observed.service.job.is_some() && observed.unready.iter().any(|task| is_under_way(task)))
-            && (!observed.exhausted.is_empty() || observed.crashed_at.is_some_and(is_hopeless))
+        if observed.service.job.is_some() && observed.unready.iter().any(|task| is_under_way(task))
+        {
+            return false;
+        }
+        if !observed.exhausted.is_empty() {
+            return true;
+        }
+
+        let Some(crashed_at) = observed.crashed_at else { return false };
+        let mut others = self.deployment.steps.iter().filter(|other| other.name != step.name);
+        !others.any(|other| self.may_end_crash_loop(other, crashed_at))
+    }
+
+    /// Whether the service of this step still starts, or was still warming up at the crash.
+    fn may_end_crash_loop(&self, step: &DeploymentStep, crashed_at: Timestamp) -> bool {
+        let Some(observed) = self.view.observations.get(&*step.name) else { return false };
+        if step.phase == ServicePhase::Updating && observed.is_starting() {
+            return true;
+        }
+
+        let is_new = observed.progressed_at > step.started_at && observed.service.job.is_none();
+        is_new && crashed_at < observed.progressed_at.after(WARM_UP)
     }
 
     fn record_failed_update(
@@ -144,11 +160,13 @@ impl Judge<'_> {
             .state
             .tasks_of_service(service.id)
             .filter(|task| ended_by_itself(task) && task.created_at >= step.started_at);
+
         step.phase = phase;
         step.message = service.update.iter().map(|update| &*update.message).collect();
         step.failed_task = failed
             .max_by_key(|task| {
-                (service.update.iter().any(|it| has_failed_update(task, it)), task.updated_at)
+                let is_cause = service.update.iter().any(|update| has_failed_update(task, update));
+                (is_cause, task.updated_at)
             })
             .map(|task| task.id);
     }
@@ -163,24 +181,22 @@ impl Judge<'_> {
             if service.canary.is_some() || observed.is_ready() && service.is_updating() {
                 return false;
             }
+
             // A long migration may fail and be restarted. Its restart policy or a crash loop ends
             // the attempts.
-            let attempt_ended_at =
-                observed.last_failure.filter(|_| service.job.is_some()).map(|task| task.updated_at);
-            since = since.max(attempt_ended_at.unwrap_or_default());
+            let failed_attempt = if service.job.is_some() { observed.last_failure } else { None };
+            since = since.max(failed_attempt.map(|task| task.updated_at).unwrap_or_default());
+
             let spec = &service.current.spec;
             let delay = [&spec.update_config, &spec.rollback_config]
                 .into_iter()
                 .flatten()
                 .map(|config| config.delay.unsigned_abs())
                 .max();
-            since = since.max(
-                observed
-                    .progressed_at
-                    .after(observed.monitor())
-                    .after(Duration::from_nanos(delay.unwrap_or(0))),
-            );
+            let monitored_until = observed.progressed_at.after(observed.monitor());
+            since = since.max(monitored_until.after(Duration::from_nanos(delay.unwrap_or(0))));
         }
+
         self.view.running_migrations.is_empty()
             && self.time.now.since(since).as_secs() >= self.deployment.timeout_seconds
     }
@@ -189,10 +205,11 @@ impl Judge<'_> {
 /// A migration must not succeed unattended after its deployment has failed. A stopped task keeps
 /// its slot, so no other task follows.
 pub(super) fn stop_job_retries(observed: &Observation<'_>) -> Vec<Change> {
-    let retries = observed
-        .unready
-        .iter()
-        .filter(|task| observed.service.job.is_some() && !is_under_way(task));
+    if observed.service.job.is_none() {
+        return Vec::new();
+    }
+
+    let retries = observed.unready.iter().filter(|task| !is_under_way(task));
     retries
         .map(|&task| {
             Change::update(Object::Task(Arc::new(Task {

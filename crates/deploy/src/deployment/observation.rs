@@ -63,12 +63,15 @@ impl<'a> Observation<'a> {
         let counted = primary.as_ref().map_or(service, |primary| primary.service);
         let mode = &counted.current.spec.mode;
         let is_global = mode.is_global();
+
         let mut slots = Slots::new();
         for task in
             state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Remove)
         {
-            slots.entry((task.slot, task.node_id.filter(|_| is_global))).or_default().push(task);
+            let node = if is_global { task.node_id } else { None };
+            slots.entry((task.slot, node)).or_default().push(task);
         }
+
         let desired = match &mode.replicated_job {
             // A deployment neither awaits nor judges the runs of a schedule.
             _ if service.schedule.is_some() => {
@@ -79,6 +82,7 @@ impl<'a> Observation<'a> {
             None if is_global => retain_eligible_nodes(state, counted, &mut slots),
             None => replicas(counted),
         };
+
         let mut observation = Self {
             service,
             desired: desired.saturating_sub(primary.map_or(0, |primary| primary.completed)),
@@ -93,6 +97,7 @@ impl<'a> Observation<'a> {
             running_since: Timestamp::default(),
             progressed_at: Timestamp::default(),
         };
+
         for mut tasks in slots.into_values() {
             tasks.sort_by_key(|task| (task.created_at, task.id));
             // After the return to an earlier spec, the updater runs it again. The end of its
@@ -104,6 +109,7 @@ impl<'a> Observation<'a> {
                 observation.add_slot(state, &tasks, since);
             }
         }
+
         observation
     }
 
@@ -114,6 +120,7 @@ impl<'a> Observation<'a> {
             policy.and_then(|policy| policy.delay).unwrap_or(0).unsigned_abs(),
         );
         let is_periodic = !is_job && delay >= PERIOD_MIN;
+
         let service = self.service;
         let may_exit = || {
             policy.is_some_and(|policy| policy.condition != RestartCondition::Any)
@@ -125,14 +132,24 @@ impl<'a> Observation<'a> {
         let runs = |task: &Task| {
             !is_job && is_desired(task) && task.is_in_service() && !task.status.has_failed_reload()
         };
+
         let desired = tasks.iter().filter(|task| is_desired(task)).max_by_key(|task| runs(task));
         let Some(&task) = desired.or(tasks.last().filter(|task| !task.replaced)) else { return };
+
+        // While a periodic task waits for its next start, its last run stands for the slot.
         let last_run = tasks.iter().copied().rfind(|task| ended_by_itself(task));
-        let task = last_run
-            .filter(|run| is_periodic && is_complete(run) && task.desired_state == TaskState::Ready)
-            .unwrap_or(task);
+        let awaits_next_run = is_periodic && task.desired_state == TaskState::Ready;
+        let task = match last_run {
+            Some(run) if awaits_next_run && is_complete(run) => run,
+            _ => task,
+        };
+
         if runs(task) || is_complete(task) {
-            let ready_at = task.running_since.filter(|_| runs(task)).unwrap_or(task.updated_at);
+            let ready_at = match task.running_since {
+                Some(running_since) if runs(task) => running_since,
+                _ => task.updated_at,
+            };
+
             self.ready += 1;
             self.completed += u64::from(!runs(task));
             self.started += 1;
@@ -141,13 +158,15 @@ impl<'a> Observation<'a> {
             } else if !is_job && !is_periodic && !is_desired(task) && self.was_server(state, task) {
                 self.stopped.push(task);
             }
-            if is_complete(task) && !is_periodic
-                || task.failures.is_empty() && task.start_after.is_none()
-            {
+
+            let is_complete_for_good = is_complete(task) && !is_periodic;
+            let is_first_attempt = task.failures.is_empty() && task.start_after.is_none();
+            if is_complete_for_good || is_first_attempt {
                 self.progressed_at = self.progressed_at.max(ready_at);
             }
             return;
         }
+
         let failed = || {
             tasks.iter().copied().filter(|task| {
                 ended_by_itself(task) && !is_complete(task) && task.updated_at > since
@@ -155,10 +174,13 @@ impl<'a> Observation<'a> {
         };
         self.last_failure = failed().chain(self.last_failure).max_by_key(|task| task.updated_at);
         if !is_desired(task) {
-            return self.exhausted.push(task);
+            self.exhausted.push(task);
+            return;
         }
+
         self.unready.push(task);
         self.started += u64::from(has_started(task));
+
         // The limit of the task history may have deleted the failed tasks.
         let inherited = || task.failures.iter().map(|failure| failure.at).filter(|at| *at > since);
         let has_own_limit = is_job
@@ -182,6 +204,7 @@ impl<'a> Observation<'a> {
             container.and_then(|container| container.healthcheck.as_ref()?.test.first());
         let uptime =
             task.running_since.map(|since| task.updated_at.since(since)).unwrap_or_default();
+
         is_stopped_by_client(task)
             || health_test.is_some_and(|kind| kind != "NONE")
             || uptime >= SERVER_UPTIME_MIN
@@ -201,6 +224,7 @@ impl<'a> Observation<'a> {
     pub(super) fn is_starting(&self) -> bool {
         let has_trouble =
             self.unready.iter().any(|task| is_unschedulable(task) || !task.failures.is_empty());
+
         self.ready < self.desired
             && self.last_failure.is_none()
             && self.exhausted.is_empty()
@@ -255,21 +279,24 @@ fn retain_eligible_nodes(state: &State, service: &Service, slots: &mut Slots<'_>
         .and_then(|placement| parse_constraints(&placement.constraints).ok())
         .unwrap_or_default();
     let excluded = swarm_planner::nodes_excluded_by_affinity(state, service);
+
     let is_eligible = |node: &Node| {
         let api = &node.api;
         let has_connected = !api.description.hostname.is_empty();
         let is_usable = has_connected
             && api.status.state != NodeState::Down
-            && !api.description.engine.unresponsive;
-        let is_usable = is_usable && !excluded.contains(&api.id);
+            && !api.description.engine.unresponsive
+            && !excluded.contains(&api.id);
         is_usable
             && api.spec.availability == Availability::Active
             && constraints.iter().all(|constraint| constraint.matches(node))
     };
+
     slots.retain(|(_, node), _| {
         node.and_then(|id| state.node(id)).is_some_and(|node| is_eligible(node))
     });
+
     // A job that has run nowhere has not completed.
-    (state.nodes().filter(|node| is_eligible(node)).count() as u64)
-        .max(service.job.is_some().into())
+    let count = state.nodes().filter(|node| is_eligible(node)).count() as u64;
+    if service.job.is_some() { count.max(1) } else { count }
 }

@@ -26,13 +26,14 @@ pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> Service
         .primary_of(&service.current.spec)
         .map(|primary| &**primary)
         .filter(|primary| view.shows_service(primary));
+
     let is_rejected = |own: &PayloadVersionId| {
         let current = state.current_payload_version(own.payload);
-        own.number < current
-            && current
-                <= PayloadVersionId::selected(own.payload, &service.newest_payload_versions).number
+        let newest = PayloadVersionId::selected(own.payload, &service.newest_payload_versions);
+        own.number < current && current <= newest.number
     };
     let payloads = service.current.spec.task_template.payloads(&service.current.payload_versions);
+
     ServiceObstacles {
         dead_slots: primary
             .into_iter()
@@ -48,6 +49,7 @@ pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> Service
 fn find_dead_slots(state: &State, service: &Service) -> Vec<DeadSlot> {
     let spec = &service.current.spec;
     let is_job = service.job.is_some();
+
     let is_beside_replica = |task: &Task| {
         task.primary().is_none_or(|id| state.task(id).is_some_and(|primary| is_desired(primary)))
     };
@@ -62,6 +64,7 @@ fn find_dead_slots(state: &State, service: &Service) -> Vec<DeadSlot> {
     holders.retain(|task| {
         is_beside_replica(task) && (is_job || task.slot > 0 || is_on_active_node(task))
     });
+
     let is_updated = service.canary.is_some()
         || !service.is_updating() && holders.iter().all(|task| is_up_to_date(state, task));
     let numbers = BTreeSet::from_iter(
@@ -74,8 +77,11 @@ fn find_dead_slots(state: &State, service: &Service) -> Vec<DeadSlot> {
     if !is_updated || has_surplus || service.schedule.is_some() {
         return Vec::new();
     }
-    holders
-        .retain(|task| !(is_desired(task) || is_job && task.status.state == TaskState::Complete));
+
+    holders.retain(|task| {
+        let is_finished_job = is_job && task.status.state == TaskState::Complete;
+        !is_desired(task) && !is_finished_job
+    });
     holders.sort_by_key(|task| (task.slot, task.id));
     holders
         .iter()
@@ -92,19 +98,22 @@ fn find_unmet_dependencies(view: &View, service: &Service, now: Timestamp) -> Ve
     let state = &view.state;
     let Some(revision) = find_deployed_revision(state, service) else { return Vec::new() };
     let own_name = &service.current.spec.name;
+    let Some(own) = revision.service(own_name) else { return Vec::new() };
+    if Observation::of(state, service, now).desired == 0 {
+        return Vec::new();
+    }
+
     let mut visited = BTreeSet::from([own_name]);
-    let mut pending = Vec::from_iter(
-        revision.service(own_name).filter(|_| Observation::of(state, service, now).desired > 0),
-    );
+    let mut pending = vec![own];
     let mut unmet = Vec::new();
     while let Some(dependent) = pending.pop() {
-        for entry in dependent
-            .depends_on
-            .iter()
-            .filter(|entry| !entry.optional && visited.insert(&entry.service))
-        {
+        for entry in &dependent.depends_on {
+            if entry.optional || !visited.insert(&entry.service) {
+                continue;
+            }
             let Some(deployed) = revision.service(&entry.service) else { continue };
             pending.push(deployed);
+
             let mode = &deployed.spec.mode;
             let is_stopped_by_file =
                 mode.replicated.as_ref().is_some_and(|mode| mode.replicas == Some(0));
@@ -116,6 +125,7 @@ fn find_unmet_dependencies(view: &View, service: &Service, now: Timestamp) -> Ve
             }
         }
     }
+
     unmet
 }
 
@@ -124,11 +134,13 @@ fn find_deployed_revision<'a>(state: &'a State, service: &Service) -> Option<&'a
     let spec = &service.current.spec;
     let stack = state.stacks().named(stack_of(&spec.labels)?)?;
     let step = stack.deployment.steps.iter().find(|step| step.name == spec.name);
+
     let id = if step.is_none_or(|step| has_begun(step) && step.phase != ServicePhase::RolledBack) {
         stack.deployment.target
     } else {
         stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded)?.id
     };
+
     Some(revision_of(state, id))
 }
 
@@ -146,10 +158,12 @@ fn judge_dependency(
             is_starting,
         })
     };
+
     let Some(service) = state.service_named(name).filter(|service| view.shows_service(service))
     else {
         return unmet(false, "does not exist. Deploy the stack again.");
     };
+
     let is_steady = |task: &Task| {
         task.failures.is_empty()
             || task.running_since.is_none_or(|since| now.since(since) >= RESTART_PROBATION)
@@ -157,6 +171,7 @@ fn judge_dependency(
     if state.tasks_of_service(service.id).any(|task| task.can_serve() && is_steady(task)) {
         return None;
     }
+
     let observed = Observation::of(state, service, Timestamp::default());
     // The task of an update may be the cure, or may wait for the place of its predecessor.
     let is_stuck = |task: &&Task| {
@@ -164,6 +179,7 @@ fn judge_dependency(
             && (is_unschedulable(task)
                 || observed.crashed_at.is_some() && task.status.state < TaskState::Starting)
     };
+
     if observed.desired == 0 {
         let counted = &state.primary_of(&service.current.spec).unwrap_or(service).current.spec;
         let scaled =

@@ -25,6 +25,7 @@ pub fn stack_deployment(view: &View, name: &str, number: Option<u64>) -> Option<
         }
         None => Deployment { services: describe_services(&view.state, stack), ..summarize(stack) },
     };
+
     if !deployment.outcome.is_final()
         && !stack.deployment.steps.iter().any(|step| is_open(step.phase))
     {
@@ -33,6 +34,7 @@ pub fn stack_deployment(view: &View, name: &str, number: Option<u64>) -> Option<
             .chain(describe_awaited_run(&view.state, &stack.deployment));
         deployment.message = Vec::from_iter(notes.filter(|note| !note.is_empty())).join("; ");
     }
+
     view.redact_error(&mut deployment.message);
     deployment.services.iter_mut().for_each(|service| view.redact_error(&mut service.message));
     Some(deployment)
@@ -59,6 +61,7 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
             .and_then(|service| count_of(&service.spec));
         let is_taken_back = step.phase == ServicePhase::Done
             && matches!(deployment.outcome, Outcome::RollingBack | Outcome::RolledBack);
+
         let progress = ServiceProgress {
             name: step.name.clone(),
             id: step.baseline.map(|baseline| baseline.id),
@@ -68,7 +71,7 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
             message: match step.phase {
                 ServicePhase::Waiting => view.describe_wait(step).unwrap_or_default(),
                 ServicePhase::Updating if !deployment.outcome.is_final() => {
-                    observed.map(|it| describe_update(state, it)).unwrap_or_default()
+                    observed.map(|observed| describe_update(state, observed)).unwrap_or_default()
                 }
                 ServicePhase::Canary => "waits for the promotion of its canary".to_owned(),
                 ServicePhase::Done | ServicePhase::Unchanged
@@ -80,13 +83,17 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
             },
             failed_task: step.failed_task.or_else(|| Some(observed?.last_failure?.id)),
         };
-        match observed.filter(|observed| {
-            step.phase == ServicePhase::Canary && observed.service.canary.is_some()
-        }) {
-            Some(observed) => describe_canary(state, observed.service, progress),
-            None => progress,
+
+        match observed {
+            Some(observed)
+                if step.phase == ServicePhase::Canary && observed.service.canary.is_some() =>
+            {
+                describe_canary(state, observed.service, progress)
+            }
+            _ => progress,
         }
     };
+
     let mut services: Vec<_> = deployment.steps.iter().map(describe).collect();
     for failed in deployment.failed_steps.iter().map(describe) {
         match services.iter_mut().find(|service| service.name == failed.name) {
@@ -96,6 +103,7 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
             None => services.push(failed),
         }
     }
+
     services
 }
 
@@ -106,11 +114,13 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
     let running = canary_tasks(state, service)
         .filter(|task| is_desired(task) && task.status.state == TaskState::Running)
         .count() as u64;
-    let troubled = canary_tasks(state, service)
-        .filter(|task| running < desired && !task.status.err.is_empty());
-    let message = troubled
-        .max_by_key(|task| task.updated_at)
-        .map_or(progress.message, |task| Reason::of(state, task, task.updated_at).text);
+
+    let troubled = canary_tasks(state, service).filter(|task| !task.status.err.is_empty());
+    let message = match troubled.max_by_key(|task| task.updated_at) {
+        Some(task) if running < desired => Reason::of(state, task, task.updated_at).text,
+        _ => progress.message,
+    };
+
     ServiceProgress { ready: running.min(desired), desired, message, ..progress }
 }
 

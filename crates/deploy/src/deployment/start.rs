@@ -52,6 +52,7 @@ pub fn start_deployment(
             format!("a newer deployment by {} has replaced this one", options.created_by);
         end_deployment(old, Outcome::Superseded, now);
     }
+
     let mut former_deployments: Vec<_> = old
         .iter()
         .flat_map(|old| old.former_deployments.iter().cloned().chain([summarize(old)]))
@@ -66,19 +67,24 @@ pub fn start_deployment(
         .flat_map(|old| old.revisions.clone());
     let mut history = History::new(state, name, entries.collect());
     let drift = history.record_drift(|| live_outcome(state, name), ids);
+
     let pruned = stack_services(state, name)
         .filter(|live| revision.service(&live.current.spec.name).is_none());
     let prune = pruned.map(|live| (live.current.spec.name.clone(), baseline_of(live))).collect();
+
     let revision = without_canaries(state, revision, &options.services);
     let target = history.record(revision, &options.created_by, options.restores, now);
     let fallback = drift.or(history.last_good()).filter(|id| {
         options.rollback == RollbackScope::Stack && *id != target && history.contains(*id)
     });
     let (revisions, mut changes) = history.finish(fallback);
-    let undone = old
-        .iter()
-        .filter(|old| options.restores.is_some() && old.deployment.outcome != Outcome::Succeeded);
-    changes.extend(undone.flat_map(|old| cancel_jobs(state, &old.deployment, true)));
+
+    if let Some(old) = &old
+        && options.restores.is_some()
+        && old.deployment.outcome != Outcome::Succeeded
+    {
+        changes.extend(cancel_jobs(state, &old.deployment, true));
+    }
     changes.extend(swarm_planner::accept_listed_writers(state, &options.services));
 
     // A client may still wait for a deployment of a removed stack with this name. The log index has
@@ -103,6 +109,7 @@ pub fn start_deployment(
         prune,
         payload_baseline: current_payload_versions(state, name),
     };
+
     let version = old.map(|old| old.version).unwrap_or_default();
     let mut stack = Stack {
         id: Stack::id_of(name),
@@ -120,10 +127,15 @@ pub fn start_deployment(
 /// `earlier` holds the deployment that the step follows.
 pub(super) fn new_step(state: &State, earlier: Option<&Stack>, name: &str) -> DeploymentStep {
     let live = state.service_named(name);
+    let former_replicas = match (earlier, live) {
+        (Some(stack), Some(live)) => former_count(stack, live),
+        _ => None,
+    };
+
     DeploymentStep {
         name: name.to_owned(),
         baseline: live.map(|live| baseline_of(live)),
-        former_replicas: earlier.zip(live).and_then(|(stack, live)| former_count(stack, live)),
+        former_replicas,
         ..DeploymentStep::default()
     }
 }
@@ -133,6 +145,7 @@ fn live_outcome(state: &State, stack: &str) -> Outcome {
     let services = stack_services(state, stack).filter(|service| service.job.is_none());
     let mut observations =
         services.map(|service| Observation::of(state, service, Timestamp::default()));
+
     let has_failed = observations.any(|observed| match observed.service.canary {
         Some(_) => {
             observed.desired > 0
@@ -142,5 +155,6 @@ fn live_outcome(state: &State, stack: &str) -> Outcome {
         }
         None => observed.service.is_paused() || !observed.is_ready() && !observed.is_starting(),
     });
+
     if has_failed { Outcome::Failed } else { Outcome::Succeeded }
 }

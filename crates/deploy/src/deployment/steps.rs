@@ -63,18 +63,22 @@ pub fn advance_deployment<W: StackWriter>(
         else {
             break;
         };
+
         let mut stack = Stack::clone(stored);
         run_round(writer, &DeploymentView::new(&state, stored), &mut stack, time)?;
         if stack == **stored {
             break;
         }
+
         stack.deployment.progressed_at = time.now;
         writer.add(Vec::new(), vec![Change::update(Object::Stack(Arc::new(stack)))])?;
+
         // A written service gets its revision only at the commit.
         if writer.state().changed(Table::Services) != services_changed {
             break;
         }
     }
+
     Ok(())
 }
 
@@ -88,42 +92,42 @@ fn run_round<W: StackWriter>(
 ) -> Result<(), W::Error> {
     let state = writer.state().clone();
     let deployment = stack.deployment.clone();
+
     if let Some(message) = describe_interference(&state, &deployment) {
         stack.deployment.fallback = None;
         return writer.add(Vec::new(), fail_deployment(&state, stack, message, time.now));
     }
+
     if deployment.progressed_at > time.now.after(CLOCK_SKEW_MAX) {
         stack.deployment.progressed_at = time.now;
-        stack
-            .deployment
-            .steps
-            .iter_mut()
-            .for_each(|step| step.started_at = step.started_at.min(time.now));
+        for step in &mut stack.deployment.steps {
+            step.started_at = step.started_at.min(time.now);
+        }
         return Ok(());
     }
+
     let judge = Judge { state: &state, view, deployment: &deployment, time };
-    writer.add(
-        Vec::new(),
-        stack.deployment.steps.iter_mut().flat_map(|step| judge.judge(step)).collect(),
-    )?;
+    let changes = stack.deployment.steps.iter_mut().flat_map(|step| judge.judge(step)).collect();
+    writer.add(Vec::new(), changes)?;
     if stack.deployment != deployment {
         return Ok(());
     }
-    let describe_failure =
-        |step: &DeploymentStep| format!("service {}: {}", step.name, step.message);
+
     let mut failed = deployment.steps.iter().filter(|step| has_failed(step.phase));
+    let fatal_step = failed.find(|step| !may_fail(&state, view, &deployment, step));
     let is_finished = !deployment.steps.iter().any(|step| is_open(step.phase));
     let is_due = |step: &DeploymentStep| !has_begun(step) && view.describe_wait(step).is_none();
+
     // A rollback lets the other services finish, because nothing follows its failure.
-    if let Some(step) = failed
-        .find(|step| !may_fail(&state, view, &deployment, step))
-        .filter(|_| is_finished || !deployment.is_rollback)
+    if let Some(step) = fatal_step
+        && (is_finished || !deployment.is_rollback)
     {
         writer.add(Vec::new(), fail_deployment(&state, stack, describe_failure(step), time.now))?;
     } else if is_finished
         && awaited_runs(&state, &deployment).next().is_some()
         && !judge.has_timed_out()
     {
+        // A job that the deployment prunes may finish its run.
         return Ok(());
     } else if is_finished && view.running_migrations.is_empty() {
         complete_stack(writer, &deployment)?;
@@ -141,6 +145,7 @@ fn run_round<W: StackWriter>(
             step.failed_task = observed.last_failure.map(|task| task.id);
             writer.add(Vec::new(), stop_job_retries(observed))?;
         }
+
         let cause =
             stack.deployment.steps.iter().find(|step| has_failed(step.phase)).map(describe_failure);
         let cause = cause.or_else(|| {
@@ -149,17 +154,15 @@ fn run_round<W: StackWriter>(
                 .iter()
                 .find_map(|step| Some(format!("{} {}", step.name, view.describe_wait(step)?)))
         });
-        writer.add(
-            Vec::new(),
-            fail_deployment(
-                &state,
-                stack,
-                format!("{message}: {}", cause.unwrap_or_default()),
-                time.now,
-            ),
-        )?;
+        let reason = format!("{message}: {}", cause.unwrap_or_default());
+        writer.add(Vec::new(), fail_deployment(&state, stack, reason, time.now))?;
     }
+
     Ok(())
+}
+
+fn describe_failure(step: &DeploymentStep) -> String {
+    format!("service {}: {}", step.name, step.message)
 }
 
 /// A revision with a rejected canary must not succeed, because a rollback could then return to it.
@@ -172,8 +175,9 @@ fn may_fail(
     let has_canary = || {
         revision_of(state, deployment.target)
             .service(&step.name)
-            .is_some_and(|it| CanaryPolicy::of(&it.spec).count > 0)
+            .is_some_and(|service| CanaryPolicy::of(&service.spec).count > 0)
     };
+
     view.graph.is_optional(&step.name) && !(step.phase == ServicePhase::RolledBack && has_canary())
 }
 
@@ -184,25 +188,37 @@ fn describe_interference(state: &State, deployment: &StackDeployment) -> Option<
     let describe = |name: &str, author: &str| {
         format!("service {name} was changed by another client ({author}) during the deployment")
     };
-    let of_step = |step: &DeploymentStep| {
+
+    for step in &deployment.steps {
         let name = &step.name;
         let live = state.service_named(name);
         if step.baseline.is_some_and(|baseline| live.is_none_or(|live| live.id != baseline.id)) {
             return Some(format!("service {name} was removed during the deployment"));
         }
+
         // A rollback is the verdict on an update or a canary, whichever client has asked for it.
-        let live =
-            live.filter(|live| is_open(step.phase) && !(has_begun(step) && live.is_rolled_back()))?;
-        let author = step.baseline.map_or(Some(&*live.revision.created_by), |baseline| {
-            find_other_author(state, live, baseline)
-        })?;
-        (!is_deployed(state, target.service(name)?)).then(|| describe(name, author))
-    };
-    let mut pruned = deployment.prune.iter();
-    (deployment.steps.iter().find_map(of_step)).or_else(|| {
-        pruned.find_map(|(name, baseline)| {
-            Some(describe(name, find_other_author(state, state.service(baseline.id)?, *baseline)?))
-        })
+        let Some(live) = live else { continue };
+        if !is_open(step.phase) || (has_begun(step) && live.is_rolled_back()) {
+            continue;
+        }
+
+        let other_author = match step.baseline {
+            Some(baseline) => find_other_author(state, live, baseline),
+            // Another client has created the service before its step.
+            None => Some(&*live.revision.created_by),
+        };
+        if let Some(author) = other_author
+            && let Some(desired) = target.service(name)
+            && !is_deployed(state, desired)
+        {
+            return Some(describe(name, author));
+        }
+    }
+
+    deployment.prune.iter().find_map(|(name, baseline)| {
+        let live = state.service(baseline.id)?;
+        let author = find_other_author(state, live, *baseline)?;
+        Some(describe(name, author))
     })
 }
 
@@ -215,6 +231,7 @@ fn begin_steps<W: StackWriter>(
     let before = writer.state().clone();
     let due = || deployment.steps.iter().filter(|step| is_due(step));
     let writes: Vec<_> = due().filter_map(|step| plan_write(&before, deployment, step)).collect();
+
     // The scheduler starts the new tasks after those of these services have ended.
     for holder in deployment.prune.values().filter_map(|baseline| before.service(baseline.id)) {
         // An unchanged service may already wait for the holder.
@@ -224,63 +241,71 @@ fn begin_steps<W: StackWriter>(
             writer.remove_service(holder)?;
         }
     }
+
     if !writes.is_empty() {
-        writer.put_services(
-            &writes,
-            (!deployment.is_rollback).then(|| deployed_versions(&before, deployment)).as_ref(),
-        )?;
+        let versions = if deployment.is_rollback {
+            None
+        } else {
+            Some(deployed_versions(&before, deployment))
+        };
+        writer.put_services(&writes, versions.as_ref())?;
     }
+
     let after = writer.state().clone();
     for step in deployment.steps.iter_mut().filter(|step| is_due(step)) {
         let service = after.service_named(&step.name).expect("the service existed or was written");
         let old = before.service(service.id);
         let is_written = old.is_none_or(|old| old.spec_version != service.spec_version);
         let mut changes = plan_retry(&after, service, now);
+
         step.phase = ServicePhase::Updating;
         step.started_at = now;
-        step.former_replicas = old
-            .filter(|_| !deployment.is_rollback)
-            .and_then(|old| overwritten_count(step, old, service));
+        step.former_replicas = match old {
+            Some(old) if !deployment.is_rollback => overwritten_count(step, old, service),
+            _ => None,
+        };
         step.baseline = Some(baseline_of(service));
         step.owns_update = is_written || service.update.is_none() && !changes.is_empty();
+
         if deployment.is_rollback
             && is_written
             && let Some(old) = old
         {
             changes.push(mark_rollback(&after, old, service, now));
         }
+
         // The planner may end the restart delay of a job at any moment, and a new run would kill
         // that task.
-        let retries = old
-            .filter(|old| old.job.is_some())
-            .into_iter()
-            .flat_map(|job| Observation::of(&before, job, now).unready);
-        writer.add(
-            retries.map(|task| Guard::At(Key::Task(task.id), task.version)).collect(),
-            changes,
-        )?;
+        let retries = match old {
+            Some(old) if old.job.is_some() => Observation::of(&before, old, now).unready,
+            _ => Vec::new(),
+        };
+        let guards =
+            retries.iter().map(|task| Guard::At(Key::Task(task.id), task.version)).collect();
+        writer.add(guards, changes)?;
     }
+
     // A step may also take a port from another service.
-    for baseline in deployment
-        .steps
-        .iter_mut()
-        .filter_map(|step| step.baseline.as_mut())
-        .chain(deployment.prune.values_mut())
-    {
-        if let Some(service) = after
-            .service(baseline.id)
-            .filter(|service| before.version(Key::Service(service.id)) != Some(service.version))
+    let step_baselines = deployment.steps.iter_mut().filter_map(|step| step.baseline.as_mut());
+    for baseline in step_baselines.chain(deployment.prune.values_mut()) {
+        if let Some(service) = after.service(baseline.id)
+            && before.version(Key::Service(service.id)) != Some(service.version)
         {
             baseline.revision_index = staged_revision_index(&before, service);
         }
     }
+
     Ok(())
 }
 
 fn overwritten_count(step: &DeploymentStep, old: &Service, new: &Service) -> Option<u64> {
-    let count =
-        count_of(&old.current.spec).filter(|count| Some(*count) != count_of(&new.current.spec));
-    step.former_replicas.filter(|_| !was_scaled(step, old)).or(count)
+    // An earlier, unsuccessful deployment has already overwritten the count.
+    if step.former_replicas.is_some() && !was_scaled(step, old) {
+        return step.former_replicas;
+    }
+
+    let old_count = count_of(&old.current.spec);
+    if old_count == count_of(&new.current.spec) { None } else { old_count }
 }
 
 /// Whether a client has set the count during the deployment.
@@ -299,6 +324,7 @@ fn plan_write(
     let mut desired =
         if deployment.is_rollback { rotate_service(state, recorded) } else { recorded.clone() };
     let Some(live) = state.service_named(&step.name) else { return Some(desired) };
+
     let count = count_of(&live.current.spec);
     if was_scaled(step, live) {
         desired.spec = with_count(&desired.spec, count);
@@ -307,19 +333,22 @@ fn plan_write(
     } else if let Some(kept) = swarm_planner::autoscaled_count(&desired.spec, Some(live)) {
         desired.spec = with_count(&desired.spec, Some(kept));
     }
+
     let is_unchanged = count_of(&desired.spec) == count
         && desired.registry_auth == live.current.registry_auth
         && is_deployed(state, &desired);
     // The next run of a failed job needs the author's rights too.
-    (!is_unchanged || live.job.is_some() && super::needs_retry(state, live)).then_some(desired)
+    let needs_write = !is_unchanged || (live.job.is_some() && super::needs_retry(state, live));
+    needs_write.then_some(desired)
 }
 
 /// Runs a failed job again, or frees the slots of a service whose tasks have ended for good.
 fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
     let Observation { mut exhausted, stopped, .. } = Observation::of(state, service, now);
     exhausted.extend(stopped);
-    match service.job.filter(|_| !exhausted.is_empty()) {
-        Some(job) => {
+
+    match service.job {
+        Some(job) if !exhausted.is_empty() => {
             let job = Some(JobStatus {
                 job_iteration: Version { index: job.job_iteration.index + 1 },
                 last_execution: now,
@@ -330,13 +359,13 @@ fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
                 ..service.clone()
             })))]
         }
-        None if service.is_cancelled() => {
+        _ if service.is_cancelled() => {
             vec![Change::update(Object::Service(Arc::new(Service {
                 cancelled_iteration: None,
                 ..service.clone()
             })))]
         }
-        None => exhausted
+        _ => exhausted
             .into_iter()
             .map(|task| {
                 Change::update(Object::Task(Arc::new(Task { replaced: true, ..task.clone() })))
@@ -353,6 +382,7 @@ fn mark_rollback(state: &State, old: &Service, service: &Service, now: Timestamp
             kept_version(state, &old.current.spec, id, number)
         });
     }
+
     swarm_planner::start_rollback(&mut service, "rollback of the stack", now);
     Change::update(Object::Service(Arc::new(service)))
 }
@@ -371,27 +401,32 @@ fn complete_stack<W: StackWriter>(
     for service in idle.filter_map(|(_, baseline)| state.service(baseline.id)) {
         writer.remove_service(service)?;
     }
+
     for (key, version) in deployed_versions(&state, deployment) {
-        if let Some(id) =
-            PayloadId::parse(&key).ok().filter(|id| state.current_payload_version(*id) != version)
+        if let Ok(id) = PayloadId::parse(&key)
+            && state.current_payload_version(id) != version
         {
             writer.make_payload_current(id, version)?;
         }
     }
+
     Ok(())
 }
 
 /// Returns the versions of the revision, except where another client has made a version current
 /// during the deployment.
 fn deployed_versions(state: &State, deployment: &StackDeployment) -> PayloadVersions {
-    let choose = |(key, version): (&String, &u64)| {
-        let current = state.current_payload_version(
-            PayloadId::parse(key).ok().filter(|id| state.payload(*id).is_some())?,
-        );
-        Some((
-            key.clone(),
-            if deployment.payload_baseline.get(key) == Some(&current) { *version } else { current },
-        ))
-    };
-    revision_of(state, deployment.target).payload_versions.iter().filter_map(choose).collect()
+    let mut versions = PayloadVersions::new();
+    for (key, version) in &revision_of(state, deployment.target).payload_versions {
+        let Ok(id) = PayloadId::parse(key) else { continue };
+        if state.payload(id).is_none() {
+            continue;
+        }
+
+        let current = state.current_payload_version(id);
+        let is_untouched = deployment.payload_baseline.get(key) == Some(&current);
+        versions.insert(key.clone(), if is_untouched { *version } else { current });
+    }
+
+    versions
 }

@@ -14,6 +14,7 @@ pub fn takes_over(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> bo
             .filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
         BTreeSet::from_iter(fixed.map(|port| (port.protocol, port.published_port)))
     };
+
     swarm_planner::contested_data(state, spec, holder).is_some()
         || !host_ports(spec).is_disjoint(&host_ports(holder))
 }

@@ -25,14 +25,16 @@ const FAILURE_RETENTION: Duration = Duration::from_secs(10);
 #[must_use]
 pub fn orphan_deadline(state: &State, stack: &Stack) -> Option<Timestamp> {
     let deployment = &stack.deployment;
+    if !deployment.outcome.is_final() || stack_services(state, &stack.name).next().is_some() {
+        return None;
+    }
+
     let needs_retention = deployment.outcome != Outcome::Succeeded || deployment.steps.is_empty();
-    let deadline = if needs_retention {
-        deployment.progressed_at.after(FAILURE_RETENTION)
+    if needs_retention {
+        Some(deployment.progressed_at.after(FAILURE_RETENTION))
     } else {
-        Timestamp::default()
-    };
-    (deployment.outcome.is_final() && stack_services(state, &stack.name).next().is_none())
-        .then_some(deadline)
+        Some(Timestamp::default())
+    }
 }
 
 /// Ends the deployment, unless it has a revision to return to. Returns the changes of its jobs.
@@ -45,6 +47,7 @@ pub fn fail_deployment(
 ) -> Vec<Change> {
     let deployment = &mut stack.deployment;
     let changes = cancel_jobs(state, deployment, deployment.fallback.is_some());
+
     truncate_status_text(&mut reason);
     deployment.message = match deployment.outcome {
         Outcome::RollingBack => {
@@ -52,6 +55,7 @@ pub fn fail_deployment(
         }
         _ => reason,
     };
+
     match deployment.fallback.take() {
         Some(fallback) => begin_rollback(state, stack, fallback, now),
         None => end_deployment(stack, Outcome::Failed, now),
@@ -68,6 +72,7 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
     deployment.is_rollback = true;
     let pruned = std::mem::take(&mut deployment.prune);
     deployment.payload_baseline.clear();
+
     for step in std::mem::take(&mut deployment.steps) {
         let own = step.baseline.and_then(|baseline| {
             state.service(baseline.id).filter(|live| {
@@ -79,30 +84,35 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
             Some(_) if revision_of(state, fallback).service(&step.name).is_some() => {
                 deployment.steps.push(new_step(state, Some(&failed), &step.name))
             }
-            Some(added) => drop(deployment.prune.insert(step.name.clone(), baseline_of(added))),
+            // The failed deployment has added the service.
+            Some(added) => {
+                deployment.prune.insert(step.name.clone(), baseline_of(added));
+            }
             None => {}
         }
-        deployment.failed_steps.extend(has_failed(step.phase).then_some(step));
+
+        if has_failed(step.phase) {
+            deployment.failed_steps.push(step);
+        }
     }
+
     // A service that has made way for another one returns, unless that one stays.
-    for removed in revision_of(state, fallback)
-        .services
-        .iter()
-        .map(|it| &it.spec)
-        .filter(|it| state.service_named(&it.name).is_none())
-    {
+    let restored = revision_of(state, fallback).services.iter().map(|service| &service.spec);
+    for removed in restored.filter(|spec| state.service_named(&spec.name).is_none()) {
         let holders = stack_services(state, &stack.name)
             .map(|live| &live.current.spec)
             .filter(|live| takes_over(state, removed, live));
         let added = Vec::from_iter(
             holders.filter(|live| revision_of(state, fallback).service(&live.name).is_none()),
         );
-        if (pruned.contains_key(&removed.name) || !added.is_empty())
-            && added.iter().all(|live| deployment.prune.contains_key(&live.name))
-        {
+
+        let has_made_way = pruned.contains_key(&removed.name) || !added.is_empty();
+        let are_holders_pruned = added.iter().all(|live| deployment.prune.contains_key(&live.name));
+        if has_made_way && are_holders_pruned {
             deployment.steps.push(new_step(state, None, &removed.name));
         }
     }
+
     set_outcome(stack, Outcome::RollingBack, now);
 }
 
@@ -112,18 +122,18 @@ pub(super) fn finish_deployment(state: &State, stack: &mut Stack, now: Timestamp
     let jobs =
         Vec::from_iter(awaited_runs(state, &stack.deployment).map(|(name, _)| name.as_str()))
             .join(" ");
+
     let is_taken_back = stack.deployment.outcome == Outcome::RollingBack;
-    end_deployment(
-        stack,
-        if is_taken_back { Outcome::RolledBack } else { Outcome::Succeeded },
-        now,
-    );
+    let outcome = if is_taken_back { Outcome::RolledBack } else { Outcome::Succeeded };
+    end_deployment(stack, outcome, now);
     if jobs.is_empty() {
         return;
     }
+
     let deployment = &mut stack.deployment;
     let mut note = format!(
-        "a job was not removed, because its run outlasts the timeout; run `swarm service rm {jobs}` after that run"
+        "a job was not removed, because its run outlasts the timeout; \
+         run `swarm service rm {jobs}` after that run"
     );
     truncate_status_text(&mut note);
     if is_taken_back {
@@ -136,12 +146,10 @@ pub(super) fn finish_deployment(state: &State, stack: &mut Stack, now: Timestamp
 
 pub(super) fn end_deployment(stack: &mut Stack, outcome: Outcome, now: Timestamp) {
     stack.deployment.fallback = None;
-    stack
-        .deployment
-        .steps
-        .iter_mut()
-        .filter(|step| !has_begun(step))
-        .for_each(|step| step.phase = ServicePhase::Skipped);
+    for step in stack.deployment.steps.iter_mut().filter(|step| !has_begun(step)) {
+        step.phase = ServicePhase::Skipped;
+    }
+
     set_outcome(stack, outcome, now);
 }
 
@@ -149,6 +157,7 @@ pub(super) fn end_deployment(stack: &mut Stack, outcome: Outcome, now: Timestamp
 pub(super) fn set_outcome(stack: &mut Stack, outcome: Outcome, now: Timestamp) {
     stack.deployment.outcome = outcome;
     stack.deployment.progressed_at = now;
+
     if let Some(entry) =
         stack.revisions.last_mut().filter(|entry| entry.api.outcome != Outcome::Succeeded)
     {

@@ -31,20 +31,19 @@ impl<'a> DeploymentView<'a> {
     pub(super) fn new(state: &'a State, stack: &'a Stack) -> Self {
         let deployment = &stack.deployment;
         let target = revision_of(state, deployment.target);
+
         // A rollback has no order, because a broken service must not delay the repair of another
         // one.
-        let ordered = deployment
-            .steps
-            .iter()
-            .filter(|_| !deployment.is_rollback)
-            .filter_map(|step| target.service(&step.name));
+        let ordered_steps: &[DeploymentStep] =
+            if deployment.is_rollback { &[] } else { &deployment.steps };
+        let ordered = ordered_steps.iter().filter_map(|step| target.service(&step.name));
+
         let observe = |step: &'a DeploymentStep| {
-            Some((
-                &*step.name,
-                Observation::of(state, state.service(step.baseline?.id)?, step.started_at),
-            ))
+            let service = state.service(step.baseline?.id)?;
+            Some((&*step.name, Observation::of(state, service, step.started_at)))
         };
         let creates_services = deployment.steps.iter().any(|step| step.baseline.is_none());
+
         Self {
             graph: DependencyGraph::new(
                 ordered.map(|service| (&*service.spec, &service.depends_on[..])),
@@ -82,6 +81,7 @@ impl<'a> DeploymentView<'a> {
                 self.stopping_tasks
             ));
         }
+
         let (name, condition) = self
             .graph
             .prerequisites(&step.name)
@@ -99,6 +99,7 @@ impl<'a> DeploymentView<'a> {
         if self.phases.get(name).is_none_or(|phase| has_failed(*phase)) {
             return true;
         }
+
         self.observations.get(name).is_some_and(|observed| match condition {
             DependencyCondition::Started => {
                 observed.started >= observed.desired && observed.service.canary.is_none()
@@ -128,6 +129,7 @@ fn find_running_migrations<'a>(state: &'a State, stack: &'a Stack) -> Vec<&'a st
         .flat_map(|service| &service.depends_on)
         .filter(|dependency| awaits_completion(dependency));
     let names: BTreeSet<_> = awaited.map(|dependency| &dependency.service).collect();
+
     let migrations = stack_services(state, &stack.name)
         .filter(|service| names.contains(&service.current.spec.name));
     let running = migrations
@@ -142,6 +144,7 @@ fn count_stopping_tasks(state: &State, stack: &str) -> usize {
             .and_then(|id| state.node(id))
             .is_some_and(|node| node.api.status.state != NodeState::Down)
     };
+
     let tasks = state
         .services_with_tasks()
         .filter(|id| state.service(*id).is_none())

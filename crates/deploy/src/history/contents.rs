@@ -16,6 +16,7 @@ pub fn capture_revision(state: &State, stack: &str, ids: &mut dyn IdSource) -> S
         .map(|service| capture_service(state, &service.current))
         .collect();
     services.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
+
     let payload_versions = current_payload_versions(state, stack);
     StackRevision {
         id: StackRevisionId::from_random(ids.random()),
@@ -35,29 +36,31 @@ pub(crate) fn without_canaries(
 ) -> StackRevision {
     for service in &mut revision.services {
         let name = &service.spec.name;
-        if let Some(stable) = state
-            .service_named(name)
-            .and_then(|live| live.stable())
-            .filter(|_| !deployed.contains(name))
+        if !deployed.contains(name)
+            && let Some(stable) = state.service_named(name).and_then(|live| live.stable())
         {
             *service = capture_service(state, stable);
         }
     }
+
     revision
 }
 
 /// Returns the revision as a rollback restores it, with the rotations since then.
 pub(super) fn with_rotations(state: &State, revision: &StackRevision) -> StackRevision {
     let mut revision = StackRevision {
-        services: revision.services.iter().map(|it| rotate_service(state, it)).collect(),
+        services: revision.services.iter().map(|service| rotate_service(state, service)).collect(),
         ..revision.clone()
     };
+
     for (id, number) in &mut revision.payload_versions {
-        *number = PayloadId::parse(id)
-            .ok()
-            .and_then(|id| rotated_version(state, id, *number))
-            .unwrap_or(*number);
+        if let Ok(id) = PayloadId::parse(id)
+            && let Some(rotated) = rotated_version(state, id, *number)
+        {
+            *number = rotated;
+        }
     }
+
     revision
 }
 
@@ -95,6 +98,7 @@ pub(super) fn capture_service(state: &State, stored: &StoredSpec) -> RevisionSer
     let StoredSpec { spec, payload_versions, registry_auth, limited_author, .. } = stored.clone();
     let mut spec = with_network_names(state, Arc::unwrap_or_clone(spec));
     spec.task_template.force_update = 0;
+
     RevisionService {
         spec: Arc::new(spec),
         payload_versions,
@@ -137,9 +141,9 @@ pub(super) fn changed_services<'a>(
         .services
         .iter()
         .filter(|new| old.service(&new.spec.name).is_none_or(|old| !is_same_service(old, new)));
-    written
-        .chain(old.services.iter().filter(|old| new.service(&old.spec.name).is_none()))
-        .map(|service| &*service.spec.name)
+    let removed = old.services.iter().filter(|old| new.service(&old.spec.name).is_none());
+
+    written.chain(removed).map(|service| &*service.spec.name)
 }
 
 /// Returns the id and both versions of each secret and config that differs.

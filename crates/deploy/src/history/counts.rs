@@ -9,18 +9,22 @@ pub(crate) fn baseline_of(service: &Service) -> ServiceBaseline {
     // A client only stops or starts an autoscaled service.
     let replicas = count_of(spec)
         .map(|count| if AutoscalePolicy::of(spec).is_some() { count.min(1) } else { count });
+
     ServiceBaseline { id: service.id, revision_index: service.revision.index, replicas }
 }
 
 /// Returns the count that the service had before the stack's unsuccessful deployments, unless a
 /// client has scaled it since.
 pub(crate) fn former_count(stack: &Stack, live: &Service) -> Option<u64> {
-    let mut steps =
-        stack.deployment.steps.iter().filter(|_| stack.deployment.outcome != Outcome::Succeeded);
+    if stack.deployment.outcome == Outcome::Succeeded {
+        return None;
+    }
+
     let is_unscaled = |baseline: ServiceBaseline| {
         baseline.id == live.id && baseline.replicas == baseline_of(live).replicas
     };
-    steps.find(|step| step.baseline.is_some_and(is_unscaled))?.former_replicas
+    let step = stack.deployment.steps.iter().find(|step| step.baseline.is_some_and(is_unscaled))?;
+    step.former_replicas
 }
 
 /// Returns the count after the rollback to a revision that has the count `recorded`. The live count
@@ -34,10 +38,12 @@ pub(super) fn rollback_count(
     let count = count_of(&live.current.spec);
     let deployed = revision_of(state, stack.deployment.target)
         .service(&live.current.spec.name)
-        .and_then(|it| count_of(&it.spec));
-    former_count(stack, live).or(if count == Some(0) && deployed == count {
-        recorded
-    } else {
-        count
-    })
+        .and_then(|service| count_of(&service.spec));
+    let is_stopped_by_file = count == Some(0) && deployed == count;
+
+    match former_count(stack, live) {
+        Some(former) => Some(former),
+        None if is_stopped_by_file => recorded,
+        None => count,
+    }
 }

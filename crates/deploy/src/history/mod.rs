@@ -37,7 +37,11 @@ pub fn delete_stack(state: &State, stack: &Arc<Stack>) -> Vec<Change> {
 }
 
 pub(crate) fn visible_stack<'a>(view: &'a View, name: &str) -> Option<&'a Arc<Stack>> {
-    view.state.stacks().named(name).filter(|_| view.principal.rights.covers(Some(name)))
+    if !view.principal.rights.covers(Some(name)) {
+        return None;
+    }
+
+    view.state.stacks().named(name)
 }
 
 pub(crate) fn revision_of(state: &State, id: StackRevisionId) -> &Arc<StackRevision> {

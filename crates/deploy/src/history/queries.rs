@@ -32,7 +32,8 @@ pub enum RevisionError {
     #[error("stack {0} has no earlier revision that succeeded; choose one with --to")]
     NoGoodRevision(String),
     #[error(
-        "revision {number} cannot be restored, because a secret or config of service {service} was removed"
+        "revision {number} cannot be restored, because a secret or config of service {service} \
+         was removed"
     )]
     PayloadRemoved { number: u64, service: String },
     #[error(
@@ -42,19 +43,23 @@ pub enum RevisionError {
     #[error("service {0} has no suitable earlier revision; `swarm service history {0}` lists all")]
     NoEarlierRevision(String),
     #[error(
-        "revision {number} is the newest of service {service}; `swarm service history {service}` lists the earlier ones"
+        "revision {number} is the newest of service {service}; `swarm service history {service}` \
+         lists the earlier ones"
     )]
     Newest { service: String, number: u64 },
     #[error(
-        "service {0} is a job, and a rollback runs no old job; use `swarm service update` to run it with other settings"
+        "service {0} is a job, and a rollback runs no old job; use `swarm service update` to run \
+         it with other settings"
     )]
     Job(String),
     #[error(
-        "revision {number} cannot be restored, because the canary of service {service} was not accepted; deploy it again instead"
+        "revision {number} cannot be restored, because the canary of service {service} was not \
+         accepted; deploy it again instead"
     )]
     RejectedCanary { number: u64, service: String },
     #[error(
-        "a rollback keeps the rotated secret of service {service}; `swarm service rollback --to {number} {service}` returns to the old one"
+        "a rollback keeps the rotated secret of service {service}; \
+         `swarm service rollback --to {number} {service}` returns to the old one"
     )]
     KeptRotation { service: String, number: u64 },
 }
@@ -77,6 +82,7 @@ pub fn stack_source(view: &View, name: &str) -> Option<StackSource> {
         .iter()
         .rev()
         .find_map(|entry| revision_of(&view.state, entry.id).source.clone())?;
+
     // Release 0.1.0 has stored no author.
     let has_no_deployer = source.author.is_empty()
         && view.state.access().policy(name).is_none_or(|policy| !policy.restricted);
@@ -95,16 +101,18 @@ pub fn diff_revisions(
 ) -> Result<Vec<ObjectChange>, RevisionError> {
     let state = &view.state;
     let stack = require_stack(view, name)?;
-    let to = find_entry(
-        stack,
-        to.or(stack.revisions.last().map(|entry| entry.api.number)).unwrap_or_default(),
-    )?;
-    let from = from.map(|number| find_entry(stack, number)).transpose()?;
-    let from =
-        from.or_else(|| stack.revisions.iter().rfind(|entry| entry.api.number < to.api.number));
+
+    let newest = stack.revisions.last().map(|entry| entry.api.number);
+    let to = find_entry(stack, to.or(newest).unwrap_or_default())?;
+    let from = match from {
+        Some(number) => Some(find_entry(stack, number)?),
+        None => stack.revisions.iter().rfind(|entry| entry.api.number < to.api.number),
+    };
+
     let new = revision_of(state, to.id);
     let empty = StackRevision { services: Vec::new(), ..StackRevision::clone(new) };
     let old = from.map_or(&empty, |entry| revision_of(state, entry.id));
+
     let describe = |name: &str| {
         let (action, fields) = match (old.service(name), new.service(name)) {
             (Some(old), Some(new)) => (
@@ -120,10 +128,10 @@ pub fn diff_revisions(
         };
         ObjectChange { name: name.to_owned(), action, fields, ..ObjectChange::default() }
     };
-    Ok(diff_payloads(state, old, new)
-        .into_iter()
-        .chain(changed_services(old, new).map(describe))
-        .collect())
+
+    let mut changes = diff_payloads(state, old, new);
+    changes.extend(changed_services(old, new).map(describe));
+    Ok(changes)
 }
 
 /// Lists the secrets and configs whose versions differ.
@@ -135,6 +143,7 @@ pub fn diff_payloads(state: &State, old: &StackRevision, new: &StackRevision) ->
             if state.secret(id.into()).is_some() { ObjectKind::Secret } else { ObjectKind::Config };
         let [old, new] = versions.map(|version| Some(version.to_string()));
         let fields = vec![FieldChange { path: "Version".to_owned(), old, new }];
+
         Some(ObjectChange {
             kind,
             name: state.payload(id)?.name.clone(),
@@ -143,6 +152,7 @@ pub fn diff_payloads(state: &State, old: &StackRevision, new: &StackRevision) ->
             ..ObjectChange::default()
         })
     };
+
     changed_payloads(old, new).filter_map(describe).collect()
 }
 
@@ -161,36 +171,42 @@ pub fn plan_rollback(
             .ok_or_else(|| RevisionError::NoGoodRevision(name.to_owned()))?,
     };
     let number = entry.api.number;
-    let mut revision = with_rotations(state, revision_of(state, entry.id));
-    let mut unproven = revision_of(state, entry.id)
-        .services
-        .iter()
-        .filter(|_| entry.api.outcome != Outcome::Succeeded);
-    if let Some(rejected) = unproven.find(|service| has_rejected_canary(state, service)) {
+    let recorded = revision_of(state, entry.id);
+    let mut revision = with_rotations(state, recorded);
+
+    if entry.api.outcome != Outcome::Succeeded
+        && let Some(rejected) =
+            recorded.services.iter().find(|service| has_rejected_canary(state, service))
+    {
         return Err(RevisionError::RejectedCanary { number, service: rejected.spec.name.clone() });
     }
+
     let has_schedule = |name: &str| {
         state
             .service_named(name)
             .is_some_and(|live| swarm_types::schedule::is_scheduled(&live.current.spec))
     };
     revision.services.retain(|service| !is_job(&service.spec) || has_schedule(&service.spec.name));
+
     for RevisionService { spec, payload_versions, registry_auth, .. } in &mut revision.services {
-        if spec
+        let lacks_payload = spec
             .task_template
             .payloads(payload_versions)
-            .any(|id| state.payload_data(id.payload, id.number).is_none())
-        {
+            .any(|id| state.payload_data(id.payload, id.number).is_none());
+        if lacks_payload {
             return Err(RevisionError::PayloadRemoved { number, service: spec.name.clone() });
         }
+
         let Some(live) = state.service_named(&spec.name) else { continue };
         *spec = with_count(spec, rollback_count(state, stack, live, count_of(spec)));
+
         let live = &live.current;
         // The old credentials may have expired. `None` keeps the current ones.
-        registry_auth.take_if(|_| {
-            live.registry_auth.is_some() && repository_of(&live.spec) == repository_of(spec)
-        });
+        if live.registry_auth.is_some() && repository_of(&live.spec) == repository_of(spec) {
+            *registry_auth = None;
+        }
     }
+
     Ok((number, revision))
 }
 
@@ -209,11 +225,13 @@ fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a Revis
     let newest = stack.revisions.last()?;
     let restorable =
         |entry: &RevisionEntry| without_jobs(with_rotations(state, revision_of(state, entry.id)));
+
     // A pinned or busy service has not followed a new version, so the services show no drift.
     let recorded = restorable(newest).payload_versions;
     let has_new_data = current_payload_versions(state, &stack.name)
         .iter()
         .any(|(id, current)| recorded.get(id).is_some_and(|old| old != current));
+
     // The canary of a rotation is no change that a rollback undoes.
     let tests_other_spec = |service: &Service| {
         service.stable().is_some_and(|stable| !is_same_spec(&stable.spec, &service.current.spec))
@@ -222,7 +240,8 @@ fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a Revis
         && !has_new_data
         && stack_services(state, &stack.name).all(|service| !tests_other_spec(service))
         && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
-    let live = is_live.then(|| restorable(newest));
+
+    let live = if is_live { Some(restorable(newest)) } else { None };
     let differs = |entry: &RevisionEntry| {
         live.as_ref().is_none_or(|live| !is_same_revision(live, &restorable(entry)))
     };
@@ -267,8 +286,10 @@ pub(crate) fn is_rejected_canary(
             && revision.api.outcome != Outcome::Succeeded
             && CanaryPolicy::of(&revision.stored.spec).count > 0
     };
+
     let mut revisions = service_revisions(state, service);
     revisions.retain(|revision| matches(&revision.stored));
+
     !matches(service.stable().unwrap_or(&service.current))
         && !revisions.is_empty()
         && revisions.iter().all(is_rejected)

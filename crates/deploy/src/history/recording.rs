@@ -56,6 +56,7 @@ impl<'a> History<'a> {
                 .map(|(_, revision)| revision)
                 .skip_while(|revision| last_good.is_some_and(|id| id != revision.id))
         };
+
         let is_recorded = |live: &Service| {
             let live = capture_service(self.state, live.stable().unwrap_or(&live.current));
             let mut recorded = recent().filter_map(|revision| revision.service(&live.spec.name));
@@ -64,12 +65,14 @@ impl<'a> History<'a> {
                     || is_same_service(&rotate_service(self.state, recorded), &live)
             })
         };
+
         let is_removed = |name: &str| {
             self.state.service_named(name).is_none()
                 && recent().all(|revision| revision.service(name).is_some())
         };
         let mut deployed =
             recent().take(last_good.iter().len()).flat_map(|revision| &revision.services);
+
         stack_services(self.state, self.stack).any(|live| !is_recorded(live))
             || deployed.any(|service| is_removed(&service.spec.name))
     }
@@ -81,11 +84,15 @@ impl<'a> History<'a> {
         judge: impl FnOnce() -> Outcome,
         ids: &mut dyn IdSource,
     ) -> Option<StackRevisionId> {
-        let last_changed = stack_services(self.state, self.stack)
-            .max_by_key(|live| live.revision.created_at)
-            .filter(|_| self.has_drift())?;
+        let last_changed =
+            stack_services(self.state, self.stack).max_by_key(|live| live.revision.created_at)?;
+        if !self.has_drift() {
+            return None;
+        }
+
         let mut revision =
             without_canaries(self.state, capture_revision(self.state, self.stack, ids), &[]);
+
         // A rollback would start a renamed service beside the old one.
         let waits = |name: &str| {
             self.state.service_named(name).is_some_and(|live| {
@@ -93,15 +100,14 @@ impl<'a> History<'a> {
             })
         };
         revision.services.retain(|service| !waits(&service.spec.name));
+
         let description = format!("{} outside a stack deployment", self.describe_change(&revision));
-        Some(self.push(
-            Revision {
-                number: self.next_number(),
-                description,
-                ..last_changed.current_revision(judge()).api
-            },
-            revision,
-        ))
+        let api = Revision {
+            number: self.next_number(),
+            description,
+            ..last_changed.current_revision(judge()).api
+        };
+        Some(self.push(api, revision))
     }
 
     /// Returns the id under which the revision is stored. It replaces the newest one if only
@@ -116,28 +122,28 @@ impl<'a> History<'a> {
         let Some((entry, newest)) =
             self.revisions.pop_if(|(_, newest)| is_same_revision(newest, &revision))
         else {
-            let description = restores.map_or_else(
-                || self.describe_change(&revision),
-                |number| format!("rollback to {number}"),
-            );
-            let number = self.next_number();
-            return self.push(
-                Revision {
-                    number,
-                    created_at: now,
-                    created_by: author.to_owned(),
-                    outcome: Outcome::Deploying,
-                    description,
-                },
-                revision,
-            );
+            let description = match restores {
+                Some(number) => format!("rollback to {number}"),
+                None => self.describe_change(&revision),
+            };
+            let api = Revision {
+                number: self.next_number(),
+                created_at: now,
+                created_by: author.to_owned(),
+                outcome: Outcome::Deploying,
+                description,
+            };
+            return self.push(api, revision);
         };
+
         revision.source = revision.source.or_else(|| newest.source.clone());
-        if (&revision.services, &revision.payload_versions, &revision.source)
-            == (&newest.services, &newest.payload_versions, &newest.source)
-        {
+        let is_identical = revision.services == newest.services
+            && revision.payload_versions == newest.payload_versions
+            && revision.source == newest.source;
+        if is_identical {
             revision.id = newest.id;
         }
+
         self.push(entry.api, revision)
     }
 
@@ -158,6 +164,7 @@ impl<'a> History<'a> {
         let names: Vec<_> = changed_services(newest, revision)
             .map(|name| name.strip_prefix(&prefix).unwrap_or(name))
             .collect();
+
         match names.len() {
             0 => "changed a secret or config".to_owned(),
             1..=DESCRIBED_SERVICES_MAX => format!("changed {}", names.join(", ")),
@@ -169,6 +176,11 @@ impl<'a> History<'a> {
         }
     }
 
+    fn exceeds_limits(&self) -> bool {
+        let bytes: usize = self.revisions.iter().map(|(entry, _)| entry.bytes).sum();
+        self.revisions.len() > REVISIONS_MAX || bytes > HISTORY_BYTES_MAX
+    }
+
     /// Returns the entries to keep, and the changes that store the new revisions and delete the
     /// others.
     pub(crate) fn finish(
@@ -177,14 +189,13 @@ impl<'a> History<'a> {
     ) -> (Vec<RevisionEntry>, Vec<Change>) {
         let protected =
             [fallback, self.last_good(), self.revisions.last().map(|(entry, _)| entry.id)];
-        while (self.revisions.len() > REVISIONS_MAX
-            || self.revisions.iter().map(|(entry, _)| entry.bytes).sum::<usize>()
-                > HISTORY_BYTES_MAX)
+        while self.exceeds_limits()
             && let Some(oldest) =
                 self.revisions.iter().position(|(entry, _)| !protected.contains(&Some(entry.id)))
         {
             self.revisions.remove(oldest);
         }
+
         let stacks = self.state.stacks();
         let dropped = stacks
             .named(self.stack)
@@ -192,16 +203,15 @@ impl<'a> History<'a> {
             .flat_map(|stack| &stack.revisions)
             .filter(|entry| !self.contains(entry.id));
         let mut changes: Vec<_> = dropped
-            .map(|entry| {
-                Change::delete(&Object::StackRevision(Arc::clone(revision_of(
-                    self.state, entry.id,
-                ))))
-            })
+            .map(|entry| Arc::clone(revision_of(self.state, entry.id)))
+            .map(|revision| Change::delete(&Object::StackRevision(revision)))
             .collect();
+
         let added = self.revisions.iter().filter(|(entry, _)| stacks.revision(entry.id).is_none());
         changes.extend(
             added.map(|(_, revision)| Change::create(Object::StackRevision(Arc::clone(revision)))),
         );
+
         (self.revisions.into_iter().map(|(entry, _)| entry).collect(), changes)
     }
 }

@@ -1,4 +1,7 @@
 //! Turns the files of a relative bind into configs.
+//!
+//! Example: `./conf:/etc/app:ro` holds `app.ini`. The task gets a read-only `tmpfs` at `/etc/app`,
+//! and a config at `/etc/app/app.ini`.
 
 use super::mounts::{object_name, stack_mounts};
 use std::path::{Path, PathBuf};
@@ -28,43 +31,44 @@ pub(super) fn replace_with_configs(
         .filter_map(|service| service.spec.task_template.container_spec.as_ref());
     let present: usize =
         containers.map(|container| container.configs.len() + container.mounts.len()).sum();
-    if present
-        + bind.files.len() * stack_mounts(spec).filter(|(_, mount)| mount.source == source).count()
-        > FILE_MOUNTS_MAX
-    {
+    let uses = stack_mounts(spec).filter(|(_, mount)| mount.source == source).count();
+    if present + bind.files.len() * uses > FILE_MOUNTS_MAX {
         return Err(format!("the services would mount more than {FILE_MOUNTS_MAX} files"));
     }
-    for container in spec
-        .services
-        .iter_mut()
-        .filter_map(|service| service.spec.task_template.container_spec.as_mut())
-    {
-        while let Some(index) = container
-            .mounts
-            .iter()
-            .position(|mount| mount.kind == MountType::Bind && mount.source == source)
-        {
+
+    let is_replaced = |mount: &Mount| mount.kind == MountType::Bind && mount.source == source;
+    for service in &mut spec.services {
+        let Some(container) = &mut service.spec.task_template.container_spec else { continue };
+        while let Some(index) = container.mounts.iter().position(is_replaced) {
             let target = container.mounts.remove(index).target;
             mount_files(stack, container, Path::new(&target), bind);
         }
     }
+
     for file in &bind.files {
+        // An empty folder needs no config.
+        let Some(data) = &file.data else { continue };
+
+        // The binds `./conf` and `./conf/app.ini` share the config of that file.
         let name = config_name(stack, bind, file);
-        let Some(data) =
-            file.data.as_ref().filter(|_| spec.configs.iter().all(|config| config.name != name))
-        else {
+        if spec.configs.iter().any(|config| config.name == name) {
             continue;
+        }
+
+        let templating = if data.is_empty() {
+            Some(Driver { name: "golang".to_owned(), ..Driver::default() })
+        } else {
+            None
         };
         spec.configs.push(PayloadSpec {
             name,
             labels: [(STACK_LABEL.to_owned(), stack.to_owned())].into(),
             data: if data.is_empty() { EMPTY_TEMPLATE.to_vec().into() } else { data.clone() },
             driver: None,
-            templating: data
-                .is_empty()
-                .then(|| Driver { name: "golang".to_owned(), ..Driver::default() }),
+            templating,
         });
     }
+
     Ok(())
 }
 
@@ -78,16 +82,19 @@ fn mount_files(stack: &str, container: &mut ContainerSpec, target: &Path, bind: 
     let files = container
         .configs
         .iter()
-        .flat_map(|it| &it.file)
-        .chain(container.secrets.iter().flat_map(|it| &it.file));
+        .flat_map(|config| &config.file)
+        .chain(container.secrets.iter().flat_map(|secret| &secret.file));
     let others =
         container.mounts.iter().map(|mount| &mount.target).chain(files.map(|file| &file.name));
     // A deeper mount hides the files below it.
     let deeper =
         Vec::from_iter(others.map(PathBuf::from).filter(|other| other.starts_with(target)));
-    if bind.files.iter().any(|file| !file.path.is_empty()) {
+
+    let is_folder = bind.files.iter().any(|file| !file.path.is_empty());
+    if is_folder {
         container.mounts.push(read_only_folder(target.display().to_string()));
     }
+
     for file in &bind.files {
         let name = join(target, file);
         if deeper.iter().any(|other| Path::new(&name).starts_with(other)) {
@@ -97,14 +104,18 @@ fn mount_files(stack: &str, container: &mut ContainerSpec, target: &Path, bind: 
             container.mounts.push(read_only_folder(name));
             continue;
         }
+
         // The owner of a public file differs between clients, and would restart the tasks for
         // nothing.
         let is_public = file.mode & 0o004 != 0;
-        let [uid, gid] = [file.uid, file.gid].map(|id| if is_public { 0 } else { id }.to_string());
-        let mode = if is_public && file.mode & 0o100 != 0 { 0o555 } else { file.mode & 0o555 };
+        let uid = if is_public { 0 } else { file.uid };
+        let gid = if is_public { 0 } else { file.gid };
+        let is_executable = file.mode & 0o100 != 0;
+        let mode = if is_public && is_executable { 0o555 } else { file.mode & 0o555 };
+
         let config_name = config_name(stack, bind, file);
         container.configs.push(ConfigReference {
-            file: Some(FileTarget { name, uid, gid, mode }),
+            file: Some(FileTarget { name, uid: uid.to_string(), gid: gid.to_string(), mode }),
             config_name,
             ..ConfigReference::default()
         });

@@ -1,4 +1,7 @@
 //! Chooses one node for each group of services that share data.
+//!
+//! Example: `app` writes `/srv/blog`, and `web` reads `/srv/blog/static`. Only node `n2` has files
+//! there, so both services get a constraint for `n2`.
 
 use super::{
     ProjectPlan,
@@ -28,6 +31,26 @@ struct DataGroup<'a> {
     tmpfs_users: BTreeSet<String>,
 }
 
+/// Where the services of a group start.
+enum GroupHome {
+    Node(NodeId),
+    /// The group has only volumes that are recorded or in use, so the records decide alone.
+    LeftToRecords,
+}
+
+/// Orders the nodes that could take a group. The least wins, and an earlier field weighs more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NodeRank {
+    has_no_tied_service: bool,
+    /// False only for the node with the client's folder, and only if the group has data.
+    lacks_project_data: bool,
+    is_inactive: bool,
+    /// The operator may have prepared an empty folder, or mounted a disk there.
+    missing_sources: usize,
+    is_not_preferred: bool,
+    desired_tasks: usize,
+}
+
 pub(super) fn choose_homes(
     inventory: &Inventory<'_>,
     spec: &mut StackSpec,
@@ -37,49 +60,48 @@ pub(super) fn choose_homes(
     let mut reports = BTreeMap::<_, Vec<_>>::new();
     for group in find_groups(inventory, &file) {
         let node = match group.choose_node(inventory) {
-            Ok(Some(node)) => node,
-            Ok(None) => continue,
+            Ok(GroupHome::Node(node)) => node,
+            Ok(GroupHome::LeftToRecords) => continue,
             Err(error) => {
                 plan.errors.push(format!("{}: {error}", group.describe()));
                 continue;
             }
         };
+
         for source in group.sources.keys() {
             match group.describe_source(inventory, source, node) {
                 Ok(note) => plan.notes.extend(note),
                 Err(error) => plan.errors.push(error),
             }
+
             if !is_bind_path(source)
                 && inventory.nodes_with(source, SourceContent::Filled).contains(&node)
             {
                 reports.entry(node).or_default().push((*source).to_owned());
             }
         }
-        let with_binds = group
-            .services
-            .iter()
-            .filter(|it| placed_sources(inventory, &file, it).into_iter().any(is_bind_path));
-        let owners = BTreeSet::from_iter(
-            with_binds.map(|service| owner_name(service)).chain(group.tmpfs_users.iter().cloned()),
-        );
+
         let host = inventory.state.hostname(node);
-        plan.notes.extend(
-            group
-                .tmpfs_users
-                .iter()
-                .map(|name| format!("service {name}: shares a tmpfs, and stays on node {host}")),
-        );
+        for name in &group.tmpfs_users {
+            plan.notes.push(format!("service {name}: shares a tmpfs, and stays on node {host}"));
+        }
+
+        // A volume has a record that names its node. A bind or a `tmpfs` needs a constraint.
+        let mut owners = group.tmpfs_users.clone();
+        for service in &group.services {
+            if placed_sources(inventory, &file, service).into_iter().any(is_bind_path) {
+                owners.insert(owner_name(service));
+            }
+        }
         for service in
             spec.services.iter_mut().filter(|service| owners.contains(&owner_name(&service.spec)))
         {
             tie_to_node(inventory, &mut service.spec, node);
         }
     }
-    plan.changes = record_search(
-        inventory.state,
-        &Vec::from_iter(reports.values().flatten().cloned()),
-        &reports,
-    );
+
+    let reported_volumes = Vec::from_iter(reports.values().flatten().cloned());
+    plan.changes = record_search(inventory.state, &reported_volumes, &reports);
     plan.running_writer = explain_compose_writers(inventory, &file);
 }
 
@@ -96,11 +118,16 @@ fn placed_claims<'a>(
         .iter()
         .any(|service| service.spec.name == owner && service.spec.mode.is_global());
     let is_exempt = is_global || sticky_label(&spec.labels) == Some(false);
+
+    // A deployment from another machine keeps the paths of the earlier one, which differ from those
+    // of its own relative binds.
     let was_tied = inventory.deployed_node(spec).is_some() && inventory.project_node.is_none();
+
     DataClaim::of_spec(spec).filter(move |claim| {
         let source = claim.source();
         let is_of_project = inventory.project.relative_binds.contains_key(source)
-            || was_tied && is_bind_path(source);
+            || (was_tied && is_bind_path(source));
+
         matches!(claim.storage, Storage::Volume | Storage::Bind)
             && inventory.may_read(source)
             && (!is_exempt || is_of_project)
@@ -121,18 +148,20 @@ fn placed_sources<'a>(
 /// Returns the volumes of the type `tmpfs` that several services mount. They have no record that
 /// would keep their users together.
 fn find_shared_tmpfs(file: &StackSpec) -> BTreeMap<&str, BTreeSet<String>> {
-    let global = BTreeSet::from_iter(
-        file.services.iter().filter(|it| it.spec.mode.is_global()).map(|it| &it.spec.name),
-    );
+    let specs = file.services.iter().map(|service| &service.spec);
+    let global =
+        BTreeSet::from_iter(specs.filter(|spec| spec.mode.is_global()).map(|spec| &spec.name));
+
     let mut users = BTreeMap::<&str, BTreeSet<String>>::new();
     for (spec, mount) in
         stack_mounts(file).filter(|(_, mount)| driver_option(mount, "type") == Some("tmpfs"))
     {
-        users
-            .entry(source_of(mount))
-            .or_default()
-            .extend(Some(owner_name(spec)).filter(|owner| !global.contains(owner)));
+        let owner = owner_name(spec);
+        if !global.contains(&owner) {
+            users.entry(source_of(mount)).or_default().insert(owner);
+        }
     }
+
     users.retain(|_, owners| owners.len() > 1);
     users
 }
@@ -142,16 +171,17 @@ fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGr
     let written = BTreeSet::from_iter(
         writable.flat_map(|(_, mount)| bound_path(mount).into_iter().chain([source_of(mount)])),
     );
+
+    // A primary and its sidecars start as one group.
     let mut by_owner = BTreeMap::<_, DataGroup<'a>>::new();
     for spec in file.services.iter().map(|service| &service.spec) {
         let group = by_owner.entry(owner_name(spec)).or_default();
         group.services.push(spec);
-        group.sources.extend(
-            placed_sources(inventory, file, spec)
-                .into_iter()
-                .map(|source| (source, written.contains(source))),
-        );
+        for source in placed_sources(inventory, file, spec) {
+            group.sources.insert(source, written.contains(source));
+        }
     }
+
     for (source, owners) in find_shared_tmpfs(file) {
         for owner in owners {
             let group = by_owner.entry(owner.clone()).or_default();
@@ -159,6 +189,8 @@ fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGr
             group.tmpfs_users.insert(owner);
         }
     }
+
+    // Each group absorbs the earlier ones with which it shares data.
     let mut groups = Vec::<DataGroup<'a>>::new();
     for mut group in by_owner.into_values().filter(|group| !group.sources.is_empty()) {
         for other in Vec::from_iter(groups.extract_if(.., |other| group.shares_data(other))) {
@@ -168,6 +200,7 @@ fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGr
         }
         groups.push(group);
     }
+
     groups
 }
 
@@ -176,11 +209,13 @@ impl DataGroup<'_> {
         let contains = |parent: &str, child: &str| {
             parent != "/" && child.starts_with(parent) && Path::new(child).starts_with(parent)
         };
+
         self.sources.iter().any(|(own, is_written)| {
             let mut shared = other
                 .sources
                 .iter()
                 .filter(|(theirs, _)| contains(own, theirs) || contains(theirs, own));
+            // Services that only read a path may each find it on their own node.
             shared.any(|(_, is_theirs_written)| {
                 *is_written || *is_theirs_written || !is_bind_path(own)
             })
@@ -194,75 +229,117 @@ impl DataGroup<'_> {
         format!("{} {}", if names.len() == 1 { "service" } else { "services" }, names.join(", "))
     }
 
-    /// Returns `None` if the records decide alone.
-    fn choose_node(&self, inventory: &Inventory<'_>) -> Result<Option<NodeId>, String> {
-        let is_settled = |source: &&str| {
-            !inventory.recorded_homes(source).is_empty()
-                || !inventory.deployed_users(source).is_empty()
-        };
-        if self.tmpfs_users.is_empty()
-            && self.sources.keys().all(|source| !is_bind_path(source) && is_settled(source))
-        {
-            return Ok(None);
+    fn choose_node(&self, inventory: &Inventory<'_>) -> Result<GroupHome, String> {
+        let has_only_known_volumes = self.sources.keys().all(|source| {
+            !is_bind_path(source)
+                && (!inventory.recorded_homes(source).is_empty() || inventory.is_mounted(source))
+        });
+        if self.tmpfs_users.is_empty() && has_only_known_volumes {
+            return Ok(GroupHome::LeftToRecords);
         }
-        let state = inventory.state;
-        let allowed = state
+
+        let allowed: BTreeSet<NodeId> = inventory
+            .state
             .nodes()
             .map(|node| node.id())
-            .filter(|node| self.services.iter().all(|spec| inventory.allows(spec, *node)));
-        let allowed = BTreeSet::from_iter(allowed);
-        let mut nodes = allowed.clone();
+            .filter(|node| self.services.iter().all(|spec| inventory.allows(spec, *node)))
+            .collect();
+
+        // A candidate satisfies all constraints, and has all the data that exists.
+        let mut candidates = allowed.clone();
         let mut locations = Vec::new();
         for (source, is_written) in &self.sources {
             let holders = find_holders(inventory, source, *is_written, &allowed)?;
             if !holders.is_empty() {
-                nodes = &nodes & &holders;
+                candidates.retain(|node| holders.contains(node));
                 locations.push(format!("{source} is on {}", inventory.describe_nodes(&holders)));
             }
         }
+
         let deployed = self.services.iter().filter_map(|spec| inventory.deployed_node(spec));
-        let preferred = deployed.chain(inventory.project_node).find(|node| nodes.contains(node));
-        let is_open = |(source, is_written): &(&&str, &bool)| {
-            let has_replicas = inventory.recorded_homes(source).len() > 1;
-            (**is_written || !is_bind_path(source))
-                && nodes.len() > 1
-                && (has_replicas
-                    || preferred.is_none()
-                        && !inventory.nodes_with(source, SourceContent::Filled).is_empty())
-        };
-        if let Some((source, _)) = self.sources.iter().find(is_open) {
+        let preferred =
+            deployed.chain(inventory.project_node).find(|node| candidates.contains(node));
+        if candidates.len() > 1
+            && let Some(source) = self.find_ambiguous_source(inventory, preferred)
+        {
             return Err(format!(
-                "{source} has data on {}; choose one with a constraint, or list the target in the label {SHARED_LABEL} if any will do",
-                inventory.describe_nodes(&nodes)
+                "{source} has data on {}; choose one with a constraint, or list the target in the \
+                 label {SHARED_LABEL} if any will do",
+                inventory.describe_nodes(&candidates)
             ));
         }
-        let rank = |id: &NodeId| {
-            let is_active = state.node(*id).is_some_and(|it| {
-                (it.api.status.state, it.api.spec.availability)
-                    == (NodeState::Ready, Availability::Active)
-            });
-            // The operator may have prepared an empty folder, or mounted a disk there.
-            let missing =
-                self.sources.keys().filter(|source| !inventory.exists_on(source, *id)).count();
-            let is_deployed =
-                self.services.iter().any(|spec| inventory.deployed_node(spec) == Some(*id));
-            let has_data = inventory.project_node == Some(*id) && !locations.is_empty();
-            (
-                !is_deployed,
-                !has_data,
-                !is_active,
-                missing,
-                preferred != Some(*id),
-                state.tasks_of_node(*id).filter(|task| is_desired(task)).count(),
-            )
-        };
-        nodes.iter().copied().min_by_key(rank).map(Some).ok_or_else(|| match locations.join(", ") {
-            list if list.is_empty() => "the data needs one node, and none satisfies all constraints".to_owned(),
-            list => format!(
-                "no node has all data and satisfies the constraints: {list}; change the constraints, \
-                 move a volume with `swarm volume move`, or copy a path and run `swarm volume adopt PATH NODE`"
-            ),
-        })
+
+        let has_data = !locations.is_empty();
+        let best = candidates
+            .iter()
+            .copied()
+            .min_by_key(|node| self.rank_node(inventory, *node, preferred, has_data));
+        match best {
+            Some(node) => Ok(GroupHome::Node(node)),
+            None if has_data => Err(format!(
+                "no node has all data and satisfies the constraints: {}; change the constraints, \
+                 move a volume with `swarm volume move`, or copy a path and run \
+                 `swarm volume adopt PATH NODE`",
+                locations.join(", ")
+            )),
+            None => Err("the data needs one node, and none satisfies all constraints".to_owned()),
+        }
+    }
+
+    /// Returns a source for which only the operator can choose among several candidates.
+    fn find_ambiguous_source(
+        &self,
+        inventory: &Inventory<'_>,
+        preferred: Option<NodeId>,
+    ) -> Option<&str> {
+        for (&source, &is_written) in &self.sources {
+            // Any node will do for a path that the services only read.
+            if is_bind_path(source) && !is_written {
+                continue;
+            }
+
+            // The record has copies on several nodes.
+            if inventory.recorded_homes(source).len() > 1 {
+                return Some(source);
+            }
+
+            // The nodes report files, and neither a deployment nor the client's folder selects one.
+            if preferred.is_none()
+                && !inventory.nodes_with(source, SourceContent::Filled).is_empty()
+            {
+                return Some(source);
+            }
+        }
+
+        None
+    }
+
+    fn rank_node(
+        &self,
+        inventory: &Inventory<'_>,
+        id: NodeId,
+        preferred: Option<NodeId>,
+        has_data: bool,
+    ) -> NodeRank {
+        let state = inventory.state;
+        let has_tied_service =
+            self.services.iter().any(|spec| inventory.deployed_node(spec) == Some(id));
+        let has_project_data = inventory.project_node == Some(id) && has_data;
+        let is_active = state.node(id).is_some_and(|node| {
+            node.api.status.state == NodeState::Ready
+                && node.api.spec.availability == Availability::Active
+        });
+        let missing_sources =
+            self.sources.keys().filter(|source| !inventory.exists_on(source, id)).count();
+
+        NodeRank {
+            has_no_tied_service: !has_tied_service,
+            lacks_project_data: !has_project_data,
+            is_inactive: !is_active,
+            missing_sources,
+            is_not_preferred: preferred != Some(id),
+            desired_tasks: state.tasks_of_node(id).filter(|task| is_desired(task)).count(),
+        }
     }
 
     /// Returns the note for the plan.
@@ -274,30 +351,28 @@ impl DataGroup<'_> {
     ) -> Result<Option<String>, String> {
         let host = inventory.state.hostname(node);
         let is_recorded = inventory.recorded_homes(source).contains(&node);
+
         if !is_bind_path(source) {
             let is_found =
                 !is_recorded && inventory.nodes_with(source, SourceContent::Filled).contains(&node);
-            return Ok(is_found.then(|| {
-                format!("volume {source}: has data on node {host}, the node of {}", self.describe())
-            }));
+            if !is_found {
+                return Ok(None);
+            }
+
+            let services = self.describe();
+            return Ok(Some(format!(
+                "volume {source}: has data on node {host}, the node of {services}"
+            )));
         }
-        let mut mounts = self
-            .services
-            .iter()
-            .flat_map(|spec| mounts_of(spec))
-            .filter(|mount| source_of(mount) == source);
+
+        let mounts = || self.services.iter().flat_map(|spec| mounts_of(spec));
         let effect = if inventory.exists_on(source, node) || inventory.silent.contains_key(&node) {
             "stays a bind"
         } else if is_recorded {
             "no longer exists"
-        } else if mounts.any(creates_source) {
+        } else if mounts().any(|mount| source_of(mount) == source && creates_source(mount)) {
             "is created as an empty folder"
-        } else if self
-            .services
-            .iter()
-            .flat_map(|spec| mounts_of(spec))
-            .any(|mount| bound_path(mount) == Some(source))
-        {
+        } else if mounts().any(|mount| bound_path(mount) == Some(source)) {
             return Err(format!(
                 "the device {source} of a volume does not exist on node {host}; create that folder"
             ));
@@ -306,6 +381,7 @@ impl DataGroup<'_> {
                 "bind {source}: node {host} lacks it, and `create_host_path` is false"
             ));
         };
+
         let path = inventory.project.relative_binds.get(source).map_or(source, |bind| &bind.path);
         Ok(Some(format!("bind {path}: {effect} on node {host}, the node of {}", self.describe())))
     }
@@ -322,30 +398,45 @@ fn find_holders(
     if !recorded.is_empty() {
         return Ok(recorded);
     }
+
     let mut filled = inventory.nodes_with(source, SourceContent::Filled);
     let is_relative = inventory.project.relative_binds.contains_key(source);
     let deployed =
         inventory.deployed_users(source).into_iter().find_map(|spec| inventory.deployed_node(spec));
-    filled.extend(
-        deployed.filter(|node| inventory.silent.contains_key(node) && allowed.contains(node)),
-    );
-    let own = inventory
+
+    // The node to which a user is tied keeps its data while it is silent.
+    if let Some(node) = deployed
+        && inventory.silent.contains_key(&node)
+        && allowed.contains(&node)
+    {
+        filled.insert(node);
+    }
+
+    // `./data` means the client's folder, unless the path is written and a user is already tied
+    // to a node, or only other nodes have files there.
+    let folder_node = inventory
         .project_node
         .filter(|node| allowed.contains(node) && !inventory.silent.contains_key(node));
-    if let Some(own) = own.filter(|own| {
-        is_relative
-            && !(is_written && deployed.is_some())
-            && (filled.is_empty() || filled.contains(own))
-    }) {
-        return Ok([own].into());
+    let is_filled_on_folder_node = folder_node.is_some_and(|node| filled.contains(&node));
+    let is_written_and_tied = is_written && deployed.is_some();
+    if let Some(node) = folder_node
+        && is_relative
+        && !is_written_and_tied
+        && (filled.is_empty() || is_filled_on_folder_node)
+    {
+        return Ok([node].into());
     }
-    let is_known = deployed.is_some()
-        || own.is_some_and(|own| filled.contains(&own))
-        || !is_written && !is_relative && !filled.is_empty();
-    match inventory.silent.iter().find(|(node, _)| !is_known && allowed.contains(node)) {
+
+    // A silent node does not matter if the right copy is known, or if any copy will do.
+    let any_copy_will_do = !is_written && !is_relative && !filled.is_empty();
+    if deployed.is_some() || is_filled_on_folder_node || any_copy_will_do {
+        return Ok(filled);
+    }
+
+    match inventory.silent.iter().find(|(node, _)| allowed.contains(node)) {
         Some((node, reason)) => Err(format!(
-            "node {host} may have data for {source}, and cannot be searched ({reason}); \
-             start, upgrade or remove that node, or exclude it with the constraint node.hostname!={host}",
+            "node {host} may have data for {source}, and cannot be searched ({reason}); start, \
+             upgrade or remove that node, or exclude it with the constraint node.hostname!={host}",
             host = inventory.state.hostname(*node)
         )),
         None => Ok(filled),
@@ -360,9 +451,10 @@ fn tie_to_node(inventory: &Inventory<'_>, spec: &mut ServiceSpec, node: NodeId) 
         let was_created = deployed.is_some_and(|old| {
             mounts_of(old).any(|old| old.source == mount.source && creates_source(old))
         });
-        if !was_created
-            && (inventory.exists_on(source_of(mount), node) || inventory.silent.contains_key(&node))
-        {
+        let may_exist =
+            inventory.exists_on(source_of(mount), node) || inventory.silent.contains_key(&node);
+
+        if may_exist && !was_created {
             let options = mount
                 .bind_options
                 .take()
@@ -370,15 +462,16 @@ fn tie_to_node(inventory: &Inventory<'_>, spec: &mut ServiceSpec, node: NodeId) 
             mount.bind_options = options.filter(|options| *options != BindOptions::default());
         }
     }
+
+    // A sidecar follows its primary.
+    if owner_name(spec) != spec.name {
+        return;
+    }
+
     let constraint = format!("{NODE_CONSTRAINT}{node}");
-    if owner_name(spec) == spec.name
-        && spec
-            .task_template
-            .placement
-            .as_ref()
-            .is_none_or(|it| !it.constraints.contains(&constraint))
-    {
-        spec.task_template.placement.get_or_insert_default().constraints.push(constraint);
+    let constraints = &mut spec.task_template.placement.get_or_insert_default().constraints;
+    if !constraints.contains(&constraint) {
+        constraints.push(constraint);
     }
 }
 
@@ -390,14 +483,16 @@ fn explain_compose_writers(inventory: &Inventory<'_>, file: &StackSpec) -> Optio
             .filter(|claim| claim.writes() && claim.storage != Storage::Device)
             .map(DataClaim::source),
     );
+
     let mut writers = inventory
         .compose_mounts
         .iter()
         .filter(|(_, mount)| mount.has_running_writer && written.contains(&*mount.source));
-    let (node, mount) =
-        writers.find(|(_, mount)| inventory.deployed_users(&mount.source).is_empty())?;
+    let (node, mount) = writers.find(|(_, mount)| !inventory.is_mounted(&mount.source))?;
+
     Some(format!(
-        "a container of Compose still writes {} on node {}; run `docker compose stop` there first",
+        "a container of Compose still writes {} on node {}; \
+         run `docker compose stop` there first",
         mount.source,
         inventory.state.hostname(*node)
     ))

@@ -31,31 +31,32 @@ pub type Surveys = BTreeMap<NodeId, Result<NodeSurvey, String>>;
 pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<SurveyRequest> {
     let project = spec.project.as_ref()?;
     let inventory = Inventory::new(view, stack, project, spec).ok()?;
+
     let mounts = stack_mounts(spec)
         .map(|(_, mount)| mount)
         .chain(inventory.deployed.values().flat_map(|spec| mounts_of(spec)));
-    let sources = mounts
+    let mounted = mounts
         .filter(|mount| Storage::of(mount).is_some())
         .map(|mount| source_of(mount).to_owned());
-    let sources = sources
-        .chain(stack_mounts(spec).filter_map(|(_, mount)| bound_path(mount)).map(str::to_owned))
-        .chain(project.volume_keys.iter().map(|key| format!("{}_{key}", project.name)))
-        .chain(project.relative_binds.values().map(|bind| object_name(stack, &bind.path)));
-    let sources = BTreeSet::from_iter(sources.filter(|source| inventory.may_read(source)));
-    let is_admin = inventory.admission.is_none();
+    let bound_folders =
+        stack_mounts(spec).filter_map(|(_, mount)| bound_path(mount)).map(str::to_owned);
+    let compose_volumes = project.volume_keys.iter().map(|key| format!("{}_{key}", project.name));
+    let bind_volumes = project.relative_binds.values().map(|bind| object_name(stack, &bind.path));
+
+    let candidates = mounted.chain(bound_folders).chain(compose_volumes).chain(bind_volumes);
+    let sources = BTreeSet::from_iter(candidates.filter(|source| inventory.may_read(source)));
+
     // A new service may find an anonymous volume.
-    let is_needed = !sources.is_empty()
-        || spec
-            .services
-            .iter()
-            .any(|service| !inventory.deployed.contains_key(&*service.spec.name));
+    let has_new_service =
+        spec.services.iter().any(|service| !inventory.deployed.contains_key(&*service.spec.name));
+    if sources.is_empty() && !has_new_service {
+        return None;
+    }
+
+    // The folder, or the target of a link, may lie outside the paths that a deployer may read.
+    let is_admin = inventory.admission.is_none();
     let folder = if is_admin { project.folder.clone() } else { String::new() };
-    is_needed.then(|| SurveyRequest {
-        project: project.name.clone(),
-        folder,
-        sources,
-        follows_links: is_admin,
-    })
+    Some(SurveyRequest { project: project.name.clone(), folder, sources, follows_links: is_admin })
 }
 
 pub(super) struct Inventory<'a> {
@@ -69,6 +70,7 @@ pub(super) struct Inventory<'a> {
     pub(super) unused_volumes: BTreeMap<&'a String, &'a String>,
     /// The node that has the client's folder. It may be silent.
     pub(super) project_node: Option<NodeId>,
+    /// The nodes that have sent no survey, each with the reason.
     pub(super) silent: BTreeMap<NodeId, &'a str>,
     contents: BTreeMap<&'a str, BTreeMap<NodeId, SourceContent>>,
     /// By the name of a service of the file.
@@ -86,28 +88,28 @@ impl<'a> Inventory<'a> {
         check_size(project, spec)?;
         let labels = Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]);
         let admission = Admission::of(view, &labels, None).map_err(|denial| denial.0)?;
+
         let state = &view.state;
         let deployed = state
             .services()
             .map(|service| &*service.current.spec)
             .filter(|spec| stack_of(&spec.labels) == Some(stack));
+
         let allowed_nodes = spec.services.iter().map(|service| {
-            let own = service
-                .spec
-                .task_template
-                .placement
-                .iter()
-                .flat_map(|placement| &placement.constraints)
-                .map(String::as_str);
+            let placement = &service.spec.task_template.placement;
+            let own =
+                placement.iter().flat_map(|placement| &placement.constraints).map(String::as_str);
             // Admission reports a malformed one.
             let texts =
                 own.chain(admission.iter().flat_map(|admission| admission.required_constraints()));
             let constraints = Vec::from_iter(texts.filter_map(|text| Constraint::parse(text).ok()));
+
             let nodes = state
                 .nodes()
                 .filter(|node| constraints.iter().all(|constraint| constraint.matches(node)));
             (service.spec.name.clone(), nodes.map(|node| node.id()).collect())
         });
+
         Ok(Self {
             state,
             stack,
@@ -127,20 +129,25 @@ impl<'a> Inventory<'a> {
         let is_admin = self.admission.is_none();
         for (node, survey) in surveys {
             let has_folder = match survey {
-                Ok(survey) => !is_admin || survey.folder_inode == Some(self.project.folder_inode),
+                Ok(survey) if is_admin => survey.folder_inode == Some(self.project.folder_inode),
+                // The request of a deployer names no folder, so the host name decides alone.
+                Ok(_) => true,
                 // A host that has joined again leaves a silent node with its name.
                 Err(_) => self.project_node.is_none(),
             };
             if has_folder && self.state.hostname(*node) == self.project.hostname {
                 self.project_node = Some(*node);
             }
+
             match survey {
                 Ok(survey) => self.add_survey(*node, survey),
-                Err(reason) => self
-                    .silent
-                    .extend([(*node, if is_admin { reason.as_str() } else { "no response" })]),
+                Err(reason) => {
+                    let shown = if is_admin { reason.as_str() } else { "no response" };
+                    self.silent.insert(*node, shown);
+                }
             }
         }
+
         self
     }
 
@@ -150,6 +157,7 @@ impl<'a> Inventory<'a> {
                 self.contents.entry(source).or_default().insert(node, *content);
             }
         }
+
         let mounts =
             survey.mounts.iter().filter(|mount| self.contents.contains_key(&*mount.source));
         self.compose_mounts.extend(mounts.take(ITEMS_MAX).map(|mount| (node, mount)));
@@ -158,9 +166,11 @@ impl<'a> Inventory<'a> {
 
     /// A template has no single source.
     pub(super) fn may_read(&self, source: &str) -> bool {
-        !source.is_empty()
-            && !source.contains("{{")
-            && self.admission.as_ref().is_none_or(|admission| admission.may_read(source))
+        if source.is_empty() || source.contains("{{") {
+            return false;
+        }
+
+        self.admission.as_ref().is_none_or(|admission| admission.may_read(source))
     }
 
     pub(super) fn nodes_with(&self, source: &str, content: SourceContent) -> BTreeSet<NodeId> {
@@ -183,38 +193,43 @@ impl<'a> Inventory<'a> {
     }
 
     pub(super) fn has_data(&self, source: &str) -> bool {
-        self.contents
+        let is_reported = self
+            .contents
             .get(source)
-            .is_some_and(|nodes| nodes.values().any(|content| *content != SourceContent::Empty))
-            || !self.recorded_homes(source).is_empty()
+            .is_some_and(|nodes| nodes.values().any(|content| *content != SourceContent::Empty));
+        is_reported || !self.recorded_homes(source).is_empty()
     }
 
     /// Prefers the copies that the stack uses. Many stacks bind a path such as `/var/log`, so the
     /// binds of others do not count.
     pub(super) fn recorded_homes(&self, source: &str) -> BTreeSet<NodeId> {
-        let Some(record) = self.state.volumes().named(source).filter(|_| self.may_read(source))
-        else {
+        let Some(record) = self.state.volumes().named(source) else { return BTreeSet::new() };
+        if !self.may_read(source) {
             return BTreeSet::new();
-        };
+        }
+
         let is_own =
             |copy: &VolumeCopy| copy.slots.keys().any(|service| self.key_of(service).is_some());
-        let is_usable =
-            |copy: &VolumeCopy| !is_bind_path(source) || record.is_pinned && copy.slots.is_empty();
-        let has_own = record.homes().any(|(_, copy)| is_own(copy));
-        record
-            .homes()
-            .filter(|(_, copy)| if has_own { is_own(copy) } else { is_usable(copy) })
-            .map(|(node, _)| node)
-            .collect()
+        let own_homes: BTreeSet<_> =
+            record.homes().filter(|(_, copy)| is_own(copy)).map(|(node, _)| node).collect();
+        if !own_homes.is_empty() {
+            return own_homes;
+        }
+
+        // Every copy of a volume counts. A path counts only if it is pinned, and has no user.
+        let is_usable = |copy: &VolumeCopy| {
+            !is_bind_path(source) || (record.is_pinned && copy.slots.is_empty())
+        };
+        record.homes().filter(|(_, copy)| is_usable(copy)).map(|(node, _)| node).collect()
     }
 
     /// Two stacks from one folder must not both take the data of its project.
     pub(super) fn is_of_other_stack(&self, source: &str) -> bool {
-        self.state
-            .volumes()
-            .named(source)
-            .is_some_and(|record| !record.stack.is_empty() && record.stack != self.stack)
-            || self.has_other_writer(source)
+        let record = self.state.volumes().named(source);
+        let has_other_owner =
+            record.is_some_and(|record| !record.stack.is_empty() && record.stack != self.stack);
+
+        has_other_owner || self.has_other_writer(source)
     }
 
     pub(super) fn has_other_writer(&self, source: &str) -> bool {
@@ -223,6 +238,11 @@ impl<'a> Inventory<'a> {
             specs.filter(|spec| stack_of(&spec.labels).is_some_and(|stack| stack != self.stack));
         others
             .any(|spec| mounts_of(spec).any(|mount| !mount.read_only && source_of(mount) == source))
+    }
+
+    /// Whether a deployed service of the stack mounts it.
+    pub(super) fn is_mounted(&self, source: &str) -> bool {
+        !self.deployed_users(source).is_empty()
     }
 
     pub(super) fn deployed_users(&self, source: &str) -> Vec<&'a ServiceSpec> {
@@ -263,11 +283,9 @@ impl<'a> Inventory<'a> {
         let names = BTreeSet::from_iter(
             nodes.iter().take(NAMED_NODES_MAX).map(|node| self.state.hostname(*node)),
         );
-        format!(
-            "{} {}",
-            if nodes.len() == 1 { "node" } else { "nodes" },
-            Vec::from_iter(names).join(", ")
-        )
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+
+        format!("{noun} {}", Vec::from_iter(names).join(", "))
     }
 }
 
@@ -281,8 +299,8 @@ fn check_size(project: &ComposeProject, spec: &StackSpec) -> Result<(), String> 
     let constraints = spec
         .services
         .iter()
-        .filter_map(|it| it.spec.task_template.placement.as_ref())
-        .map(|it| it.constraints.len());
+        .filter_map(|service| service.spec.task_template.placement.as_ref())
+        .map(|placement| placement.constraints.len());
     let counts = [
         mounts().count(),
         spec.services.len(),
@@ -290,25 +308,27 @@ fn check_size(project: &ComposeProject, spec: &StackSpec) -> Result<(), String> 
         project.volume_keys.len(),
         project.relative_binds.len(),
     ];
+
+    let bind_paths = project
+        .relative_binds
+        .values()
+        .flat_map(|bind| bind.files.iter().map(|file| &file.path).chain([&bind.path]));
     let mut paths = mounts()
         .flat_map(|mount| [&mount.source, &mount.target])
-        .chain(
-            project
-                .relative_binds
-                .values()
-                .flat_map(|bind| bind.files.iter().map(|file| &file.path).chain([&bind.path])),
-        )
+        .chain(bind_paths)
         .chain(spec.services.iter().map(|service| &service.spec.name))
         .chain([&project.name, &project.folder]);
     let has_long_device = mounts().filter_map(bound_path).any(|path| path.len() > PATH_BYTES_MAX);
+
     if counts.into_iter().any(|count| count > ITEMS_MAX)
         || has_long_device
         || paths.any(|path| path.len() > PATH_BYTES_MAX)
     {
         return Err(format!(
-            "with --compose, a stack has at most {ITEMS_MAX} each of services, mounts and constraints, \
-             and a path has at most {PATH_BYTES_MAX} bytes"
+            "with --compose, a stack has at most {ITEMS_MAX} each of services, mounts and \
+             constraints, and a path has at most {PATH_BYTES_MAX} bytes"
         ));
     }
+
     Ok(())
 }

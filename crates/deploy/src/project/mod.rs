@@ -1,5 +1,9 @@
 //! Decides what the mounts of a Compose project become, and on which node their services start.
 //!
+//! Example: the operator deploys from a laptop, and no node has data of the project. The bind
+//! `./nginx.conf:ro` becomes a config, and the empty `./data` becomes a volume. From a folder on
+//! a node, both stay binds, and their services get a constraint for that node.
+//!
 //! `inventory` joins the records and the surveys of the nodes. `sources` chooses the path or the
 //! volume of each mount, `files` turns project files into configs, and `homes` chooses the nodes.
 //! The result is ordinary specs, which pass admission like all others.
@@ -60,15 +64,19 @@ pub fn plan_project(
         Ok(inventory) => inventory.with_surveys(surveys),
         Err(error) => return ProjectPlan { errors: vec![error], ..plan },
     };
+
     sources::choose_sources(&inventory, spec, &mut plan);
-    if plan.errors.is_empty() {
-        make_sticky(spec);
-        homes::choose_homes(&inventory, spec, &mut plan);
-        plan.notes.extend(
-            stack_mounts(spec).filter_map(|(service, mount)| describe_difference(service, mount)),
-        );
-        plan.notes.extend(describe_restarts(&project, spec));
+    if !plan.errors.is_empty() {
+        return plan;
     }
+
+    make_sticky(spec);
+    homes::choose_homes(&inventory, spec, &mut plan);
+
+    for (service, mount) in stack_mounts(spec) {
+        plan.notes.extend(describe_difference(service, mount));
+    }
+    plan.notes.extend(describe_restarts(&project, spec));
     plan
 }
 
@@ -76,14 +84,16 @@ fn describe_restarts(project: &ComposeProject, stack: &StackSpec) -> Option<Stri
     let specs = stack
         .services
         .iter()
-        .map(|it| &it.spec)
-        .filter(|it| !it.mode.is_job() && project.without_restart.contains(&it.name));
+        .map(|service| &service.spec)
+        .filter(|spec| !spec.mode.is_job() && project.without_restart.contains(&spec.name));
     let names = Vec::from_iter(specs.map(|spec| spec.name.as_str())).join(", ");
-    (!names.is_empty()).then(|| {
-        format!(
-            "{names}: unlike in Compose, a failed task is replaced; `restart: \"no\"` prevents that"
-        )
-    })
+    if names.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "{names}: unlike in Compose, a failed task is replaced; `restart: \"no\"` prevents that"
+    ))
 }
 
 /// Says how a mount still differs from that of Compose.
@@ -91,6 +101,7 @@ fn describe_difference(service: &ServiceSpec, mount: &Mount) -> Option<String> {
     let Mount { source, target, .. } = mount;
     let may_be_runtime_folder = (source.starts_with("/run/") || source.starts_with("/var/run/"))
         && !source.ends_with(".sock");
+
     let difference = match Storage::of(mount) {
         Some(Storage::Anonymous) => format!(
             "the anonymous volume at {target} ends with its task; give it a name to keep its data"
@@ -100,11 +111,13 @@ fn describe_difference(service: &ServiceSpec, mount: &Mount) -> Option<String> {
         }
         None if may_be_runtime_folder => {
             format!(
-                "the bind {source} chooses no node, and is created only with `create_host_path: true`"
+                "the bind {source} chooses no node, and is created only with \
+                 `create_host_path: true`"
             )
         }
         _ => return None,
     };
+
     Some(format!("service {}: {difference}", service.name))
 }
 
@@ -112,20 +125,21 @@ fn describe_difference(service: &ServiceSpec, mount: &Mount) -> Option<String> {
 fn make_sticky(stack: &mut StackSpec) {
     let needs_labels =
         |spec: &ServiceSpec| !spec.mode.is_global() && sticky_label(&spec.labels) != Some(false);
-    let users = stack
-        .services
-        .iter()
-        .map(|it| &it.spec)
-        .filter(|it| needs_labels(it) && DataClaim::of_spec(it).any(DataClaim::has_home));
-    let names = BTreeSet::from_iter(
-        users.flat_map(|spec| primary_name(&spec.labels).into_iter().chain([spec.name.clone()])),
-    );
-    for spec in stack
-        .services
-        .iter_mut()
-        .map(|it| &mut it.spec)
-        .filter(|spec| names.contains(&spec.name) && needs_labels(spec))
-    {
+
+    // A primary chooses the node for its sidecars, so it must stay with their data too.
+    let mut names = BTreeSet::new();
+    for spec in stack.services.iter().map(|service| &service.spec) {
+        if needs_labels(spec) && DataClaim::of_spec(spec).any(DataClaim::has_home) {
+            names.insert(spec.name.clone());
+            names.extend(primary_name(&spec.labels));
+        }
+    }
+
+    for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
+        if !names.contains(&spec.name) || !needs_labels(spec) {
+            continue;
+        }
+
         let has_replicas =
             spec.mode.replicated.as_ref().is_some_and(|mode| mode.replicas > Some(1));
         let writers = if has_replicas || spec.labels.contains_key(AUTOSCALE_LABEL) {
@@ -133,6 +147,7 @@ fn make_sticky(stack: &mut StackSpec) {
         } else {
             VolumeWriters::One
         };
+
         spec.labels.entry(STICKY_LABEL.to_owned()).or_insert_with(|| true.to_string());
         spec.labels.entry(WRITERS_LABEL.to_owned()).or_insert_with(|| writers.to_string());
     }
@@ -143,13 +158,21 @@ fn make_sticky(stack: &mut StackSpec) {
 pub fn check_project_data_kept(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), String> {
     let ends_mode =
         old.labels.contains_key(COMPOSE_LABEL) && !new.labels.contains_key(COMPOSE_LABEL);
-    let mut claims = DataClaim::of_spec(old).filter(|claim| ends_mode && claim.has_home());
-    claims.find(|claim| mounts_of(new).all(|mount| source_of(mount) != claim.source())).map_or(Ok(()), |claim| {
-        Err(format!(
-            "without --compose, {} would no longer have the data in {}; name that source in the file, \
-             or remove the service first to start without it",
-            claim.mount.target,
-            claim.source()
-        ))
-    })
+    if !ends_mode {
+        return Ok(());
+    }
+
+    for claim in DataClaim::of_spec(old).filter(|claim| claim.has_home()) {
+        let is_kept = mounts_of(new).any(|mount| source_of(mount) == claim.source());
+        if !is_kept {
+            return Err(format!(
+                "without --compose, {} would no longer have the data in {}; name that source in \
+                 the file, or remove the service first to start without it",
+                claim.mount.target,
+                claim.source()
+            ));
+        }
+    }
+
+    Ok(())
 }

@@ -40,6 +40,7 @@ pub(super) fn bound_path(mount: &Mount) -> Option<&str> {
     let is_bind =
         driver_option(mount, "o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
     let path = driver_option(mount, "device")?.trim_end_matches('/');
+
     (is_bind && is_bind_path(path) && Storage::of(mount) == Some(Storage::Volume)).then_some(path)
 }
 
@@ -50,11 +51,10 @@ pub(super) fn creates_source(mount: &Mount) -> bool {
 /// The name depends only on the relative path, so every copy of the project finds the same volume.
 /// It must never change.
 pub(super) fn object_name(stack: &str, path: &str) -> String {
-    let mut words = Vec::from_iter(
-        path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()),
-    )
-    .join("-");
+    let words = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut words = Vec::from_iter(words).join("-");
     words.truncate(PAYLOAD_NAME_CHARS_MAX.saturating_sub(stack.len() + DIGEST_CHARS + 2));
+
     let digest = Volume::id_of(path).to_string();
     format!("{stack}_{words}-{}", &digest[digest.len() - DIGEST_CHARS..])
 }
