@@ -17,6 +17,7 @@ pub struct BackupPage {
 pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<BackupPage, SummaryError> {
     let sort_key = parameters.sort_key(&["name", "state"])?;
     let BackupListing { settings, sources } = list_backups(inputs.view, None, inputs.now);
+
     let rows = sources.iter().filter(|row| parameters.matches(&row.source.name, "")).enumerate();
     let page = parameters.sorted_page(rows, |&(index, row)| {
         (
@@ -26,5 +27,6 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<BackupPage, 
             index,
         )
     });
+
     Ok(BackupPage { page: page.map(|(_, row)| row.clone()), settings })
 }

@@ -43,6 +43,7 @@ impl DrainPreview {
             }
         };
         truncate_status_text(&mut text);
+
         self.warnings.push(DrainWarning {
             kind: DrainWarningKind::Containers,
             name: String::new(),
@@ -67,12 +68,15 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
     view.principal.require(Right::Cluster)?;
     let state = &view.state;
     let node = resolve::node(view, parameters.require("node")?)?;
+
     let moves: Vec<_> = preview_drain(state, node.id())
         .into_iter()
         .map(|(task, outcome)| (task_name(state, task), task, outcome))
         .collect();
+
     let mut warnings = describe_data(state, node.id(), &moves);
     warnings.extend(moves.iter().filter_map(|row| describe_outage(state, row)));
+
     let matching =
         moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
     let page = parameters.sorted_page(matching, |&(name, task, outcome)| {
@@ -89,6 +93,7 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
         };
         DrainMove { task: name.clone(), outcome, detail: detail.to_owned() }
     });
+
     Ok(DrainPreview { page, warnings, moved_slots: find_moved_slots(state, node) })
 }
 
@@ -105,6 +110,7 @@ fn find_moved_slots(state: &State, node: &Node) -> BTreeMap<String, BTreeSet<u64
     let uses = volume_uses(state, state.services().map(|service| &**service), None)
         .into_iter()
         .filter(has_moved);
+
     let mut slots = BTreeMap::<_, BTreeSet<_>>::new();
     for (service, slot) in drained.chain(uses.map(|used| (used.service, used.slot))) {
         slots.entry(service).or_default().insert(slot);
@@ -132,6 +138,7 @@ fn describe_outage(
         }
         _ => return None,
     };
+
     Some(DrainWarning {
         kind: DrainWarningKind::Task,
         name: String::new(),
@@ -148,8 +155,8 @@ fn describe_data(
     let mut warnings = Vec::new();
     for used in volume_uses(state, state.services().map(|service| &**service), Some(node)) {
         let is_in_slot = |task: &Task| {
-            [0, task.slot].contains(&used.slot)
-                && find_specs(state, task).is_some_and(|[_, it]| it.name == used.service)
+            (used.slot == 0 || used.slot == task.slot)
+                && find_specs(state, task).is_some_and(|[_, owner]| owner.name == used.service)
         };
         let rows = Vec::from_iter(moves.iter().filter(|(_, task, _)| is_in_slot(task)));
         let is_moved =
@@ -158,6 +165,7 @@ fn describe_data(
             used.describe_drain(rows.iter().map(|(name, ..)| name.clone()).collect(), is_moved),
         );
     }
+
     for (name, task, outcome) in moves {
         let Some([spec, owner]) = find_specs(state, task) else { continue };
         if owner.mode.is_global()
@@ -165,10 +173,12 @@ fn describe_data(
         {
             continue;
         }
-        for volume in find_unrecorded_data(state, node, task, spec)
-            .into_iter()
-            .filter(|_| matches!(outcome, DrainOutcome::Moves(_)))
-        {
+
+        let unrecorded = match outcome {
+            DrainOutcome::Moves(_) => find_unrecorded_data(state, node, task, spec),
+            _ => Vec::new(),
+        };
+        for volume in unrecorded {
             let used = VolumeUse {
                 volume,
                 service: spec.name.clone(),
@@ -178,6 +188,7 @@ fn describe_data(
             };
             warnings.push(used.describe_drain(vec![name.clone()], Some(true)));
         }
+
         let is_scratch = owner.mode.is_job()
             || DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous);
         if !is_scratch && has_anonymous_data(state, task) {
@@ -191,6 +202,7 @@ fn describe_data(
             });
         }
     }
+
     warnings
 }
 
@@ -198,10 +210,8 @@ fn describe_data(
 /// for a sidecar.
 fn find_specs<'a>(state: &'a State, task: &Task) -> Option<[&'a ServiceSpec; 2]> {
     let service = state.service(task.service_id?)?;
-    Some([
-        &*service.current.spec,
-        &*state.primary_of(&service.current.spec).unwrap_or(service).current.spec,
-    ])
+    let owner = state.primary_of(&service.current.spec).unwrap_or(service);
+    Some([&*service.current.spec, &*owner.current.spec])
 }
 
 /// A name that depends on the node has no record, and a record has a limited number of copies.
@@ -218,6 +228,7 @@ fn find_unrecorded_data(
         resolve_name(claim.source(), task.service_id, &spec.name, task.slot)
             .unwrap_or_else(|| claim.source().to_owned())
     });
+
     names
         .filter(|name| {
             state.volumes().named(name).is_none_or(|volume| volume.state_on(node).is_none())

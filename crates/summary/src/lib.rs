@@ -1,5 +1,8 @@
 //! Counts, sorts and pages the cluster for the web UI.
 //!
+//! Example: a browser asks for the services with `sort=-cpu&limit=50`. [`services::list`] returns
+//! the number of visible services, and a row for each of the 50 that use the most CPU.
+//!
 //! Invariants:
 //! - A summary shows and counts only what its [`swarm_access::View`] shows.
 //! - Rows are built only for the requested page.

@@ -80,6 +80,7 @@ pub fn objects(
     let page = parameters.sorted_page(objects, |object| {
         ((key == "created").then_some(object.created_at), NaturalOrder(object.name))
     });
+
     let mut users: BTreeMap<_, _> =
         page.rows.iter().map(|object| (object.id, Vec::new())).collect();
     for service in view.services() {
@@ -87,6 +88,7 @@ pub fn objects(
             users.entry(id).and_modify(|names| names.push(service.current.spec.name.as_str()));
         }
     }
+
     let usage = match kind {
         Kind::Secret => payload_usage(view, GrantKind::Secret),
         Kind::Config => payload_usage(view, GrantKind::Config),
@@ -99,17 +101,18 @@ pub fn objects(
             .cloned()
             .unwrap_or(PayloadUsage { current: 1, ..PayloadUsage::default() })
     };
+
     Ok(page.map(|object| ObjectRow {
         id: object.id.to_owned(),
         name: object.name.to_owned(),
         // The stack of a granted object is not visible.
-        stack: stack_of(object.labels)
-            .filter(|_| view.covers(object.labels))
-            .unwrap_or_default()
-            .to_owned(),
+        stack: match stack_of(object.labels) {
+            Some(stack) if view.covers(object.labels) => stack.to_owned(),
+            _ => String::new(),
+        },
         created_at: object.created_at,
         used_by: Page::used_by(users.remove(object.id).unwrap_or_default()),
-        versions: object.network.is_none().then(|| versions_of(object.id)),
+        versions: if object.network.is_none() { Some(versions_of(object.id)) } else { None },
         network: object.network.map(describe_network),
     }))
 }
@@ -130,6 +133,7 @@ pub(crate) fn visible_objects(view: &View, kind: Kind) -> Vec<StackObject<'_>> {
             network: None,
         })
     }
+
     fn network(network: &Arc<Network>) -> StackObject<'_> {
         let Network { id, spec, created_at, .. } = &**network;
         StackObject {
@@ -140,6 +144,7 @@ pub(crate) fn visible_objects(view: &View, kind: Kind) -> Vec<StackObject<'_>> {
             network: Some(network),
         }
     }
+
     match kind {
         Kind::Network => view
             .state
@@ -173,6 +178,7 @@ pub(crate) fn find_object<'a>(
         .iter()
         .find(|object| object.id == input)
         .or_else(|| objects.iter().find(|object| object.name == input));
+
     object
         .map(|object| object.id)
         .ok_or_else(|| ResolveError::NotFound { kind: noun, input: input.to_owned() })
@@ -209,6 +215,7 @@ pub(crate) fn dependencies<'a>(
             .collect(),
         _ => Vec::new(),
     };
+
     used.sort_by_key(|&(_, name)| NaturalOrder(name));
     used.dedup();
     used
@@ -223,6 +230,7 @@ fn describe_network(network: &Network) -> NetworkFields {
         ("internal", api.internal),
         ("attachable", api.attachable),
     ];
+
     NetworkFields {
         driver: api.driver,
         subnets: api.ipam.config.into_iter().map(|config| config.subnet).collect(),
@@ -238,12 +246,14 @@ pub fn routes(
 ) -> Result<RoutePage, SummaryError> {
     let key = parameters.sort_key(&["name", "service", "expiry"])?;
     let service = parameters.service(view)?;
+
     let matching = list.routes.iter().filter(|route| {
         route_matches(view, parameters, service, route)
             && [&route.host, &route.service, &route.name]
                 .iter()
                 .any(|text| parameters.matches(text, ""))
     });
+
     let page = parameters.sorted_page(matching.enumerate(), |&(position, route)| {
         let expiry = route
             .certificates
@@ -258,6 +268,7 @@ pub fn routes(
             position,
         )
     });
+
     let page = page.map(|(_, route)| RouteRow {
         status: route.clone(),
         url: view.state.proxy().and_then(|proxy| route_url(route, proxy)).unwrap_or_default(),
@@ -281,6 +292,7 @@ pub(crate) fn route_matches(
         .state
         .service_named(&route.service)
         .and_then(|owner| stack_of(&owner.current.spec.labels));
+
     service.is_none_or(|service| service.current.spec.name == route.service)
         && parameters.matches_stack(stack)
 }
@@ -289,26 +301,30 @@ pub(crate) fn route_matches(
 fn route_url(route: &RouteStatus, proxy: &ProxySpec) -> Option<String> {
     let address = route.host.split_once("://").map_or(&*route.host, |(_, address)| address);
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
+    let is_name = !host.is_empty()
+        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
+    if !is_name {
+        return None;
+    }
+
     let (scheme, port, default_port) = if route.certificates.is_empty() {
         ("http", proxy.http_port, 80)
     } else {
         ("https", proxy.https_port, 443)
     };
     let port = if port == default_port { String::new() } else { format!(":{port}") };
-    let is_name = !host.is_empty()
-        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
-    is_name.then(|| format!("{scheme}://{host}{port}/{path}"))
+    Some(format!("{scheme}://{host}{port}/{path}"))
 }
 
 pub fn users(view: &View, parameters: &Parameters) -> Result<Page<User>, SummaryError> {
     view.principal.require(Right::Users)?;
     let key = parameters.sort_key(&["name", "role"])?;
+
     let users = visible_users(view).filter(|user| parameters.matches(&user.name, user.id.as_str()));
-    Ok(parameters
-        .sorted_page(users, |&user| {
-            ((key == "role").then_some(user.rights.role), NaturalOrder(&user.name))
-        })
-        .map(User::clone))
+    let page = parameters.sorted_page(users, |&user| {
+        ((key == "role").then_some(user.rights.role), NaturalOrder(&user.name))
+    });
+    Ok(page.map(User::clone))
 }
 
 pub(crate) fn visible_users(view: &View) -> impl Iterator<Item = &User> {
@@ -323,6 +339,7 @@ pub(crate) fn visible_users(view: &View) -> impl Iterator<Item = &User> {
 pub fn audit(view: &View, parameters: &Parameters) -> Result<Page<Arc<AuditRecord>>, SummaryError> {
     view.principal.require(Right::Audit)?;
     let only_denied = parameters.flag("denied");
+
     let records = view.state.access().audit_log().after(0).into_iter().rev().filter(|record| {
         view.principal.rights.covers(Some(&record.stack))
             && (!only_denied || record.verdict == Verdict::Denied)
@@ -330,5 +347,6 @@ pub fn audit(view: &View, parameters: &Parameters) -> Result<Page<Arc<AuditRecor
                 .iter()
                 .any(|text| parameters.matches(text, ""))
     });
+
     Ok(parameters.page(records).map(Arc::clone))
 }

@@ -49,6 +49,7 @@ struct MapTasks {
 pub fn build(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<ClusterMap, SummaryError> {
     let state = &inputs.view.state;
     let service = parameters.service(inputs.view)?.map(|service| service.id);
+
     let mut nodes: Vec<_> = state
         .nodes()
         .filter(|node| parameters.matches(node_name(node), node.api.id.as_str()))
@@ -64,9 +65,11 @@ pub fn build(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<ClusterMap,
     if parameters.flag("unsettled") {
         nodes.retain(|node| letter(inputs, node) != SETTLED);
     }
+
     nodes.sort_by_cached_key(|&node| {
         (node.api.spec.role != Role::Manager, NaturalOrder(node_name(node)))
     });
+
     let mut comparisons = SpecComparisons::default();
     Ok(ClusterMap {
         letters: nodes.iter().map(|node| letter(inputs, node)).collect(),
@@ -108,22 +111,18 @@ fn select_tasks<'a>(
         .filter(|task| is_drawn(inputs, task))
         .map(|task| (task, Phase::of(task, state)))
         .collect();
+
     let more = tasks.len().saturating_sub(TASKS_MAX);
     if more > 0 {
         tasks.select_nth_unstable_by_key(TASKS_MAX, |(task, phase)| {
             (task.service_id != service, *phase, task.id)
         });
     }
+
     let entries = tasks.into_iter().take(TASKS_MAX).map(|(task, phase)| {
-        (
-            task.id,
-            (
-                task_name(state, task),
-                service_name(state, task).to_owned(),
-                phase,
-                !comparisons.is_up_to_date(state, task),
-            ),
-        )
+        let name = task_name(state, task);
+        let is_outdated = !comparisons.is_up_to_date(state, task);
+        (task.id, (name, service_name(state, task).to_owned(), phase, is_outdated))
     });
     MapTasks { tasks: entries.collect(), more }
 }

@@ -82,6 +82,7 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<NodeRow
         .state
         .nodes()
         .filter(|node| parameters.matches(node_name(node), node.api.id.as_str()));
+
     let page = parameters.sorted_page(nodes, |&node| {
         let rank = match key {
             "state" => condition(inputs, node) as u64,
@@ -103,23 +104,21 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<NodeDetail
     let node = resolve::node(inputs.view, parameters.require("node")?)?;
     let shown = inputs.view.trim_node(&node.api);
     let platform = &shown.description.platform;
+    let disk = inputs.usage.nodes.get(&node.id()).and_then(|usage| usage.disk);
+    let sees_cluster = inputs.view.principal.rights.cluster;
+
     Ok(NodeDetail {
         row: NodeRow::new(inputs, node),
         labels: shown.spec.labels.clone(),
         platform: format!("{}/{}", platform.os, platform.architecture).trim_matches('/').to_owned(),
         engine_version: shown.description.engine.engine_version.clone(),
         created_at: shown.created_at,
-        devices: if inputs.view.principal.rights.cluster {
+        devices: if sees_cluster {
             swarm_planner::device_statuses(&inputs.view.state, node)
         } else {
             Vec::new()
         },
-        disk: inputs
-            .usage
-            .nodes
-            .get(&node.id())
-            .and_then(|usage| usage.disk)
-            .filter(|_| inputs.view.principal.rights.cluster),
+        disk: if sees_cluster { disk } else { None },
     })
 }
 
@@ -140,6 +139,10 @@ impl NodeRow {
 
 impl Capacities {
     pub(crate) fn sum(inputs: &Inputs<'_>, nodes: &[&Node]) -> Self {
+        if !inputs.view.principal.rights.cluster {
+            return Self { cpu: None, memory: None };
+        }
+
         let resources = nodes.iter().map(|node| &node.api.description.resources);
         let total = resources.fold(Usage::default(), |sum, resources| {
             sum + to_usage(resources.nano_cpus, resources.memory_bytes)
@@ -148,53 +151,48 @@ impl Capacities {
             .iter()
             .fold(Usage::default(), |sum, node| sum + inputs.tally.node(node.id()).reserved);
         let used = nodes.iter().filter_map(|node| host_usage(inputs, node)).reduce(|a, b| a + b);
-        let capacity = |amount: fn(Usage) -> u64| {
-            inputs.view.principal.rights.cluster.then(|| Capacity {
-                total: amount(total),
-                reserved: amount(reserved),
-                used: used.map(amount),
-            })
+
+        let capacity = |amount: fn(Usage) -> u64| Capacity {
+            total: amount(total),
+            reserved: amount(reserved),
+            used: used.map(amount),
         };
         Self {
-            cpu: capacity(|usage| usage.nano_cpus),
-            memory: capacity(|usage| usage.memory_bytes),
+            cpu: Some(capacity(|usage| usage.nano_cpus)),
+            memory: Some(capacity(|usage| usage.memory_bytes)),
         }
     }
 }
 
 /// The order of a list must not reveal a hidden value either.
 fn host_usage(inputs: &Inputs<'_>, node: &Node) -> Option<Usage> {
-    let is_shown = inputs.view.principal.rights.cluster && node.api.status.state != NodeState::Down;
-    inputs.usage.nodes.get(&node.id()).filter(|_| is_shown).map(|usage| usage.host)
+    if !inputs.view.principal.rights.cluster || node.api.status.state == NodeState::Down {
+        return None;
+    }
+
+    inputs.usage.nodes.get(&node.id()).map(|usage| usage.host)
 }
 
 fn role(inputs: &Inputs<'_>, node: &Node) -> NodeRole {
+    if inputs.managers.iter().any(|manager| manager.is_leader && manager.node == node.id()) {
+        return NodeRole::Leader;
+    }
+
     match node.api.spec.role {
-        _ if inputs
-            .managers
-            .iter()
-            .any(|manager| manager.is_leader && manager.node == node.id()) =>
-        {
-            NodeRole::Leader
-        }
         Role::Manager => NodeRole::Manager,
         Role::Worker => NodeRole::Worker,
     }
 }
 
 fn condition(inputs: &Inputs<'_>, node: &Node) -> NodeCondition {
+    let is_unreachable =
+        inputs.managers.iter().any(|manager| !manager.is_reachable && manager.node == node.id());
+
     match node.api.status.state {
         NodeState::Down => NodeCondition::Down,
         NodeState::Disconnected => NodeCondition::Disconnected,
         NodeState::Unknown => NodeCondition::Unknown,
-        NodeState::Ready
-            if inputs
-                .managers
-                .iter()
-                .any(|manager| !manager.is_reachable && manager.node == node.id()) =>
-        {
-            NodeCondition::Unreachable
-        }
+        NodeState::Ready if is_unreachable => NodeCondition::Unreachable,
         NodeState::Ready => NodeCondition::Ready,
     }
 }

@@ -61,6 +61,7 @@ pub fn build(inputs: &Inputs<'_>) -> Overview {
         .map(|node| &**node)
         .collect();
     let reachable = managers.iter().filter(|manager| manager.is_reachable).count();
+
     let services = view.services();
     let healthy =
         tally.services.values().filter(|service| service.health > Health::Degraded).count();
@@ -68,8 +69,10 @@ pub fn build(inputs: &Inputs<'_>) -> Overview {
         .iter()
         .map(|service| tally.services[&service.id].expected(service))
         .fold(0, u64::saturating_add);
+
     let mut updates: Vec<_> = services.iter().filter(|service| service.is_updating()).collect();
     updates.sort_by_key(|&service| NaturalOrder(&service.current.spec.name));
+
     Overview {
         nodes: NodeCounts { total: view.state.node_count(), ready: ready.len() },
         managers: view

@@ -27,6 +27,7 @@ impl Page<String> {
         let mut names: Vec<_> = services.into_iter().map(NaturalOrder).collect();
         names.sort_unstable();
         names.dedup();
+
         Self {
             total: names.len(),
             rows: names.iter().take(USED_BY_MAX).map(|name| name.0.to_owned()).collect(),

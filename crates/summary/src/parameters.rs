@@ -45,6 +45,7 @@ impl Parameters {
                 text.parse().ok().filter(|number| *number <= max).ok_or_else(invalid)
             }
         };
+
         let offset = number("offset", 0, i32::MAX as usize)?;
         let limit = number("limit", LIMIT_DEFAULT, LIMIT_MAX)?;
         Ok(Self { offset, limit, search: query.get("search").trim().to_ascii_lowercase(), query })
@@ -98,6 +99,7 @@ impl Parameters {
         let requested = self.get("sort").map(|key| key.strip_prefix('-').unwrap_or(key));
         let key =
             keys.iter().copied().find(|key| requested.is_none_or(|requested| requested == *key));
+
         key.ok_or_else(|| SummaryError::InvalidParameter {
             name: "sort",
             expected: format!("one of {}", keys.join(", ")),
@@ -117,6 +119,7 @@ impl Parameters {
         };
         let mut keyed: Vec<_> = items.into_iter().map(|item| (key(&item), item)).collect();
         let total = keyed.len();
+
         // Two selections are linear, and leave only the page to sort.
         let end = self.offset + self.limit;
         if end < total {
@@ -126,6 +129,7 @@ impl Parameters {
         if self.offset < keyed.len() {
             keyed.select_nth_unstable_by(self.offset, compare);
         }
+
         let mut rows = keyed.split_off(self.offset.min(total));
         rows.sort_unstable_by(compare);
         Page { total, rows: rows.into_iter().map(|(_, item)| item).collect() }

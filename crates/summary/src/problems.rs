@@ -14,6 +14,7 @@ pub fn list(
 ) -> Result<Page<Problem>, SummaryError> {
     let service = parameters.service(view)?.map(|service| service.id);
     let node = parameters.node(view)?.map(|node| node.id());
+
     problems.retain(|problem| {
         let stack =
             problem.service.and_then(|id| stack_of(&view.state.service(id)?.current.spec.labels));
@@ -21,6 +22,7 @@ pub fn list(
             && (service.is_none() || service == problem.service)
             && (node.is_none() || node == problem.node)
     });
+
     Ok(parameters.page(
         merge_nodes(problems).into_iter().filter(|problem| parameters.matches(&problem.title, "")),
     ))

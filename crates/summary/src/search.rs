@@ -29,6 +29,7 @@ pub fn find(
         .into_iter()
         .map(|task| (task.id.as_str(), task_name(&view.state, task)))
         .collect();
+
     let mut objects: Vec<_> =
         tasks.iter().map(|(id, name)| (Kind::Task, *id, name.as_str())).collect();
     objects.extend(group_services(view).into_keys().map(|name| (Kind::Stack, name, name)));
@@ -47,10 +48,12 @@ pub fn find(
             visible_objects(view, kind).into_iter().map(|object| (kind, object.id, object.name)),
         );
     }
+
     objects.retain(|(_, id, name)| {
         !name.is_empty()
             && parameters.matches(name, if text.len() < ID_PREFIX_MIN { "" } else { id })
     });
+
     let mut best = BTreeSet::new();
     for (kind, id, name) in objects {
         let is_prefix =
@@ -60,6 +63,7 @@ pub fn find(
             best.pop_last();
         }
     }
+
     best.into_iter().map(|(_, _, kind, name, id)| Reference::new(kind, id, name.0)).collect()
 }
 
@@ -75,9 +79,11 @@ fn candidate_tasks<'a>(view: &'a View, text: &str) -> Vec<&'a Task> {
             .map(|slot| slot.newest)
             .collect();
     }
+
     if text.len() < ID_PREFIX_MIN {
         return Vec::new();
     }
+
     let tasks = view.state.tasks().filter(|task| {
         task.id.as_str().starts_with(text) && task.service_id.is_some() && view.shows_task(task)
     });

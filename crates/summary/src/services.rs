@@ -98,6 +98,7 @@ pub fn list(
 ) -> Result<Page<ServiceRow>, SummaryError> {
     let view = inputs.view;
     let key = parameters.sort_key(&["name", "health", "tasks", "cpu", "memory", "updated"])?;
+
     let mut services = view.services();
     services.retain(|service| {
         let spec = &service.current.spec;
@@ -114,6 +115,7 @@ pub fn list(
             });
         }
     }
+
     let page = parameters.sorted_page(services, |&service| {
         let rank = match key {
             "health" => inputs.tally.services[&service.id].health as u64,
@@ -135,9 +137,11 @@ pub fn detail(
     let view = inputs.view;
     let service = resolve::service(view, parameters.require("service")?)?;
     let spec = &service.current.spec;
+
     let mut template = spec.task_template.clone();
     view.redact(&mut template);
     let container = template.container_spec.take().unwrap_or_default();
+
     let references = |kind| {
         dependencies(view, service, kind)
             .into_iter()
@@ -145,6 +149,7 @@ pub fn detail(
             .collect()
     };
     let mounts = container.mounts.into_iter();
+
     Ok(ServiceDetail {
         row: ServiceRow::new(inputs, service),
         updated_by: service.updated_by.clone(),
@@ -210,6 +215,7 @@ impl ServiceRow {
                 has_canary: service.canary.is_some(),
             }
         });
+
         Self {
             id: service.id,
             name: spec.name.clone(),
@@ -251,6 +257,7 @@ fn format_ports(ports: &[PortConfig]) -> Vec<String> {
             && a.published_port + 1 == b.published_port
             && a.target_port + 1 == b.target_port
     });
+
     let format_range = |range: &[&PortConfig]| {
         let first = range[0];
         let span = |start: u32| {
@@ -268,5 +275,6 @@ fn format_ports(ports: &[PortConfig]) -> Vec<String> {
             first.protocol
         )
     };
+
     ranges.map(format_range).collect()
 }

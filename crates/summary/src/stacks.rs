@@ -38,6 +38,7 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<StackRo
     let stacks =
         group_services(inputs.view).into_iter().filter(|(name, _)| parameters.matches(name, ""));
     let rows = stacks.map(|(name, services)| (name, StackRow::new(inputs, name, &services)));
+
     let page = parameters.sorted_page(rows, |&(name, ref row)| {
         let rank = match key {
             "health" => row.health as u64,
@@ -53,43 +54,42 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<StackRo
 pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<StackDetail, SummaryError> {
     let name = parameters.require("stack")?;
     let status = find_stack(inputs.view, name)?;
+
     let mut deployment = stack_deployment(inputs.view, name, None);
     if let Some(Deployment { outcome, services, .. }) = &mut deployment {
         services.retain(|service| {
             *outcome != Outcome::Succeeded && service.phase != ServicePhase::Unchanged
         });
     }
-    Ok(StackDetail {
-        row: StackRow::new(
-            inputs,
-            name,
-            &group_services(inputs.view).remove(name).unwrap_or_default(),
-        ),
-        status,
-        deployment,
-    })
+
+    let services = group_services(inputs.view).remove(name).unwrap_or_default();
+    Ok(StackDetail { row: StackRow::new(inputs, name, &services), status, deployment })
 }
 
 /// Lists the revisions of a service or a stack, newest first.
 pub fn history(view: &View, parameters: &Parameters) -> Result<Page<Revision>, SummaryError> {
-    Ok(parameters.page(match parameters.service(view)? {
+    let revisions: Vec<Revision> = match parameters.service(view)? {
         Some(service) => service_revisions(&view.state, service)
             .into_iter()
             .map(|revision| revision.api)
             .collect(),
         None => stack_history(view, parameters.require("stack")?),
-    }))
+    };
+
+    Ok(parameters.page(revisions))
 }
 
 /// A stack exists while it has an object or a policy.
 pub fn find_stack(view: &View, name: &str) -> Result<StackStatus, ResolveError> {
-    let exists = |stack: &StackStatus| {
-        stack.services > 0 || stack.policy.is_some() || stack.usage.values().any(|used| *used > 0)
-    };
-    let stack = view.principal.rights.covers(Some(name)).then(|| describe_stack(&view.state, name));
-    stack
-        .filter(exists)
-        .ok_or_else(|| ResolveError::NotFound { kind: "stack", input: name.to_owned() })
+    let not_found = || ResolveError::NotFound { kind: "stack", input: name.to_owned() };
+    if !view.principal.rights.covers(Some(name)) {
+        return Err(not_found());
+    }
+
+    let stack = describe_stack(&view.state, name);
+    let exists =
+        stack.services > 0 || stack.policy.is_some() || stack.usage.values().any(|used| *used > 0);
+    if exists { Ok(stack) } else { Err(not_found()) }
 }
 
 #[must_use]
@@ -118,19 +118,23 @@ pub fn is_compose_stack(state: &State, name: &str) -> bool {
         return false;
     };
     let Some(revision) = state.stacks().revision(deployment.target) else { return false };
-    let has_label = |name: &str| {
-        revision
-            .service(name)
-            .is_some_and(|it| it.spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL))
-    };
+
     // The record of a stack outlives `docker stack rm` for a while.
     let exists = state.stack_objects(name).any(|object| object.as_service().is_some());
-    exists
-        && match &deployment.steps[..] {
-            // A rollback has no step for a job.
-            [] => revision.services.iter().any(|service| has_label(&service.spec.name)),
-            steps => steps.iter().any(|step| has_label(&step.name)),
-        }
+    if !exists {
+        return false;
+    }
+
+    let has_label = |name: &str| {
+        revision.service(name).is_some_and(|service| {
+            service.spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL)
+        })
+    };
+    match &deployment.steps[..] {
+        // A rollback has no step for a job.
+        [] => revision.services.iter().any(|service| has_label(&service.spec.name)),
+        steps => steps.iter().any(|step| has_label(&step.name)),
+    }
 }
 
 /// Returns the services of each visible stack that has a service or a policy.
@@ -143,6 +147,7 @@ pub fn group_services(view: &View) -> BTreeMap<&str, Vec<&Service>> {
         .filter(|policy| view.principal.rights.covers(Some(&policy.name)));
     let mut stacks: BTreeMap<_, Vec<&Service>> =
         policies.map(|policy| (policy.name.as_str(), Vec::new())).collect();
+
     for service in view.services() {
         if let Some(stack) = stack_of(&service.current.spec.labels) {
             stacks.entry(stack).or_default().push(service);
@@ -163,6 +168,7 @@ impl StackRow {
             usage,
             ..Self::default()
         };
+
         let mut steady = 0;
         for service in services {
             let tally = &inputs.tally.services[&service.id];
@@ -171,6 +177,8 @@ impl StackRow {
             row.desired = row.desired.saturating_add(tally.expected(service));
             steady += tally.steady;
         }
+
+        // A stack with a working task is not down, even if one of its services is.
         if steady > 0 {
             row.health = row.health.max(Health::Degraded);
         }

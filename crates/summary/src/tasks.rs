@@ -68,6 +68,7 @@ pub fn slots(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<SlotRo
     let state = &view.state;
     let key = parameters.sort_key(&["name", "state", "node", "cpu", "memory"])?;
     let service = parameters.service(view)?.map(|service| service.id);
+
     let mut slots = match (service, parameters.node(view)?) {
         (_, Some(node)) => {
             let is_match = |task: &Task| {
@@ -87,22 +88,20 @@ pub fn slots(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<SlotRo
                 || parameters.matches(host_name(state, newest), "")
         });
     }
+
     let page = parameters.sorted_page(slots, |&Slot { newest: task, .. }| {
         let rank = match key {
             "state" => Phase::of(task, state) as u64,
             "cpu" | "memory" => Usage::rank(task_usage(inputs, task), key),
             _ => 0,
         };
-        let host = (key == "node" || (task.slot == 0 && service.is_some()))
-            .then(|| NaturalOrder(host_name(state, task)));
-        (
-            rank,
-            host,
-            service.is_none().then(|| NaturalOrder(service_name(state, task))),
-            task.slot,
-            &task.id,
-        )
+        let is_by_host = key == "node" || (task.slot == 0 && service.is_some());
+        let host = if is_by_host { Some(NaturalOrder(host_name(state, task))) } else { None };
+        let owner =
+            if service.is_none() { Some(NaturalOrder(service_name(state, task))) } else { None };
+        (rank, host, owner, task.slot, &task.id)
     });
+
     Ok(page.map(|Slot { newest, earlier }| {
         let task = TaskRow::new(inputs, newest);
         let history = if parameters.get("expand") == Some(&task.name) {
@@ -120,6 +119,7 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<TaskDetail
     let row = TaskRow::new(inputs, task);
     let is_reachable =
         row.has_container && !task.status.state.is_terminal() && row.phase != Phase::Lost;
+
     Ok(TaskDetail {
         task: row,
         container_id: container_id(task).to_owned(),
@@ -150,6 +150,7 @@ pub(crate) fn group_slots<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Vec
             None => slots.push(Slot { newest: task, earlier: 0 }),
         }
     }
+
     slots
 }
 
@@ -162,6 +163,7 @@ fn list_history(inputs: &Inputs<'_>, newest: &Task) -> Vec<TaskRow> {
                 && inputs.view.shows_task(task)
         })
         .collect();
+
     earlier.sort_by_key(|task| Reverse((task.created_at, task.id)));
     earlier.into_iter().take(HISTORY_MAX).map(|task| TaskRow::new(inputs, task)).collect()
 }
@@ -169,19 +171,22 @@ fn list_history(inputs: &Inputs<'_>, newest: &Task) -> Vec<TaskRow> {
 impl TaskRow {
     fn new(inputs: &Inputs<'_>, task: &Task) -> Self {
         let state = &inputs.view.state;
+        let phase = Phase::of(task, state);
+        let since = match task.running_since {
+            Some(running_since) if phase == Phase::Running => running_since,
+            _ => task.updated_at,
+        };
+
         Self {
             id: task.id,
             name: task_name(state, task),
             service: service_name(state, task).to_owned(),
             node: task.node_id.and_then(|id| state.node(id)).map(|node| Reference::node(node)),
             image: state.spec(task.spec).map_or("", |spec| image_name(&spec.template)).to_owned(),
-            phase: Phase::of(task, state),
+            phase,
             reason: Reason::of(state, task, inputs.now).to_sentence(inputs.view),
             health_output: swarm_health::health_output(inputs.view, task),
-            since: task
-                .running_since
-                .filter(|_| Phase::of(task, state) == Phase::Running)
-                .unwrap_or(task.updated_at),
+            since,
             has_container: has_container(task),
             usage: task_usage(inputs, task),
         }
@@ -189,7 +194,11 @@ impl TaskRow {
 }
 
 fn task_usage(inputs: &Inputs<'_>, task: &Task) -> Option<Usage> {
-    inputs.usage.tasks.get(&task.id).copied().filter(|_| !task.status.state.is_terminal())
+    if task.status.state.is_terminal() {
+        return None;
+    }
+
+    inputs.usage.tasks.get(&task.id).copied()
 }
 
 pub(crate) fn task_name(state: &State, task: &Task) -> String {
@@ -204,7 +213,10 @@ pub(crate) fn service_name<'a>(state: &'a State, task: &Task) -> &'a str {
 }
 
 fn host_name<'a>(state: &'a State, task: &'a Task) -> &'a str {
-    task.node_id
-        .as_ref()
-        .map_or("", |id| state.node(*id).map_or_else(|| id.short(), |node| node_name(node)))
+    let Some(id) = &task.node_id else { return "" };
+
+    match state.node(*id) {
+        Some(node) => node_name(node),
+        None => id.short(),
+    }
 }

@@ -104,13 +104,16 @@ impl UsageHistory {
         let selected =
             match (parameters.service(view)?, parameters.get("stack"), parameters.node(view)?) {
                 (Some(service), ..) => vec![Series::Service(service.id)],
-                (_, Some(stack), _) => Vec::from_iter(
-                    rights.covers(Some(stack)).then(|| Series::Stack(stack.to_owned())),
-                ),
-                (.., Some(node)) => Vec::from_iter(rights.cluster.then(|| Series::Node(node.id()))),
+                (_, Some(stack), _) if rights.covers(Some(stack)) => {
+                    vec![Series::Stack(stack.to_owned())]
+                }
+                (_, None, Some(node)) if rights.cluster => vec![Series::Node(node.id())],
+                // The client may not see this stack or this node.
+                (_, Some(_), _) | (.., Some(_)) => Vec::new(),
                 _ if rights.cluster => vec![Series::Total],
                 _ => rights.stacks.iter().cloned().map(Series::Stack).collect(),
             };
+
         let mut samples = BTreeMap::<u64, Sample>::new();
         for column in selected.iter().filter_map(|series| self.columns.get(series)) {
             for (time, row) in self.rows.range(column.since..) {
@@ -119,6 +122,7 @@ impl UsageHistory {
                 }
             }
         }
+
         Ok(UsageSummary { step: USAGE_STEP.as_secs(), samples })
     }
 
@@ -134,6 +138,7 @@ impl UsageHistory {
         let time = seconds - seconds % USAGE_STEP.as_secs();
         self.rows.retain(|earlier, _| *earlier < time && time - earlier < HISTORY_SECONDS);
         self.columns.values_mut().for_each(|column| column.since = column.since.min(time));
+
         let stacks: BTreeSet<_> =
             state.services().filter_map(|service| stack_of(&service.current.spec.labels)).collect();
         self.columns.retain(|series, _| match series {
@@ -142,9 +147,11 @@ impl UsageHistory {
             Series::Service(id) => state.service(*id).is_some(),
             Series::Node(id) => state.node(*id).is_some(),
         });
+
         let used: BTreeSet<_> = self.columns.values().map(|column| column.index).collect();
         let mut free =
             (0..).filter(|index| !used.contains(index)).map(|index| Column { index, since: time });
+
         let mut row = Vec::new();
         for (series, sample) in samples {
             let index = self

@@ -49,6 +49,7 @@ impl ClusterUsage {
         runs_proxy: impl Fn(&Node) -> bool,
     ) {
         self.merge_reports(state, now, reports);
+
         let mut latest = LatestUsage::default();
         let mut services = IdMap::<ServiceId, Sample>::default();
         let mut samples = BTreeMap::<Series, Sample>::new();
@@ -56,6 +57,7 @@ impl ClusterUsage {
             self.reports.iter().filter_map(|(id, (_, report))| Some((state.node(*id)?, report)))
         {
             add_report(&mut latest, state, node, report);
+
             let mut traffic = Sample::default();
             if !report.requests.is_empty() && runs_proxy(node) {
                 for (service, rates) in
@@ -69,6 +71,7 @@ impl ClusterUsage {
                 samples.entry(Series::Node(node.id())).or_insert(traffic).add(usage.host);
             }
         }
+
         latest.services.iter().for_each(|(id, usage)| services.entry(*id).or_default().add(*usage));
         for (service, sample) in
             state.services().filter_map(|service| Some((service, services.get(&service.id)?)))
@@ -79,6 +82,7 @@ impl ClusterUsage {
                 samples.entry(series).or_default().add(*sample);
             }
         }
+
         self.history.record(state, now, samples);
         self.latest = Arc::new(latest);
     }
@@ -87,6 +91,7 @@ impl ClusterUsage {
         // A report from the future precedes a backward step of the clock.
         self.reports
             .retain(|_, (arrival, _)| *arrival <= now && now.since(*arrival) <= REPORT_AGE_MAX);
+
         for NodeReport { node, age, usage, volumes } in
             reports.into_iter().filter(|report| report.age <= REPORT_AGE_MAX)
         {
@@ -98,6 +103,7 @@ impl ClusterUsage {
                 self.volumes.lists.extend(volumes.map(|list| (node, list)));
             }
         }
+
         self.reports.retain(|id, _| {
             state.node(*id).is_some_and(|node| node.api.status.state != NodeState::Down)
         });
@@ -111,6 +117,7 @@ fn add_report(latest: &mut LatestUsage, state: &State, node: &Node, report: &Usa
         nano_cpus: usage.nano_cpus.min(resources.nano_cpus.try_into().unwrap_or(0)),
         memory_bytes: usage.memory_bytes.min(resources.memory_bytes.try_into().unwrap_or(0)),
     };
+
     if let Some(host) = report.host.map(clamp) {
         let disk = report.disk.filter(|disk| disk.total_bytes > 0);
         let disk = disk.map(|disk| Disk {
@@ -119,6 +126,7 @@ fn add_report(latest: &mut LatestUsage, state: &State, node: &Node, report: &Usa
         });
         latest.nodes.insert(node.id(), NodeUsage { host, disk });
     }
+
     for (id, usage) in &report.tasks {
         let task = state
             .task(*id)

@@ -83,6 +83,7 @@ impl ClusterVolumes {
         let is_by_node = parameters.sort_key(&["name", "node"])? == "node";
         let only = parameters.node(view)?;
         let nodes = only.map_or_else(|| view.state.nodes().collect(), |node| vec![node]);
+
         let mut recorded = recorded_locations(view);
         recorded.retain(|(node, _), _| only.is_none_or(|only| only.id() == *node));
         let mut locations = Vec::new();
@@ -99,6 +100,7 @@ impl ClusterVolumes {
             }
         }
         locations.extend(recorded.into_values());
+
         locations.retain(|at| {
             parameters.matches_stack(Some(at.stack)) && parameters.matches(at.name, "")
         });
@@ -110,6 +112,7 @@ impl ClusterVolumes {
                 at.node,
             )
         });
+
         let silent_nodes = nodes
             .iter()
             .filter(|node| self.lists.get(&node.id()).is_none_or(|list| list.is_incomplete))
@@ -139,13 +142,13 @@ fn recorded_locations(view: &View) -> BTreeMap<(NodeId, &str), Location<'_>> {
         for (&node, copy) in &volume.copies {
             let is_up =
                 view.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
-            if is_bind_path(&volume.name)
-                && copy.problem().is_none()
+            let needs_no_action = copy.problem().is_none()
                 && copy.state != CopyState::Kept
-                && (is_up || copy.slots.is_empty())
-            {
+                && (is_up || copy.slots.is_empty());
+            if is_bind_path(&volume.name) && needs_no_action {
                 continue;
             }
+
             let driver = if is_bind_path(&volume.name) { "bind" } else { "local" };
             let location = Location {
                 name: &volume.name,
@@ -157,6 +160,7 @@ fn recorded_locations(view: &View) -> BTreeMap<(NodeId, &str), Location<'_>> {
             locations.insert((node, location.name), location);
         }
     }
+
     locations
 }
 
@@ -171,17 +175,16 @@ fn describe_volume(
     let record =
         state.volumes().named(name).and_then(|volume| Some((volume, volume.state_on(id)?)));
     let is_kept = record.is_some_and(|(_, copy)| copy == CopyState::Kept);
-    let is_user = |task: &Task| {
-        !is_kept
-            && state
-                .spec(task.spec)
-                .zip(node)
-                .is_some_and(|(spec, node)| mounts(task, spec, node, name))
+
+    let is_user = |task: &Task| match (state.spec(task.spec), node) {
+        (Some(spec), Some(node)) if !is_kept => mounts(task, spec, node, name),
+        _ => false,
     };
     let services = state
         .tasks_of_node(id)
         .filter(|task| is_user(task))
         .filter_map(|task| state.service(task.service_id?));
+
     VolumeRow {
         name: name.to_owned(),
         stack: stack.to_owned(),
@@ -212,6 +215,7 @@ fn mounts(task: &Task, spec: &SharedSpec, node: &Node, volume: &str) -> bool {
         ".Node.Hostname" => Some(node_name(node).to_owned()),
         _ => None,
     };
+
     let mut mounts = spec.template.container_spec.iter().flat_map(|container| &container.mounts);
     mounts.any(|mount| {
         mount.kind == MountType::Volume
