@@ -1,5 +1,8 @@
 //! Works on files. All functions block on the disk.
 //!
+//! For example, [`replace_file`] writes the new content of `node.json` to `.node.json.new`, and
+//! renames that file. A reader finds the old or the new content, and never a part.
+//!
 //! [`beneath`] works below descriptors, and serves every place that another party can write. The
 //! functions here take paths, so they suit only a private directory such as the state directory.
 //! They replace files atomically.
@@ -54,6 +57,7 @@ pub fn replace_file(
         FileMode::Public => 0o644,
         FileMode::Umask => 0o666,
     });
+
     // The file of an interrupted call may have another mode.
     remove_temp_file(path)?;
     let temp_file = tempfile::Builder::new()
@@ -61,6 +65,7 @@ pub fn replace_file(
         .rand_bytes(0)
         .permissions(permissions.clone())
         .tempfile_in(directory_of(path))?;
+
     let mut file = temp_file.as_file();
     if mode != FileMode::Umask {
         file.set_permissions(permissions)?;
@@ -69,6 +74,7 @@ pub fn replace_file(
     if durability == Durability::Synced {
         file.sync_all()?;
     }
+
     temp_file.persist(path)?;
     if durability == Durability::Synced { sync_dir(directory_of(path)) } else { Ok(()) }
 }

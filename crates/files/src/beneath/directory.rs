@@ -61,13 +61,8 @@ impl Directory {
 
     /// Opens the directory itself for reading, as `fsync`, `syncfs` and `fchmod` need it.
     pub fn open_handle(&self) -> io::Result<File> {
-        Ok(rustix::fs::openat(
-            self,
-            ".",
-            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
-            Mode::empty(),
-        )?
-        .into())
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        Ok(rustix::fs::openat(self, ".", flags, Mode::empty())?.into())
     }
 
     pub fn set_mode(&self, mode: u32) -> io::Result<()> {
@@ -116,12 +111,8 @@ impl Directory {
 
     /// Opens a subdirectory. Any other kind of entry is an error of the kind `NotADirectory`.
     pub fn child(&self, name: impl AsRef<OsStr>) -> io::Result<Self> {
-        match rustix::fs::openat(
-            self,
-            check_name(name.as_ref())?,
-            DIRECTORY_FLAGS | OFlags::NOFOLLOW,
-            Mode::empty(),
-        ) {
+        let name = check_name(name.as_ref())?;
+        match rustix::fs::openat(self, name, DIRECTORY_FLAGS | OFlags::NOFOLLOW, Mode::empty()) {
             Ok(handle) => Ok(Self { handle: handle.into() }),
             Err(Errno::NOTDIR | Errno::LOOP) => Err(leaves_directory()),
             Err(error) => Err(error.into()),
@@ -170,6 +161,7 @@ impl Directory {
         if let Some(existing) = ignore_not_found(self.descendant(path))? {
             return Ok(existing);
         }
+
         split_names(path)?
             .iter()
             .try_fold(self.try_clone()?, |parent, name| parent.ensure_child(name, mode))
@@ -259,13 +251,9 @@ impl Directory {
         to: &Self,
         new_name: impl AsRef<OsStr>,
     ) -> io::Result<()> {
-        Ok(rustix::fs::linkat(
-            self,
-            check_name(name.as_ref())?,
-            to,
-            check_name(new_name.as_ref())?,
-            AtFlags::empty(),
-        )?)
+        let name = check_name(name.as_ref())?;
+        let new_name = check_name(new_name.as_ref())?;
+        Ok(rustix::fs::linkat(self, name, to, new_name, AtFlags::empty())?)
     }
 
     /// Replaces a file, a link or an empty directory at the new name, as `rename` does.
@@ -275,12 +263,9 @@ impl Directory {
         to: &Self,
         new_name: impl AsRef<OsStr>,
     ) -> io::Result<()> {
-        Ok(rustix::fs::renameat(
-            self,
-            check_name(name.as_ref())?,
-            to,
-            check_name(new_name.as_ref())?,
-        )?)
+        let name = check_name(name.as_ref())?;
+        let new_name = check_name(new_name.as_ref())?;
+        Ok(rustix::fs::renameat(self, name, to, new_name)?)
     }
 
     /// Removes an entry that is no directory.

@@ -106,12 +106,8 @@ impl Inode {
     pub fn set_times(&self, times: [(i64, i64); 2]) -> io::Result<()> {
         let [last_access, last_modification] =
             times.map(|(tv_sec, tv_nsec)| Timespec { tv_sec, tv_nsec });
-        Ok(rustix::fs::utimensat(
-            CWD,
-            self.path(),
-            &Timestamps { last_access, last_modification },
-            AtFlags::empty(),
-        )?)
+        let times = Timestamps { last_access, last_modification };
+        Ok(rustix::fs::utimensat(CWD, self.path(), &times, AtFlags::empty())?)
     }
 
     /// Returns no names on a file system without extended attributes.
@@ -210,13 +206,9 @@ impl Directory {
         other: &Self,
         other_name: impl AsRef<OsStr>,
     ) -> io::Result<()> {
-        Ok(rustix::fs::renameat_with(
-            self,
-            check_name(name.as_ref())?,
-            other,
-            check_name(other_name.as_ref())?,
-            RenameFlags::EXCHANGE,
-        )?)
+        let name = check_name(name.as_ref())?;
+        let other_name = check_name(other_name.as_ref())?;
+        Ok(rustix::fs::renameat_with(self, name, other, other_name, RenameFlags::EXCHANGE)?)
     }
 }
 

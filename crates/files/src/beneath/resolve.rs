@@ -87,6 +87,7 @@ impl Directory {
                 "the path does not end with a name",
             ));
         };
+
         Ok((Self::open(or_current(parent), policy)?, name))
     }
 
@@ -106,6 +107,7 @@ impl Directory {
                 return existing.ensure_descendant(missing, mode);
             }
         }
+
         Err(Errno::NOENT.into())
     }
 }
@@ -136,13 +138,8 @@ pub fn open_input(path: impl AsRef<Path>) -> io::Result<File> {
 
     let (directory, name) = resolve_entry(path, LinkPolicy::Protected)?;
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NOCTTY | OFlags::CLOEXEC;
-    Ok(rustix::fs::openat(
-        &directory,
-        name.as_deref().unwrap_or(".".as_ref()),
-        flags,
-        Mode::empty(),
-    )?
-    .into())
+    let name: &OsStr = name.as_deref().unwrap_or(".".as_ref());
+    Ok(rustix::fs::openat(&directory, name, flags, Mode::empty())?.into())
 }
 
 /// Describes the file that [`open_input`] would open.
