@@ -1,6 +1,10 @@
 //! Copies, exports, imports, backs up, restores and measures the local volumes of one node. All
 //! functions block.
 //!
+//! For example, the operator moves the volume `db` from node n1 to n2. A first pass copies its
+//! files to a staging volume on n2 while the task runs. The task then stops, a final pass sends
+//! what has changed, and n2 gives the files the name `db`. The old copy stays on n1.
+//!
 //! A manager opens a stream to the agent and sends one [`Request`]. For a move it relays the
 //! messages between two such streams.
 //!

@@ -255,9 +255,10 @@ impl<S: Read + Write> Channel for S {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(refused("the response of the node is too large"));
         }
-        self.write_all(&[&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat())
-            .and_then(|()| self.flush())
-            .map_err(broken)
+
+        let length = (bytes.len() as u32).to_be_bytes();
+        self.write_all(&[&length[..], &bytes].concat()).map_err(broken)?;
+        self.flush().map_err(broken)
     }
 
     fn receive(&mut self) -> Result<Message> {
@@ -267,6 +268,7 @@ impl<S: Read + Write> Channel for S {
         if length > MESSAGE_BYTES_MAX {
             return Err(VolumeError::unexpected_message());
         }
+
         let mut bytes = vec![0; length];
         self.read_exact(&mut bytes).map_err(broken)?;
         Message::decode(&bytes)

@@ -33,13 +33,12 @@ pub(super) fn add_acls(records: &Records, attributes: &mut Attributes) -> Result
         [(ACCESS_KEY, "system.posix_acl_access"), (DEFAULT_KEY, "system.posix_acl_default")]
     {
         let name = ByteBuf::from(name);
+        let Some(text) = records.get(key) else { continue };
         // `tar --xattrs` also stores the attribute itself, which has the ids.
-        let Some(text) = records
-            .get(key)
-            .filter(|text| !text.is_empty() && !attributes.xattrs.contains_key(&name))
-        else {
+        if text.is_empty() || attributes.xattrs.contains_key(&name) {
             continue;
-        };
+        }
+
         let acl = parse_acl(&String::from_utf8_lossy(text))?;
         if key == ACCESS_KEY {
             // The group bits of the mode set the mask, but bsdtar stores the permissions of the
@@ -51,14 +50,14 @@ pub(super) fn add_acls(records: &Records, attributes: &mut Attributes) -> Result
                 | (bits(group) << 3)
                 | bits(OTHER);
         }
+
         let entries = acl.iter().flat_map(|((tag, id), bits)| {
             [&tag.to_le_bytes()[..], &bits.to_le_bytes(), &id.to_le_bytes()].concat()
         });
-        attributes.xattrs.insert(
-            name,
-            Vec::from_iter(XATTR_VERSION.to_le_bytes().into_iter().chain(entries)).into(),
-        );
+        let value = Vec::from_iter(XATTR_VERSION.to_le_bytes().into_iter().chain(entries));
+        attributes.xattrs.insert(name, value.into());
     }
+
     Ok(())
 }
 
@@ -67,6 +66,7 @@ fn parse_acl(text: &str) -> Result<Acl> {
     let entries = text
         .split([',', '\n'])
         .map(|entry| entry.split_once('#').map_or(entry, |(entry, _comment)| entry).trim());
+
     for entry in entries.filter(|entry| !entry.is_empty()) {
         let invalid = || refused(format!("the ACL entry {entry:?} is invalid"));
         let ([kind, id, permissions] | [kind, _, permissions, id]) =
@@ -74,10 +74,12 @@ fn parse_acl(text: &str) -> Result<Acl> {
         else {
             return Err(invalid());
         };
+
         // A name may have another id on this node, and a third one in the container.
         let unknown_id = |_| {
             refused(format!(
-                "the ACL names the {kind} {id:?} without its id; create the archive with --acls --xattrs"
+                "the ACL names the {kind} {id:?} without its id; \
+                 create the archive with --acls --xattrs"
             ))
         };
         let subject = match (kind, id) {
@@ -89,13 +91,15 @@ fn parse_acl(text: &str) -> Result<Acl> {
             ("group", _) => (GROUP, id.parse().map_err(unknown_id)?),
             _ => return Err(invalid()),
         };
+
         let bits =
             permissions.bytes().fold(0, |bits, letter| (bits << 1) | u16::from(letter != b'-'));
-        if !matches!(permissions.as_bytes(), [b'r' | b'-', b'w' | b'-', b'x' | b'-'])
-            || acl.insert(subject, bits).is_some()
-        {
+        let is_well_formed =
+            matches!(permissions.as_bytes(), [b'r' | b'-', b'w' | b'-', b'x' | b'-']);
+        if !is_well_formed || acl.insert(subject, bits).is_some() {
             return Err(invalid());
         }
     }
+
     Ok(acl)
 }

@@ -29,11 +29,13 @@ pub(crate) fn write_archive(
     let mut output = BufWriter::with_capacity(CHUNK_BYTES, output);
     let mut first_paths = HashMap::<_, Vec<u8>>::new();
     let mut table_bytes = 0;
+
     walk(root, &mut |path, inode| {
         let id = (inode.metadata.dev(), inode.metadata.ino());
         let has_links = inode.metadata.is_file() && inode.metadata.nlink() > 1;
-        let original = first_paths.get(&id).filter(|_| has_links);
+        let original = if has_links { first_paths.get(&id) } else { None };
         write_entry(&mut output, path, inode, original).map_err(|error| error.at(path))?;
+
         if has_links && original.is_none() {
             table_bytes += path.len() + LINK_OVERHEAD_BYTES;
             first_paths.insert(id, [b"./", path].concat());
@@ -44,6 +46,7 @@ pub(crate) fn write_archive(
             Ok(())
         }
     })?;
+
     confirm()?;
     output.write_all(&[0; 2 * BLOCK_BYTES])?;
     Ok(output.flush()?)
@@ -66,14 +69,13 @@ fn write_entry(
         Kind::BlockDevice(_) => (EntryType::Block, None),
         Kind::Socket => return Ok(()),
     };
+
     let mut records =
         pax::Records::from([("mtime".to_owned(), pax::format_time(attributes.modified))]);
     for (name, value) in attributes.xattrs {
-        records.insert(
-            pax::xattr_key(&name)
-                .ok_or_else(|| refused("the name of an extended attribute is not UTF-8"))?,
-            value.into_vec(),
-        );
+        let key = pax::xattr_key(&name)
+            .ok_or_else(|| refused("the name of an extended attribute is not UTF-8"))?;
+        records.insert(key, value.into_vec());
     }
 
     let contents = if entry_type == EntryType::Regular {
@@ -91,10 +93,13 @@ fn write_entry(
     let mut set_text = |field: &mut [u8], key: &str, text: &[u8]| {
         let length = text.len().min(field.len());
         field[..length].copy_from_slice(&text[..length]);
-        records.extend((length < text.len()).then(|| (key.to_owned(), text.to_vec())));
+        if length < text.len() {
+            records.insert(key.to_owned(), text.to_vec());
+        }
     };
     set_text(&mut header.as_old_mut().name, "path", &[directory, path].concat());
     set_text(&mut header.as_old_mut().linkname, "linkpath", link.map_or(&[], Vec::as_slice));
+
     header.set_mode(attributes.mode);
     header.set_uid(attributes.uid.into());
     header.set_gid(attributes.gid.into());
@@ -125,10 +130,8 @@ fn write_file(output: &mut impl Write, header: Header, file: &File, layout: &Fil
 
     for extent in &layout.extents {
         for start in extent.clone().step_by(CHUNK_BYTES) {
-            output.write_all(&read_padded(
-                file,
-                &(start..extent.end.min(start + CHUNK_BYTES as u64)),
-            )?)?;
+            let chunk = start..extent.end.min(start + CHUNK_BYTES as u64);
+            output.write_all(&read_padded(file, &chunk)?)?;
         }
     }
 

@@ -22,8 +22,9 @@ use swarm_types::read_limit::TAR_HEADER_BYTES_MAX;
 use tar::{EntryType, Header};
 
 /// These records affect no contents and no permissions, or a move omits them too.
-const IGNORED_KEYS: &str = "atime ctime uname gname comment charset hdrcharset GNU.volume.label RHT.security.selinux \
-    LIBARCHIVE.creationtime LIBARCHIVE.symlinktype SCHILY.fflags SCHILY.dev SCHILY.ino SCHILY.nlink SCHILY.archtype SCHILY.release";
+const IGNORED_KEYS: &str = "atime ctime uname gname comment charset hdrcharset \
+    GNU.volume.label RHT.security.selinux LIBARCHIVE.creationtime LIBARCHIVE.symlinktype \
+    SCHILY.fflags SCHILY.dev SCHILY.ino SCHILY.nlink SCHILY.archtype SCHILY.release";
 const SPARSE_REFUSAL: &str =
     "sparse entries of this old format are not supported; create the archive with --format=posix";
 const INCREMENTAL_REFUSAL: &str = "incremental archives are not supported";
@@ -33,26 +34,31 @@ static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 pub fn read_archive(input: &mut impl Read, tree: Option<&TreeBuilder>) -> Result {
     let mut records = pax::Records::new();
     let mut extension_bytes = 0_u64;
+
     while let Some(header) = read_header(input)? {
         let entry_type = header.entry_type();
-        if !matches!(
+        let is_extension = matches!(
             entry_type,
             EntryType::XHeader
                 | EntryType::XGlobalHeader
                 | EntryType::GNULongName
                 | EntryType::GNULongLink
-        ) {
+        );
+        if !is_extension {
             extension_bytes = 0;
             add_entry(input, tree, &header, &take(&mut records))?;
             continue;
         }
+
         let bytes = header.entry_size()?;
         extension_bytes = extension_bytes.saturating_add(bytes);
         if extension_bytes > TAR_HEADER_BYTES_MAX {
             return Err(refused("an extended header of the archive is too large"));
         }
+
         let data = read_bytes(input, bytes as usize)?;
         read_bytes(input, padding_after(bytes))?;
+
         let text_record =
             |key: &str| [(key.to_owned(), data.strip_suffix(b"\0").unwrap_or(&data).to_vec())];
         match entry_type {
@@ -60,9 +66,8 @@ pub fn read_archive(input: &mut impl Read, tree: Option<&TreeBuilder>) -> Result
             EntryType::GNULongName => records.extend(text_record("path")),
             EntryType::GNULongLink => records.extend(text_record("linkpath")),
             _ => {
-                if let Some(key) =
-                    pax::decode(&data).ok_or_else(malformed)?.keys().find(|key| !is_ignored(key))
-                {
+                let global = pax::decode(&data).ok_or_else(malformed)?;
+                if let Some(key) = global.keys().find(|key| !is_ignored(key)) {
                     return Err(refused(format!(
                         "the record {key:?} is not supported in a global header of the archive"
                     )));
@@ -70,6 +75,8 @@ pub fn read_archive(input: &mut impl Read, tree: Option<&TreeBuilder>) -> Result
             }
         }
     }
+
+    // An archive ends with two blocks of zeros, and only padding may follow.
     let mut rest = read_bytes(input, BLOCK_BYTES)?;
     while ZEROS.starts_with(&rest) {
         if input.read(&mut rest)? == 0 {
@@ -85,6 +92,7 @@ fn read_header(input: &mut impl Read) -> Result<Option<Header>> {
     if ZEROS.starts_with(&block) {
         return Ok(None);
     }
+
     let mut header = Header::from_byte_slice(&block).clone();
     let checksum = header.cksum().ok();
     header.set_cksum();
@@ -106,10 +114,11 @@ fn add_entry(
         .get("linkpath")
         .cloned()
         .unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
-    records
-        .keys()
-        .try_for_each(|key| check_record(key, records))
-        .map_err(|error| error.at(&path))?;
+
+    for key in records.keys() {
+        check_record(key, records).map_err(|error| error.at(&path))?;
+    }
+
     let device = || parse_device(header, records).ok_or_else(malformed);
     let kind = match header.entry_type() {
         EntryType::Link => return tree.map_or(Ok(()), |tree| tree.add_hard_link(&path, &link)),
@@ -124,13 +133,11 @@ fn add_entry(
         EntryType::GNUSparse => return Err(refused(SPARSE_REFUSAL).at(&path)),
         other if other.as_byte() == b'D' => return Err(refused(INCREMENTAL_REFUSAL)),
         other => {
-            return Err(refused(format!(
-                "the entry type {:?} is not supported",
-                char::from(other.as_byte())
-            ))
-            .at(&path));
+            let letter = char::from(other.as_byte());
+            return Err(refused(format!("the entry type {letter:?} is not supported")).at(&path));
         }
     };
+
     let (mut attributes, bytes) = parse_fields(header, records).ok_or_else(malformed)?;
     acl::add_acls(records, &mut attributes).map_err(|error| error.at(&path))?;
 
@@ -168,7 +175,8 @@ fn check_record(key: &str, records: &pax::Records) -> Result {
         _ if sparse::is_known_record(key, records) => Ok(()),
         _ if key.starts_with("GNU.sparse.") => Err(refused(SPARSE_REFUSAL)),
         _ => Err(refused(format!(
-            "the record {key:?} is not supported; extract the archive, and pack it with GNU tar --xattrs"
+            "the record {key:?} is not supported; \
+             extract the archive, and pack it with GNU tar --xattrs"
         ))),
     }
 }
@@ -177,10 +185,10 @@ fn parse_device(header: &Header, records: &pax::Records) -> Option<u64> {
     let number = |key, field: std::io::Result<Option<u32>>| {
         records.get(key).map_or(field.ok().flatten(), |text| pax::parse_number(text))
     };
-    Some(rustix::fs::makedev(
-        number("SCHILY.devmajor", header.device_major())?,
-        number("SCHILY.devminor", header.device_minor())?,
-    ))
+
+    let major = number("SCHILY.devmajor", header.device_major())?;
+    let minor = number("SCHILY.devminor", header.device_minor())?;
+    Some(rustix::fs::makedev(major, minor))
 }
 
 /// Also returns the size.
@@ -188,10 +196,11 @@ fn parse_fields(header: &Header, records: &pax::Records) -> Option<(Attributes, 
     let number = |key, field: std::io::Result<u64>| {
         records.get(key).map_or(field.ok(), |text| pax::parse_number(text))
     };
-    let modified = records.get("mtime").map_or_else(
-        || Some((header.mtime().ok()?.cast_signed(), 0)),
-        |text| pax::parse_time(text),
-    )?;
+    let modified = match records.get("mtime") {
+        Some(text) => pax::parse_time(text)?,
+        None => (header.mtime().ok()?.cast_signed(), 0),
+    };
+
     let attributes = Attributes {
         uid: number("uid", header.uid())?.try_into().ok()?,
         gid: number("gid", header.gid())?.try_into().ok()?,

@@ -46,16 +46,15 @@ impl Read for ArchiveStream<'_> {
             self.has_ended = part.is_empty();
             self.unread = Cursor::new(part);
         }
+
         self.unread.read(buffer)
     }
 }
 
 impl Write for ArchiveStream<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.channel
-            .send(Message::Archive(data.to_vec()))
-            .map(|()| data.len())
-            .map_err(io::Error::other)
+        self.channel.send(Message::Archive(data.to_vec())).map_err(io::Error::other)?;
+        Ok(data.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

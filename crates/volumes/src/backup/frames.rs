@@ -18,6 +18,7 @@ pub fn write_frame(mut output: impl Write, message: &impl Serialize) -> io::Resu
 pub fn read_frame<T: DeserializeOwned>(mut input: impl Read) -> io::Result<T> {
     let mut length = [0; 4];
     input.read_exact(&mut length)?;
+
     let mut frame = vec![0; check_length(u32::from_be_bytes(length) as usize)?];
     input.read_exact(&mut frame)?;
     let mut decoder = rmp_serde::Deserializer::from_read_ref(&frame);

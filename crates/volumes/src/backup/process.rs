@@ -48,11 +48,13 @@ impl BackupProcess {
         if let Some(peer) = &peer {
             peer.set_nonblocking(false)?;
         }
+
         let child = build_command(program)
             .stdin(OwnedFd::from(child_control))
             .stdout(peer.map_or_else(Stdio::null, |peer| OwnedFd::from(peer).into()))
             .spawn()
             .map_err(|error| refused(format!("could not start {}: {error}", program.display())))?;
+
         let process = Self { child, control };
         write_frame(&process.control, job)?;
         Ok(process)
@@ -100,6 +102,7 @@ impl BackupProcess {
                 Event::Outcome(outcome) => return outcome,
             }
         }
+
         self.child.kill()?;
         Err(VolumeError::Interrupted(format!(
             "swarm-backup ended without a result ({})",
@@ -112,11 +115,12 @@ impl BackupProcess {
 /// between control groups. The process therefore gets a scope beside the containers, with a tenth
 /// of the weight of one. `systemd-run` becomes the program.
 fn build_command(program: &Path) -> Command {
-    if !swarm_files::beneath::read_input_text("/proc/self/cgroup")
-        .is_ok_and(|groups| groups.contains("/swarm.slice/"))
-    {
+    let is_in_daemon_unit = swarm_files::beneath::read_input_text("/proc/self/cgroup")
+        .is_ok_and(|groups| groups.contains("/swarm.slice/"));
+    if !is_in_daemon_unit {
         return Command::new(program);
     }
+
     let mut command = Command::new("systemd-run");
     command.args([
         "--scope",

@@ -62,19 +62,25 @@ impl FileStore {
         tree: Option<&TreeBuilder>,
     ) -> Result {
         let files = entries.iter().filter_map(|(entry, version)| Some((entry, version.as_ref()?)));
+
         let mut names = HashSet::new();
-        let states = files.clone().map(|(entry, version)| match names.insert(name_of(version)) {
-            true => self.prepare_file(&entry.path, version).map_err(|error| error.at(&entry.path)),
-            false => Ok(StagedState::Current),
+        let states = files.clone().map(|(entry, version)| {
+            if names.insert(name_of(version)) {
+                self.prepare_file(&entry.path, version).map_err(|error| error.at(&entry.path))
+            } else {
+                // It is a further hard link to a file of this batch.
+                Ok(StagedState::Current)
+            }
         });
         let states = states.collect::<Result<Vec<_>>>()?;
         channel.send_copy(CopyMessage::States(states.clone()))?;
-        for ((entry, version), _) in
-            files.zip(states).filter(|(_, state)| *state != StagedState::Current)
-        {
+
+        let outdated = files.zip(states).filter(|(_, state)| *state != StagedState::Current);
+        for ((entry, version), _) in outdated {
             self.receive_file(channel, &entry.path, version)
                 .map_err(|error| error.at(&entry.path))?;
         }
+
         let Some(tree) = tree else { return Ok(()) };
         entries.iter().try_for_each(|(entry, version)| match (&entry.kind, version) {
             (Kind::File, Some(version)) => {
@@ -91,20 +97,26 @@ impl FileStore {
         if state != StagedState::Absent {
             return Ok(state);
         }
+
         let Some(kept_file) = self.open_kept_file(path) else { return Ok(state) };
         if version.digest.is_some() && version.bytes <= SMALL_FILE_BYTES_MAX {
             let mut staged = self.open_staged_file(version, Some(kept_file))?;
             staged.seed_range(0..version.bytes)?;
-            if Some(digest(&read_padded(&staged.file, &(0..version.bytes))?)) == version.digest {
-                return self.write_stamp(version).map(|()| StagedState::Current);
+
+            let contents = read_padded(&staged.file, &(0..version.bytes))?;
+            if version.digest == Some(digest(&contents)) {
+                self.write_stamp(version)?;
+                return Ok(StagedState::Current);
             }
         }
+
         Ok(StagedState::Unverified)
     }
 
     fn state_of(&self, version: &FileVersion) -> Result<StagedState> {
         let name = &name_of(version);
         let Some(staged) = self.contents.find(name)? else { return Ok(StagedState::Absent) };
+
         let has_stamp =
             ignore_not_found(self.stamps.read_link(name))? == Some(self.stamp_of(version));
         Ok(if has_stamp && staged.bytes == version.bytes {
@@ -147,6 +159,7 @@ impl FileStore {
         version: &FileVersion,
     ) -> Result {
         let mut staged = self.open_staged_file(version, self.open_kept_file(path))?;
+
         loop {
             match channel.receive_copy()? {
                 CopyMessage::Compare(window) if window.len() <= WINDOW_BLOCKS => {
@@ -155,6 +168,7 @@ impl FileStore {
                 CopyMessage::Block { offset, data, digest } => {
                     require_space(&self.contents)?;
                     staged.file.write_all_at(&data, offset)?;
+
                     let range = offset..offset.saturating_add(data.len() as u64);
                     if staged.read_digests(&[range])? != [digest] {
                         return Err(refused("the copy differs from the source"));

@@ -33,30 +33,34 @@ pub(crate) fn send_files(
     let boot_id = stamp::boot_id()?;
     let mut fingerprint = Fingerprint::default();
     let mut batch = Batch::default();
+
     walk(root, &mut |path, inode| {
         fingerprint.add(path, inode);
         let entry = Entry::read(path, inode).map_err(|error| error.at(path))?;
-        let mut version =
-            inode.metadata.is_file().then(|| stamp::version_of(&inode.metadata, &boot_id));
-        if let Some(version) = &mut version {
-            if pass.replaces_kept_copy && !pass.is_final && version.bytes <= SMALL_FILE_BYTES_MAX {
-                version.digest = read_file_digest(inode, now).map_err(|error| error.at(path))?;
+
+        let mut version = None;
+        if inode.metadata.is_file() {
+            let mut file_version = stamp::version_of(&inode.metadata, &boot_id);
+            let is_small = file_version.bytes <= SMALL_FILE_BYTES_MAX;
+            if pass.replaces_kept_copy && !pass.is_final && is_small {
+                file_version.digest =
+                    read_file_digest(inode, now).map_err(|error| error.at(path))?;
             }
+            version = Some(file_version);
             batch.files.push((path.to_vec(), inode.try_clone()?));
         }
-        batch.bytes += path.len()
-            + entry
-                .attributes
-                .xattrs
-                .iter()
-                .map(|(name, value)| name.len() + value.len())
-                .sum::<usize>();
+
+        let xattr_bytes: usize =
+            entry.attributes.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
+        batch.bytes += path.len() + xattr_bytes;
         batch.entries.push((entry, version));
+
         if batch.entries.len() >= BATCH_ENTRIES_MAX || batch.bytes >= BATCH_BYTES_MAX {
             send_batch(channel, take(&mut batch), now)?;
         }
         Ok(())
     })?;
+
     send_batch(channel, batch, now)?;
     Ok(fingerprint)
 }
@@ -70,6 +74,7 @@ fn read_file_digest(inode: &Inode, now: SystemTime) -> Result<Option<Digest>> {
     {
         return Ok(None);
     }
+
     Ok(Some(digest(&read_padded(&file, &range)?)))
 }
 
@@ -79,6 +84,7 @@ fn send_batch(channel: &mut dyn Channel, batch: Batch, now: SystemTime) -> Resul
         CopyMessage::States(states) if states.len() == batch.files.len() => states,
         _ => return Err(VolumeError::unexpected_message()),
     };
+
     for ((path, inode), state) in
         batch.files.iter().zip(states).filter(|(_, state)| *state != StagedState::Current)
     {
@@ -95,6 +101,7 @@ fn send_file(
 ) -> Result {
     let file = inode.open()?;
     let is_stamp_reliable = stamp::is_reliable(&file, &inode.metadata, now)?;
+
     let mut window = Vec::new();
     let mut offset = 0;
     while offset < inode.metadata.len() {
@@ -102,6 +109,7 @@ fn send_file(
         if data.start > offset && state != StagedState::Absent {
             channel.send_copy(CopyMessage::Hole(offset..data.start))?;
         }
+
         offset = data.end;
         for start in data.step_by(CHUNK_BYTES) {
             if window.len() == WINDOW_BLOCKS {
@@ -110,6 +118,7 @@ fn send_file(
             window.push(start..offset.min(start + CHUNK_BYTES as u64));
         }
     }
+
     send_window(channel, &file, &window, state)?;
     channel.send_copy(CopyMessage::EndOfFile { is_stamp_reliable })
 }
@@ -123,6 +132,7 @@ fn send_window(
     if state == StagedState::Absent {
         return window.iter().try_for_each(|block| send_block(channel, file, block));
     }
+
     let split = |block: &Range<u64>| {
         let end = block.end;
         block
@@ -135,6 +145,8 @@ fn send_window(
     if pages != blocks {
         pages = find_changed_ranges(channel, file, &pages)?;
     }
+
+    // Adjacent pages travel together, up to one chunk per message.
     let mut runs = pages
         .chunk_by(|left, right| left.end == right.start)
         .flat_map(|run| run.chunks(CHUNK_BYTES / PAGE_BYTES));
@@ -148,9 +160,10 @@ fn find_changed_ranges(
     file: &File,
     ranges: &[Range<u64>],
 ) -> Result<Vec<Range<u64>>> {
-    ranges
-        .chunks(WINDOW_BLOCKS)
-        .try_for_each(|part| channel.send_copy(CopyMessage::Compare(part.to_vec())))?;
+    for part in ranges.chunks(WINDOW_BLOCKS) {
+        channel.send_copy(CopyMessage::Compare(part.to_vec()))?;
+    }
+
     let mut changed = Vec::new();
     for part in ranges.chunks(WINDOW_BLOCKS) {
         // Both nodes read at the same time.
@@ -161,12 +174,14 @@ fn find_changed_ranges(
         let CopyMessage::Digests(staged) = channel.receive_copy()? else {
             return Err(VolumeError::unexpected_message());
         };
-        changed.extend(
-            (0..part.len())
-                .filter(|index| staged.get(*index) != digests.get(*index))
-                .map(|index| part[index].clone()),
-        );
+
+        for (index, range) in part.iter().enumerate() {
+            if staged.get(index) != digests.get(index) {
+                changed.push(range.clone());
+            }
+        }
     }
+
     Ok(changed)
 }
 

@@ -33,30 +33,36 @@ impl StagedFile {
     }
 
     pub(super) fn read_digests(&mut self, ranges: &[Range<u64>]) -> Result<Vec<Digest>> {
-        if ranges.iter().any(|range| {
+        let has_invalid_range = ranges.iter().any(|range| {
             range.is_empty()
                 || range.end > self.bytes
                 || range.end - range.start > CHUNK_BYTES as u64
-        }) {
+        });
+        if has_invalid_range {
             return Err(VolumeError::unexpected_message());
         }
+
         for extent in ranges.chunk_by(|left, right| left.end == right.start) {
             self.seed_range(extent[0].start..extent[extent.len() - 1].end)?;
         }
+
         ranges.iter().map(|range| Ok(digest(&read_padded(&self.file, range)?))).collect()
     }
 
     pub(super) fn seed_range(&mut self, range: Range<u64>) -> Result {
+        let Some(mut kept_file) = self.kept_file.as_ref() else { return Ok(()) };
         let start = range.start.max(self.seeded_bytes);
-        let Some(mut kept_file) = self.kept_file.as_ref().filter(|_| start < range.end) else {
+        if start >= range.end {
             return Ok(());
-        };
+        }
+
         require_space(&self.file)?;
         kept_file.seek(SeekFrom::Start(start))?;
         self.file.seek(SeekFrom::Start(start))?;
         // This calls `copy_file_range`, which shares the blocks on XFS and Btrfs. After an error
         // the source sends what is missing.
         drop(io::copy(&mut kept_file.take(range.end - start), &mut self.file));
+
         self.seeded_bytes = range.end;
         Ok(self.file.set_len(range.end)?)
     }

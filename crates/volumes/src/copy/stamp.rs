@@ -29,6 +29,7 @@ pub(super) fn boot_id() -> io::Result<String> {
 pub(super) fn version_of(metadata: &Metadata, boot_id: &str) -> FileVersion {
     let times = [metadata.ctime(), metadata.ctime_nsec(), metadata.mtime(), metadata.mtime_nsec()];
     let stamp = digest(format!("{boot_id} {} {times:?}", metadata.len()).as_bytes());
+
     FileVersion {
         device: metadata.dev(),
         inode: metadata.ino(),
@@ -46,9 +47,13 @@ pub(crate) fn is_reliable(
 ) -> io::Result<bool> {
     let started_at =
         pass_started_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
-    Ok(metadata.ctime() <= started_at - SETTLE_SECONDS
-        && RELIABLE_FILE_SYSTEMS.contains(&(rustix::fs::fstatfs(file)?.f_type as u32))
-        && has_no_writer(file)?)
+    let is_settled = metadata.ctime() <= started_at - SETTLE_SECONDS;
+    if !is_settled {
+        return Ok(false);
+    }
+
+    let file_system = rustix::fs::fstatfs(file)?.f_type as u32;
+    Ok(RELIABLE_FILE_SYSTEMS.contains(&file_system) && has_no_writer(file)?)
 }
 
 /// The kernel grants a read lease only if no descriptor and no mapping can write to the file.
@@ -56,11 +61,13 @@ fn has_no_writer(file: &File) -> io::Result<bool> {
     // SAFETY: the descriptor is open, and these commands take an integer.
     let control =
         |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
+
     // A writer that opens the file during the lease causes a signal. SIGIO would end the agent, and
     // SIGURG is ignored.
     if !control(F_SETSIG, libc::SIGURG) || !control(libc::F_SETLEASE, libc::F_RDLCK) {
         return Ok(false);
     }
+
     if control(libc::F_SETLEASE, libc::F_UNLCK) {
         Ok(true)
     } else {

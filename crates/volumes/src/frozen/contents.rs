@@ -58,9 +58,12 @@ impl ContentStore {
             .filter(|previous| bytes <= previous.capacity && !(is_large && self.has_reflinks));
         let allocation = reused.unwrap_or_else(|| self.allocate(bytes));
         let base = allocation.offset;
+
         if !is_large {
-            return self.write_differences(source, base, 0..bytes).map(|()| allocation);
+            self.write_differences(source, base, 0..bytes)?;
+            return Ok(allocation);
         }
+
         let mut position = 0;
         while position < bytes {
             let mut extent = next_extent(source, position..bytes)?;
@@ -69,17 +72,19 @@ impl ContentStore {
                 let stale = next_extent(&self.file, base + position..base + extent.start)?;
                 extent = stale.start - base..stale.end - base;
             }
+
             position = extent.end;
             for start in extent.step_by(STEP_BYTES as usize) {
                 check()?;
                 let step = start..position.min(start + STEP_BYTES);
                 if reused.is_some() {
-                    self.write_differences(source, base, step)
+                    self.write_differences(source, base, step)?;
                 } else {
-                    self.copy_range(source, base, step)
-                }?;
+                    self.copy_range(source, base, step)?;
+                }
             }
         }
+
         Ok(allocation)
     }
 
@@ -90,13 +95,15 @@ impl ContentStore {
 
     /// A large file may grow by half before it needs a new copy. The unused part is a hole.
     fn allocate(&mut self, bytes: u64) -> Allocation {
-        let allocation = match bytes >= LARGE_FILE_BYTES_MIN {
-            true => Allocation {
+        let allocation = if bytes >= LARGE_FILE_BYTES_MIN {
+            Allocation {
                 offset: self.allocated_bytes.next_multiple_of(LARGE_FILE_BYTES_MIN),
                 capacity: bytes + bytes / 2,
-            },
-            false => Allocation { offset: self.allocated_bytes, capacity: bytes },
+            }
+        } else {
+            Allocation { offset: self.allocated_bytes, capacity: bytes }
         };
+
         self.allocated_bytes = allocation.offset + allocation.capacity;
         allocation
     }
@@ -110,6 +117,7 @@ impl ContentStore {
         let copied =
             rustix::fs::copy_file_range(source, Some(&mut from), &self.file, Some(&mut to), length)
                 .unwrap_or(0) as u64;
+
         self.count_written(copied)?;
         self.write_differences(source, base, range.start + copied..range.end)
     }
@@ -120,6 +128,7 @@ impl ContentStore {
             let (current, stored) = self.buffer[..2 * length].split_at_mut(length);
             read_or_zero(source, current, start)?;
             read_or_zero(&self.file, stored, base + start)?;
+
             if current != stored {
                 self.file.write_all_at(current, base + start)?;
                 self.count_written(length as u64)?;
@@ -133,6 +142,7 @@ impl ContentStore {
         if self.unchecked_bytes < STEP_BYTES {
             return Ok(());
         }
+
         self.unchecked_bytes = 0;
         require_space(&self.file)
     }
@@ -146,6 +156,7 @@ fn read_or_zero(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
             count => filled += count,
         }
     }
+
     buffer[filled..].fill(0);
     Ok(())
 }

@@ -36,11 +36,12 @@ pub struct FrozenFiles {
 impl FrozenFiles {
     /// Copies a directory that has no writer.
     pub fn of_idle(directory: &Path) -> Result<Self> {
-        let mut files = Self::create(
-            SourceTree { path: real_path(directory, LinkPolicy::Protected)?, is_file: false },
-            &std::env::temp_dir(),
-        )?;
-        files.run_pass(SystemTime::now(), &|| Ok(())).map(|()| files)
+        let source =
+            SourceTree { path: real_path(directory, LinkPolicy::Protected)?, is_file: false };
+        let mut files = Self::create(source, &std::env::temp_dir())?;
+
+        files.run_pass(SystemTime::now(), &|| Ok(()))?;
+        Ok(files)
     }
 
     /// The result is valid until the next pass, and while this value lives.
@@ -83,6 +84,7 @@ impl FrozenFiles {
         let previous = ManifestReader::open(&descriptor_path(&self.manifest))?;
         self.manifest = create_unnamed(&self.directory)?;
         let manifest = BufWriter::new(&self.manifest);
+
         let mut pass = CopyPass {
             previous,
             manifest,
@@ -92,21 +94,26 @@ impl FrozenFiles {
             totals: FileTotals::default(),
         };
         pass.copy_tree(&self.source)?;
+
         pass.manifest.flush()?;
         self.totals = pass.totals;
         pass.contents.finish_pass()
     }
 
     fn measure_needed_bytes(&self, check: CancelCheck<'_>) -> Result<u64> {
-        let needed_for = |file: &Metadata| match !file.is_file()
-            || self.contents.has_reflinks && file.len() >= LARGE_FILE_BYTES_MIN
-        {
-            true => RECORD_BYTES,
-            false => RECORD_BYTES + file.len().min(file.blocks() * 512),
+        let needed_for = |file: &Metadata| {
+            let shares_blocks = self.contents.has_reflinks && file.len() >= LARGE_FILE_BYTES_MIN;
+            if !file.is_file() || shares_blocks {
+                RECORD_BYTES
+            } else {
+                RECORD_BYTES + file.len().min(file.blocks() * 512)
+            }
         };
+
         if self.source.is_file {
             return Ok(needed_for(&Inode::resolve(&self.source.path, LinkPolicy::None)?.metadata));
         }
+
         let mut bytes = 0;
         walk(&self.source.open_directory()?, &mut |_, inode| {
             bytes += needed_for(&inode.metadata);
@@ -122,15 +129,18 @@ pub(crate) fn check_space(copies: &[FrozenFiles], check: CancelCheck<'_>) -> Res
     for copy in copies {
         let needed = needed_by_device.entry(copy.manifest.metadata()?.dev()).or_default();
         *needed += copy.measure_needed_bytes(check)?;
+
         let usable = usable_bytes(&copy.directory)?;
         if *needed > usable {
             return Err(refused(format!(
-                "a consistent copy needs {} MB, and the disk can spare {} MB; free some space, or name a dump command",
+                "a consistent copy needs {} MB, and the disk can spare {} MB; \
+                 free some space, or name a dump command",
                 needed.div_ceil(1_000_000),
                 usable / 1_000_000
             )));
         }
     }
+
     Ok(())
 }
 

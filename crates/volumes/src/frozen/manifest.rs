@@ -94,6 +94,7 @@ impl ManifestReader {
         if self.unread.is_some() || self.input.fill_buf()?.is_empty() {
             return Ok(self.unread.take());
         }
+
         Ok(Some(Record {
             path: self.read_field()?,
             stamp: self.read_field()?,
@@ -108,11 +109,14 @@ impl ManifestReader {
             if record.path == path {
                 return Ok(Some(record));
             }
+
+            // The record comes after `path`, so that file is new.
             if record.path.split(is_separator).gt(path.split(is_separator)) {
                 self.unread = Some(record);
                 break;
             }
         }
+
         Ok(None)
     }
 

@@ -38,7 +38,10 @@ pub(crate) struct SourceTree {
 
 impl SourceTree {
     pub(super) fn directory(&self) -> &Path {
-        self.path.parent().filter(|_| self.is_file).unwrap_or(&self.path)
+        match self.path.parent() {
+            Some(parent) if self.is_file => parent,
+            _ => &self.path,
+        }
     }
 
     pub(crate) fn open_directory(&self) -> Result<Directory> {
@@ -76,16 +79,20 @@ impl CopyPass<'_> {
     pub(super) fn copy_tree(&mut self, source: &SourceTree) -> Result {
         let root = source.open_directory()?;
         self.copy_entry(b"", &Inode::of_directory(&root)?, None)?;
-        let Some(name) = source.path.file_name().filter(|_| source.is_file) else {
-            return self.copy_children(b"", &root, 1);
-        };
-        let previous = self.previous.find_record(name.as_bytes())?;
-        self.copy_entry(name.as_bytes(), &root.pin(name)?, previous)
+
+        match source.path.file_name() {
+            Some(name) if source.is_file => {
+                let previous = self.previous.find_record(name.as_bytes())?;
+                self.copy_entry(name.as_bytes(), &root.pin(name)?, previous)
+            }
+            _ => self.copy_children(b"", &root, 1),
+        }
     }
 
     fn copy_children(&mut self, parent_path: &[u8], parent: &Directory, depth: usize) -> Result {
         let failed = |error| VolumeError::from(error).at(parent_path);
         let separator: &[u8] = if parent_path.is_empty() { b"" } else { b"/" };
+
         for name in SortedNames::read(parent).map_err(failed)?.iter() {
             (self.check)()?;
             if depth > DEPTH_MAX {
@@ -93,24 +100,31 @@ impl CopyPass<'_> {
                     "the volume has more than {DEPTH_MAX} levels of directories"
                 )));
             }
+
             let path = [parent_path, separator, name].concat();
             let previous = self.previous.find_record(&path)?;
             if let Some(record) = &previous
                 && let Ok(status) = parent.status(OsStr::from_bytes(name))
                 && record.has_stamp(&stamp_of_status(&status))
             {
+                // The file is unchanged since the previous pass.
                 self.count_file(status.bytes, status.sectors, status.links)
                     .map_err(|error| error.at(&path))?;
                 record.write(&mut self.manifest)?;
-            } else if let Some(child) = ignore_not_found(parent.pin(OsStr::from_bytes(name)))
-                .map_err(|error| VolumeError::from(error).at(&path))?
-            {
-                self.copy_entry(&path, &child, previous).map_err(|error| error.at(&path))?;
-                if child.metadata.is_dir() {
-                    self.copy_children(&path, &child.into_directory()?, depth + 1)?;
-                }
+                continue;
+            }
+
+            // The entry may have vanished since the directory was read.
+            let child = ignore_not_found(parent.pin(OsStr::from_bytes(name)))
+                .map_err(|error| VolumeError::from(error).at(&path))?;
+            let Some(child) = child else { continue };
+
+            self.copy_entry(&path, &child, previous).map_err(|error| error.at(&path))?;
+            if child.metadata.is_dir() {
+                self.copy_children(&path, &child.into_directory()?, depth + 1)?;
             }
         }
+
         Ok(())
     }
 
@@ -124,20 +138,24 @@ impl CopyPass<'_> {
             bytes: 0,
             allocation: Allocation::default(),
         };
+
         let mut stamp = None;
         if metadata.is_file() {
             self.count_file(metadata.len(), metadata.blocks(), metadata.nlink())?;
             let file = inode.open()?;
-            stamp = is_stamp_reliable(&file, metadata, self.started_at)?
-                .then(|| stamp_of_metadata(metadata));
-            let previous = previous
-                .map(|record| record.describe())
-                .transpose()?
-                .map(|previous| previous.allocation);
+            if is_stamp_reliable(&file, metadata, self.started_at)? {
+                stamp = Some(stamp_of_metadata(metadata));
+            }
+
+            let previous = match previous {
+                Some(record) => Some(record.describe()?.allocation),
+                None => None,
+            };
             description.bytes = metadata.len();
             description.allocation =
                 self.contents.store_file(&file, metadata.len(), previous, self.check)?;
         }
+
         Record::new(&description, stamp).write(&mut self.manifest)
     }
 
@@ -147,7 +165,8 @@ impl CopyPass<'_> {
         self.totals.hole_bytes += bytes - stored_bytes;
         if self.totals.hole_bytes > HOLE_BYTES_MAX {
             return Err(refused(format!(
-                "the sparse files of the volume have more than {} TiB of holes, which a backup cannot list; shorten them, or name a dump command",
+                "the sparse files of the volume have more than {} TiB of holes, \
+                 which a backup cannot list; shorten them, or name a dump command",
                 HOLE_BYTES_MAX >> 40
             )));
         }
@@ -174,6 +193,7 @@ impl SortedNames {
             bytes.extend_from_slice(name?.as_bytes());
             ranges.push(start..bytes.len());
         }
+
         ranges.sort_unstable_by_key(|range| &bytes[range.clone()]);
         // A name appears twice if a process creates it again during the read.
         ranges.dedup_by_key(|range| &bytes[range.clone()]);

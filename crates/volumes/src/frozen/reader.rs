@@ -63,6 +63,7 @@ impl Iterator for FrozenEntries {
     fn next(&mut self) -> Option<Self::Item> {
         let description =
             self.manifest.read_record().transpose()?.and_then(|record| record.describe());
+
         Some(description.map(|Description { entry, device, inode, links, bytes, allocation }| {
             let location = allocation.offset..allocation.offset + bytes;
             let contents = FrozenContents {

@@ -127,16 +127,18 @@ pub(super) fn check_users(
 /// The history of a service keeps stopped containers, and the engine removes no volume that has
 /// one.
 pub(super) fn remove_unused(engine: &dyn Engine, volume: &str) -> Result {
-    check_users(engine, volume, false)?
-        .iter()
-        .try_for_each(|task| engine.remove_container(&task.id))?;
+    for task in check_users(engine, volume, false)? {
+        engine.remove_container(&task.id)?;
+    }
+
     engine.remove_volume(volume)
 }
 
 /// A stopped container finds the files that the volume has at its next start.
 pub(super) fn require_stopped_users(engine: &dyn Engine, volume: &str) -> Result {
     let running = engine.list_users(volume)?.into_iter().find(|user| user.is_running);
-    running.map_or(Ok(()), |user| {
-        Err(refused(format!("container {} uses volume {volume}", user.name)))
-    })
+    match running {
+        Some(user) => Err(refused(format!("container {} uses volume {volume}", user.name))),
+        None => Ok(()),
+    }
 }

@@ -43,9 +43,12 @@ pub(super) fn install(
     if engine.inspect_volume(&name)?.is_some() {
         return Err(refused(format!("another volume {name} exists")));
     }
+
+    // The receipt comes first, because an abort finds the exchange by it.
     receipt.write(volume)?;
     staging.install(engine, &name, &volume.labels(), |_| Ok(()))?;
     exchange_files(engine, volume, &require_volume(engine, &name)?)?;
+
     // A prune may have deleted a part of the new files. The engine responds after a removal that
     // has begun.
     require_volume(engine, &name)?;
@@ -54,13 +57,17 @@ pub(super) fn install(
 
 /// Keeps both volumes if a process has changed the new files.
 pub(super) fn undo(engine: &dyn Engine, volume: &EngineVolume, receipt: &Receipt) -> Result {
-    receipt.former_marker.map_or(Ok(()), |marker| marker.write(&volume.mountpoint))?;
+    if let Some(marker) = receipt.former_marker {
+        marker.write(&volume.mountpoint)?;
+    }
+
     if receipt.matches(volume)? {
         let replaced = engine
             .create_volume(&replaced_volume_name(&volume.name, receipt.attempt), &volume.labels())?
             .require_plain()?;
         exchange_files(engine, volume, &replaced)?;
     }
+
     remove_needless(engine, volume, receipt.attempt)?;
     Receipt::remove(volume)
 }
@@ -70,10 +77,18 @@ pub(super) fn remove_needless(engine: &dyn Engine, volume: &EngineVolume, attemp
     let Some(replaced) = find_plain(engine, &replaced_volume_name(&volume.name, attempt))? else {
         return Ok(());
     };
+
     // An exchange must be durable before a removal.
-    sync_volume(volume).and_then(|()| sync_volume(&replaced))?;
+    sync_volume(volume)?;
+    sync_volume(&replaced)?;
+
     let receipt = Receipt::read(volume)?.filter(|receipt| receipt.attempt == attempt);
-    if replaced.is_empty()? || receipt.map_or(Ok(false), |receipt| receipt.matches(&replaced))? {
+    let is_needless = match receipt {
+        _ if replaced.is_empty()? => true,
+        Some(receipt) => receipt.matches(&replaced)?,
+        None => false,
+    };
+    if is_needless {
         engine.remove_volume(&replaced.name)?;
     }
     Ok(())

@@ -38,17 +38,19 @@ impl CopyMarker {
 impl FormerMarker {
     pub(super) fn read(mountpoint: &Path) -> Result<Self> {
         let marker = VolumeDirectory::read(mountpoint)?.and_then(|directory| directory.marker);
-        Ok(marker.map_or(Self::Absent, |CopyMarker { superseded_at_ms }| Self::Present {
-            superseded_at_ms,
-        }))
+        match marker {
+            Some(CopyMarker { superseded_at_ms }) => Ok(Self::Present { superseded_at_ms }),
+            None => Ok(Self::Absent),
+        }
     }
 
     pub(super) fn write(self, mountpoint: &Path) -> io::Result<()> {
         match self {
-            Self::Absent => ignore_not_found(
-                open_parent(mountpoint).and_then(|(parent, _)| parent.remove_file(FILE_NAME)),
-            )
-            .map(drop),
+            Self::Absent => {
+                let removed =
+                    open_parent(mountpoint).and_then(|(parent, _)| parent.remove_file(FILE_NAME));
+                ignore_not_found(removed).map(drop)
+            }
             Self::Present { superseded_at_ms } => CopyMarker { superseded_at_ms }.write(mountpoint),
         }
     }
@@ -70,6 +72,7 @@ impl VolumeDirectory {
         if open_parent(mountpoint).and_then(|(parent, _)| parent.open_handle()).is_err() {
             return Ok(None);
         }
+
         let bytes = read_beside(mountpoint, FILE_NAME)?;
         let noted = bytes.map(|bytes| {
             rmp_serde::from_slice::<CopyMarker>(&bytes).unwrap_or_default().superseded_at_ms
@@ -77,6 +80,7 @@ impl VolumeDirectory {
         let marker = noted
             .max(last_sent_attempt(mountpoint)?)
             .map(|superseded_at_ms| CopyMarker { superseded_at_ms });
+
         let volume = EngineVolume { mountpoint: mountpoint.into(), ..EngineVolume::default() };
         Ok(Some(Self { marker, is_empty: volume.is_empty().unwrap_or(false) }))
     }

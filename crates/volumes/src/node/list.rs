@@ -25,17 +25,18 @@ pub(super) fn list_volumes(
     with_sizes: bool,
 ) -> Result<Vec<ListedVolume>> {
     let volumes = engine.list_volumes(filters)?;
+
     let deadline = Instant::now() + TIME_LIMIT;
-    let mut sizes = vec![None; volumes.len()];
+    let mut sizes: Vec<Option<u64>> = vec![None; volumes.len()];
     for limit in ROUNDS {
-        for (volume, size) in volumes
-            .iter()
-            .zip(&mut sizes)
-            .filter(|(volume, size)| with_sizes && volume.is_plain() && size.is_none())
-        {
-            *size = measure_volume(&volume.mountpoint, deadline.min(Instant::now() + limit)).ok();
+        for (volume, size) in volumes.iter().zip(&mut sizes) {
+            if with_sizes && volume.is_plain() && size.is_none() {
+                let own_deadline = deadline.min(Instant::now() + limit);
+                *size = measure_volume(&volume.mountpoint, own_deadline).ok();
+            }
         }
     }
+
     let listed = volumes.into_iter().zip(sizes).map(|(volume, bytes)| ListedVolume {
         is_staging: Staging::destination_of(&volume).is_some(),
         has_options: volume.options.as_ref().is_some_and(|options| !options.is_empty())
@@ -57,6 +58,7 @@ pub fn measure_volume(root: &Path, deadline: Instant) -> Result<u64> {
         if inode.metadata.is_file() {
             bytes = bytes.saturating_add(inode.metadata.len() / inode.metadata.nlink().max(1));
         }
+
         if Instant::now() < deadline {
             Ok(())
         } else {

@@ -67,11 +67,14 @@ impl NodeVolumes {
             Ok(Message::Request(request)) => request,
             other => return report(channel, other.and(Err(VolumeError::unexpected_message()))),
         };
+
         let _lock = match self.lock_for(&request) {
             Ok(lock) => lock,
             Err(error) => return report(channel, Err(error)),
         };
         let outcome = self.run(channel, &request, now);
+
+        // An interrupted pass keeps its files for the next one.
         let obsolete_staging = match (&request, &outcome) {
             (Request::Import { volume, .. }, _) => Some(Staging::name(volume, IMPORT_ATTEMPT)),
             (Request::Receive(pass @ Pass { is_final: true, .. }), Ok(()))
@@ -80,24 +83,25 @@ impl NodeVolumes {
             }
             _ => None,
         };
+
         // The stopped tasks of a move do not wait for the removal.
-        report(channel, outcome)
-            .and(obsolete_staging.map_or(Ok(()), |name| self.engine.remove_volume(&name)))
+        let reported = report(channel, outcome);
+        let removed = obsolete_staging.map_or(Ok(()), |name| self.engine.remove_volume(&name));
+        reported.and(removed)
     }
 
     /// Removes the staging volumes that a crash has left.
     pub fn remove_abandoned_staging(&self, now: SystemTime) -> Result {
         let remove = |volume: &EngineVolume| {
-            let Some(Ok(_lock)) =
-                Staging::destination_of(volume).map(|name| self.lock(name, Duration::ZERO))
-            else {
-                return Ok(());
-            };
-            let age = now
-                .duration_since(open_data(&volume.mountpoint)?.metadata()?.modified()?)
-                .unwrap_or_default();
+            let Some(destination) = Staging::destination_of(volume) else { return Ok(()) };
+            let Ok(_lock) = self.lock(destination, Duration::ZERO) else { return Ok(()) };
+
+            let touched_at = open_data(&volume.mountpoint)?.metadata()?.modified()?;
+            let age = now.duration_since(touched_at).unwrap_or_default();
             if age > STAGING_LIFETIME { self.engine.remove_volume(&volume.name) } else { Ok(()) }
         };
+
+        // One failure must not keep the other volumes from their removal.
         let outcomes: Vec<_> = self.engine.list_volumes("")?.iter().map(remove).collect();
         outcomes.into_iter().collect()
     }
@@ -158,11 +162,12 @@ impl NodeVolumes {
         let locked = self.locked.lock().expect("the lock is not poisoned");
         let waited =
             self.unlocked.wait_timeout_while(locked, time_limit, |locked| locked.contains(volume));
-        match waited.expect("the lock is not poisoned").0.insert(volume.to_owned()) {
-            true => Ok(VolumeLock(self, volume)),
-            false => {
-                Err(VolumeError::Interrupted(format!("another operation uses volume {volume}")))
-            }
+
+        let is_acquired = waited.expect("the lock is not poisoned").0.insert(volume.to_owned());
+        if is_acquired {
+            Ok(VolumeLock(self, volume))
+        } else {
+            Err(VolumeError::Interrupted(format!("another operation uses volume {volume}")))
         }
     }
 }
@@ -184,33 +189,29 @@ fn export(engine: &dyn Engine, channel: &mut dyn Channel, name: &str) -> Result 
     let volume = require_volume(engine, name)?;
     let is_in_use = engine.list_users(name)?.iter().any(|user| user.is_running);
     channel.send(Message::Accepted { is_in_use })?;
+
     // The client was told that the archive is consistent, but a container may start or the volume
     // may be removed.
-    let fingerprint =
-        || (!is_in_use).then(|| Fingerprint::of(&open_data(&volume.mountpoint)?)).transpose();
+    let fingerprint = || -> Result<Option<Fingerprint>> {
+        if is_in_use {
+            return Ok(None);
+        }
+        Fingerprint::of(&open_data(&volume.mountpoint)?).map(Some)
+    };
     let before = fingerprint()?;
+
     write_archive(&open_data(&volume.mountpoint)?, ArchiveStream::new(channel), || {
-        match fingerprint()? == before {
-            true => Ok(()),
-            false => Err(refused(format!("volume {name} changed during the export"))),
+        if fingerprint()? == before {
+            Ok(())
+        } else {
+            Err(refused(format!("volume {name} changed during the export")))
         }
     })
 }
 
 fn import(engine: &dyn Engine, channel: &mut dyn Channel, name: &str, labels: &Labels) -> Result {
-    let require_vacant = || {
-        let Some(volume) = find_plain(engine, name)? else { return Ok(()) };
-        check_users(engine, name, false)?;
-        if !labels.is_empty() && volume.labels() != *labels {
-            return Err(refused(format!("volume {name} exists with other labels")));
-        }
-        if volume.is_empty()? {
-            Ok(())
-        } else {
-            Err(refused(format!("volume {name} is not empty")))
-        }
-    };
-    require_vacant()?;
+    require_vacant(engine, name, labels)?;
+
     let staging = Staging::ensure(engine, name, IMPORT_ATTEMPT)?;
     channel.send(Message::Accepted { is_in_use: false })?;
     read_archive(
@@ -218,10 +219,26 @@ fn import(engine: &dyn Engine, channel: &mut dyn Channel, name: &str, labels: &L
         Some(&TreeBuilder::create(&staging.root, TREE_NAME)?),
     )?;
     staging.sync()?;
-    require_vacant()?;
+
+    require_vacant(engine, name, labels)?;
     channel.send(Message::Staged)?;
     let Message::Install = channel.receive()? else {
         return Err(VolumeError::unexpected_message());
     };
-    staging.install(engine, name, labels, |_| require_vacant())
+
+    staging.install(engine, name, labels, |_| require_vacant(engine, name, labels))
+}
+
+fn require_vacant(engine: &dyn Engine, name: &str, labels: &Labels) -> Result {
+    let Some(volume) = find_plain(engine, name)? else { return Ok(()) };
+
+    check_users(engine, name, false)?;
+    if !labels.is_empty() && volume.labels() != *labels {
+        return Err(refused(format!("volume {name} exists with other labels")));
+    }
+    if !volume.is_empty()? {
+        return Err(refused(format!("volume {name} is not empty")));
+    }
+
+    Ok(())
 }

@@ -23,20 +23,26 @@ pub(super) fn send(
 ) -> Result {
     let volume = require_volume(engine, &pass.volume)?;
     check_users(engine, &pass.volume, !pass.is_final)?;
-    let require_unchanged = |receipt: &Receipt| match receipt.matches(&volume)? {
-        true => Ok(()),
-        false => Err(refused(format!(
+
+    let require_unchanged = |receipt: &Receipt| -> Result {
+        if receipt.matches(&volume)? {
+            return Ok(());
+        }
+        Err(refused(format!(
             "a process changed volume {} after its tasks had stopped",
             pass.volume
-        ))),
+        )))
     };
+
     // The target may already have installed this attempt.
     if let Some(receipt) = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == pass.attempt)
     {
         require_unchanged(&receipt)?;
     }
+
     channel.send_copy(CopyMessage::Begin(volume.labels()))?;
     let fingerprint = send_files(channel, &open_data(&volume.mountpoint)?, pass, now)?;
+
     if pass.is_final {
         let receipt = Receipt {
             attempt: pass.attempt,
@@ -47,6 +53,7 @@ pub(super) fn send(
         };
         require_unchanged(&receipt)?;
         check_users(engine, &pass.volume, false)?;
+
         match receipt.write(&volume) {
             // A full or damaged disk is a reason to move. Without the receipt, no later move
             // replaces this copy.
@@ -58,6 +65,7 @@ pub(super) fn send(
             written => written?,
         }
     }
+
     channel.send_copy(CopyMessage::End)
 }
 
@@ -65,6 +73,7 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
     let CopyMessage::Begin(labels) = channel.receive_copy()? else {
         return Err(VolumeError::unexpected_message());
     };
+
     let kept_copy = match check_destination(engine, pass, &labels)? {
         Destination::Installed(volume) if pass.sets_aside => {
             return exchange::remove_needless(engine, &volume, pass.attempt);
@@ -73,14 +82,20 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
         Destination::Outdated(volume) => Some(open_data(&volume.mountpoint)?),
         Destination::Vacant | Destination::Used(_) => None,
     };
+
     let staging = Staging::ensure(engine, &pass.volume, pass.attempt)?;
-    let tree = pass.is_final.then(|| TreeBuilder::create(&staging.root, TREE_NAME)).transpose()?;
+    let tree =
+        if pass.is_final { Some(TreeBuilder::create(&staging.root, TREE_NAME)?) } else { None };
     let received = receive_files(channel, &staging.root, kept_copy, tree.as_ref());
+
     // An interrupted pass syncs too, because the next one would not learn of its write errors.
-    staging.touch().and_then(|()| staging.sync()).and(received)?;
+    staging.touch()?;
+    staging.sync()?;
+    received?;
     if !pass.is_final {
         return Ok(());
     }
+
     let received_from = Some(pass.source_node.clone());
     let receipt = Receipt {
         attempt: pass.attempt,
@@ -89,33 +104,38 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
         sets_aside: false,
         former_marker: None,
     };
+
+    // The destination may have changed during the pass.
     match check_destination(engine, pass, &labels)? {
         Destination::Outdated(volume) => staging.take_files_of(&volume)?,
         Destination::Used(volume) => {
-            return exchange::install(
-                engine,
-                &staging,
-                &volume,
-                &Receipt { sets_aside: true, ..receipt },
-            );
+            let receipt = Receipt { sets_aside: true, ..receipt };
+            return exchange::install(engine, &staging, &volume, &receipt);
         }
         Destination::Vacant | Destination::Installed(_) => {}
     }
+
     staging.install(engine, &pass.volume, &labels, |volume| Ok(receipt.write(volume)?))
 }
 
 pub(super) fn abort(engine: &dyn Engine, name: &str, attempt: u64) -> Result {
     engine.remove_volume(&Staging::name(name, attempt))?;
-    if let Some(volume) = engine.inspect_volume(name)?.filter(EngineVolume::is_plain)
-        && let Some(receipt) = Receipt::read(&volume)?
-            .filter(|receipt| receipt.attempt == attempt && receipt.received_from.is_some())
-    {
-        if receipt.sets_aside {
-            exchange::undo(engine, &volume, &receipt)?;
-        } else if volume.is_empty()? || receipt.matches(&volume)? {
-            remove_unused(engine, name)?;
-        }
+
+    // Only a copy that this attempt has installed here is undone.
+    let Some(volume) = engine.inspect_volume(name)?.filter(EngineVolume::is_plain) else {
+        return Ok(());
+    };
+    let Some(receipt) = Receipt::read(&volume)? else { return Ok(()) };
+    if receipt.attempt != attempt || receipt.received_from.is_none() {
+        return Ok(());
     }
+
+    if receipt.sets_aside {
+        exchange::undo(engine, &volume, &receipt)?;
+    } else if volume.is_empty()? || receipt.matches(&volume)? {
+        remove_unused(engine, name)?;
+    }
+
     Ok(())
 }
 
@@ -134,6 +154,7 @@ fn check_destination(engine: &dyn Engine, pass: &Pass, labels: &Labels) -> Resul
     let name = &pass.volume;
     let Some(volume) = find_plain(engine, name)? else { return Ok(Destination::Vacant) };
     check_users(engine, name, pass.sets_aside && !pass.is_final)?;
+
     if pass.sets_aside {
         return match Receipt::read(&volume)? {
             Some(receipt) if receipt.attempt > pass.attempt => {
@@ -145,21 +166,26 @@ fn check_destination(engine: &dyn Engine, pass: &Pass, labels: &Labels) -> Resul
             _ => Ok(Destination::Used(volume)),
         };
     }
+
     let occupied = |reason| {
         Err(refused(format!(
-            "{reason}; export it if you need it, and remove it with \"swarm volume rm --node NODE {name}\""
+            "{reason}; export it if you need it, \
+             and remove it with \"swarm volume rm --node NODE {name}\""
         )))
     };
+
     // The engine cannot change labels, and they decide which stack may mount the volume.
     if volume.labels() != *labels {
         return occupied(format!("another volume {name} exists, with other labels"));
     }
+
     let is_related = |receipt: &Receipt| {
-        receipt.attempt <= pass.attempt
-            && receipt
-                .received_from
-                .as_ref()
-                .map_or(pass.replaces_kept_copy, |node| *node == pass.source_node)
+        let has_same_data = match &receipt.received_from {
+            Some(node) => *node == pass.source_node,
+            // This node was the source of its last move.
+            None => pass.replaces_kept_copy,
+        };
+        has_same_data && receipt.attempt <= pass.attempt
     };
     match Receipt::read(&volume)?.filter(is_related) {
         Some(receipt) if receipt.matches(&volume)? => {

@@ -105,13 +105,15 @@ fn check_volume(volume: &EngineVolume, scope: &MountScope) -> Result {
     }
     if had_driver_options(&volume.labels()) {
         return Err(refused(format!(
-            "volume {name} has the files of one with driver options, so this needs an admin of the cluster"
+            "volume {name} has the files of one with driver options, \
+             so this needs an admin of the cluster"
         )));
     }
 
     match missing_owner(&volume.labels(), scope) {
         Some(stack) => Err(refused(format!(
-            "volume {name} does not belong to stack {stack}; an admin grants it with `swarm stack grant {stack} --volume {name}`"
+            "volume {name} does not belong to stack {stack}; \
+             an admin grants it with `swarm stack grant {stack} --volume {name}`"
         ))),
         None => Ok(()),
     }
@@ -152,7 +154,10 @@ pub(super) fn find_forbidden_pause(
     if running.all(|writer| tasks.iter().any(|task| is_of_task(writer, task.as_str()))) {
         return None;
     }
-    Some("a container outside the stack writes the data, and only a backup that an admin of the cluster has set up may pause it".to_owned())
+
+    let reason = "a container outside the stack writes the data, \
+        and only a backup that an admin of the cluster has set up may pause it";
+    Some(reason.to_owned())
 }
 
 /// The name ends with the id of the task. The labels do not count, because an image can bring any.

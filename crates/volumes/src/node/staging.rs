@@ -30,12 +30,11 @@ pub fn import_staging_name(volume: &str) -> String {
 /// `mountpoint`. The volume is empty until then.
 pub fn unfinished_import(volume: &str, mountpoint: &Path) -> Result<Option<String>> {
     let name = import_staging_name(volume);
-    let Some((directory, data)) = mountpoint.parent().zip(mountpoint.file_name()) else {
-        return Ok(None);
-    };
+    let Some(directory) = mountpoint.parent() else { return Ok(None) };
+    let Some(data) = mountpoint.file_name() else { return Ok(None) };
 
-    let Some(staging) = ignore_not_found(open_data(&directory.with_file_name(&name).join(data)))?
-    else {
+    let staging_path = directory.with_file_name(&name).join(data);
+    let Some(staging) = ignore_not_found(open_data(&staging_path))? else {
         return Ok(None);
     };
     Ok(if staging.find(TREE_NAME)?.is_some() { Some(name) } else { None })
@@ -57,8 +56,8 @@ impl Staging {
     /// Returns `None` for an ordinary volume.
     pub(super) fn destination_of(volume: &EngineVolume) -> Option<&str> {
         let destination = volume.labels.as_ref()?.get(LABEL_DESTINATION)?;
-        (volume.name == Self::name(destination, volume.name.rsplit('.').next()?.parse().ok()?))
-            .then_some(destination)
+        let attempt: u64 = volume.name.rsplit('.').next()?.parse().ok()?;
+        (volume.name == Self::name(destination, attempt)).then_some(destination)
     }
 
     pub(super) fn ensure(engine: &dyn Engine, volume: &str, attempt: u64) -> Result<Self> {

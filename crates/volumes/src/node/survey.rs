@@ -22,12 +22,9 @@ pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Re
         unused_volumes: list_unused_volumes(engine, request)?,
         ..NodeSurvey::default()
     };
-    for source in request
-        .sources
-        .iter()
-        .chain(survey.mounts.iter().map(|mount| &mount.source))
-        .chain(survey.unused_volumes.keys())
-    {
+
+    let mounted = survey.mounts.iter().map(|mount| &mount.source);
+    for source in request.sources.iter().chain(mounted).chain(survey.unused_volumes.keys()) {
         let content = if is_bind_path(source) {
             observe_path(Path::new(source), request.follows_links)?
         } else {
@@ -35,6 +32,7 @@ pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Re
         };
         survey.sources.extend(content.map(|content| (source.clone(), content)));
     }
+
     Ok(survey)
 }
 
@@ -47,6 +45,7 @@ fn list_unused_volumes(
     const KEY_LABEL: &str = "com.docker.compose.volume";
     let volumes =
         engine.list_volumes(&format!(r#"{{"dangling":["true"],"label":["{KEY_LABEL}"]}}"#))?;
+
     let keyed = volumes
         .into_iter()
         .filter_map(|volume| Some((volume.name, volume.labels?.remove(KEY_LABEL)?)));
@@ -59,12 +58,14 @@ fn observe_volume(engine: &dyn Engine, name: &str) -> Result<Option<SourceConten
     if check_name(name).is_err() {
         return Ok(None);
     }
+
     Ok(match engine.inspect_volume(name)? {
         // The agent may not see the engine's files.
         Some(volume) if volume.is_plain() => {
             observe_path(&volume.mountpoint, true)?.or(Some(SourceContent::Filled))
         }
-        volume => volume.map(|_| SourceContent::Remote),
+        Some(_) => Some(SourceContent::Remote),
+        None => None,
     })
 }
 

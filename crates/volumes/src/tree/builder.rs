@@ -182,11 +182,9 @@ pub fn require_space(file: &impl AsFd) -> Result {
     let disk = rustix::fs::fstatvfs(file)?;
     let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVED_BYTES
         && disk.f_bavail < disk.f_blocks / 20;
-    if is_full || disk.f_favail < disk.f_files / 100 {
-        Err(refused("the disk is nearly full"))
-    } else {
-        Ok(())
-    }
+    let lacks_inodes = disk.f_favail < disk.f_files / 100;
+
+    if is_full || lacks_inodes { Err(refused("the disk is nearly full")) } else { Ok(()) }
 }
 
 /// Returns how much a copy may write before [`require_space`] fails.

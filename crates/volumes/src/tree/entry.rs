@@ -56,6 +56,7 @@ impl Entry {
             FileType::BlockDevice => Kind::BlockDevice(metadata.rdev()),
             FileType::Unknown => return Err(refused("the type of the file is unknown")),
         };
+
         let [accessed, modified] = times_of(metadata);
         let xattrs = read_xattrs(inode)?;
         let attributes = Attributes {

@@ -18,6 +18,8 @@ pub(crate) fn next_extent(file: &File, rest: Range<u64>) -> io::Result<Range<u64
         Err(Errno::NXIO) => Ok(rest.end),
         found => found,
     };
+
     let start = seek(SeekFrom::Data(rest.start))?.min(rest.end);
-    Ok(start..seek(SeekFrom::Hole(start))?.max(start + 1).min(rest.end))
+    let end = seek(SeekFrom::Hole(start))?.max(start + 1).min(rest.end);
+    Ok(start..end)
 }

@@ -68,9 +68,12 @@ impl Fingerprint {
 
     pub(crate) fn add(&mut self, path: &[u8], Inode { metadata, .. }: &Inode) {
         // The installation renames the root, which changes its time.
-        let version =
-            (!path.is_empty()).then(|| (metadata.len(), metadata.ctime(), metadata.ctime_nsec()));
-        let (bytes, seconds, nanos) = version.unwrap_or_default();
+        let (bytes, seconds, nanos) = if path.is_empty() {
+            (0, 0, 0)
+        } else {
+            (metadata.len(), metadata.ctime(), metadata.ctime_nsec())
+        };
+
         let numbers = format!("{} {bytes} {seconds} {nanos} ", metadata.ino());
         self.0 = self.0.wrapping_add(short_digest(&[numbers.as_bytes(), path].concat()));
     }

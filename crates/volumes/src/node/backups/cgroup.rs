@@ -34,21 +34,24 @@ impl CgroupFreezer {
                 directory.display()
             )));
         }
+
         Ok(Self { container: container.to_owned(), directory, is_v2 })
     }
 
     /// Does not wait for the processes. Succeeds for a container that has ended.
     pub(super) fn set_frozen(&self, is_frozen: bool) -> Result {
-        let (file, values) = if self.is_v2 {
-            ("cgroup.freeze", ["0", "1"])
-        } else {
-            ("freezer.state", ["THAWED", "FROZEN"])
+        let (file, value) = match (self.is_v2, is_frozen) {
+            (true, true) => ("cgroup.freeze", "1"),
+            (true, false) => ("cgroup.freeze", "0"),
+            (false, true) => ("freezer.state", "FROZEN"),
+            (false, false) => ("freezer.state", "THAWED"),
         };
+
         let path = self.directory.join(file);
         let written = File::options()
             .write(true)
             .open(&path)
-            .and_then(|mut file| file.write_all(values[usize::from(is_frozen)].as_bytes()));
+            .and_then(|mut file| file.write_all(value.as_bytes()));
         unless_removed(&path, written).map(drop)
     }
 
@@ -62,6 +65,7 @@ impl CgroupFreezer {
             if !self.is_v2 && polls >= POLLS_BEFORE_THAW && polls.is_power_of_two() {
                 self.set_frozen(false)?;
             }
+
             check()?;
             thread::sleep(POLL_INTERVAL);
             self.set_frozen(true)?;
@@ -74,8 +78,9 @@ impl CgroupFreezer {
         let (file, frozen) =
             if self.is_v2 { ("cgroup.events", "frozen 1") } else { ("freezer.state", "FROZEN") };
         let path = self.directory.join(file);
-        Ok(unless_removed(&path, fs::read_to_string(&path))?
-            .map(|text| text.lines().any(|line| line == frozen)))
+
+        let text = unless_removed(&path, fs::read_to_string(&path))?;
+        Ok(text.map(|text| text.lines().any(|line| line == frozen)))
     }
 }
 

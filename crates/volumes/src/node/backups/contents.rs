@@ -28,6 +28,7 @@ impl SnapshotContents {
             Self::Archive { uid, gid, mode } => format!("archive {uid} {gid} {mode}"),
             Self::Dump { source } => format!("dump {source}"),
         };
+
         labels.insert(LABEL.to_owned(), text);
         labels
     }
@@ -35,7 +36,9 @@ impl SnapshotContents {
     pub(super) fn take_from(labels: &mut Labels) -> Result<Self> {
         let text = labels.remove(LABEL).unwrap_or_default();
         let (kind, rest) = text.split_once(' ').unwrap_or((&text, ""));
-        match (kind, &Vec::from_iter(rest.split(' ').map_while(|number| number.parse().ok()))[..]) {
+        let numbers: Vec<u64> = rest.split(' ').map_while(|number| number.parse().ok()).collect();
+
+        match (kind, &numbers[..]) {
             ("directory", &[disk_bytes]) => Ok(Self::Directory { disk_bytes }),
             ("file", &[disk_bytes]) => Ok(Self::File { disk_bytes }),
             ("archive", &[uid, gid, mode]) => {

@@ -35,7 +35,8 @@ pub(crate) fn download(
     let contents = SnapshotContents::take_from(&mut snapshot.labels)?;
     if matches!(&contents, SnapshotContents::Dump { source } if source == destination) {
         return Err(refused(format!(
-            "the backup is a dump, on which no task can start; run \"swarm volume restore --as NAME {destination}\", and load its file \"dump\""
+            "the backup is a dump, on which no task can start; \
+             run \"swarm volume restore --as NAME {destination}\", and load its file \"dump\""
         )));
     }
 
@@ -64,6 +65,7 @@ pub(crate) fn download(
         let root = descriptor_path(staging).join(TREE_NAME);
         run_transfer(stream, Transfer::RestoreTree { root }, wait_for_snapshot)?;
     }
+
     Ok(RestoredTree {
         labels: snapshot.labels,
         is_file: matches!(contents, SnapshotContents::File { .. }),
@@ -77,6 +79,7 @@ fn unpack_archive(process: BackupProcess, tree: &TreeBuilder) -> Result {
         let unpacking = scope.spawn(move || read_archive(&mut archive, Some(tree)));
         let restored = process.wait(&mut output, &mut |_| {}).map(drop);
         drop(output);
+
         let unpacked = unpacking.join().expect("an archive causes no panic");
         let is_pipe_broken = restored == Err(VolumeError::from(rustix::io::Errno::PIPE));
         if is_pipe_broken { unpacked.and(restored) } else { restored.and(unpacked) }

@@ -32,26 +32,27 @@ pub(crate) fn save_dump(
 ) -> Result {
     let location = DataPath::require(engine, &request.name)?;
     let mut output = engine.run_in_task(&request.task, &request.command)?;
+
     let head = read_head(&mut output, stream)?;
     let contents = classify_dump(&head, &location, &request.name)?;
     let is_archive = matches!(contents, SnapshotContents::Archive { .. });
     let name = if is_archive { "dump.tar" } else { "dump" }.to_owned();
-    run_transfer(
-        stream,
-        Transfer::SaveStream { name, labels: contents.add_to(location.labels) },
-        |mut process| {
-            let mut saved = BufReader::with_capacity(
-                CHUNK_BYTES,
-                CopyingReader { input: head.chain(output), process: &mut process },
-            );
-            match is_archive {
-                // An archive that no restore would accept is no backup.
-                true => read_archive(&mut saved, None)?,
-                false => _ = io::copy(&mut saved, &mut io::sink())?,
-            }
-            wait_for_snapshot(process).map(drop)
-        },
-    )
+    let transfer = Transfer::SaveStream { name, labels: contents.add_to(location.labels) };
+
+    run_transfer(stream, transfer, |mut process| {
+        let mut saved = BufReader::with_capacity(
+            CHUNK_BYTES,
+            CopyingReader { input: head.chain(output), process: &mut process },
+        );
+        if is_archive {
+            // An archive that no restore would accept is no backup.
+            read_archive(&mut saved, None)?;
+        } else {
+            io::copy(&mut saved, &mut io::sink())?;
+        }
+
+        wait_for_snapshot(process).map(drop)
+    })
 }
 
 /// The heartbeats fail once the leader has ended the step. So a silent or trickling command does
@@ -89,6 +90,7 @@ pub(super) fn classify_dump(
     if head.is_empty() {
         return Err(refused("the dump command printed nothing"));
     }
+
     let tree = location.tree();
     let root = tree.open_directory()?;
     let mut archive = tar::Archive::new(head);
@@ -98,15 +100,14 @@ pub(super) fn classify_dump(
             .raw(true)
             .map_while(io::Result::ok)
             .any(|entry| has_regular_file(&root, &entry.path_bytes()));
+
     let metadata = root.metadata()?;
-    Ok(match is_archive {
-        true => SnapshotContents::Archive {
-            uid: metadata.uid(),
-            gid: metadata.gid(),
-            mode: metadata.mode() & 0o7777,
-        },
-        false => SnapshotContents::Dump { source: name.to_owned() },
-    })
+    if is_archive {
+        let mode = metadata.mode() & 0o7777;
+        Ok(SnapshotContents::Archive { uid: metadata.uid(), gid: metadata.gid(), mode })
+    } else {
+        Ok(SnapshotContents::Dump { source: name.to_owned() })
+    }
 }
 
 fn has_regular_file(root: &Directory, path: &[u8]) -> bool {

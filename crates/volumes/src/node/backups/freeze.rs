@@ -53,6 +53,7 @@ impl Freeze<'_> {
         let mut copies = copies.collect::<Result<Vec<_>>>()?;
         thread::scope(|scope| scope.spawn(|| self.copy_while_running(&mut copies)).join())
             .expect("a pass does not panic")?;
+
         let mut outcome = Ok(());
         for _ in 0..FREEZES_MAX {
             outcome = self.copy_while_frozen(&mut copies);
@@ -68,6 +69,7 @@ impl Freeze<'_> {
     fn copy_while_running(&self, copies: &mut [FrozenFiles]) -> Result {
         lower_thread_priority()?;
         check_space(copies, self.check)?;
+
         let started_at = Instant::now();
         run_passes(copies, self.check)?;
         if started_at.elapsed() > SHORT_PASS { run_passes(copies, self.check) } else { Ok(()) }
@@ -86,29 +88,34 @@ impl Freeze<'_> {
         let journal = FreezeJournal::new(self.state_dir)
             .lock(writers.iter().map(|writer| writer.id.clone()).collect())?;
         (self.check)()?;
+
         let running = writers.iter().filter(|writer| writer.state == ContainerState::Running);
         let freezers = running
             .map(|writer| CgroupFreezer::new(&writer.id, self.engine.find_cgroup(&writer.id)?));
         let freezers = freezers.collect::<Result<Vec<_>>>()?;
         if freezers.is_empty() {
             drop(journal);
-            return run_passes(copies, self.check)
-                .and_then(|()| self.require_no_other_writer(&writers));
+            run_passes(copies, self.check)?;
+            return self.require_no_other_writer(&writers);
         }
+
         let limit = self.order.limit;
         let deadline = Instant::now() + limit;
         let time_left = || deadline.saturating_duration_since(Instant::now());
         let overrun = || {
             refused(format!(
-                "the copy needs a pause of more than {limit:?}; raise swarm.backup.max-freeze, or name a dump command"
+                "the copy needs a pause of more than {limit:?}; \
+                 raise swarm.backup.max-freeze, or name a dump command"
             ))
         };
         let check = || if time_left().is_zero() { Err(overrun()) } else { (self.check)() };
+
         let (outcome_tx, outcome_rx) = mpsc::sync_channel(1);
         thread::scope(|scope| {
             journal.while_frozen(&freezers, &check, || {
                 scope.spawn(move || outcome_tx.send(run_passes(copies, &check)));
                 outcome_rx.recv_timeout(time_left()).map_err(|_| overrun())??;
+
                 freezers.iter().try_for_each(|freezer| match freezer.is_frozen()? {
                     Some(true) => Ok(()),
                     Some(false) | None => Err(VolumeError::Interrupted(
@@ -117,16 +124,19 @@ impl Freeze<'_> {
                 })
             })
         })?;
+
         self.require_no_other_writer(&writers)
     }
 
     /// The writers that ran before were frozen. Each other one must have kept its state.
     fn require_no_other_writer(&self, before: &[ContainerMounts]) -> Result {
         let was_idle = |writer: &ContainerMounts| {
-            before.iter().any(|it| {
-                it.id == writer.id && [ContainerState::Running, writer.state].contains(&it.state)
+            before.iter().any(|earlier| {
+                let was_frozen = earlier.state == ContainerState::Running;
+                earlier.id == writer.id && (was_frozen || earlier.state == writer.state)
             })
         };
+
         match self.list_writers()?.iter().find(|writer| !was_idle(writer)) {
             Some(writer) => Err(VolumeError::Interrupted(format!(
                 "container {} started during the copy",

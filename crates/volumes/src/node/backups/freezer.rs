@@ -49,18 +49,17 @@ impl FreezerProcess {
     pub(super) fn start(engine: &dyn Engine) -> Result<Self> {
         let (socket, child_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(HEARTBEAT_TIMEOUT))?;
+
         let child = engine
             .freezer_command()
             .stdin(OwnedFd::from(child_socket))
             .stdout(Stdio::null())
             .process_group(0)
-            .spawn();
-        Ok(Self {
-            child: child.map_err(|error| {
+            .spawn()
+            .map_err(|error| {
                 refused(format!("could not start the process for the copy: {error}"))
-            })?,
-            socket,
-        })
+            })?;
+        Ok(Self { child, socket })
     }
 
     pub(super) fn copy_all(
@@ -69,6 +68,7 @@ impl FreezerProcess {
         manager: &mut dyn Channel,
     ) -> Result<Vec<FrozenCopy>> {
         write_frame(&self.socket, order)?;
+
         while let Ok(event) = read_frame(&self.socket) {
             match event {
                 FreezerEvent::Heartbeat { has_progressed: true } => {
@@ -78,6 +78,7 @@ impl FreezerProcess {
                 FreezerEvent::Outcome(outcome) => return outcome,
             }
         }
+
         self.child.kill()?;
         Err(VolumeError::Interrupted(format!(
             "the process for the copy ended without a result ({})",
@@ -99,31 +100,33 @@ impl Drop for FreezerProcess {
 pub fn run_freezer(engine: &dyn Engine, state_dir: &Path) -> Result {
     let mut socket = &UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let order = read_frame(socket)?;
+
     let has_progressed = &AtomicBool::new(false);
     let copies = thread::scope(|scope| {
         let (_running_tx, running_rx) = mpsc::sync_channel::<()>(0);
         let heartbeats = scope.spawn(move || -> io::Result<()> {
             while running_rx.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                write_frame(
-                    socket,
-                    &FreezerEvent::Heartbeat {
-                        has_progressed: has_progressed.swap(false, Relaxed),
-                    },
-                )?;
+                let has_progressed = has_progressed.swap(false, Relaxed);
+                write_frame(socket, &FreezerEvent::Heartbeat { has_progressed })?;
             }
             Ok(())
         });
+
+        // The heartbeats fail once the agent has closed the socket.
         let check = || {
             has_progressed.store(true, Relaxed);
             if heartbeats.is_finished() { Err(refused("the backup was cancelled")) } else { Ok(()) }
         };
         Freeze { engine, state_dir, order: &order, check: &check }.copy_all()
     });
+
     let outcome = copies
         .as_ref()
         .map(|copies| copies.iter().map(FrozenFiles::copy).collect())
         .map_err(Clone::clone);
     write_frame(socket, &FreezerEvent::Outcome(outcome))
         .map_err(|_| refused("the backup was cancelled"))?;
+
+    // The copies exist only while this process holds them.
     Ok(io::copy(&mut socket, &mut io::sink()).map(drop)?)
 }

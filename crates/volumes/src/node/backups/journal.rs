@@ -91,9 +91,11 @@ impl FreezeJournal {
         for record in
             records.iter_mut().filter(|record| record.ended_at.is_none() && is_locked(record))
         {
+            // One failure must not leave the other containers frozen.
             let outcomes =
                 Vec::from_iter(record.freezers.iter().map(|freezer| freezer.set_frozen(false)));
             outcomes.into_iter().collect::<Result>()?;
+
             record.ended_at = Some(SystemTime::now());
             has_changed = true;
         }
@@ -106,6 +108,7 @@ impl FreezeJournal {
 
         let surplus = records.len().saturating_sub(RECORDS_MAX - 1);
         records.extract_if(..surplus, |record| record.ended_at.is_some()).for_each(drop);
+
         records.push(FreezeRecord {
             freezers: freezers.to_vec(),
             began_at: SystemTime::now(),

@@ -25,6 +25,7 @@ pub(super) fn run_transfer<T>(
     let process = BackupProcess::start(&program_path()?, &Job::Node(transfer), Some(child_peer))?;
     let cancel_guard = process.cancel_guard()?;
     stream.send(Message::Transfer)?;
+
     thread::scope(|scope| {
         let sender = scope.spawn(|| {
             send_parts(&peer, &mut Duplex { input: &mut io::empty(), output: &mut *stream.output })
@@ -34,12 +35,11 @@ pub(super) fn run_transfer<T>(
             receive_parts(&peer, &mut Duplex { input: &mut *stream.input, output: &mut io::sink() })
                 .map(|()| cancel_guard)
         });
+
         let outcome = drive(process);
-        sender
-            .join()
-            .expect("the relay does not panic")
-            .and(receiver.join().expect("the relay does not panic"))
-            .and(outcome)
+        let sent = sender.join().expect("the relay does not panic");
+        let received = receiver.join().expect("the relay does not panic");
+        sent.and(received).and(outcome)
     })
 }
 

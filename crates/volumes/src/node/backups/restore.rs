@@ -46,15 +46,19 @@ pub(crate) fn restore(
     {
         return PathRestore::new(engine, location, *attempt).run(request, download);
     }
+
+    // A repeated request may find its files installed.
     if let Some(volume) = find_installed(engine, request)? {
         return finish(engine, &volume, *attempt);
     }
+
     check_destination(engine, request)?;
     let staging = Staging::ensure(engine, name, *attempt)?;
     let staged = ensure_staged(&staging, download)?;
     if !request.is_final {
         return Ok(());
     }
+
     let received_from = Some(ORIGIN.to_owned());
     let receipt = Receipt {
         attempt: *attempt,
@@ -63,31 +67,34 @@ pub(crate) fn restore(
         sets_aside: false,
         former_marker: None,
     };
+
+    // The destination may have changed during the download. A missing volume needs no exchange.
     let Some(volume) = check_destination(engine, request)? else {
         staging.install(engine, name, &staged.labels, |volume| Ok(receipt.write(volume)?))?;
         return engine.remove_volume(&Staging::name(name, *attempt));
     };
+
     let interrupted = Receipt::read(&volume)?
         .filter(|receipt| receipt.attempt == *attempt)
         .and_then(|receipt| receipt.former_marker);
-    let former_marker = Some(interrupted.unwrap_or(FormerMarker::read(&volume.mountpoint)?));
+    let former_marker = interrupted.unwrap_or(FormerMarker::read(&volume.mountpoint)?);
     // The new receipt replaces that of a move, which may be the only marker.
-    former_marker.map_or(Ok(()), |marker| marker.write(&volume.mountpoint))?;
-    exchange::install(
-        engine,
-        &staging,
-        &volume,
-        &Receipt { sets_aside: true, former_marker, ..receipt },
-    )?;
+    former_marker.write(&volume.mountpoint)?;
+
+    let receipt = Receipt { sets_aside: true, former_marker: Some(former_marker), ..receipt };
+    exchange::install(engine, &staging, &volume, &receipt)?;
     finish(engine, &volume, *attempt)
 }
 
 /// Undoes a restore or a move.
 pub(crate) fn abort(engine: &dyn Engine, name: &str, attempt: u64) -> Result {
-    match is_host_path(engine, name)? {
-        true => DataPath::find(engine, name)?
-            .map_or(Ok(()), |location| PathRestore::new(engine, location, attempt).abort()),
-        false => moves::abort(engine, name, attempt),
+    if !is_host_path(engine, name)? {
+        return moves::abort(engine, name, attempt);
+    }
+
+    match DataPath::find(engine, name)? {
+        Some(location) => PathRestore::new(engine, location, attempt).abort(),
+        None => Ok(()),
     }
 }
 
@@ -114,12 +121,14 @@ fn check_destination(
     request: &RestoreRequest,
 ) -> Result<Option<EngineVolume>> {
     let Some(volume) = find_plain(engine, &request.volume)? else { return Ok(None) };
+
     if !request.sets_aside && !volume.is_empty()? {
         return Err(refused(format!("volume {} is not empty", volume.name)));
     }
     if request.is_final {
         require_stopped_users(engine, &volume.name)?;
     }
+
     Ok(Some(volume))
 }
 

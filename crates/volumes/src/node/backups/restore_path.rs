@@ -127,9 +127,11 @@ impl<'a> PathRestore<'a> {
                     self.location.path.display()
                 )));
             }
+            // This attempt has already moved its files to the path.
             Some(record) if record.attempt == self.attempt && !staging.has_files()? => {
                 return self.require_installed(&record);
             }
+            // This attempt has already staged its files, and they are unchanged.
             Some(record)
                 if record.attempt == self.attempt
                     && record.version.matches(&staging.0, STAGED_NAME)? =>
@@ -146,6 +148,7 @@ impl<'a> PathRestore<'a> {
         if !request.is_final {
             return Ok(());
         }
+
         self.install(&parent, &staging, request)?;
         self.require_installed(&record)
     }
@@ -278,9 +281,9 @@ impl<'a> PathRestore<'a> {
         let user = containers.iter().find(|container| {
             container.state != ContainerState::Stopped && self.location.is_mounted_by(container)
         });
-        user.map_or(Ok(()), |user| {
-            Err(refused(format!("container {} uses {}", user.name, self.location.path.display())))
-        })
+
+        let Some(user) = user else { return Ok(()) };
+        Err(refused(format!("container {} uses {}", user.name, self.location.path.display())))
     }
 
     fn parent_path(&self) -> &Path {

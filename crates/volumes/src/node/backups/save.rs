@@ -26,12 +26,15 @@ pub(crate) fn back_up(
     let locate_all =
         || names.iter().map(|name| DataPath::require(engine, name)).collect::<Result<Vec<_>>>();
     let order = FreezeOrder { locations: locate_all()?, limit: freeze_limit, pause: pause.clone() };
+
     let mut freezer = FreezerProcess::start(engine)?;
     let copies = freezer.copy_all(&order, stream)?;
+
     // The engine responds after a removal that has begun.
     if locate_all()? != order.locations {
         return Err(VolumeError::Interrupted("a volume was replaced during the copy".to_owned()));
     }
+
     for (location, copy) in order.locations.into_iter().zip(copies) {
         let disk_bytes = copy.disk_bytes;
         let contents = if location.tree().is_file {
@@ -39,11 +42,9 @@ pub(crate) fn back_up(
         } else {
             SnapshotContents::Directory { disk_bytes }
         };
-        run_transfer(
-            stream,
-            Transfer::SaveTree { copy, labels: contents.add_to(location.labels) },
-            wait_for_snapshot,
-        )?;
+        let transfer = Transfer::SaveTree { copy, labels: contents.add_to(location.labels) };
+        run_transfer(stream, transfer, wait_for_snapshot)?;
     }
+
     Ok(())
 }

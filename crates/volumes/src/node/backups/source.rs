@@ -34,6 +34,7 @@ impl DataPath {
     /// Returns `None` for a missing volume. The path of a bind may be missing.
     pub(super) fn find(engine: &dyn Engine, name: &str) -> Result<Option<Self>> {
         engine.require_local()?;
+
         if is_bind_path(name) {
             return Ok(Some(Self {
                 path: resolve_host_path(name)?,
@@ -42,6 +43,7 @@ impl DataPath {
                 labels: Labels::new(),
             }));
         }
+
         check_name(name)?;
         engine.inspect_volume(name)?.map(Self::of_volume).transpose()
     }
@@ -49,6 +51,7 @@ impl DataPath {
     pub(super) fn require(engine: &dyn Engine, name: &str) -> Result<Self> {
         let location = Self::find(engine, name)?
             .ok_or_else(|| refused(format!("volume {name} does not exist")))?;
+
         match ignore_not_found(Inode::resolve(&location.path, LinkPolicy::None))? {
             Some(_) => Ok(location),
             None => Err(refused(format!("{} does not exist", location.path.display()))),
@@ -62,20 +65,22 @@ impl DataPath {
                 volume.name, volume.driver
             )));
         }
+
         let bound = bound_path(&volume);
-        let path = bound.map_or_else(
-            || Ok(real_path(&volume.mountpoint, LinkPolicy::All)?),
-            resolve_host_path,
-        )?;
-        if bound.is_none()
-            && volume.options.as_ref().is_some_and(|options| options.contains_key("device"))
-            && !is_mount_point(&path)?
-        {
+        let path = match bound {
+            Some(bound) => resolve_host_path(bound)?,
+            None => real_path(&volume.mountpoint, LinkPolicy::All)?,
+        };
+
+        let has_device =
+            volume.options.as_ref().is_some_and(|options| options.contains_key("device"));
+        if bound.is_none() && has_device && !is_mount_point(&path)? {
             return Err(refused(format!(
                 "the device of volume {} is mounted only while a container uses it",
                 volume.name
             )));
         }
+
         Ok(Self {
             path,
             is_host_path: bound.is_some(),
@@ -102,15 +107,20 @@ impl DataPath {
         let is_parent =
             |mount: &PathBuf| self.path.starts_with(mount) || self.mount_source.starts_with(mount);
         self.is_mounted_by(container)
-            || self.is_host_path && container.writable.iter().any(is_parent)
+            || (self.is_host_path && container.writable.iter().any(is_parent))
     }
 }
 
 /// Returns the path of the host that the options of a local volume bind.
 pub(super) fn bound_path(volume: &EngineVolume) -> Option<&str> {
-    let options = volume.options.as_ref().filter(|_| volume.driver == "local")?;
+    if volume.driver != "local" {
+        return None;
+    }
+
+    let options = volume.options.as_ref()?;
     let is_bind = options.get("o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
-    options.get("device").map(String::as_str).filter(|device| is_bind && is_bind_path(device))
+    let device = options.get("device")?.as_str();
+    (is_bind && is_bind_path(device)).then_some(device)
 }
 
 pub(super) fn is_mount_point(path: &Path) -> Result<bool> {
@@ -135,5 +145,6 @@ pub(super) fn resolve_host_path(name: &str) -> Result<PathBuf> {
             "{name} has \"..\", which a backup does not follow; use the real path"
         )));
     }
+
     Ok(real_path(path, LinkPolicy::TopLevel)?)
 }
