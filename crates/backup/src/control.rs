@@ -25,6 +25,7 @@ pub fn run(control: UnixStream, peer: UnixStream) -> io::Result<()> {
         InputStream { control: control.try_clone()?, unread: Cursor::default(), has_ended: false };
     let streams =
         Streams { input: Box::new(input), output: Box::new(OutputStream(events_tx.clone())) };
+
     thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         // The daemon reads no event while it writes a stream, so progress must not wait for it.
         let outcome = run_job(job, peer, streams, &|progress| {
@@ -32,6 +33,7 @@ pub fn run(control: UnixStream, peer: UnixStream) -> io::Result<()> {
         });
         events_tx.send(Event::Outcome(outcome)).is_ok()
     })?;
+
     let mut progress = Progress::default();
     let mut reported_at = Instant::now();
     loop {
@@ -46,6 +48,7 @@ pub fn run(control: UnixStream, peer: UnixStream) -> io::Result<()> {
             Err(RecvTimeoutError::Timeout) => {}
             Err(error) => return Err(io::Error::other(error)),
         }
+
         if reported_at.elapsed() >= REPORT_INTERVAL && !would_block(&control) {
             write_frame(&control, &Event::Progress(progress))?;
             reported_at = Instant::now();
@@ -60,6 +63,7 @@ fn would_block(socket: &UnixStream) -> bool {
         events: libc::POLLOUT,
         revents: 0,
     };
+
     // SAFETY: the pointer leads to one initialized request.
     unsafe { libc::poll(&raw mut request, 1, 0) <= 0 }
 }

@@ -57,6 +57,7 @@ pub fn read_pack(input: &[u8]) {
             length: 0,
             uncompressed_length,
         };
+
         let mut builder = PackBuilder::default();
         builder.add_sealed(&blob, &cipher.seal(input));
         drop(visit_packed_nodes(&cipher, &builder.finish(&cipher), &mut |_| Ok(())));
@@ -69,6 +70,7 @@ pub fn read_trees(text: &str) {
     let repository = empty_repository();
     let mut chunks = PackBuilder::default();
     let chunk = chunks.add_plain(&repository.cipher, BlobType::Data, CHUNK);
+
     let mut listings = PackBuilder::default();
     let mut root = Id::default();
     for line in text.split('\n') {
@@ -89,6 +91,7 @@ pub fn read_trees(text: &str) {
     if TreeScan::new(&reader).add_root(root).is_err() {
         return;
     }
+
     let visited = reader.visit_nodes(root, &mut |node| {
         let name = node.name().as_encoded_bytes().to_vec();
         assert!(!name.contains(&b'/') && name != b"..", "a name leaves its directory");

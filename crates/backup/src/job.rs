@@ -18,10 +18,8 @@ pub(crate) fn run_job(
     let mut outcome = Report::default();
     let (location, operation) = match job {
         Job::Node(transfer) => {
-            return Ok(Report {
-                snapshots: vec![run_transfer(transfer, peer, streams)?],
-                ..outcome
-            });
+            let snapshot = run_transfer(transfer, peer, streams)?;
+            return Ok(Report { snapshots: vec![snapshot], ..outcome });
         }
         Job::Manager(location, operation) => (location, operation),
     };
@@ -38,9 +36,10 @@ pub(crate) fn run_job(
             thread::spawn(move || run_transfer(transfer, node_end, streams));
             outcome.snapshots.push(serve_node(&location, &access, server_end, report)?);
         }
-        Operation::List => outcome
-            .snapshots
-            .extend(open()?.list_snapshots()?.into_iter().map(|stored| stored.snapshot)),
+        Operation::List => {
+            let listed = open()?.list_snapshots()?;
+            outcome.snapshots.extend(listed.into_iter().map(|stored| stored.snapshot));
+        }
         Operation::Forget(ids) => {
             outcome.has_retired_data = forget_snapshots(&open()?, &ids, jiff::Timestamp::now())?
         }
@@ -48,5 +47,6 @@ pub(crate) fn run_job(
         Operation::RemoveIfEmpty => open()?.remove_if_empty()?,
         Operation::Verify(part) => verify_repository(&open()?, part, report)?,
     }
+
     Ok(outcome)
 }

@@ -1,6 +1,10 @@
 //! Saves and restores data in restic repositories. An agent or a manager starts this program for
 //! one operation.
 //!
+//! For example, the backup of the volume `db` on node n2 has two processes. The one on n2 reads a
+//! frozen copy, and sends the chunks that the repository lacks. The one on the leader checks them,
+//! stores them in the bucket, and writes the snapshot.
+//!
 //! `node` turns files into packs with `rustic_core`. `server` runs on the leader, and alone reaches
 //! the target.
 //!

@@ -1,4 +1,7 @@
 //! The program `swarm-backup`. It lowers its priority, and serves the one job of its daemon.
+//!
+//! For example, the leader starts it with a socket as its standard input, and sends the job to list
+//! the snapshots of one repository. The process responds on that socket, and exits.
 
 use std::{io, os::fd::AsFd as _, process::ExitCode};
 
@@ -15,17 +18,21 @@ fn main() -> ExitCode {
         .version(env!("CARGO_PKG_VERSION"))
         .about(about)
         .get_matches();
+
     // `rustic_core` writes times in the local zone, so a listing would differ between two hosts.
     // SAFETY: no other thread exists yet.
     unsafe { std::env::set_var("TZ", "UTC0") };
+
     // The other threads would wait forever for one that has panicked.
     std::panic::set_hook(Box::new(|panic| {
         eprintln!("swarm-backup: {panic}");
         std::process::exit(101);
     }));
+
     if let Err(error) = lower_priority() {
         eprintln!("swarm-backup: could not lower the priority: {error}");
     }
+
     match serve_daemon() {
         Ok(()) => return ExitCode::SUCCESS,
         // The daemon has cancelled the job.
@@ -38,10 +45,9 @@ fn main() -> ExitCode {
 }
 
 fn serve_daemon() -> io::Result<()> {
-    swarm_backup::serve_job(
-        io::stdin().as_fd().try_clone_to_owned()?.into(),
-        io::stdout().as_fd().try_clone_to_owned()?.into(),
-    )
+    let control = io::stdin().as_fd().try_clone_to_owned()?;
+    let peer = io::stdout().as_fd().try_clone_to_owned()?;
+    swarm_backup::serve_job(control.into(), peer.into())
 }
 
 /// Later threads inherit the priorities. The kernel also ends this process first when memory runs
@@ -58,5 +64,6 @@ fn lower_priority() -> io::Result<()> {
             && libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IO_PRIORITY) == 0
     };
     let outcome = if is_lowered { Ok(()) } else { Err(io::Error::last_os_error()) };
+
     outcome.and(std::fs::write("/proc/self/oom_score_adj", "1000"))
 }

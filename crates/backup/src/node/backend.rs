@@ -40,6 +40,7 @@ impl ChunkLists {
         if node.name.parse() != Ok(self.lengths.len()) {
             return Err(skipped_file());
         }
+
         self.lengths.push_back(ids.len() as u32);
         self.ids.extend(ids);
         Ok(())
@@ -82,10 +83,12 @@ impl ReadBackend for ServerBackend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        match (kind == FileType::Index)
-            .then(|| self.call(&Request::ReadIndex { part: id.as_u32() }))
-        {
-            Some(Response::Index { chunks, trees }) => {
+        if kind != FileType::Index {
+            return Err(unsupported());
+        }
+
+        match self.call(&Request::ReadIndex { part: id.as_u32() }) {
+            Response::Index { chunks, trees } => {
                 self.catalog.lock().stored_trees.extend(trees);
                 Ok(chunks.into_vec().into())
             }
@@ -111,17 +114,20 @@ impl WriteBackend for ServerBackend {
         has_trees: bool,
         content: BytesList,
     ) -> RusticResult<()> {
-        if kind == FileType::Pack {
-            let pack = content.into_vec().concat();
-            if has_trees {
-                let outcome = visit_packed_nodes(&self.cipher, &pack, &mut |node| {
-                    self.catalog.lock().chunk_lists.add_node(node)
-                });
-                outcome.unwrap_or_else(|error| self.server.abort(error));
-            } else {
-                self.call(&Request::AddPack(pack.into()));
-            }
+        if kind != FileType::Pack {
+            return Ok(());
         }
+
+        let pack = content.into_vec().concat();
+        if has_trees {
+            let outcome = visit_packed_nodes(&self.cipher, &pack, &mut |node| {
+                self.catalog.lock().chunk_lists.add_node(node)
+            });
+            outcome.unwrap_or_else(|error| self.server.abort(error));
+        } else {
+            self.call(&Request::AddPack(pack.into()));
+        }
+
         Ok(())
     }
 

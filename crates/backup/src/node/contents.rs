@@ -56,6 +56,7 @@ pub(super) fn send_contents(
         extra_verify: Some(false),
         ..new_config()
     };
+
     let source = Source { server: server.clone(), files: Mutex::new(Some(files)) };
     let backend = Arc::new(ServerBackend {
         server: server.clone(),
@@ -64,6 +65,7 @@ pub(super) fn send_contents(
         catalog: Mutex::default(),
     });
     let options = BackupOptions::default().parent_opts(ParentOptions::default().force(true));
+
     Repository::new(
         &RepositoryOptions::default().no_cache(true),
         &RepositoryBackends::new(backend.clone(), None),
@@ -80,6 +82,7 @@ pub(super) fn send_contents(
         repository.archive(&options, &source, SnapshotFile::default(), &[PathBuf::new()])
     })
     .map_err(|error| refused(format!("could not pack the files: {}", error.display_log())))?;
+
     Ok(take(&mut backend.catalog.lock()))
 }
 
@@ -100,6 +103,7 @@ impl ReadSource for Source {
         let server = self.server.clone();
         // With a random value in it, no listing has the ID of a chunk.
         let inode = rand::random();
+
         Box::new(self.files.lock().take().into_iter().flatten().enumerate().map(
             move |(number, file)| {
                 let file = file.unwrap_or_else(|error| server.abort(error));
@@ -131,6 +135,7 @@ impl Read for SourceReader {
         let count = count.unwrap_or_else(|error| {
             self.server.abort(refused(format!("could not read {}: {error}", self.file.name)))
         });
+
         self.server.progress.lock().done_bytes += count as u64;
         Ok(count)
     }

@@ -55,6 +55,7 @@ impl<'a> ListingWriter<'a> {
         if !node.is_dir() {
             return self.current.add_node(&node);
         }
+
         self.ancestors.push((node, take(&mut self.current)));
         Ok(())
     }
@@ -63,7 +64,9 @@ impl<'a> ListingWriter<'a> {
     pub(super) fn finish(mut self) -> Result<Id> {
         self.finish_directories(0)?;
         let root = self.finish_listing()?;
-        self.send_pack_above(0).map(|()| root)
+
+        self.send_pack_above(0)?;
+        Ok(root)
     }
 
     fn finish_directories(&mut self, depth: usize) -> Result {
@@ -80,6 +83,7 @@ impl<'a> ListingWriter<'a> {
         let mut listing = take(&mut self.current);
         listing.json.extend(b"]}\n");
         listing.compress()?;
+
         let id = id_of(listing.digest.finish());
         if self.stored_trees.insert(id) {
             let sealed = self.cipher.seal(&take(&mut listing.compressed));
@@ -94,8 +98,8 @@ impl<'a> ListingWriter<'a> {
 
     fn send_pack_above(&mut self, bytes: usize) -> Result {
         if self.pack.bytes() > bytes {
-            self.server
-                .call(&Request::AddPack(take(&mut self.pack).finish(&self.cipher).into()))?;
+            let pack = take(&mut self.pack).finish(&self.cipher);
+            self.server.call(&Request::AddPack(pack.into()))?;
         }
         Ok(())
     }
@@ -125,8 +129,11 @@ impl Default for Listing {
 
 impl Listing {
     fn add_node(&mut self, node: &Node) -> Result {
-        self.json.extend(self.has_nodes.then_some(b','));
+        if self.has_nodes {
+            self.json.push(b',');
+        }
         self.has_nodes = true;
+
         serde_json::to_writer(&mut self.json, node).map_err(refused)?;
         if self.json.len() >= FRAME_BYTES { self.compress() } else { Ok(()) }
     }
@@ -136,9 +143,11 @@ impl Listing {
         self.digest.update(&json);
         self.plain_bytes += json.len();
         self.compressed.extend(zstd::bulk::compress(&json, COMPRESSION_LEVEL)?);
+
         if self.compressed.len() > COMPRESSED_BYTES_MAX || self.plain_bytes > u32::MAX as usize {
             return Err(refused(
-                "one directory has too many files; spread them over subdirectories, or use a dump command",
+                "one directory has too many files; \
+                 spread them over subdirectories, or use a dump command",
             ));
         }
         Ok(())

@@ -75,6 +75,7 @@ impl<'a> ItemReceiver<'a> {
         {
             self.items = items.into_iter();
         }
+
         self.items.next().ok_or_else(VolumeError::unexpected_message)
     }
 
@@ -92,6 +93,7 @@ impl<'a> ItemReceiver<'a> {
                 if data.get(range.clone()).is_none() {
                     return Err(VolumeError::unexpected_message());
                 }
+
                 self.server.progress.lock().done_bytes += range.len() as u64;
                 Ok(Some(Bytes::from(data).slice(range)))
             }
@@ -102,6 +104,7 @@ impl<'a> ItemReceiver<'a> {
 
     fn write_file(&mut self, file: &File, bytes: u64) -> Result {
         file.set_len(bytes)?;
+
         let mut offset = 0;
         while offset < bytes {
             let item = self.next_item()?;
@@ -118,6 +121,7 @@ impl<'a> ItemReceiver<'a> {
             }
             offset += data.len() as u64;
         }
+
         Ok(())
     }
 }

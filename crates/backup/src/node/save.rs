@@ -35,11 +35,10 @@ pub(super) fn save_tree(
 ) -> Result<Snapshot> {
     let mut response = server.call(&Request::BeginBackup)?;
     while matches!(response, Response::Backup { .. }) {
-        response = server.call(&Request::Commit {
-            tree: send_tree(server, response, copy)?,
-            labels: labels.clone(),
-        })?;
+        let tree = send_tree(server, response, copy)?;
+        response = server.call(&Request::Commit { tree, labels: labels.clone() })?;
     }
+
     response.into_snapshot()
 }
 
@@ -73,6 +72,7 @@ fn send_tree(server: &Arc<ServerConnection>, response: Response, copy: &FrozenCo
         let node = node_of(path.file_name().unwrap_or(TREE_ROOT.as_ref()), &frozen.entry);
         let mut node =
             node.map_err(|error| refused(format!("{}: {error}", display_path(&frozen))))?;
+
         if node.is_file() {
             node.meta.size = frozen.bytes;
             let has_data = !layout.list_data(position, frozen.bytes).is_empty();
@@ -87,8 +87,10 @@ fn send_tree(server: &Arc<ServerConnection>, response: Response, copy: &FrozenCo
                 };
             }
         }
+
         writer.add_node(path.iter().count(), node)?;
     }
+
     drop(catalog.chunk_lists);
     writer.finish()
 }
@@ -122,6 +124,7 @@ pub(super) fn save_stream(
     let Response::Backup { cipher, index_parts } = server.call(&Request::BeginBackup)? else {
         return Err(VolumeError::unexpected_message());
     };
+
     let files = std::iter::once(Ok(SourceFile { name: name.to_owned(), bytes: 0, contents }));
     let mut catalog = send_contents(
         server,
@@ -130,6 +133,7 @@ pub(super) fn save_stream(
         (Chunker::Rabin, STREAM_CHUNK_BYTES),
         Box::new(files),
     )?;
+
     let now = Some(jiff::Timestamp::now());
     let metadata = Metadata {
         mode: Some(0o644),
@@ -138,15 +142,14 @@ pub(super) fn save_stream(
         size: server.progress.lock().done_bytes,
         ..Metadata::default()
     };
+
     let mut writer = ListingWriter::new(server, cipher, catalog.stored_trees);
-    writer.add_node(
-        0,
-        Node {
-            content: Some(catalog.chunk_lists.take_next()?),
-            ..Node::new_node(name.as_ref(), NodeType::File, metadata)
-        },
-    )?;
+    let content = Some(catalog.chunk_lists.take_next()?);
+    let node = Node { content, ..Node::new_node(name.as_ref(), NodeType::File, metadata) };
+    writer.add_node(0, node)?;
+
     match server.call(&Request::Commit { tree: writer.finish()?, labels })? {
+        // The server asks for a second pass, but a stream can be read only once.
         Response::Backup { .. } => Err(VolumeError::Interrupted(
             "the repository lost a pack while the backup ran".to_owned(),
         )),

@@ -34,6 +34,7 @@ pub(crate) fn run_transfer(
         let server = server.clone();
         move || server.finish(copy_data(&server, transfer, streams))
     });
+
     // The writes here may fail. The next call of the transfer reports a broken stream, and the
     // server fails without `End`.
     loop {
@@ -41,6 +42,7 @@ pub(crate) fn run_transfer(
             _ = server.send(&Request::End(outcome.clone().map(drop)));
             return outcome;
         }
+
         let progress = *server.progress.lock();
         _ = server.send(&Request::Progress(progress));
     }

@@ -62,6 +62,7 @@ impl Cipher {
             data: Vec::new(),
             salt,
         };
+
         let (encrypt, k, r) = file
             .kdf_key(&password.as_str())
             .map_err(|error| refused(error.display_log()))?
@@ -82,16 +83,15 @@ impl Cipher {
     pub(super) fn unseal(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = sealed.split_first_chunk::<16>()?;
         let (data, tag) = rest.split_last_chunk::<16>()?;
+
         let mut plain = data.to_vec();
         self.aead().decrypt_in_place_detached(nonce.into(), &[], &mut plain, tag.into()).ok()?;
         Some(plain)
     }
 
     pub(crate) fn seal_json(&self, value: &impl Serialize) -> Result<Vec<u8>> {
-        Ok(self.seal(
-            &[vec![COMPRESSED_MARK], zstd::bulk::compress(&to_json(value), COMPRESSION_LEVEL)?]
-                .concat(),
-        ))
+        let compressed = zstd::bulk::compress(&to_json(value), COMPRESSION_LEVEL)?;
+        Ok(self.seal(&[vec![COMPRESSED_MARK], compressed].concat()))
     }
 
     /// Returns `None` for a file that is invalid, or whose JSON exceeds `bytes_max`.

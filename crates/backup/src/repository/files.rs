@@ -62,6 +62,7 @@ impl OpenRepository {
     pub(crate) fn open_or_create(location: &Repository) -> Result<Self> {
         let repository = Self::connect(location)?;
         repository.writable_store()?;
+
         if !repository.has_config(&location.path)? {
             repository.require_target()?;
             repository.create()?;
@@ -108,10 +109,13 @@ impl OpenRepository {
         let exists = repository.has_config(&location.path)?;
         let store = repository.writable_store()?;
         store.create_root()?;
+
+        // Backups need the rights to write, to delete and to list.
         let probe = format!("{}/probe", location.path);
         store.write(&probe, Bytes::from_static(b"\n"))?;
         store.remove(&probe)?;
         repository.list(Folder::Snapshots)?;
+
         if exists { Ok(()) } else { repository.create() }
     }
 
@@ -122,6 +126,7 @@ impl OpenRepository {
                 location.path
             )));
         }
+
         let store: Box<dyn Store> = match location.target.location().map_err(refused)? {
             BackupLocation::Bucket { name, prefix } => {
                 Box::new(Bucket::new(&location.target, name, prefix)?)
@@ -159,6 +164,7 @@ impl OpenRepository {
     /// Two leaders may do this at once, because both derive the same key.
     fn create(&self) -> Result {
         self.add(Folder::Keys, self.cipher.key_file(&self.location.key)?)?;
+
         self.writable_store()?.write(
             &format!("{}/config", self.location.path),
             self.cipher.seal(&to_json(&new_config())).into(),
@@ -223,8 +229,10 @@ impl OpenRepository {
         if folder == Folder::Packs {
             store.require_space()?;
         }
+
         let id = hash(&data);
-        store.write(&self.path_of(folder, id), data.into()).map(|()| id)
+        store.write(&self.path_of(folder, id), data.into())?;
+        Ok(id)
     }
 
     /// Fails if a backup of that size would take the space that is left for the state.

@@ -80,6 +80,7 @@ impl Pack {
         if range.end as u64 > self.bytes {
             return Err(damaged_pack(self.id));
         }
+
         let data =
             repository.read(Folder::Packs, self.id, Some(range.start as u64..range.end as u64))?;
         data.filter(|data| data.len() == range.len()).ok_or_else(|| damaged_pack(self.id))
@@ -105,9 +106,12 @@ impl Index {
     pub(crate) fn load(repository: &OpenRepository) -> Result<Self> {
         let mut index = Self::default();
         let mut packs = BTreeMap::new();
+
         // A cleanup writes its files before it removes the old ones, so another listing has the
         // successors of a vanished file.
         while !index.read_new_files(repository, &mut packs)? {}
+
+        // The headers of the packs supply what a damaged index file has listed.
         let mut sizes = repository.list(Folder::Packs)?;
         for &id in sizes.keys() {
             if index.damaged_file.is_some()
@@ -117,12 +121,15 @@ impl Index {
                 index.add_pack(&mut packs, IndexPack { id, blobs, time: None });
             }
         }
+
         let marks = repository.list(Folder::DamageMarks)?;
         for pack in packs.values_mut() {
             pack.bytes = sizes.remove(&pack.id).unwrap_or(0);
             pack.is_damaged = marks.contains_key(&pack.id)
                 || pack.bytes != pack_bytes(&index.blobs[pack.blobs.clone()]);
         }
+
+        // No index lists the remaining packs.
         index.packs.extend(sizes.into_iter().map(|(id, bytes)| Pack {
             id,
             bytes,
@@ -132,6 +139,7 @@ impl Index {
         }));
         index.packs.extend(packs.into_values());
         index.packs.sort_unstable_by_key(|pack| (pack.blobs.end, pack.blobs.start));
+
         index.choose_copies();
         Ok(index)
     }
@@ -147,6 +155,7 @@ impl Index {
             if !self.files.insert(id) {
                 continue;
             }
+
             let Some(sealed) = repository.read(Folder::Indexes, id, None)? else {
                 is_complete = false;
                 continue;
@@ -158,15 +167,13 @@ impl Index {
                 self.damaged_file = Some(id);
                 continue;
             };
-            for listed in file
-                .packs
-                .into_iter()
-                .map(|pack| IndexPack { time: None, ..pack })
-                .chain(file.packs_to_delete)
-            {
+
+            let active = file.packs.into_iter().map(|pack| IndexPack { time: None, ..pack });
+            for listed in active.chain(file.packs_to_delete) {
                 self.add_pack(packs, listed);
             }
         }
+
         Ok(is_complete)
     }
 
@@ -183,7 +190,13 @@ impl Index {
             retired_at: time,
             is_damaged: false,
         });
-        pack.retired_at = pack.retired_at.zip(time).map(|(first, second)| first.max(second));
+
+        pack.retired_at = match (pack.retired_at, time) {
+            (Some(first), Some(second)) => Some(first.max(second)),
+            // One file that lists the pack as active keeps it active.
+            _ => None,
+        };
+
         if pack.blobs.is_empty() {
             pack.blobs = self.blobs.len()..self.blobs.len() + blobs.len();
             self.blobs.extend(blobs);
@@ -197,6 +210,7 @@ impl Index {
             let pack = self.pack_of(*position as usize);
             (pack.is_damaged, pack.retired_at.is_some(), pack.id)
         };
+
         let mut lookup: Vec<_> = (0..self.blobs.len() as u32).collect();
         lookup.sort_unstable_by(|left, right| {
             self.key_of(*left).cmp(&self.key_of(*right)).then_with(|| rank(left).cmp(&rank(right)))
@@ -262,11 +276,8 @@ impl<'a> IndexWriter<'a> {
 
     pub(crate) fn store_pack(&mut self, pack: Vec<u8>, blobs: Vec<Blob>) -> Result {
         self.written_bytes += pack.len() as u64;
-        self.list_pack(IndexPack {
-            id: self.repository.add(Folder::Packs, pack)?,
-            blobs,
-            time: None,
-        })
+        let id = self.repository.add(Folder::Packs, pack)?;
+        self.list_pack(IndexPack { id, blobs, time: None })
     }
 
     pub(crate) fn list_pack(&mut self, pack: IndexPack) -> Result {
@@ -274,6 +285,7 @@ impl<'a> IndexWriter<'a> {
         let list =
             if pack.time.is_some() { &mut self.file.packs_to_delete } else { &mut self.file.packs };
         list.push(pack);
+
         if self.blobs >= INDEX_BLOBS_MAX { self.flush() } else { Ok(()) }
     }
 

@@ -33,6 +33,7 @@ pub(crate) fn node_of(name: &OsStr, entry: &Entry) -> Result<Node> {
         Kind::Fifo => (NodeType::Fifo, 1 << 25),
         Kind::Socket => (NodeType::Socket, 1 << 24),
     };
+
     let Attributes { uid, gid, mode, modified: (seconds, nanos), .. } = entry.attributes;
     let special_bits: u32 =
         SPECIAL_BITS.iter().filter(|(linux, _)| mode & linux != 0).map(|(_, go)| go).sum();
@@ -48,6 +49,7 @@ pub(crate) fn node_of(name: &OsStr, entry: &Entry) -> Result<Node> {
         atime: time,
         ..Metadata::default()
     };
+
     for (position, (name, value)) in entry.attributes.xattrs.iter().enumerate() {
         let name = str::from_utf8(name)
             .map_err(|_| refused("the name of an extended attribute is not UTF-8"))?;
@@ -58,6 +60,7 @@ pub(crate) fn node_of(name: &OsStr, entry: &Entry) -> Result<Node> {
         );
         metadata.extended_attributes[position].value = Some(value.to_vec());
     }
+
     Ok(Node::new_node(name, node_type, metadata))
 }
 
@@ -73,11 +76,13 @@ pub(crate) fn entry_of(path: &[u8], node: &Node) -> Entry {
         NodeType::Fifo => Kind::Fifo,
         NodeType::Socket => Kind::Socket,
     };
+
     let mode = node.meta.mode.unwrap_or(0);
     let special_bits: u32 =
         SPECIAL_BITS.iter().filter(|(_, go)| mode & go != 0).map(|(linux, _)| linux).sum();
     let nanos = node.meta.mtime.unwrap_or_default().as_nanosecond();
     let modified = (nanos.div_euclid(1_000_000_000) as i64, nanos.rem_euclid(1_000_000_000) as i64);
+
     let xattrs = node.meta.extended_attributes.iter().cloned();
     let attributes = Attributes {
         uid: node.meta.uid.unwrap_or(0),

@@ -75,8 +75,9 @@ impl Blob {
                 return is_valid.then_some(BlobContents::Compressed(data));
             }
         };
-        (plain.len() as u64 == self.plain_bytes() && hash(&plain) == self.id)
-            .then_some(BlobContents::Plain(plain))
+
+        let is_valid = plain.len() as u64 == self.plain_bytes() && hash(&plain) == self.id;
+        is_valid.then_some(BlobContents::Plain(plain))
     }
 }
 
@@ -84,11 +85,13 @@ fn hash_compressed(compressed: &[u8], mut remaining_bytes: usize) -> Option<Id> 
     let mut plain = decompress(compressed).ok()?;
     let mut context = digest::Context::new(&digest::SHA256);
     let mut buffer = vec![0; 128 << 10];
+
     while let count @ 1.. = plain.read(&mut buffer).ok()? {
         remaining_bytes = remaining_bytes.checked_sub(count)?;
         context.update(&buffer[..count]);
     }
-    (remaining_bytes == 0).then(|| id_of(context.finish()))
+
+    if remaining_bytes == 0 { Some(id_of(context.finish())) } else { None }
 }
 
 pub(super) fn pack_bytes(blobs: &[Blob]) -> u64 {
@@ -102,8 +105,8 @@ pub(crate) fn damaged_pack(pack: Id) -> VolumeError {
 /// Returns the blobs if they fill the pack, have one type, and match their IDs.
 pub(crate) fn check_pack(cipher: &Cipher, pack: &[u8]) -> Option<Vec<Blob>> {
     let (rest, header_bytes) = pack.split_last_chunk()?;
-    let (body, header) =
-        rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*header_bytes) as usize)?);
+    let body_bytes = rest.len().checked_sub(u32::from_le_bytes(*header_bytes) as usize)?;
+    let (body, header) = rest.split_at(body_bytes);
     let header = cipher.unseal(header)?;
     let blobs = read_header(&header)?;
 
@@ -126,6 +129,7 @@ fn read_header(mut header: &[u8]) -> Option<Vec<Blob>> {
         if blobs.len() == PACK_BLOBS_MAX {
             return None;
         }
+
         let blob = read_header_entry(&mut header, offset)?;
         offset = offset.checked_add(blob.length)?;
         blobs.push(blob);
@@ -138,6 +142,7 @@ fn read_header_entry(header: &mut &[u8], offset: u32) -> Option<Blob> {
     let flags = *header.split_off_first().filter(|flags| **flags < 4)?;
     let mut read_number = || Some(u32::from_le_bytes(header.split_off(..4)?.try_into().ok()?));
     let length = read_number()?;
+
     let uncompressed_length =
         if flags & 2 == 0 { None } else { Some(NonZeroU32::new(read_number()?)?) };
     let kind = if flags & 1 == 0 { BlobType::Data } else { BlobType::Tree };
@@ -163,14 +168,15 @@ impl PackBuilder {
 
     pub(crate) fn add_sealed(&mut self, blob: &Blob, sealed: &[u8]) {
         self.body.extend_from_slice(sealed);
-        self.header.push(
-            u8::from(blob.kind == BlobType::Tree)
-                + 2 * u8::from(blob.uncompressed_length.is_some()),
-        );
+
+        let flags = u8::from(blob.kind == BlobType::Tree)
+            + 2 * u8::from(blob.uncompressed_length.is_some());
+        self.header.push(flags);
         self.header.extend((sealed.len() as u32).to_le_bytes());
-        self.header.extend(
-            blob.uncompressed_length.into_iter().flat_map(|bytes| bytes.get().to_le_bytes()),
-        );
+        if let Some(bytes) = blob.uncompressed_length {
+            self.header.extend(bytes.get().to_le_bytes());
+        }
+
         // `Id` reveals its bytes only as text.
         let digits = blob.id.to_hex();
         self.header.extend(

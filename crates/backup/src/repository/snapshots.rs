@@ -28,6 +28,7 @@ impl OpenRepository {
         for id in self.list(Folder::Snapshots)?.into_keys() {
             snapshots.extend(self.read_snapshot(id)?);
         }
+
         snapshots.sort_by_key(|stored| stored.snapshot.time);
         Ok(snapshots)
     }
@@ -39,14 +40,18 @@ impl OpenRepository {
                 .pop()
                 .ok_or_else(|| refused("the target has no backups yet"));
         }
-        id.parse()
-            .map_or(Ok(None), |id| self.read_snapshot(id))?
-            .ok_or_else(|| refused(format!("the target has no snapshot {id}")))
+
+        let stored = match id.parse::<Id>() {
+            Ok(id) => self.read_snapshot(id)?,
+            Err(_) => None,
+        };
+        stored.ok_or_else(|| refused(format!("the target has no snapshot {id}")))
     }
 
     /// A snapshot that restic wrote has no labels, and may have no summary.
     fn read_snapshot(&self, id: Id) -> Result<Option<StoredSnapshot>> {
         let Some(sealed) = self.read(Folder::Snapshots, id, None)? else { return Ok(None) };
+
         // It may be the newest snapshot, so only a person may give it up.
         let Some(file) = self.decode::<SnapshotFile>(id, &sealed, SNAPSHOT_JSON_BYTES_MAX) else {
             let path = self.path_of(Folder::Snapshots, id);
@@ -54,6 +59,7 @@ impl OpenRepository {
                 "{path} has wrong contents; delete that file to continue with the other snapshots"
             )));
         };
+
         let summary = file.summary.unwrap_or_default();
         let snapshot = Snapshot {
             id: id.to_hex().to_string(),
@@ -76,11 +82,13 @@ impl OpenRepository {
         let time = jiff::Timestamp::from_nanosecond(snapshot.time.as_nanos().into())
             .map_err(refused)?
             .to_zoned(TimeZone::UTC);
+
         let mut summary = SnapshotSummary::default();
         summary.backup_start = time.clone();
         summary.total_files_processed = snapshot.files;
         summary.total_bytes_processed = snapshot.bytes;
         summary.data_added_packed = snapshot.added_bytes;
+
         let mut file = SnapshotFile {
             time,
             program_version: concat!("swarm ", env!("CARGO_PKG_VERSION")).to_owned(),
@@ -92,6 +100,7 @@ impl OpenRepository {
             ..SnapshotFile::default()
         };
         file.paths.add(format!("/{}", snapshot.stream.as_deref().unwrap_or(TREE_ROOT)));
+
         let id = self.add(Folder::Snapshots, self.cipher.seal_json(&file)?)?;
         Ok(Snapshot { id: id.to_hex().to_string(), ..snapshot })
     }

@@ -50,11 +50,13 @@ impl<'a> TreeReader<'a> {
         let position = self.index.require(BlobType::Tree, tree)?;
         let blob = &self.index.blobs[position];
         let pack = self.index.pack_of(position);
+
         let Some(contents) = blob.unseal(&self.repository.cipher, &self.read_sealed(pack, blob)?)
         else {
             self.repository.set_damage_mark(pack.id, true)?;
             return Err(damaged_pack(pack.id));
         };
+
         parse_listing(tree, &contents, visit)
     }
 
@@ -71,16 +73,19 @@ impl<'a> TreeReader<'a> {
         if pack.bytes > 2 * u64::from(PACK_BYTES) || blob.range().end as u64 > pack.bytes {
             return pack.read(self.repository, blob.range());
         }
+
         let mut cache = self.cache.borrow_mut();
-        let data =
-            match cache.iter().position(|(id, _)| *id == pack.id).and_then(|at| cache.remove(at)) {
-                Some((_, data)) => data,
-                None => pack.read(self.repository, 0..pack.bytes as usize)?,
-            };
+        let position = cache.iter().position(|(id, _)| *id == pack.id);
+        let data = match position.and_then(|at| cache.remove(at)) {
+            Some((_, data)) => data,
+            None => pack.read(self.repository, 0..pack.bytes as usize)?,
+        };
+
         cache.push_front((pack.id, data.clone()));
         while cache.iter().map(|(_, data)| data.len()).sum::<usize>() > CACHE_BYTES_MAX {
             cache.pop_back();
         }
+
         Ok(data.slice(blob.range()))
     }
 }
@@ -92,11 +97,9 @@ pub(crate) fn visit_packed_nodes(
     visit: &mut dyn FnMut(Node) -> Result,
 ) -> Result {
     for blob in check_pack(cipher, pack).ok_or_else(|| damaged("a new pack is invalid"))? {
-        parse_listing(
-            blob.id,
-            &blob.unseal(cipher, &pack[blob.range()]).ok_or_else(|| invalid_tree(blob.id))?,
-            visit,
-        )?;
+        let contents =
+            blob.unseal(cipher, &pack[blob.range()]).ok_or_else(|| invalid_tree(blob.id))?;
+        parse_listing(blob.id, &contents, visit)?;
     }
     Ok(())
 }
@@ -210,11 +213,10 @@ impl<'a> TreeScan<'a> {
         let mut previous_name = Vec::new();
         self.reader.visit_nodes(tree, &mut |node| {
             let name = node.name().as_bytes().to_vec();
-            if name <= previous_name
-                || matches!(&name[..], b"." | b"..")
-                || name.contains(&b'/')
-                || name.contains(&0)
-            {
+            let is_in_order = name > previous_name;
+            let is_forbidden =
+                matches!(&name[..], b"." | b"..") || name.contains(&b'/') || name.contains(&0);
+            if !is_in_order || is_forbidden {
                 return Err(invalid_tree(tree));
             }
 
@@ -226,10 +228,12 @@ impl<'a> TreeScan<'a> {
                 }
                 _ => return Err(invalid_tree(tree)),
             };
+
             totals.add_child(&name, child);
             previous_name = name;
             Ok(())
         })?;
+
         self.totals.insert(tree, totals);
         Ok(totals)
     }

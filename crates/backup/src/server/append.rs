@@ -31,6 +31,7 @@ pub(super) fn receive_snapshot(
 ) -> Result<Snapshot> {
     let mut writer = IndexWriter::new(repository);
     let mut is_first_pass = true;
+
     loop {
         let request = receive_packs(repository, node, &mut writer, limit);
         // The next backup reuses the packs of a failed one.
@@ -39,18 +40,16 @@ pub(super) fn receive_snapshot(
             return Err(VolumeError::unexpected_message());
         };
         flushed?;
-        if labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
-            > LABEL_BYTES_MAX
-        {
+
+        let label_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+        if label_bytes > LABEL_BYTES_MAX {
             return Err(refused(format!(
                 "the labels of the volume exceed {LABEL_BYTES_MAX} bytes"
             )));
         }
-        match check_snapshot(
-            repository,
-            tree,
-            Snapshot { labels, added_bytes: writer.written_bytes, ..template.clone() },
-        ) {
+
+        let unchecked = Snapshot { labels, added_bytes: writer.written_bytes, ..template.clone() };
+        match check_snapshot(repository, tree, unchecked) {
             Ok(snapshot) => return repository.add_snapshot(snapshot, tree),
             // A pack may have been retired or found damaged meanwhile. A second pass adds its blobs
             // again.
@@ -73,6 +72,7 @@ fn receive_packs(
         cipher: cipher.clone(),
         index_parts: index.blobs.len().div_ceil(INDEX_BLOBS_MAX) as u32,
     };
+
     loop {
         node.respond(Ok(response))?;
         response = match node.receive()? {
@@ -123,6 +123,7 @@ fn list_usable_blobs(repository: &OpenRepository, index: &Index, part: usize) ->
             })
             .map(|(_, blob)| *blob)
     };
+
     let blobs = usable(BlobType::Data)
         .map(|blob| Blob { offset: 0, length: 0, uncompressed_length: None, ..blob })
         .collect();
@@ -130,6 +131,7 @@ fn list_usable_blobs(repository: &OpenRepository, index: &Index, part: usize) ->
         packs: vec![IndexPack { id: Id::default(), blobs, time: None }],
         packs_to_delete: Vec::new(),
     };
+
     Ok(Response::Index {
         chunks: repository.cipher.seal_json(&file)?.into(),
         trees: usable(BlobType::Tree).map(|blob| blob.id).collect(),
@@ -145,9 +147,11 @@ fn check_snapshot(repository: &OpenRepository, tree: Id, snapshot: Snapshot) -> 
         top if top.is_file() && check_name(&top.name).is_ok() => Some(top.name),
         _ => return Err(VolumeError::unexpected_message()),
     };
+
     let mut scan = TreeScan::new(&reader);
     let totals = scan.add_root(tree)?;
     totals.check_limits()?;
+
     match index.packs.iter().find(|pack| !pack.is_usable() && scan.needs(pack)) {
         Some(pack) => {
             Err(damaged(format!("the pack {} was removed while the backup ran", pack.id)))

@@ -47,12 +47,14 @@ pub(crate) fn forget_snapshots(
         repository.remove(Folder::Snapshots, id)?;
     }
     repository.remove_partial_files()?;
+
     let index = Index::load(repository)?;
     let reader = TreeReader::new(repository, &index);
     let mut scan = TreeScan::new(&reader);
     for stored in repository.list_snapshots()? {
         scan.add_root(stored.tree)?;
     }
+
     let decisions: Vec<_> =
         index.packs.iter().map(|pack| (pack, decide(pack, &index, &scan, now))).collect();
     let packs_to = |selected| {
@@ -82,11 +84,13 @@ pub(crate) fn forget_snapshots(
         }
     }
     let repacked = repack(repository, &packs_to(PackDecision::Repack).collect::<Vec<_>>(), &scan);
+
     let mut writer = IndexWriter::new(repository);
     for (pack, decision) in &decisions {
         let time = match decision {
             PackDecision::Keep => pack.retired_at,
             PackDecision::Reactivate => None,
+            // After a failed repack, the pack may still have the only copy of its blobs.
             PackDecision::Repack => repacked.is_ok().then_some(now),
             PackDecision::Retire => Some(now),
             PackDecision::Delete => continue,
@@ -98,22 +102,25 @@ pub(crate) fn forget_snapshots(
         })?;
     }
     writer.flush()?;
-    index.files.iter().try_for_each(|id| repository.remove(Folder::Indexes, *id))?;
+
+    // The old index files go only after the new ones list each remaining pack.
+    for id in &index.files {
+        repository.remove(Folder::Indexes, *id)?;
+    }
+
     repacked.map(|()| has_retired_packs)
 }
 
 fn decide(pack: &Pack, index: &Index, scan: &TreeScan<'_>, now: Timestamp) -> PackDecision {
     let total_bytes: u64 = index.blobs[pack.blobs.clone()].iter().map(Blob::stored_bytes).sum();
     let needed_bytes: u64 = scan.needed_blobs(pack).map(Blob::stored_bytes).sum();
+    let is_wasteful = (total_bytes - needed_bytes) * 100 > total_bytes * UNNEEDED_PERCENT_MAX;
+
     match pack.retired_at {
         Some(_) if needed_bytes > 0 => PackDecision::Reactivate,
         Some(time) if now.duration_since(time) >= RETIREMENT => PackDecision::Delete,
         None if needed_bytes == 0 => PackDecision::Retire,
-        None if !pack.is_damaged
-            && (total_bytes - needed_bytes) * 100 > total_bytes * UNNEEDED_PERCENT_MAX =>
-        {
-            PackDecision::Repack
-        }
+        None if is_wasteful && !pack.is_damaged => PackDecision::Repack,
         _ => PackDecision::Keep,
     }
 }
@@ -121,11 +128,13 @@ fn decide(pack: &Pack, index: &Index, scan: &TreeScan<'_>, now: Timestamp) -> Pa
 fn repack(repository: &OpenRepository, packs: &[&Pack], scan: &TreeScan<'_>) -> Result {
     let mut writer = IndexWriter::new(repository);
     let mut builders = ALL_BLOB_TYPES.map(|_| PackBuilder::default());
+
     for pack in packs {
         let Some(data) = repository.read_intact(Folder::Packs, pack.id)? else {
             repository.set_damage_mark(pack.id, true)?;
             return Err(damaged_pack(pack.id));
         };
+
         for blob in scan.needed_blobs(pack) {
             let builder = &mut builders[blob.kind as usize];
             builder.add_sealed(blob, data.get(blob.range()).ok_or_else(|| damaged_pack(pack.id))?);
@@ -134,9 +143,9 @@ fn repack(repository: &OpenRepository, packs: &[&Pack], scan: &TreeScan<'_>) -> 
             }
         }
     }
-    builders
-        .into_iter()
-        .filter(|builder| builder.bytes() > 0)
-        .try_for_each(|builder| writer.store_built_pack(builder))?;
+
+    for builder in builders.into_iter().filter(|builder| builder.bytes() > 0) {
+        writer.store_built_pack(builder)?;
+    }
     writer.flush()
 }

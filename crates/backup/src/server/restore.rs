@@ -48,6 +48,7 @@ pub(super) fn send_snapshot(
         snapshot: stored.snapshot.clone(),
         offers_holes,
     }))?;
+
     let (sends_holes, is_batch_requested) = match node.receive()? {
         Request::AcceptHoles if offers_holes => (true, false),
         Request::ReadItems => (false, true),
@@ -66,8 +67,10 @@ pub(super) fn send_snapshot(
         Some(range) => sender.add_chunks(&top, &range)?,
         None => sender.add_node(if top.is_dir() { b"" } else { top.name.as_bytes() }, &top)?,
     }
+
     sender.batch.items.push(RestoreItem::End);
     sender.send_batch()?;
+
     if matches!(node.receive()?, Request::End(Ok(()))) {
         Ok(stored.snapshot)
     } else {
@@ -110,6 +113,7 @@ impl ItemSender<'_> {
                 );
             }
         }
+
         let entry = entry_of(path, node);
         let xattr_bytes: usize =
             entry.attributes.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -118,9 +122,11 @@ impl ItemSender<'_> {
             RestoreItem::Entry { entry, bytes: node.meta.size },
             path.len() + xattr_bytes + target_bytes,
         )?;
+
         if node.is_file() {
             return self.add_chunks(node, &WHOLE_FILE);
         }
+
         let Some(tree) = node.subtree else { return Ok(()) };
         let separator: &[u8] = if path.is_empty() { b"" } else { b"/" };
         self.reader.visit_nodes(*tree, &mut |child| {
@@ -177,17 +183,20 @@ impl ItemSender<'_> {
         let Batch { mut items, mut chunks, .. } = take(&mut self.batch);
         let index = self.reader.index;
         let range_of = |position: usize| index.blobs[position].range();
+
         chunks.sort_unstable();
         let runs = chunks.chunk_by(|&(left, _), &(right, _)| {
             index.pack_of(left).blobs.contains(&right)
                 && range_of(right).start <= range_of(left).end + GAP_BYTES_MAX
         });
+
         for run in runs {
             let (first, _) = run[0];
             let (last, _) = run[run.len() - 1];
             let start = range_of(first).start;
             let data =
                 index.pack_of(first).read(self.reader.repository, start..range_of(last).end)?;
+
             for (_, item) in run {
                 if let RestoreItem::Chunk { blob, sealed, .. } = &mut items[*item] {
                     sealed.extend_from_slice(

@@ -34,6 +34,7 @@ fn run_session(
 ) -> Result<Snapshot> {
     let open_read_only =
         || OpenRepository::open(&Repository { is_read_only: true, ..location.clone() });
+
     let snapshot = match (access, node.receive()?) {
         (Access::Append { time, hostname, limit }, Request::BeginBackup) => {
             let template =
@@ -53,6 +54,7 @@ fn run_session(
         }
         _ => return Err(VolumeError::unexpected_message()),
     };
+
     // The snapshot exists even if the node does not learn of it. The node's last message shows that
     // the stream may close.
     _ = node.respond(Ok(Response::Snapshot(snapshot.clone()))).and_then(|()| node.receive());

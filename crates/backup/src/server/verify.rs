@@ -20,11 +20,13 @@ pub(crate) fn verify_repository(
     let mut index = Index::load(repository)?;
     read_packs(repository, &mut index, part.unwrap_or((0, 1)), report)?;
     index.choose_copies();
+
     let reader = TreeReader::new(repository, &index);
     let mut scan = TreeScan::new(&reader);
     for stored in snapshots {
         scan.add_root(stored.tree)?;
     }
+
     if let Some(pack) = index.packs.iter().find(|pack| pack.is_damaged && scan.needs(pack)) {
         return Err(damaged_pack(pack.id));
     }
@@ -34,6 +36,8 @@ pub(crate) fn verify_repository(
             repository.path_of(Folder::Indexes, id)
         )));
     }
+
+    // One intact key file suffices.
     for key in repository.list(Folder::Keys)?.into_keys() {
         if repository.read_intact(Folder::Keys, key)?.is_some() {
             return Ok(());
@@ -57,6 +61,7 @@ fn read_packs(
         .iter_mut()
         .filter(|pack| pack.retired_at.is_none() && !pack.blobs.is_empty() && is_selected(pack))
         .collect();
+
     let mut progress =
         Progress { done_bytes: 0, total_bytes: packs.iter().map(|pack| pack.bytes).sum() };
     let mut outcome = Ok(());
@@ -70,8 +75,10 @@ fn read_packs(
                 outcome = Err(damaged_pack(pack.id));
             }
         }
+
         progress.done_bytes += pack.bytes;
         report(progress);
     }
+
     outcome
 }

@@ -37,6 +37,7 @@ impl Bucket {
         let invalid = |error: Error| {
             refused(format!("the settings for {} are invalid: {}", target.url, root_cause(&error)))
         };
+
         let is_plain_http = target.endpoint.starts_with("http://");
         let options = ClientOptions::new()
             .with_allow_http(is_plain_http)
@@ -48,6 +49,7 @@ impl Bucket {
             max_backoff: Duration::from_secs(2),
             base: 3.0,
         };
+
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(name)
             .with_client_options(
@@ -59,6 +61,7 @@ impl Bucket {
                 retry_timeout: REQUEST_TIMEOUT + FIRST_REQUEST_TIMEOUT,
             })
             .with_disable_bulk_delete(true);
+
         if !target.endpoint.is_empty() {
             let endpoint = url::Url::parse(&target.endpoint)
                 .map_err(|error| refused(format!("the S3 endpoint is invalid: {error}")))?;
@@ -75,6 +78,7 @@ impl Bucket {
         if !target.session_token.is_empty() {
             builder = builder.with_token(&target.session_token);
         }
+
         Ok(Self {
             client: builder.build().map_err(invalid)?,
             runtime: Builder::new_current_thread().enable_all().build()?,
@@ -96,6 +100,7 @@ impl Bucket {
         } else {
             Duration::MAX
         };
+
         let describe = |cause: &str| format!("could not {verb} {}: {cause}", self.url);
         match self.runtime.block_on(async { tokio::time::timeout(timeout, send(&path)).await }) {
             Ok(Ok(value)) => Ok(value),
@@ -119,6 +124,7 @@ impl Store for Bucket {
                 response => read_body(response?).await.map(Some),
             }
         })?;
+
         outcome
             .transpose()
             .map_err(|error| refused(format!("could not read {}/{path}: {error}", self.url)))
@@ -185,6 +191,7 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
     let summary = element("Code")
         .map(|code| format!("{} ({code})", element("Message").unwrap_or("the request failed")));
+
     summary
         .as_ref()
         .unwrap_or(&text)
