@@ -62,14 +62,16 @@ impl Dataplane {
             devices.missing.push(format!("namespace {}", self.prefix.namespace(id)));
             return Ok(kinds);
         };
+
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
         let uplinks = if is_ingress { self.uplinks() } else { Vec::new() };
         let families: Vec<_> = network.families().collect();
+
         let generation = || {
             nf_tables::generation()
                 .map_err(|source| Error::Run { program: "nftables over netlink", source })
         };
-        let (links, actual, tables, own) = namespace.enter(|| {
+        let (links, actual, tables, network_generation) = namespace.enter(|| {
             let (links, actual) = Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
                 let actual =
@@ -80,26 +82,30 @@ impl Dataplane {
                 families.iter().map(|family| Ok((*family, nft::list(*family, TABLE)?))).collect();
             Ok((links, actual, tables?, generation()?))
         })?;
+
         let vxlan = Device::of_network(desired, network);
-        diff_entries(
-            &mut kinds,
-            (&links, VXLAN),
-            &desired_entries::in_network(desired, network, &links, &uplinks),
-            &actual,
-        );
+        let entries = desired_entries::in_network(desired, network, &links, &uplinks);
+        diff_entries(&mut kinds, (&links, VXLAN), &entries, &actual);
         diff_device(kinds.entry(DEVICES).or_default(), &vxlan, links.get(VXLAN));
         if !uplinks.is_empty() {
             self.compare_mesh_device(&mut kinds, desired, network)?;
         }
+
         let rules = kinds.entry(RULES).or_default();
         for (family, table) in &tables {
-            self.diff_table(rules, id, *family, TABLE, own, table.as_ref());
+            self.diff_table(rules, id, *family, TABLE, network_generation, table.as_ref());
         }
-        for family in self.uplinks.iter().filter(|_| is_ingress) {
+        if !is_ingress {
+            return Ok(kinds);
+        }
+
+        // The host's rules for the routing mesh count as a part of the ingress network.
+        for family in &self.uplinks {
             let name = self.prefix.to_string();
             let (generation, table) =
                 self.host.enter(|| Ok((generation()?, nft::list(*family, &name)?)))?;
             self.diff_table(rules, MESH, *family, &name, generation, table.as_ref());
+
             if let Some(missing) =
                 self.host.enter(|| firewall::observe_missing(self.prefix, *family))?
             {
@@ -136,15 +142,13 @@ impl Dataplane {
                 Ok((links, actual))
             })
         })?;
+
         let link = links.get(&own.name);
         diff_device(kinds.entry(DEVICES).or_default(), &own, link);
         if let Some(link) = link {
-            diff_entries(
-                kinds,
-                (&links, &own.name),
-                &desired_entries::in_host(self.prefix, desired, ingress, &self.uplinks, link.index),
-                &actual,
-            );
+            let entries =
+                desired_entries::in_host(self.prefix, desired, ingress, &self.uplinks, link.index);
+            diff_entries(kinds, (&links, &own.name), &entries, &actual);
         }
         Ok(())
     }
@@ -163,6 +167,7 @@ impl Dataplane {
         let loaded = self.tables.get(&(id.to_owned(), family));
         let desired = loaded.map_or(1, |LoadedTable { table, .. }| table.chains());
         diff.desired += desired;
+
         let is_intact = |loaded: &LoadedTable| {
             loaded.is_intact(generation, || Ok(listing.cloned())).unwrap_or_default()
         };
@@ -170,6 +175,7 @@ impl Dataplane {
             diff.actual += desired;
             return;
         }
+
         diff.missing.push(format!("table {family} {name}"));
         if listing.is_some() {
             diff.unexpected.push(format!("table {family} {name} (modified externally)"));
@@ -190,6 +196,7 @@ fn diff_entries(
             diff.missing.push(format_entry(context, *key, *value));
         }
     }
+
     for (key, value) in actual {
         let diff = kinds.entry(kind(*key)).or_default();
         diff.actual += 1;
@@ -214,6 +221,7 @@ fn diff_device(diff: &mut EntryDiff, spec: &Device, link: Option<&Link>) {
     let found = link.map(|link| {
         link.vxlan.map_or_else(|| name.clone(), |vxlan| describe(vxlan, link.mtu, &link.mac))
     });
+
     diff.desired += 1;
     diff.actual += usize::from(found.is_some());
     if found.as_ref() != Some(&desired) {

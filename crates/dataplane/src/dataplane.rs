@@ -211,27 +211,32 @@ impl Dataplane {
         let mut report = Report::default();
         let mut unfinished = BTreeMap::new();
         let is_mesh_unchanged = self.is_mesh_unchanged(desired);
-        let marked = self.marked.clone();
-        for namespace in self.namespaces.values().chain(self.tunnel.as_ref().map(Tunnel::namespace))
-        {
-            let named = namespace.ensure_name(&mut report);
-            report.errors.extend(named.err().map(|error| chain("cluster networks", &error)));
+        let marked_before = self.marked.clone();
+
+        let tunnel_namespace = self.tunnel.as_ref().map(Tunnel::namespace);
+        for namespace in self.namespaces.values().chain(tunnel_namespace) {
+            if let Err(error) = namespace.ensure_name(&mut report) {
+                report.errors.push(chain("cluster networks", &error));
+            }
         }
         report.end_step("cluster networks", true);
+
         if scope == PassScope::Full || !self.isolation.is_current(desired) {
             let isolated =
                 self.host.enter(|| self.isolation.ensure(self.prefix, desired, &mut report));
-            report.warnings.extend(
-                isolated.err().map(|error| {
-                    chain("containers are not isolated from cluster networks", &error)
-                }),
-            );
+            if let Err(error) = isolated {
+                report
+                    .warnings
+                    .push(chain("containers are not isolated from cluster networks", &error));
+            }
         }
+
         let is_tunnel_unchanged = self.tunnel.is_some()
             && desired.networks.keys().all(|id| self.has_same_settings(desired, id));
         // A new tunnel removes the VXLAN devices of the encrypted networks.
         let scope = if self.ensure_tunnel(desired, &mut report) { PassScope::Full } else { scope };
         report.end_step("encrypted networks", is_tunnel_unchanged);
+
         // The routes of a transit network need the links that the other networks create.
         let mut networks = Vec::from_iter(&desired.networks);
         networks.sort_by_key(|(_, network)| matches!(network.transit, TransitRole::Transit(_)));
@@ -239,40 +244,49 @@ impl Dataplane {
             if scope == PassScope::Incremental && self.is_unchanged(desired, id) {
                 continue;
             }
+
+            let step = format!("network {id}");
             let before = report.problem_counts();
             match self.ensure_network(desired, id, network, scope, &mut report) {
                 Ok(()) => {}
                 // Only a warning, because no task can be connected to this network.
-                Err(error @ Error::NoIpv6) => {
-                    report.warnings.push(chain(&format!("network {id}"), &error))
-                }
-                Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
+                Err(error @ Error::NoIpv6) => report.warnings.push(chain(&step, &error)),
+                Err(error) => report.errors.push(chain(&step, &error)),
             }
+
             let mut problems = report.problems_since(before);
-            problems.extend(
-                (network.encrypted && self.tunnel.is_none()).then(|| "no tunnel".to_owned()),
-            );
-            report.end_step(
-                &format!("network {id}"),
-                self.has_same_settings(desired, id) && self.had_problems(id, &problems),
-            );
-            unfinished.extend((!problems.is_empty()).then(|| (id.clone(), problems)));
+            if network.encrypted && self.tunnel.is_none() {
+                problems.push("no tunnel".to_owned());
+            }
+
+            let is_same = self.has_same_settings(desired, id) && self.had_problems(id, &problems);
+            report.end_step(&step, is_same);
+            if !problems.is_empty() {
+                unfinished.insert(id.clone(), problems);
+            }
         }
+
         if scope == PassScope::Full || self.forwarded != self.uplinks {
             self.ensure_forwarding(Some(desired.vtep), &mut report);
         }
+
         let before = report.problem_counts();
         if scope == PassScope::Full || !is_mesh_unchanged {
             self.ensure_mesh(desired, &mut report);
         }
+
         let problems = report.problems_since(before);
         let is_ingress_same = desired
             .mesh
             .as_ref()
             .is_none_or(|mesh| unfinished.get(&mesh.network) == self.unfinished.get(&mesh.network));
-        let is_same = self.has_same_mesh(desired) && is_ingress_same && marked == self.marked;
+        let is_same =
+            self.has_same_mesh(desired) && is_ingress_same && marked_before == self.marked;
         report.end_step("routing mesh", is_same && self.had_problems(MESH, &problems));
-        unfinished.extend((!problems.is_empty()).then(|| (MESH.to_owned(), problems)));
+        if !problems.is_empty() {
+            unfinished.insert(MESH.to_owned(), problems);
+        }
+
         self.remove_leftovers(desired, &mut report);
         self.last = Some(desired.clone());
         self.unfinished = unfinished;
@@ -287,24 +301,27 @@ impl Dataplane {
         self.last = None;
         let mut errors = self.remove_mesh();
         errors.extend(self.ports.clear().err());
-        errors.extend(self.stop_tunnel().err().map(|error| chain("encrypted networks", &error)));
+        if let Err(error) = self.stop_tunnel() {
+            errors.push(chain("encrypted networks", &error));
+        }
+
         self.tables.clear();
         self.namespaces.clear();
         match Netns::names(&format!("{}-", self.prefix)) {
-            Ok(names) => errors.extend(
-                names
-                    .iter()
-                    .filter_map(|name| remove_namespace(name).err())
-                    .map(|error| chain("leftovers", &error)),
-            ),
+            Ok(names) => {
+                for name in &names {
+                    if let Err(error) = remove_namespace(name) {
+                        errors.push(chain("leftovers", &error));
+                    }
+                }
+            }
             Err(error) => errors.push(chain("leftovers", &error)),
         }
-        errors.extend(
-            self.host
-                .enter(|| self.isolation.remove(self.prefix))
-                .err()
-                .map(|error| chain("isolation of containers", &error)),
-        );
+
+        if let Err(error) = self.host.enter(|| self.isolation.remove(self.prefix)) {
+            errors.push(chain("isolation of containers", &error));
+        }
+
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
@@ -316,6 +333,7 @@ impl Dataplane {
         self.uplinks.clear();
         self.forwarded.clear();
         self.marked.clear();
+
         let prefix = self.prefix;
         let mut errors = Vec::new();
         let entered = self.host.enter(|| {
@@ -323,6 +341,7 @@ impl Dataplane {
             Ok(())
         });
         errors.extend(entered.err());
+
         self.mesh_is_clear = errors.is_empty();
         errors.iter().map(|error| chain("routing mesh", error)).collect()
     }
@@ -339,17 +358,16 @@ impl Dataplane {
     }
 
     fn has_same_settings(&self, desired: &DesiredState, id: &str) -> bool {
+        let Some(last) = &self.last else { return false };
+
         let shared_settings = |of: &DesiredState| {
             (of.node, of.vtep, of.data_port, of.mesh.as_ref().map(|mesh| mesh.network.clone()))
         };
-        self.last.as_ref().is_some_and(|last| {
-            let is_same = last.networks.get(id) == desired.networks.get(id)
-                && last.nodes == desired.nodes
-                && shared_settings(last) == shared_settings(desired);
-            is_same
-                && last.tunnel == desired.tunnel
-                && last.checks_ingress_sources == desired.checks_ingress_sources
-        })
+        last.networks.get(id) == desired.networks.get(id)
+            && last.nodes == desired.nodes
+            && shared_settings(last) == shared_settings(desired)
+            && last.tunnel == desired.tunnel
+            && last.checks_ingress_sources == desired.checks_ingress_sources
     }
 
     fn has_same_mesh(&self, desired: &DesiredState) -> bool {
@@ -372,8 +390,10 @@ impl Dataplane {
             of.networks.get(id).map(|network| (network.subnets.clone(), network.mtu))
         };
         let is_unchanged = self.last.as_ref().is_some_and(|last| {
-            last.mesh.as_ref().is_some_and(|m| m.network == id) && network(last) == network(desired)
+            let was_ingress = last.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
+            was_ingress && network(last) == network(desired)
         });
+
         is_unchanged
             && !self.uplinks.is_empty()
             && !self.unfinished.contains_key(id)
@@ -383,19 +403,24 @@ impl Dataplane {
     /// Returns whether tracked flows may be stale. Dumping conntrack is slow on a busy host, so
     /// other changes skip it.
     fn needs_conntrack_purge(&self, desired: &DesiredState, id: &str) -> bool {
-        let networks =
-            |id| Some((self.last.as_ref()?.networks.get(id)?, desired.networks.get(id)?));
-        let Some((before, now)) = networks(id) else { return true };
-        let is_periodic_pass = self.last.as_ref() == Some(desired);
-        let mut previous = before.local.iter().chain(before.remote.keys());
-        is_periodic_pass
-            || self.unfinished.contains_key(id)
-            || self.unfinished.contains_key(MESH)
-            || previous.any(|address| now.is_unassigned(*address))
-            || now
-                .stale_flows
-                .iter()
-                .any(|(task, flows)| before.stale_flows.get(task) != Some(flows))
+        let Some(last) = &self.last else { return true };
+        let (Some(before), Some(now)) = (last.networks.get(id), desired.networks.get(id)) else {
+            return true;
+        };
+
+        let is_periodic_pass = last == desired;
+        let is_retry = self.unfinished.contains_key(id) || self.unfinished.contains_key(MESH);
+        if is_periodic_pass || is_retry {
+            return true;
+        }
+
+        let mut previous_tasks = before.local.iter().chain(before.remote.keys());
+        if previous_tasks.any(|address| now.is_unassigned(*address)) {
+            return true;
+        }
+
+        // An avoided task keeps its address, but loses its flows.
+        now.stale_flows.iter().any(|(task, flows)| before.stale_flows.get(task) != Some(flows))
     }
 
     /// Reconciles the tunnel. Without it, encrypted networks drop their traffic to other nodes.
@@ -407,6 +432,7 @@ impl Dataplane {
             }
             return false;
         };
+
         let namespace_id = |tunnel: &Option<Tunnel>| tunnel.as_ref()?.namespace().id().ok();
         let before = namespace_id(&self.tunnel);
         match Tunnel::ensure(
@@ -425,6 +451,7 @@ impl Dataplane {
                 report.tunnel_error = Some(reason);
             }
         }
+
         namespace_id(&self.tunnel) != before
     }
 
@@ -449,6 +476,7 @@ impl Dataplane {
             // `ensure_tunnel` has already reported the reason.
             (true, None) => return Ok(false),
         };
+
         from.enter(|| device.add(namespace))?;
         report.record_addition(format_args!("device {}", device.name));
         Ok(true)
@@ -469,6 +497,7 @@ impl Dataplane {
             // A new namespace has no tables.
             self.tables.retain(|(of, _), _| of != id);
         }
+
         let device = Device::of_network(desired, network);
         let needs_device = namespace.enter(|| {
             ensure_network_settings(network, report)?;
@@ -484,24 +513,26 @@ impl Dataplane {
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
         }
+
         if let TransitRole::Target(transit) = network.transit {
             transit::ensure_link(self.prefix, transit, network, &namespace, report)?;
         }
+
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
         if is_ingress && created {
             self.host.enter(|| {
                 network.families().try_for_each(|family| conntrack::mark_foreign(family, network))
             })?;
         }
+
         // A new namespace or device needs its uplink configured again.
+        let is_new = created || needs_device;
         if is_ingress
-            && (scope == PassScope::Full
-                || created
-                || needs_device
-                || !self.is_uplink_current(desired, id))
+            && (scope == PassScope::Full || is_new || !self.is_uplink_current(desired, id))
         {
             self.ensure_uplink(network, &namespace, report);
         }
+
         let uplinks = if is_ingress { self.uplinks() } else { Vec::new() };
         let needs_conntrack_purge = self.needs_conntrack_purge(desired, id);
         let families: Vec<_> = network.families().collect();
@@ -511,6 +542,7 @@ impl Dataplane {
             .collect();
         let before: Vec<_> =
             families.iter().map(|family| self.tables.remove(&(id.to_owned(), *family))).collect();
+
         let loaded = namespace.enter(|| {
             Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
@@ -519,24 +551,22 @@ impl Dataplane {
                     Some(link) => kernel.ensure_up(VXLAN, link, report).await?,
                     None => {}
                 }
+
                 let entries = desired_entries::in_network(desired, network, &links, &uplinks);
-                ensure_entries(
-                    kernel,
-                    Devices::of_network(&links),
-                    (&links, VXLAN),
-                    &families,
-                    &entries,
-                    report,
-                )
-                .await
+                let devices = Devices::of_network(&links);
+                ensure_entries(kernel, devices, (&links, VXLAN), &families, &entries, report).await
             })?;
+
             // No other software has rules in this namespace.
             let loaded = load(tables.into_iter().zip(before).collect(), false, report)?;
-            for family in families.iter().filter(|_| needs_conntrack_purge) {
-                report.purged += conntrack::purge(*family, network)?;
+            if needs_conntrack_purge {
+                for family in &families {
+                    report.purged += conntrack::purge(*family, network)?;
+                }
             }
             Ok(loaded)
         })?;
+
         self.tables.extend(
             loaded.into_iter().map(|loaded| ((id.to_owned(), loaded.table.family), loaded)),
         );
@@ -547,6 +577,7 @@ impl Dataplane {
         let prefix = self.prefix;
         self.mesh_is_clear = false;
         self.uplinks.clear();
+
         match self.host.enter(|| mesh::ensure_uplink(prefix, ingress, namespace, report)) {
             Ok(()) => drop(self.uplinks.insert(Family::V4)),
             Err(error) if error.is_conflict() => {
@@ -554,6 +585,7 @@ impl Dataplane {
             }
             Err(error) => return report.errors.push(chain("routing mesh", &error)),
         }
+
         if ingress.has_ipv6() {
             match self.host.enter(|| mesh::ensure_uplink_ipv6(prefix, ingress, namespace, report)) {
                 Ok(()) => drop(self.uplinks.insert(Family::V6)),
@@ -561,10 +593,10 @@ impl Dataplane {
                 Err(error) => report.warnings.push(chain("routing mesh over IPv6", &error)),
             }
         }
+
         for &family in &self.uplinks {
-            match self.host.enter(|| {
-                firewall::ensure_rules(prefix, family, self.marked.contains(&family), report)
-            }) {
+            let was_marked = self.marked.contains(&family);
+            match self.host.enter(|| firewall::ensure_rules(prefix, family, was_marked, report)) {
                 Ok(true) => drop(self.marked.insert(family)),
                 Ok(false) => drop(self.marked.remove(&family)),
                 Err(error) => {
@@ -589,6 +621,7 @@ impl Dataplane {
                 Ok((device.prepare(kernel, link, report).await?, link.is_some_and(|link| link.up)))
             })
         })?;
+
         if needs_device {
             let created = self.add_vxlan(&device, ingress, &self.host, report)?;
             return Ok(if created { MeshDeviceState::Down } else { MeshDeviceState::Missing });
@@ -611,50 +644,56 @@ impl Dataplane {
         if mesh.is_none() {
             report.warnings.extend(self.ports.clear().err());
         }
-        let Some((mesh, ingress)) = mesh.filter(|_| !self.uplinks.is_empty()) else {
-            if !self.mesh_is_clear {
-                report.errors.extend(self.remove_mesh());
+        let (mesh, ingress) = match mesh {
+            Some(mesh) if !self.uplinks.is_empty() => mesh,
+            // The node has no ingress network, or no uplink to it.
+            _ => {
+                if !self.mesh_is_clear {
+                    report.errors.extend(self.remove_mesh());
+                }
+                return;
             }
-            return;
         };
+
         let mesh_device =
             self.prepare_mesh_device(desired, ingress, report).unwrap_or_else(|error| {
-                let to =
+                let problems =
                     if error.is_conflict() { &mut report.warnings } else { &mut report.errors };
-                to.push(chain("routing mesh to other nodes", &error));
+                problems.push(chain("routing mesh to other nodes", &error));
                 MeshDeviceState::Missing
             });
         let ports = self.ensure_ports(mesh, report);
+
         let mut guarded = self.uplinks.clone();
         if mesh_device != MeshDeviceState::Up {
             // Load the rules that guard the device before it comes up. Until then, only local tasks
             // are backends.
-            guarded = self.load_mesh(
-                desired,
-                &mesh.filter_backends(|task| ingress.local.contains(task)),
-                &ports,
-                ingress,
-                report,
-            );
+            let local_mesh = mesh.filter_backends(|task| ingress.local.contains(task));
+            guarded = self.load_mesh(desired, &local_mesh, &ports, ingress, report);
         }
+
         if mesh_device != MeshDeviceState::Missing && guarded.contains(&Family::V4) {
             // Add the routes to new tasks before the load balancers use those tasks.
             let brought_up = self.host.enter(|| {
                 mesh::ensure_mesh_device(self.prefix, desired, ingress, &guarded, report)
             });
             let is_up = mesh_device == MeshDeviceState::Up || brought_up.is_ok();
-            report
-                .errors
-                .extend(brought_up.err().map(|error| chain("routing mesh to other nodes", &error)));
+            if let Err(error) = brought_up {
+                report.errors.push(chain("routing mesh to other nodes", &error));
+            }
+
             if is_up {
                 guarded = self.load_mesh(desired, mesh, &ports, ingress, report);
             }
         }
+
         // The old routes carry the traffic until the rules mark it.
         if !self.is_main_table_restored && guarded == self.uplinks {
             let restored = self.host.enter(|| mesh::restore_main_table(self.prefix));
             self.is_main_table_restored = restored.is_ok();
-            report.warnings.extend(restored.err().map(|error| chain("routing mesh", &error)));
+            if let Err(error) = restored {
+                report.warnings.push(chain("routing mesh", &error));
+            }
         }
     }
 
@@ -670,6 +709,7 @@ impl Dataplane {
                     open.insert(family, ports.ensure(self.prefix, family, mesh, report));
                     return Ok(());
                 }
+
                 ports.close(family);
                 if self.tables.remove(&(MESH.to_owned(), family)).is_some() {
                     nft::delete(family, &name)
@@ -677,7 +717,9 @@ impl Dataplane {
                     Ok(())
                 }
             });
-            report.errors.extend(done.err().map(|error| chain("routing mesh", &error)));
+            if let Err(error) = done {
+                report.errors.push(chain("routing mesh", &error));
+            }
         }
         open
     }
@@ -697,17 +739,13 @@ impl Dataplane {
         for (&family, open) in ports {
             let before = self.tables.remove(&(MESH.to_owned(), family));
             let loaded = self.host.enter(|| {
-                let mut table = mesh_table(
-                    self.prefix,
-                    desired.data_port,
-                    &mesh::without_host_addresses(mesh)?,
-                    ingress,
-                    open,
-                    family,
-                );
+                let balanced = mesh::without_host_addresses(mesh)?;
+                let mut table =
+                    mesh_table(self.prefix, desired.data_port, &balanced, ingress, open, family);
                 if self.marked.contains(&family) {
                     table.require_filtered_mark();
                 }
+
                 let loaded = load(vec![(table, before)], true, report)?;
                 report.purged += conntrack::purge_overridden(family, mesh, ingress)?;
                 if needs_conntrack_purge {
@@ -715,6 +753,7 @@ impl Dataplane {
                 }
                 Ok(loaded)
             });
+
             match loaded {
                 Ok(loaded) => {
                     self.tables.extend(
@@ -732,13 +771,18 @@ impl Dataplane {
     fn remove_leftovers(&mut self, desired: &DesiredState, report: &mut Report) {
         self.tables.retain(|(id, _), _| id == MESH || desired.networks.contains_key(id));
         self.namespaces.retain(|id, _| desired.networks.contains_key(id));
+
         let mut kept: BTreeSet<_> =
             desired.networks.keys().map(|id| self.prefix.namespace(id)).collect();
-        kept.extend(desired.tunnel.is_some().then(|| self.prefix.tunnel()));
+        if desired.tunnel.is_some() {
+            kept.insert(self.prefix.tunnel());
+        }
+
         let names = match Netns::names(&format!("{}-", self.prefix)) {
             Ok(names) => names,
             Err(error) => return report.errors.push(chain("leftovers", &error)),
         };
+
         for name in names.iter().filter(|name| !kept.contains(*name)) {
             match remove_namespace(name) {
                 Ok(()) => report.removed += 1,

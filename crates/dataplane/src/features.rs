@@ -31,6 +31,7 @@ impl KernelFeatures {
         Netns::current()?.enter(|| {
             unshare(CloneFlags::CLONE_NEWNET)
                 .map_err(|errno| Error::Run { program: "unshare", source: errno.into() })?;
+
             let vxlan = Kernel::with_connection(async |kernel| {
                 let device = LinkVxlan::new(VXLAN, 1).build();
                 kernel
@@ -41,6 +42,7 @@ impl KernelFeatures {
                     .await
                     .map_err(Error::netlink("create a VXLAN device"))
             });
+
             Ok(Self {
                 nftables: nft::apply(SAMPLE_RULES),
                 vxlan,

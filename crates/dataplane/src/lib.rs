@@ -1,5 +1,9 @@
 //! Programs the kernel for the cluster networks of one node.
 //!
+//! For example, a task on this node connects to the VIP 10.0.1.2 of the service `db`. Its veth link
+//! leads into the namespace of the network. There an nftables rule replaces the VIP with the task
+//! 10.0.1.7, and a route sends the packet through the VXLAN device to the node of that task.
+//!
 //! [`Dataplane`] turns a [`DesiredState`] into namespaces, VXLAN devices, routes and nftables
 //! rules. The caller chooses all addresses, nodes and backends. Each network has one namespace per
 //! node, which routes between the tasks' veth links and a VXLAN device and load-balances the VIPs.

@@ -27,6 +27,7 @@ impl Dataplane {
         if task.ipv6.is_some() && !has_ipv6() {
             return Err(Error::NoIpv6);
         }
+
         let mac = mac.unwrap_or_else(|| task_mac(task.ipv4));
         self.namespace(network)?.enter(|| veth::create_link(&self.host, task, mac, &name, mtu))?;
         Ok(name)
@@ -59,6 +60,8 @@ impl Dataplane {
         if !is_pinned(&interface.namespace) {
             return Ok(false);
         }
-        self.namespace(network)?.enter(|| veth::restore_link(task, interface)).map(|()| true)
+
+        self.namespace(network)?.enter(|| veth::restore_link(task, interface))?;
+        Ok(true)
     }
 }

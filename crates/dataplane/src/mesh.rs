@@ -43,48 +43,52 @@ pub(crate) fn ensure_uplink(
 ) -> Result<(), Error> {
     let name = prefix.uplink();
     let (host_end, network_end) = prefix.uplink_addresses(Family::V4);
+
     Kernel::with_connection(async |kernel| {
         let mut links = kernel.links().await?;
+
         // Two agents on one host would install conflicting routes. If both create an uplink at
         // once, the lower name wins.
-        let other = links.keys().find(|link| {
-            Prefix::is_uplink(link) && **link < name
-                || !links.contains_key(&name) && Prefix::is_uplink(link)
-        });
+        let has_own_uplink = links.contains_key(&name);
+        let other =
+            links.keys().find(|link| Prefix::is_uplink(link) && (!has_own_uplink || **link < name));
         if let Some(other) = other {
             return Err(Error::MeshTaken(other.clone()));
         }
-        if !links.contains_key(&name) {
+
+        if !has_own_uplink {
             let near = VethEnd { name: &name, mac: None };
             let far = VethEnd { name: UPLINK, mac: None };
             kernel.add_veth_pair(near, far, namespace.fd(), ingress.mtu).await?;
             report.record_addition(format_args!("device {name}"));
             links = kernel.links().await?;
         }
+
         let link = links.get(&name).ok_or_else(|| Error::NoNetwork(name.clone()))?;
         kernel.ensure_group(&name, link, HOST_UPLINK_GROUP, report).await?;
         kernel.ensure_address(link.index, host_end, uplink_bits(Family::V4), report).await?;
         raise_mtu(kernel, link, ingress.mtu).await?;
+
         namespace.enter(|| ensure_far_end(network_end, ingress.mtu, report))?;
         kernel.ensure_up(&name, link, report).await?;
         route_ingress(kernel, prefix, ingress, network_end, link.index, report).await
     })?;
+
     ensure_device_settings(&name, report)
 }
 
 fn ensure_device_settings(name: &str, report: &mut Report) -> Result<(), Error> {
     const GLOBAL_FILTER: &str = "/proc/sys/net/ipv4/conf/all/rp_filter";
+
     // Lets DNATed connections to 127.0.0.1 leave through the device.
     ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1", report)?;
+
     // The main table has no reverse path to a task, so nftables checks the sources. The higher of
     // the two modes applies, and 2 is loose.
     let global = fs::read_to_string(GLOBAL_FILTER)
         .map_err(|source| Error::Setting { path: GLOBAL_FILTER.into(), source })?;
-    ensure_setting(
-        &format!("ipv4/conf/{name}/rp_filter"),
-        if global.trim() == "0" { "0" } else { "2" },
-        report,
-    )
+    let mode = if global.trim() == "0" { "0" } else { "2" };
+    ensure_setting(&format!("ipv4/conf/{name}/rp_filter"), mode, report)
 }
 
 /// Adds IPv6 to the existing uplink.
@@ -99,13 +103,11 @@ pub(crate) fn ensure_uplink_ipv6(
     if !has_ipv6() {
         return Err(Error::NoIpv6);
     }
+
     Kernel::with_connection(async |kernel| {
-        let index = kernel
-            .links()
-            .await?
-            .get(&name)
-            .map(|link| link.index)
-            .ok_or_else(|| Error::NoNetwork(name.clone()))?;
+        let links = kernel.links().await?;
+        let index = links.get(&name).ok_or_else(|| Error::NoNetwork(name.clone()))?.index;
+
         kernel.ensure_address(index, host_end, uplink_bits(Family::V6), report).await?;
         namespace.enter(|| ensure_far_end(network_end, ingress.mtu, report))?;
         route_ingress(kernel, prefix, ingress, network_end, index, report).await?;
@@ -140,43 +142,30 @@ pub(crate) fn ensure_mesh_device(
         let links = kernel.links().await?;
         let Some(link) = links.get(&name) else { return Ok(()) };
         ensure_device_settings(&name, report)?;
+
         // A device whose MTU is too small for IPv6 has no IPv6 sysctls.
         let ipv6 = format!("ipv6/conf/{name}");
         if Path::new("/proc/sys/net").join(&ipv6).exists() {
-            ensure_setting(
-                &format!("{ipv6}/disable_ipv6"),
-                if families.contains(&Family::V6) { "0" } else { "1" },
-                report,
-            )?;
+            let disabled = if families.contains(&Family::V6) { "0" } else { "1" };
+            ensure_setting(&format!("{ipv6}/disable_ipv6"), disabled, report)?;
             // Any router advertisement on this device is forged.
             ensure_setting(&format!("{ipv6}/accept_ra"), "0", report)?;
         }
+
         kernel.ensure_up(&name, link, report).await?;
         for family in families {
             // Masquerading uses the same source address as on the uplink.
-            kernel
-                .ensure_address(
-                    link.index,
-                    prefix.uplink_addresses(*family).0,
-                    family.bits(),
-                    report,
-                )
-                .await?;
+            let (host_end, _) = prefix.uplink_addresses(*family);
+            kernel.ensure_address(link.index, host_end, family.bits(), report).await?;
             if *family == Family::V6 {
                 add_loopback_route(kernel, link.index).await?;
             }
         }
+
         let entries = desired_entries::in_host(prefix, desired, ingress, families, link.index);
         let families: Vec<_> = families.iter().copied().collect();
-        ensure_entries(
-            kernel,
-            Devices::only(link.index),
-            (&links, &name),
-            &families,
-            &entries,
-            report,
-        )
-        .await
+        let devices = Devices::only(link.index);
+        ensure_entries(kernel, devices, (&links, &name), &families, &entries, report).await
     })
 }
 
@@ -194,6 +183,7 @@ async fn route_ingress(
             Key::Route(prefix.mesh_table(), subnet.range.network(), subnet.range.prefix_len()),
             Value::Via(hop, device),
         );
+
         // Only an exclusive addition shows whether the route was missing. The second call corrects
         // a changed route.
         match kernel.handle.route().add(to_subnet.clone()).execute().await {
@@ -208,6 +198,7 @@ async fn route_ingress(
                 .map_err(Error::netlink("route the ingress network"))?,
         }
     }
+
     mesh_routes::ensure_rules(kernel, prefix, ingress, Family::of(hop), report).await
 }
 
@@ -220,6 +211,7 @@ fn ensure_far_end(address: IpAddr, mtu: u32, report: &mut Report) -> Result<(), 
     Kernel::with_connection(async |kernel| {
         let links = kernel.links().await?;
         let link = links.get(UPLINK).ok_or_else(|| Error::NoNetwork(UPLINK.into()))?;
+
         kernel.ensure_group(UPLINK, link, UPLINK_GROUP, report).await?;
         kernel
             .ensure_address(link.index, address, uplink_bits(Family::of(address)), report)
@@ -245,10 +237,12 @@ pub(crate) fn restore_main_table(prefix: Prefix) -> Result<(), Error> {
 pub(crate) fn remove_uplink(prefix: Prefix) -> Result<(), Vec<Error>> {
     let names = [prefix.uplink(), prefix.mesh_device()];
     let mut results = vec![restore_main_table(prefix)];
+
     // Remove the devices first: they must never be up without their rules.
     let delete =
         |name| Kernel::with_connection(async |kernel| kernel.delete_link_named(name).await);
     results.extend(names.iter().map(|name| delete(name)));
+
     let families = [Some(Family::V4), has_ipv6().then_some(Family::V6)];
     for family in families.into_iter().flatten() {
         results.push(nft::delete(family, &prefix.to_string()));
@@ -258,6 +252,7 @@ pub(crate) fn remove_uplink(prefix: Prefix) -> Result<(), Vec<Error>> {
         results.push(firewall::remove_rules(prefix, family));
     }
     results.push(firewall::remove_from_zone(prefix));
+
     let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }

@@ -13,6 +13,7 @@ pub(crate) fn messages(mut packet: &[u8]) -> impl Iterator<Item = (u16, &[u8])> 
         let length = usize::try_from(u32::from_ne_bytes(*packet.first_chunk()?)).ok()?;
         let kind = u16::from_ne_bytes(packet.get(4..6)?.try_into().ok()?);
         let body = packet.get(HEADER..length)?;
+
         packet = packet.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some((kind, body))
     })
@@ -26,6 +27,7 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], 
         let padded = length.next_multiple_of(4).min(bytes.len());
         let whole = bytes.get(..padded)?;
         let value = bytes.get(4..length)?;
+
         bytes = bytes.get(padded..)?;
         Some((kind, whole, value))
     })

@@ -70,10 +70,15 @@ impl PortReservations {
         };
         let owned = BTreeMap::from_iter(read().unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(%error, path = %path.display(), "could not read the list of this node's published ports");
+                tracing::warn!(
+                    %error,
+                    path = %path.display(),
+                    "could not read the list of this node's published ports"
+                );
             }
             Vec::new()
         }));
+
         Self { reservations: BTreeMap::new(), record: Some((path, owned.clone())), owned }
     }
 
@@ -90,6 +95,7 @@ impl PortReservations {
         self.reservations
             .retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
         self.owned.retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
+
         for (&(protocol, port), published) in &mesh.ports {
             let key = (family, protocol, port);
             if published.overrides_docker {
@@ -99,23 +105,25 @@ impl PortReservations {
                 opened.ports.insert((protocol, port));
                 continue;
             }
-            let held = self
-                .reservations
-                .remove(&key)
-                .filter(|reservation| reservation.other_owner().is_none());
-            let reservation = held.unwrap_or_else(|| Reservation::attempt(prefix, key));
+
+            let reservation = match self.reservations.remove(&key) {
+                Some(held @ Reservation::Held { .. }) => held,
+                Some(Reservation::Blocked(..)) | None => Reservation::attempt(prefix, key),
+            };
             let scope = decide_scope(self.owned.get(&key).copied(), reservation.other_owner());
             report.warnings.extend(reservation.warning(key, scope));
             self.reservations.insert(key, reservation);
+
             // A port without a scope gets no rules, so its traffic reaches the other process.
             if let Some(scope) = scope {
                 self.owned.insert(key, scope);
                 opened.ports.insert((protocol, port));
-                opened
-                    .not_on_loopback
-                    .extend((scope == PortScope::ExceptLoopback).then_some((protocol, port)));
+                if scope == PortScope::ExceptLoopback {
+                    opened.not_on_loopback.insert((protocol, port));
+                }
             }
         }
+
         report.warnings.extend(self.save().err());
         opened
     }
@@ -149,22 +157,20 @@ impl PortReservations {
     /// Omits fsync. A lost update matters only if another process binds that port at the next boot
     /// before the agent does.
     fn save(&mut self) -> Result<(), String> {
-        let Some((path, saved)) = self.record.as_mut().filter(|(_, saved)| *saved != self.owned)
-        else {
+        let Some((path, saved)) = self.record.as_mut() else { return Ok(()) };
+        if *saved == self.owned {
             return Ok(());
-        };
+        }
+
         let write = || {
-            replace_file(
-                path,
-                &serde_json::to_vec(&Vec::from_iter(&self.owned))?,
-                FileMode::Umask,
-                Durability::Unsynced,
-            )?;
+            let json = serde_json::to_vec(&Vec::from_iter(&self.owned))?;
+            replace_file(path, &json, FileMode::Umask, Durability::Unsynced)?;
             if self.owned.is_empty() { fs::remove_file(&*path) } else { Ok(()) }
         };
         write().map_err(|error: io::Error| {
             format!("could not record the published ports in {}: {error}", path.display())
         })?;
+
         saved.clone_from(&self.owned);
         Ok(())
     }
@@ -185,7 +191,8 @@ impl Reservation {
         match reserve(protocol, unspecified(family), port) {
             Ok(socket) => Self::Held { _socket: socket },
             Err(error) => {
-                Self::Blocked(find_owner(protocol, prefix.uplink_addresses(family).0, port), error)
+                let (uplink_address, _) = prefix.uplink_addresses(family);
+                Self::Blocked(find_owner(protocol, uplink_address, port), error)
             }
         }
     }
@@ -203,6 +210,7 @@ impl Reservation {
         scope: Option<PortScope>,
     ) -> Option<String> {
         let Self::Blocked(owner, error) = self else { return None };
+
         let problem = match (owner, scope) {
             (PortOwner::Connections, _) => return None,
             (_, None) => "cannot be opened",
@@ -211,6 +219,7 @@ impl Reservation {
             }
             (_, Some(_)) => "is open, but another program has bound it too and receives no traffic",
         };
+
         let how = if family == Family::V6 { " over IPv6" } else { "" };
         Some(format!("published port {port}/{protocol} {problem}{how}: {error}"))
     }
@@ -235,6 +244,7 @@ fn reserve(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<
         Protocol::Udp => SockType::Datagram,
         Protocol::Sctp => return Ok(None),
     };
+
     match address {
         IpAddr::V4(address) => {
             let reserved = socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, None)?;
@@ -258,12 +268,16 @@ fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
     if reserve(protocol, own, port).is_err() {
         return PortOwner::Listener;
     }
+
     let Ok(mut addresses) = listeners(protocol, port) else { return PortOwner::Listener };
     addresses.retain(|address| Family::of(*address) == Family::of(own));
-    match addresses.iter().all(IpAddr::is_loopback) {
-        _ if addresses.is_empty() => PortOwner::Connections,
-        true => PortOwner::Loopback,
-        false => PortOwner::Listener,
+
+    if addresses.is_empty() {
+        PortOwner::Connections
+    } else if addresses.iter().all(IpAddr::is_loopback) {
+        PortOwner::Loopback
+    } else {
+        PortOwner::Listener
     }
 }
 
@@ -278,6 +292,7 @@ fn listeners(protocol: Protocol, port: u16) -> io::Result<Vec<IpAddr>> {
         else {
             continue;
         };
+
         for line in BufReader::new(sockets).lines().skip(1) {
             match listener(protocol, &line?) {
                 Some(own) if own.port() == port => found.push(own.ip().to_canonical()),
@@ -299,7 +314,11 @@ fn listener(protocol: Protocol, line: &str) -> Option<SocketAddr> {
     let mut words = line.split_whitespace().skip(1);
     let own = words.next()?;
     let state = words.nth(1)?;
-    let (address, port) = own.split_once(':').filter(|_| state == listens)?;
+    if state != listens {
+        return None;
+    }
+    let (address, port) = own.split_once(':')?;
+
     // The address consists of 32-bit words in host byte order.
     let words: Vec<_> = (0..address.len())
         .step_by(8)
@@ -310,6 +329,7 @@ fn listener(protocol: Protocol, line: &str) -> Option<SocketAddr> {
         Ok(octets) => IpAddr::from(octets),
         Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?),
     };
+
     Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }
 

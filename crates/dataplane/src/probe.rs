@@ -42,11 +42,13 @@ impl Probe {
     /// a shared send buffer. Like VXLAN, it uses a random source port, so a stateful firewall does
     /// not accept a reply because of its request.
     pub fn send(&self, from: IpAddr, to: SocketAddr) -> io::Result<()> {
+        let ip_header_bytes = if to.is_ipv4() { 20 } else { 40 };
         let send_from = |from: IpAddr| {
             let socket = std::net::UdpSocket::bind((from, 0))?;
             socket.set_nonblocking(true)?;
-            socket.send_to(&self.encode(if to.is_ipv4() { 20 } else { 40 }), to).map(drop)
+            socket.send_to(&self.encode(ip_header_bytes), to).map(drop)
         };
+
         // Behind a NAT the host does not have `from`.
         send_from(from).or_else(|_| send_from(unspecified(Family::of(from))))
     }
@@ -57,13 +59,11 @@ impl Probe {
         let port = self.reply_port.unwrap_or(0).to_be_bytes();
         let mut payload =
             [&FRAME_HEADERS[..], &MAGIC, &id, &size, &port, self.node.as_str().as_bytes()].concat();
+
         if self.reply_port.is_some() {
-            payload.resize(
-                usize::from(self.packet_bytes)
-                    .saturating_sub(ip_header_bytes + UDP_HEADER_BYTES)
-                    .max(payload.len()),
-                0,
-            );
+            let padded_bytes =
+                usize::from(self.packet_bytes).saturating_sub(ip_header_bytes + UDP_HEADER_BYTES);
+            payload.resize(padded_bytes.max(payload.len()), 0);
         }
         payload
     }
@@ -75,6 +75,7 @@ impl Probe {
             rest.strip_prefix(&FRAME_HEADERS)?.strip_prefix(&MAGIC)?.split_first_chunk()?;
         let (size, rest) = rest.split_first_chunk()?;
         let (port, rest) = rest.split_first_chunk()?;
+
         let node = NodeId::parse(str::from_utf8(rest).ok()?.trim_end_matches('\0')).ok()?;
         let reply_port = Some(u16::from_be_bytes(*port)).filter(|port| *port != 0);
         let probe = Self {
@@ -94,11 +95,9 @@ pub struct ProbeReceiver(UdpSocket);
 impl ProbeReceiver {
     /// Needs `CAP_NET_RAW` and a tokio runtime.
     pub fn open(is_ipv4: bool) -> io::Result<Self> {
-        let socket = Socket::new(
-            if is_ipv4 { Domain::IPV4 } else { Domain::IPV6 },
-            Type::RAW.nonblocking(),
-            Some(Protocol::UDP),
-        )?;
+        let domain = if is_ipv4 { Domain::IPV4 } else { Domain::IPV6 };
+        let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(Protocol::UDP))?;
+
         socket.attach_filter(&[
             // `ldxb 4*([0]&0xf)` or `ldx #0`: only an IPv4 socket sees the IP header.
             SockFilter::new(if is_ipv4 { 0xb1 } else { 0x01 }, 0, 0, 0),
@@ -108,6 +107,7 @@ impl ProbeReceiver {
             SockFilter::new(0x06, 0, 0, RECEIVED_BYTES_MAX as u32),
             SockFilter::new(0x06, 0, 0, 0),
         ])?;
+
         UdpSocket::from_std(socket.into()).map(Self)
     }
 

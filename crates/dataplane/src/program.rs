@@ -11,6 +11,7 @@ pub(crate) fn run(program: &'static str, arguments: &[&str], input: &str) -> Res
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(failed)?;
+
     // Report a write error last, because the program's own message is more useful than a broken
     // pipe.
     let written = child.stdin.take().expect("stdin is piped").write_all(input.as_bytes());
@@ -22,5 +23,6 @@ pub(crate) fn run(program: &'static str, arguments: &[&str], input: &str) -> Res
         });
     }
     written.map_err(failed)?;
+
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -47,8 +47,10 @@ impl Report {
 
     /// Ends a step of the pass. Its changes are repairs if its desired state `is_unchanged`.
     pub(crate) fn end_step(&mut self, step: &str, is_unchanged: bool) {
-        let changes = self.changes.drain(..).filter(|_| is_unchanged);
-        self.repairs.extend(changes.map(|change| format!("{step}: {change}")));
+        if is_unchanged {
+            self.repairs.extend(self.changes.iter().map(|change| format!("{step}: {change}")));
+        }
+        self.changes.clear();
     }
 
     pub(crate) fn problem_counts(&self) -> ProblemCounts {

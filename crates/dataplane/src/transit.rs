@@ -70,17 +70,20 @@ impl DesiredState {
     ) {
         let mut targets = BTreeMap::new();
         for (address, (id, ports)) in local {
-            if let Some(network) =
-                self.networks.get_mut(&id).filter(|network| network.encrypted == is_encrypted)
-                && let Some(subnet) = network.subnet_of(address.into())
-            {
-                targets.insert(
-                    address,
-                    TransitTarget { vni: network.vni, gateway: subnet.gateway, ports },
-                );
-                network.transit = TransitRole::Target(transit_id(is_encrypted));
+            let Some(network) = self.networks.get_mut(&id) else { continue };
+            // An encrypted network is linked only to the encrypted transit network.
+            if network.encrypted != is_encrypted {
+                continue;
             }
+            let Some(subnet) = network.subnet_of(address.into()) else { continue };
+
+            targets.insert(
+                address,
+                TransitTarget { vni: network.vni, gateway: subnet.gateway, ports },
+            );
+            network.transit = TransitRole::Target(transit_id(is_encrypted));
         }
+
         remote.extend(proxies.into_iter().map(|node| (transit_address(node).into(), node)));
         let own = transit_address(self.node);
         let network = Network {
@@ -101,7 +104,10 @@ impl DesiredState {
     /// Moves all networks into the tunnel. Call it after [`Self::add_transit`]. Each keeps its
     /// namespace, and so its connections.
     pub fn encrypt_all(&mut self) {
-        self.networks.values_mut().for_each(|network| network.encrypted = true);
+        for network in self.networks.values_mut() {
+            network.encrypted = true;
+        }
+
         if let Some(transit) = self.networks.get_mut(transit_id(false)) {
             transit.vni = TUNNELLED_TRANSIT_VNI;
         }
@@ -122,19 +128,23 @@ pub(crate) fn ensure_link(
     if ensure_ends(ends, network.mtu, report)? {
         return Ok(());
     }
+
     // A single end belongs to a pair whose other namespace was replaced.
     for (namespace, name) in ends {
         namespace.enter(|| {
             Kernel::with_connection(async |kernel| kernel.delete_link_named(name).await)
         })?;
     }
-    let [here, there] = ends.map(|(_, name)| VethEnd { name, mac: None });
+
+    let here = VethEnd { name: TRANSIT_LINK, mac: None };
+    let there = VethEnd { name: &far, mac: None };
     namespace.enter(|| {
         Kernel::with_connection(async |kernel| {
             kernel.add_veth_pair(here, there, transit.fd(), network.mtu).await
         })
     })?;
     report.record_addition(format_args!("device {TRANSIT_LINK}"));
+
     if ensure_ends(ends, network.mtu, &mut Report::default())? {
         Ok(())
     } else {
@@ -147,6 +157,7 @@ fn ensure_ends(ends: [(&Netns, &str); 2], mtu: u32, report: &mut Report) -> Resu
     for (namespace, name) in ends {
         let configure = async |kernel: &Kernel| {
             let Some(link) = kernel.links().await?.remove(name) else { return Ok(false) };
+
             if link.mtu != mtu {
                 kernel.set_mtu(link.index, mtu).await?;
                 report.record_replacement(format_args!("the MTU of device {name}"));
@@ -154,6 +165,7 @@ fn ensure_ends(ends: [(&Netns, &str); 2], mtu: u32, report: &mut Report) -> Resu
             kernel.ensure_group(name, &link, TRANSIT_GROUP, report).await?;
             kernel.ensure_up(name, &link, report).await.map(|()| true)
         };
+
         if !namespace.enter(|| Kernel::with_connection(configure))? {
             return Ok(false);
         }

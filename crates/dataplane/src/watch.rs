@@ -106,12 +106,12 @@ impl KernelWatch {
             networks.map(|network| self.prefix.namespace(network)).chain([self.prefix.tunnel()]);
         for name in names {
             match Netns::find(&name) {
-                Ok(namespace) => {
-                    namespaces.extend(namespace.map(|namespace| (namespace, EventFilter::Network)))
-                }
+                Ok(Some(namespace)) => namespaces.push((namespace, EventFilter::Network)),
+                Ok(None) => {}
                 Err(error) => result = result.and(Err(error)),
             }
         }
+
         let mut subscriptions = BTreeMap::new();
         for (namespace, filter) in namespaces {
             let opened = namespace.id().and_then(|id| match self.subscriptions.remove(&id) {
@@ -123,6 +123,7 @@ impl KernelWatch {
                 Err(error) => result = result.and(Err(error)),
             }
         }
+
         self.subscriptions = subscriptions;
         self.discard_events();
         result
@@ -145,6 +146,7 @@ impl KernelWatch {
         for socket in self.subscriptions.values().flat_map(|subscription| &subscription.sockets) {
             while receive(socket.get_ref()).is_ok() {}
         }
+
         // Also consume a pending wake-up.
         let _ = self.changed.notified().now_or_never();
     }
@@ -168,15 +170,18 @@ impl KernelWatch {
             terminated("FORWARD"),
             terminated(FIREWALLD_TABLE),
         ];
+
         // Route messages contain the next hop but not the device name.
         let hops = [Family::V4, Family::V6].map(|family| {
             let hop = octets(node_hop(0, family));
             let length = u16::try_from(4 + hop.len()).unwrap_or_default();
             [&length.to_ne_bytes()[..], &GATEWAY.to_ne_bytes(), &hop[..hop.len() - 2]].concat()
         });
+
         // FDB messages contain a node's MAC. Neighbour removals contain nothing distinctive, so
         // only the periodic pass finds them.
         let macs = [node_mac(0)[..4].to_vec()];
+
         let ends = ends.into_iter().flat_map(|(here, there)| [octets(here), octets(there)]);
         names.into_iter().chain(ends).chain(hops).chain(macs).collect()
     }
@@ -201,6 +206,7 @@ fn open(
         };
         open().map_err(failed)
     })?;
+
     let mut subscription =
         Subscription { filter: filter.clone(), sockets: Vec::new(), loops: JoinSet::new() };
     for socket in sockets {
@@ -231,7 +237,10 @@ async fn forward_events(socket: Arc<AsyncFd<Socket>>, filter: EventFilter, chang
                 }
             }
             Ok(Err(error)) => {
-                tracing::warn!(%error, "stopped watching for external changes; the periodic pass still repairs them");
+                tracing::warn!(
+                    %error,
+                    "stopped watching for external changes; the periodic pass still repairs them"
+                );
                 return;
             }
             // The other reader took the packet.
@@ -261,9 +270,12 @@ impl EventFilter {
     }
 
     fn matches_message(&self, kind: u16, body: &[u8]) -> bool {
+        if kind == GENERATION {
+            return false;
+        }
+
         let contains = |part: &[u8]| body.windows(part.len()).any(|window| window == part);
         match self {
-            _ if kind == GENERATION => false,
             // The policy rule of another program may precede that of the routing mesh.
             Self::Host(_) if RULES.contains(&kind) => true,
             Self::Host(patterns) => patterns.iter().any(|pattern| contains(pattern)),

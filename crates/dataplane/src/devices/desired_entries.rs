@@ -33,6 +33,7 @@ pub(crate) fn in_network(
         );
     }
     entries.extend(network.services.keys().map(|vip| (Key::Address(*vip), Value::Present)));
+
     // The restarted container of an ended task may have the address of a newer task. Later entries
     // replace earlier ones, so the route leads to the newest link, or to the other node.
     let mut oldest_first: Vec<_> = task_links(links).collect();
@@ -46,6 +47,7 @@ pub(crate) fn in_network(
             entries.insert(Key::Router(link.index, subnet.gateway), Value::Present);
         }
     }
+
     for host in uplinks {
         if let Some(device) = links.get(UPLINK) {
             entries.insert(
@@ -55,11 +57,14 @@ pub(crate) fn in_network(
         }
     }
     entries.extend(over_transit_links(desired, network, links));
+
     // All remaining entries need the VXLAN device.
     let Some(vxlan) = links.get(VXLAN).map(|link| link.index) else { return entries };
     let families: BTreeSet<_> = network.families().collect();
     entries.extend(to_nodes(desired, network, &families, None));
     entries.extend(to_tasks(desired, network, &families, MAIN, vxlan));
+
+    // A marked reply returns to the mesh device of the node that received its connection.
     for family in uplinks.iter().map(|host| Family::of(*host)) {
         for (node, peer) in &desired.nodes {
             let hop = mesh_hop(*node, family);
@@ -68,11 +73,13 @@ pub(crate) fn in_network(
                 Key::Forwarding(mesh_mac(*node)),
                 Value::Vtep(vtep(network, *node, peer.vtep), Some(MESH_VNI)),
             );
+
             entries.extend(rules_of(*node, family).map(|rule| (Key::Rule(rule), Value::Present)));
             entries.insert(
                 Key::Route(NODE_MARKS + u32::from(*node), unspecified(family), 0),
                 Value::Via(hop, vxlan),
             );
+
             // The return route for VIP connections that this node's ingress namespace SNATed.
             let address = node_address(*node, family);
             entries.insert(
@@ -81,6 +88,7 @@ pub(crate) fn in_network(
             );
         }
     }
+
     entries
 }
 
@@ -104,11 +112,10 @@ fn over_transit_links(
     links: &BTreeMap<String, Link>,
 ) -> Entries {
     let route = |to: Ipv4Net, hop: IpAddr, link: &str| {
-        Some((
-            Key::Route(MAIN, to.network().into(), to.prefix_len()),
-            Value::Via(hop, links.get(link)?.index),
-        ))
+        let device = links.get(link)?.index;
+        Some((Key::Route(MAIN, to.network().into(), to.prefix_len()), Value::Via(hop, device)))
     };
+
     match &network.transit {
         TransitRole::None => Entries::new(),
         TransitRole::Target(_) => {
@@ -135,15 +142,11 @@ fn to_nodes(
 ) -> Entries {
     let mut entries = Entries::new();
     for (node, peer) in &desired.nodes {
-        entries.extend(
-            families.iter().map(|family| {
-                (Key::Neighbour(node_hop(*node, *family)), Value::Mac(node_mac(*node)))
-            }),
-        );
-        entries.insert(
-            Key::Forwarding(node_mac(*node)),
-            Value::Vtep(vtep(network, *node, peer.vtep), vni),
-        );
+        let mac = node_mac(*node);
+        for family in families {
+            entries.insert(Key::Neighbour(node_hop(*node, *family)), Value::Mac(mac));
+        }
+        entries.insert(Key::Forwarding(mac), Value::Vtep(vtep(network, *node, peer.vtep), vni));
     }
     entries
 }
@@ -159,6 +162,7 @@ fn to_tasks(
     let known = network.remote.iter().filter(|(task, node)| {
         families.contains(&Family::of(**task)) && desired.nodes.contains_key(node)
     });
+
     let route = |(task, node): (&IpAddr, &u16)| {
         let family = Family::of(*task);
         (Key::Route(table, *task, family.bits()), Value::Via(node_hop(*node, family), device))

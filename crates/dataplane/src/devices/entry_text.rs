@@ -24,11 +24,9 @@ pub(crate) fn kind(key: Key) -> &'static str {
 
 /// Formats an entry after its kind.
 pub(crate) fn describe_entry(context: DeviceContext<'_>, key: Key, value: Value) -> String {
-    format!(
-        "the entry `{}` of the {}",
-        format_entry(context, key, value),
-        if kind(key) == "forwarding" { "FDB" } else { kind(key) }
-    )
+    let entry = format_entry(context, key, value);
+    let list = if kind(key) == "forwarding" { "FDB" } else { kind(key) };
+    format!("the entry `{entry}` of the {list}")
 }
 
 /// Formats an entry like `ip` and `bridge` do.
@@ -39,6 +37,7 @@ pub(crate) fn format_entry((links, vxlan): DeviceContext<'_>, key: Key, value: V
             .find(|(_, link)| link.index == index)
             .map_or_else(|| format!("if{index}"), |(name, _)| name.clone())
     };
+
     let subject = match key {
         Key::Address(address) => format!("{address}/{} dev lo", Family::of(address).bits()),
         Key::Router(link, address) => {
@@ -50,6 +49,7 @@ pub(crate) fn format_entry((links, vxlan): DeviceContext<'_>, key: Key, value: V
         Key::Route(_, destination, 0) if destination.is_unspecified() => "default".to_owned(),
         Key::Route(_, destination, bits) => format!("{destination}/{bits}"),
     };
+
     let suffix = match value {
         Value::Present => String::new(),
         Value::Mac(mac) => format!(" lladdr {}", Mac(&mac)),
@@ -59,6 +59,7 @@ pub(crate) fn format_entry((links, vxlan): DeviceContext<'_>, key: Key, value: V
         Value::Link(index) => format!(" dev {}", device(index)),
         Value::Via(hop, index) => format!(" via {hop} dev {}", device(index)),
     };
+
     let table = match key {
         Key::Route(table, ..) if table != MAIN => format!(" table {table}"),
         _ => String::new(),

@@ -43,6 +43,7 @@ enum Target {
 pub(crate) fn rules_of(node: u16, family: Family) -> [MarkRule; 3] {
     let mark = NODE_MARKS + u32::from(node);
     let group = PRIORITY_NODES + u32::from(node) / (IN_GROUP + 1);
+
     let rule = |priority, mark, mask, target| MarkRule { family, priority, mark, mask, target };
     [
         rule(PRIORITY_UNMARKED, 0, u32::MAX, Target::Table(MAIN)),
@@ -69,6 +70,7 @@ impl MarkRule {
                 _ => {}
             }
         }
+
         Some(Self {
             family,
             priority,
@@ -84,11 +86,13 @@ impl MarkRule {
             Family::V4 => AddressFamily::Inet,
             Family::V6 => AddressFamily::Inet6,
         };
+
         let (action, to) = match self.target {
             Target::Table(table) => (RuleAction::ToTable, RuleAttribute::Table(table)),
             Target::Priority(priority) => (RuleAction::Goto, RuleAttribute::Goto(priority)),
         };
         message.header.action = action;
+
         let Self { priority, mark, mask, .. } = self;
         message.attributes = vec![
             RuleAttribute::Priority(priority),
@@ -108,6 +112,7 @@ impl fmt::Display for MarkRule {
         if *mask != u32::MAX || *mark == 0 {
             write!(f, "/{mask:#x}")?;
         }
+
         match self.target {
             Target::Table(MAIN) => write!(f, " lookup main"),
             Target::Table(table) => write!(f, " lookup {table}"),

@@ -59,6 +59,7 @@ impl Kernel {
         let failed = |source| Error::Run { program: "netlink", source };
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+
         runtime.block_on(async {
             let (connection, handle, _) = rtnetlink::new_connection().map_err(failed)?;
             let driver = tokio::spawn(connection);
@@ -87,11 +88,10 @@ impl Kernel {
             .try_collect()
             .await
             .map_err(Error::netlink("list addresses"))?;
+
         let read = |message: &AddressMessage| {
-            Some((
-                message.header.index,
-                IpNet::new(local_address(message)?, message.header.prefix_len).ok()?,
-            ))
+            let address = IpNet::new(local_address(message)?, message.header.prefix_len).ok()?;
+            Some((message.header.index, address))
         };
         Ok(messages.iter().filter_map(read).collect())
     }
@@ -99,11 +99,8 @@ impl Kernel {
     /// The index of the device that has an address.
     pub(crate) async fn device_with(&self, address: IpAddr) -> Result<Option<u32>, Error> {
         let mut found = self.handle.address().get().set_address_filter(address).execute();
-        Ok(found
-            .try_next()
-            .await
-            .map_err(Error::netlink("list addresses"))?
-            .map(|message| message.header.index))
+        let message = found.try_next().await.map_err(Error::netlink("list addresses"))?;
+        Ok(message.map(|message| message.header.index))
     }
 
     /// The MTU of the device that has an address.
@@ -178,8 +175,9 @@ impl Kernel {
             .set_link_index_filter(index)
             .set_address_filter(address)
             .execute();
-        if found.try_collect::<Vec<_>>().await.map_err(Error::netlink("list addresses"))?.is_empty()
-        {
+        let found: Vec<_> = found.try_collect().await.map_err(Error::netlink("list addresses"))?;
+
+        if found.is_empty() {
             self.add_address(index, address, bits).await?;
             report.record_addition(format_args!("address {address}/{bits}"));
         }
@@ -223,6 +221,7 @@ impl Kernel {
             .setns_by_fd(namespace)
             .build();
         peer.attributes.extend(with_mac(there.mac));
+
         let info = InfoData::Veth(netlink_packet_route::link::InfoVeth::Peer(peer));
         let mut pair = LinkMessageBuilder::<LinkVeth>::new(here.name, there.name)
             .set_info_data(info)
@@ -230,6 +229,7 @@ impl Kernel {
             .up()
             .build();
         pair.attributes.extend(with_mac(here.mac));
+
         let what = format!("create the devices {} and {}", here.name, there.name);
         self.handle.link().add(pair).execute().await.map_err(Error::netlink(what))
     }
@@ -278,6 +278,7 @@ pub(crate) fn ignore(
 pub(crate) fn ensure_setting(name: &str, value: &str, report: &mut Report) -> Result<(), Error> {
     let path = Path::new("/proc/sys/net").join(name);
     let failed = |source| Error::Setting { path: path.clone(), source };
+
     if fs::read_to_string(&path).map_err(failed)?.trim() != value {
         fs::write(&path, value).map_err(failed)?;
         report.record_replacement(format_args!("sysctl net/{name}={value}"));
@@ -287,11 +288,14 @@ pub(crate) fn ensure_setting(name: &str, value: &str, report: &mut Report) -> Re
 
 /// Sets the sysctls and disables IPv6.
 pub(crate) fn ensure_settings(settings: &[(&str, &str)], report: &mut Report) -> Result<(), Error> {
-    let no_ipv6 = has_ipv6().then_some(("ipv6/conf/all/disable_ipv6", "1"));
-    settings
-        .iter()
-        .chain(&no_ipv6)
-        .try_for_each(|(name, value)| ensure_setting(name, value, report))
+    for (name, value) in settings {
+        ensure_setting(name, value, report)?;
+    }
+
+    if has_ipv6() {
+        ensure_setting("ipv6/conf/all/disable_ipv6", "1", report)?;
+    }
+    Ok(())
 }
 
 pub(crate) fn has_ipv6() -> bool {
@@ -320,6 +324,7 @@ fn read_link(message: &LinkMessage) -> Option<(String, Link)> {
         ipv6: None,
         is_wireguard: false,
     };
+
     for attribute in &message.attributes {
         match attribute {
             LinkAttribute::IfName(text) => name = Some(text.clone()),
@@ -334,11 +339,13 @@ fn read_link(message: &LinkMessage) -> Option<(String, Link)> {
             _ => {}
         }
     }
+
     Some((name?, link))
 }
 
 fn read_vxlan(info: &LinkInfo) -> Option<Vxlan> {
     let LinkInfo::Data(InfoData::Vxlan(infos)) = info else { return None };
+
     let mut vxlan = Vxlan::default();
     for info in infos {
         match info {

@@ -42,14 +42,18 @@ pub(crate) async fn ensure_rules(
         .filter(|priority| *priority > 1)
         .fold(PRIORITY_BEFORE_MAIN, u32::min);
     let first = own.first().map_or(u32::MAX, priority_of).min(first_other - 1);
+
+    // A route that rejects the subnet ends the lookup, so the fallback must precede the main table.
     let (_, routes) = observe_routes(kernel, prefix).await?;
     let is_rejected = ingress.subnets(family).all(|subnet| is_null_routed(subnet.range, &routes));
     let fallback = if is_rejected { PRIORITY_BEFORE_MAIN } else { PRIORITY_AFTER_MAIN };
+
     let marked = [RuleAttribute::FwMark(TO_TASK_MARK), RuleAttribute::FwMask(TO_TASK_MARK)];
     for (priority, selectors) in [(first, &marked[..]), (fallback, &[])] {
         if own.iter().any(|rule| priority_of(rule) == priority) {
             continue;
         }
+
         let mut request = kernel
             .handle
             .rule()
@@ -63,26 +67,28 @@ pub(crate) async fn ensure_rules(
         // systemd-networkd deletes the rules of other protocols.
         message.attributes.push(RuleAttribute::Protocol(RouteProtocol::Kernel));
         message.attributes.extend_from_slice(selectors);
+
         request.execute().await.map_err(Error::netlink("add a policy rule"))?;
         report.record_addition(format_args!("the policy rule {priority}"));
     }
-    delete_rules(
-        kernel,
-        own.into_iter().filter(|rule| ![first, fallback].contains(&priority_of(rule))),
-    )
-    .await
+
+    let outdated = own.into_iter().filter(|rule| ![first, fallback].contains(&priority_of(rule)));
+    delete_rules(kernel, outdated).await
 }
 
 /// Returns whether the host rejects the whole subnet, as some providers advise for private
 /// addresses. Such a route ends a lookup.
 fn is_null_routed(subnet: IpNet, routes: &[MainRoute]) -> bool {
     let covering = routes.iter().filter(|route| route.destination.contains(&subnet));
-    covering.map(|route| route.destination).max_by_key(IpNet::prefix_len).is_some_and(|closest| {
-        let mut deciding = routes
-            .iter()
-            .filter(|route| route.destination == closest || subnet.contains(&route.destination));
-        deciding.all(|route| route.value == Value::Unreachable)
-    })
+    let Some(closest) = covering.map(|route| route.destination).max_by_key(IpNet::prefix_len)
+    else {
+        return false;
+    };
+
+    let mut deciding = routes
+        .iter()
+        .filter(|route| route.destination == closest || subnet.contains(&route.destination));
+    deciding.all(|route| route.value == Value::Unreachable)
 }
 
 /// Returns the routes of 0.1.0 in the main table, and those of the host.
@@ -93,7 +99,11 @@ async fn observe_routes(
     let links = kernel.links().await?;
     let devices =
         [prefix.uplink(), prefix.mesh_device()].map(|name| links.get(&name).map(|link| link.index));
-    let is_own = |route: &MainRoute| matches!(route.value, Value::Via(_, device) if devices.contains(&Some(device)));
+
+    let is_own = |route: &MainRoute| match route.value {
+        Value::Via(_, device) => devices.contains(&Some(device)),
+        _ => false,
+    };
     Ok(observe_main_routes(kernel).await?.into_iter().partition(is_own))
 }
 
@@ -102,7 +112,8 @@ pub(crate) async fn remove_rules(
     prefix: Prefix,
     family: Family,
 ) -> Result<(), Error> {
-    delete_rules(kernel, observe_rules(kernel, prefix, family).await?.0).await
+    let (own, _) = observe_rules(kernel, prefix, family).await?;
+    delete_rules(kernel, own).await
 }
 
 /// Returns the rules of this agent and the others, each in the order of their priorities.
@@ -111,23 +122,21 @@ async fn observe_rules(
     prefix: Prefix,
     family: Family,
 ) -> Result<(Vec<RuleMessage>, Vec<RuleMessage>), Error> {
-    let rules = kernel
-        .handle
-        .rule()
-        .get(if family == Family::V4 { IpVersion::V4 } else { IpVersion::V6 })
-        .execute();
+    let version = if family == Family::V4 { IpVersion::V4 } else { IpVersion::V6 };
+    let rules = kernel.handle.rule().get(version).execute();
     let rules: Vec<_> = rules.try_collect().await.map_err(Error::netlink("list rules"))?;
-    Ok(rules
-        .into_iter()
-        .partition(|rule| rule.attributes.contains(&RuleAttribute::Table(prefix.mesh_table()))))
+
+    let own_table = RuleAttribute::Table(prefix.mesh_table());
+    Ok(rules.into_iter().partition(|rule| rule.attributes.contains(&own_table)))
 }
 
 fn priority_of(rule: &RuleMessage) -> u32 {
     rule.attributes
         .iter()
-        .find_map(
-            |it| if let RuleAttribute::Priority(priority) = it { Some(*priority) } else { None },
-        )
+        .find_map(|attribute| match attribute {
+            RuleAttribute::Priority(priority) => Some(*priority),
+            _ => None,
+        })
         .unwrap_or(0)
 }
 
@@ -148,13 +157,14 @@ pub(crate) async fn restore_main_table(kernel: &Kernel, prefix: Prefix) -> Resul
     let links = kernel.links().await?;
     let mut addresses = kernel.addresses().await?;
     addresses.retain(|(device, _)| links.values().any(|link| link.index == *device && link.up));
+
     let (own, others) = observe_routes(kernel, prefix).await?;
     for route in own {
         let is_only_route = others.iter().all(|other| other.destination != route.destination);
-        let result = match addresses
-            .iter()
-            .find(|(_, address)| address.trunc() == route.destination)
-        {
+        let interface = addresses.iter().find(|(_, address)| address.trunc() == route.destination);
+
+        let result = match interface {
+            // The route has replaced that of an interface in the same subnet.
             Some((device, IpNet::V4(address))) if is_only_route && address.prefix_len() < 32 => {
                 let connected = RouteMessageBuilder::<Ipv4Addr>::new()
                     .destination_prefix(address.network(), address.prefix_len())

@@ -39,7 +39,7 @@ impl Netns {
     pub fn find(name: &str) -> Result<Option<Self>, Error> {
         let path = Path::new(NETNS_DIR).join(name);
         // An interrupted creation leaves a plain file.
-        is_pinned(&path).then(|| Self::open(&path)).transpose()
+        if is_pinned(&path) { Self::open(&path).map(Some) } else { Ok(None) }
     }
 
     /// Opens the namespace of a network, if it exists.
@@ -58,6 +58,7 @@ impl Netns {
         if let Some(found) = Self::find(name)? {
             return Ok((found, false));
         }
+
         let path = Path::new(NETNS_DIR).join(name);
         pin(&path, || unshare(CloneFlags::CLONE_NEWNET))?;
         Ok((Self::open(&path)?, true))
@@ -77,6 +78,7 @@ impl Netns {
     pub fn remove(name: &str) -> Result<(), Error> {
         let path = Path::new(NETNS_DIR).join(name);
         let failed = |source| Error::Namespace { action: "remove", path: path.clone(), source };
+
         if is_pinned(&path) {
             umount2(&path, MntFlags::MNT_DETACH).map_err(|error| failed(error.into()))?;
         }
@@ -91,6 +93,7 @@ impl Netns {
         else {
             return Ok(Vec::new());
         };
+
         let mut names = Vec::new();
         for entry in entries {
             let name = entry.map_err(failed)?.file_name();
@@ -148,10 +151,12 @@ impl Netns {
 /// Mounts at `path` the namespace that `enter` moves its thread to.
 fn pin(path: &Path, enter: impl FnOnce() -> nix::Result<()> + Send) -> Result<(), Error> {
     let failed = |source| Error::Namespace { action: "create", path: path.into(), source };
+
     // `ip netns` takes the same lock. A concurrent bind mount of the directory would miss this
     // mount.
     let _lock = lock_dir().map_err(failed)?;
     File::create(path).map_err(failed)?;
+
     on_a_thread(|| {
         enter()?;
         Ok(mount(
@@ -171,6 +176,7 @@ fn lock_dir() -> io::Result<Flock<File>> {
     fs::create_dir_all(NETNS_DIR)?;
     let dir = Flock::lock(File::open(NETNS_DIR)?, FlockArg::LockExclusive)
         .map_err(|(_, error)| io::Error::from(error))?;
+
     let share = || {
         mount(
             None::<&str>,
@@ -194,13 +200,14 @@ fn lock_dir() -> io::Result<Flock<File>> {
         }
         other => other?,
     }
+
     Ok(dir)
 }
 
 /// Returns whether a namespace is bind-mounted at `path`.
 pub(crate) fn is_pinned(path: &Path) -> bool {
     nix::sys::statfs::statfs(path)
-        .is_ok_and(|it| it.filesystem_type() == nix::sys::statfs::NSFS_MAGIC)
+        .is_ok_and(|mounted| mounted.filesystem_type() == nix::sys::statfs::NSFS_MAGIC)
 }
 
 fn on_a_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {

@@ -20,6 +20,7 @@ pub(crate) fn remove_namespace(name: &str) -> Result<(), Error> {
             })
         })?;
     }
+
     Netns::remove(name)
 }
 
@@ -54,6 +55,7 @@ pub(crate) fn ensure_network_settings(network: &Network, report: &mut Report) ->
     if !has_ipv6() {
         return Err(Error::NoIpv6);
     }
+
     SETTINGS
         .iter()
         .chain(SETTINGS_IPV6)
@@ -75,11 +77,12 @@ pub(crate) async fn prepare(
     for name in links.keys().filter(|name| crate::names::task_of(name).is_some()) {
         veth::ensure_link_settings(name, report)?;
     }
-    if let Some(link) =
-        links.get(TRANSIT_LINK).filter(|_| !matches!(network.transit, TransitRole::Target(_)))
-    {
+
+    let needs_transit_link = matches!(network.transit, TransitRole::Target(_));
+    if !needs_transit_link && let Some(link) = links.get(TRANSIT_LINK) {
         kernel.delete_link(link.index).await?;
         report.record_removal(format_args!("device {TRANSIT_LINK}"));
     }
+
     vxlan.prepare(kernel, links.get(VXLAN), report).await
 }

@@ -34,6 +34,7 @@ pub fn ensure_reply_routes(namespace: &Path, routes: &[(IpAddr, IpAddr)]) -> Res
                         .build(),
                 };
                 kernel.handle.route().add(route).replace().execute().await.map_err(failed())?;
+
                 let rule = kernel
                     .handle
                     .rule()

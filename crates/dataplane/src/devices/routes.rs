@@ -70,26 +70,31 @@ pub(crate) async fn ensure_entries(
     report: &mut Report,
 ) -> Result<(), Error> {
     let actual = observe_entries(kernel, devices, families).await?;
+
     // Reverse order removes routes before their neighbours. The route of a moved task is replaced
     // below, without a gap.
     for (key, value) in actual.iter().rev().filter(|(key, _)| !desired.contains_key(key)) {
         remove(kernel, devices, *key, *value).await?;
         report.record_removal(describe_entry(context, *key, *value));
     }
+
     for (key, value) in desired {
         let before = actual.get(key);
-        if before != Some(value) {
-            // IPv6 does not replace a route of another type; it would keep both.
-            if let (Key::Route(_, IpAddr::V6(_), _), Some(before)) = (key, before) {
-                remove(kernel, devices, *key, *before).await?;
-            }
-            add(kernel, devices, *key, *value).await?;
-            let entry = describe_entry(context, *key, *value);
-            if before.is_some() {
-                report.record_replacement(entry)
-            } else {
-                report.record_addition(entry)
-            }
+        if before == Some(value) {
+            continue;
+        }
+
+        // IPv6 does not replace a route of another type; it would keep both.
+        if let (Key::Route(_, IpAddr::V6(_), _), Some(before)) = (key, before) {
+            remove(kernel, devices, *key, *before).await?;
+        }
+        add(kernel, devices, *key, *value).await?;
+
+        let entry = describe_entry(context, *key, *value);
+        if before.is_some() {
+            report.record_replacement(entry)
+        } else {
+            report.record_addition(entry)
         }
     }
     Ok(())
@@ -119,8 +124,16 @@ impl Devices {
     }
 
     fn manages_route(&self, key: &Key, value: &Value) -> bool {
-        self.own.is_some()
-            || matches!((key, value), (Key::Route(table, ..), Value::Via(_, device)) if *device == self.vxlan && *table != MAIN)
+        if self.own.is_some() {
+            return true;
+        }
+
+        match (key, value) {
+            (Key::Route(table, ..), Value::Via(_, device)) => {
+                *device == self.vxlan && *table != MAIN
+            }
+            _ => false,
+        }
     }
 }
 
@@ -142,10 +155,12 @@ pub(crate) async fn observe_entries(
         while let Some(message) =
             addresses.try_next().await.map_err(Error::netlink("list addresses"))?
         {
-            entries
-                .extend(read_address(&message, loopback, uplink).map(|key| (key, Value::Present)));
+            if let Some(key) = read_address(&message, loopback, uplink) {
+                entries.insert(key, Value::Present);
+            }
         }
     }
+
     let mut neighbour_families = vec![AddressFamily::Bridge];
     for family in families {
         let (neighbours, version) = match family {
@@ -153,27 +168,28 @@ pub(crate) async fn observe_entries(
             Family::V6 => (AddressFamily::Inet6, IpVersion::V6),
         };
         neighbour_families.push(neighbours);
+
         if devices.own.is_some() {
             let mut rules = kernel.handle.rule().get(version).execute();
             while let Some(message) =
                 rules.try_next().await.map_err(Error::netlink("list rules"))?
             {
-                entries.extend(
-                    MarkRule::read(*family, &message).map(|rule| (Key::Rule(rule), Value::Present)),
-                );
+                if let Some(rule) = MarkRule::read(*family, &message) {
+                    entries.insert(Key::Rule(rule), Value::Present);
+                }
             }
         }
-        for message in list_routes(kernel, *family)
-            .await?
-            .iter()
-            .filter(|message| message.header.protocol != RouteProtocol::Kernel)
-        {
-            entries.extend(
-                read_route(*family, message)
-                    .filter(|(key, value)| devices.manages_route(key, value)),
-            );
+
+        for message in list_routes(kernel, *family).await? {
+            if message.header.protocol != RouteProtocol::Kernel
+                && let Some((key, value)) = read_route(*family, &message)
+                && devices.manages_route(&key, &value)
+            {
+                entries.insert(key, value);
+            }
         }
     }
+
     for family in neighbour_families {
         let mut found = kernel.handle.neighbours().get().set_address_family(family).execute();
         while let Some(message) =
@@ -184,6 +200,7 @@ pub(crate) async fn observe_entries(
             }
         }
     }
+
     Ok(entries)
 }
 
@@ -221,10 +238,10 @@ pub(crate) async fn observe_main_routes(kernel: &Kernel) -> Result<Vec<MainRoute
     let mut routes = Vec::new();
     for family in [Family::V4, Family::V6] {
         for message in list_routes(kernel, family).await? {
-            if let Some((Key::Route(MAIN, address, bits), value)) = read_route(family, &message) {
-                routes.extend(
-                    IpNet::new(address, bits).map(|destination| MainRoute { destination, value }),
-                );
+            if let Some((Key::Route(MAIN, address, bits), value)) = read_route(family, &message)
+                && let Ok(destination) = IpNet::new(address, bits)
+            {
+                routes.push(MainRoute { destination, value });
             }
         }
     }
@@ -238,6 +255,7 @@ fn read_address(message: &AddressMessage, loopback: u32, uplink: Option<u32>) ->
     if index == loopback {
         return (!address.is_loopback()).then_some(Key::Address(address));
     }
+
     // The kernel manages link-local addresses.
     let is_ours = matches!(address, IpAddr::V6(v6) if !v6.is_unicast_link_local());
     (is_ours && uplink != Some(index)).then_some(Key::Router(index, address))
@@ -267,20 +285,24 @@ fn read_neighbour(message: &NeighbourMessage) -> Option<(Key, Value)> {
             _ => {}
         }
     }
+
     if message.header.family == AddressFamily::Bridge {
         return Some((Key::Forwarding(mac?), Value::Vtep(destination?, vni)));
     }
+
     // Dynamic entries belong to the kernel and expire.
-    let permanent = message.header.state == NeighbourState::Permanent;
-    permanent.then_some((Key::Neighbour(destination?), Value::Mac(mac?)))
+    if message.header.state != NeighbourState::Permanent {
+        return None;
+    }
+    Some((Key::Neighbour(destination?), Value::Mac(mac?)))
 }
 
 fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
-    let is_of_family = message.header.address_family
-        == if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    if !is_of_family {
+    let expected = if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    if message.header.address_family != expected {
         return None;
     }
+
     let read = |address: &RouteAddress| match address {
         RouteAddress::Inet(address) => Some(IpAddr::from(*address)),
         RouteAddress::Inet6(address) => Some(IpAddr::from(*address)),
@@ -299,6 +321,7 @@ fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
             _ => {}
         }
     }
+
     let value = match (message.header.kind, gateway) {
         (RouteType::Unreachable | RouteType::BlackHole | RouteType::Prohibit, _) => {
             Value::Unreachable
@@ -325,6 +348,7 @@ async fn add(
     let loopback = own.map_or(0, |(loopback, _)| loopback);
     let what = Error::netlink(format!("add {key:?} {value:?}"));
     let handle = &kernel.handle;
+
     match (key, value) {
         (Key::Address(address), _) => {
             kernel.add_address(loopback, address, Family::of(address).bits()).await?
@@ -365,6 +389,7 @@ async fn remove(
 ) -> Result<(), Error> {
     let loopback = own.map_or(0, |(loopback, _)| loopback);
     let handle = &kernel.handle;
+
     let result = match (key, value) {
         (Key::Address(address), _) => {
             handle.address().del(address_message(loopback, address)).execute().await
@@ -388,6 +413,7 @@ async fn remove(
             handle.route().del(message).execute().await
         }
     };
+
     // An entry that has disappeared since it was observed is not an error.
     let result = ignore(ignore(result, libc::ENOENT), libc::ESRCH);
     ignore(result, libc::EADDRNOTAVAIL).map_err(Error::netlink(format!("remove {key:?}")))
@@ -417,6 +443,7 @@ pub(crate) fn route(key: Key, value: Value) -> RouteMessage {
     let builder = RouteMessageBuilder::<IpAddr>::new().table_id(table);
     let builder =
         builder.destination_prefix(destination, bits).expect("the prefix length is valid");
+
     match value {
         // IPv6 next hops are link-local and need no `onlink`.
         Value::Via(hop @ IpAddr::V6(_), device) => builder

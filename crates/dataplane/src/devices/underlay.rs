@@ -30,17 +30,14 @@ impl Underlay {
     ) -> Result<Option<Self>, Error> {
         let source_towards = |to: IpAddr| {
             let socket = UdpSocket::bind((unspecified(Family::of(address)), 0)).ok()?;
-            socket
-                .connect((to, DISCARD_PORT))
-                .and_then(|()| socket.local_addr())
-                .ok()
-                .map(|local| local.ip())
+            socket.connect((to, DISCARD_PORT)).ok()?;
+            Some(socket.local_addr().ok()?.ip())
         };
+
         Netns::run_in_current(|| {
             Kernel::with_connection(async |kernel| {
-                for address in
-                    std::iter::once(address).chain(beyond_nat.filter_map(source_towards).take(1))
-                {
+                let behind_nat = beyond_nat.filter_map(source_towards).take(1);
+                for address in std::iter::once(address).chain(behind_nat) {
                     if let Some(mtu) = kernel.mtu_of(address).await? {
                         return Ok(Some(Self { address, mtu }));
                     }
@@ -61,11 +58,9 @@ pub fn observe_host_routes() -> Result<Vec<(IpNet, Option<String>)>, Error> {
                 let (Value::Link(index) | Value::Via(_, index)) = value else { return None };
                 links.iter().find(|(_, link)| link.index == index).map(|(name, _)| name.clone())
             };
-            Ok(observe_main_routes(kernel)
-                .await?
-                .iter()
-                .map(|route| (route.destination, device_of(route.value)))
-                .collect())
+
+            let routes = observe_main_routes(kernel).await?;
+            Ok(routes.iter().map(|route| (route.destination, device_of(route.value))).collect())
         })
     })
 }

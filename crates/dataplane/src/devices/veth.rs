@@ -52,6 +52,7 @@ pub(crate) fn restore_link(
     let name = container.enter(|| {
         Kernel::with_connection(async |kernel| free_interface_name(kernel, interface).await)
     })?;
+
     let restored =
         create_link(&container, task, interface.mac, &name, interface.mtu).and_then(|()| {
             container.enter(|| {
@@ -60,6 +61,7 @@ pub(crate) fn restore_link(
                 })
             })
         });
+
     // An existing link counts as complete, so the next attempt must not find this one.
     restored.or_else(|error| remove_link(task.ipv4).and(Err(error)))
 }
@@ -75,6 +77,7 @@ async fn free_interface_name(
         kernel.delete_link(previous.index).await?;
         return Ok(name.clone());
     }
+
     let mut names =
         interface.name.clone().into_iter().chain((0..).map(|number| format!("eth{number}")));
     Ok(names
@@ -87,34 +90,25 @@ async fn configure_interface(
     name: &str,
     interface: &ContainerInterface,
 ) -> Result<(), Error> {
-    let index = kernel
-        .links()
-        .await?
-        .get(name)
-        .map(|link| link.index)
-        .ok_or_else(|| Error::NoNetwork(name.into()))?;
+    let links = kernel.links().await?;
+    let index = links.get(name).ok_or_else(|| Error::NoNetwork(name.into()))?.index;
+
     if has_ipv6() {
-        let is_disabled = if interface.addresses.iter().any(|address| address.addr().is_ipv6()) {
-            "0"
-        } else {
-            "1"
-        };
-        ensure_setting(
-            &format!("ipv6/conf/{name}/disable_ipv6"),
-            is_disabled,
-            &mut Report::default(),
-        )?;
+        let uses_ipv6 = interface.addresses.iter().any(|address| address.addr().is_ipv6());
+        let disabled = if uses_ipv6 { "0" } else { "1" };
+        let setting = format!("ipv6/conf/{name}/disable_ipv6");
+        ensure_setting(&setting, disabled, &mut Report::default())?;
     }
+
     kernel.set_up(index).await?;
     for address in &interface.addresses {
         kernel.add_address(index, address.addr(), address.prefix_len()).await?;
     }
+
     for (destination, next_hop) in &interface.routes {
         let value = next_hop.map_or(Value::Link(index), |hop| Value::Via(hop, index));
-        let added = kernel
-            .handle
-            .route()
-            .add(route(Key::Route(MAIN, destination.network(), destination.prefix_len()), value));
+        let key = Key::Route(MAIN, destination.network(), destination.prefix_len());
+        let added = kernel.handle.route().add(route(key, value));
         // Another network may provide the default route.
         ignore(added.execute().await, libc::EEXIST)
             .map_err(Error::netlink(format!("route {destination} in the container")))?;
@@ -132,13 +126,16 @@ pub(crate) fn create_link(
 ) -> Result<(), Error> {
     let TaskAddresses { ipv4: address, ipv6 } = task;
     let near = task_link(address);
+
     Kernel::with_connection(async |kernel| {
         // A previous endpoint with this address may have left its link.
         kernel.delete_link_named(&near).await?;
+
         let near = VethEnd { name: &near, mac: Some(ROUTER_MAC) };
         let far = VethEnd { name, mac: Some(mac) };
         kernel.add_veth_pair(near, far, peer.fd(), mtu).await?;
         ensure_link_settings(near.name, &mut Report::default())?;
+
         let links = kernel.links().await?;
         let index = links
             .get(near.name)
@@ -154,6 +151,7 @@ pub(crate) fn create_link(
             .execute()
             .await
             .map_err(Error::netlink(what))?;
+
         match ipv6 {
             Some((address, router)) => configure_ipv6(kernel, index, address, router, mac).await,
             None => Ok(()),
@@ -172,6 +170,7 @@ async fn configure_ipv6(
 ) -> Result<(), Error> {
     kernel.set_ipv6(index, address).await?;
     kernel.add_address(index, router.into(), 128).await?;
+
     let neighbour = kernel
         .handle
         .neighbours()
@@ -182,6 +181,7 @@ async fn configure_ipv6(
         .execute()
         .await
         .map_err(Error::netlink(format!("add a neighbour entry for {address}")))?;
+
     let what = || format!("route {address}");
     let to_task = route(Key::Route(MAIN, address.into(), 128), Value::Link(index));
     // IPv6 would keep an old route to this address in addition to the new one.
@@ -190,6 +190,7 @@ async fn configure_ipv6(
     match_any(&mut old);
     ignore(kernel.handle.route().del(old).execute().await, libc::ESRCH)
         .map_err(Error::netlink(what()))?;
+
     kernel.handle.route().add(to_task).replace().execute().await.map_err(Error::netlink(what()))
 }
 
@@ -215,6 +216,7 @@ pub fn rename_container_link(namespace: &Path, mac: [u8; 6], name: &str) -> Resu
             else {
                 return Ok(());
             };
+
             let message = rtnetlink::LinkUnspec::new_with_index(link.index).name(name).build();
             kernel
                 .handle

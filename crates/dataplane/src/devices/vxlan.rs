@@ -71,6 +71,7 @@ impl Device {
             report.record_removal(format_args!("device {} with other settings", self.name));
             return Ok(true);
         }
+
         kernel.ensure_group(&self.name, link, self.group, report).await?;
         if link.mtu != self.mtu {
             kernel.set_mtu(link.index, self.mtu).await?;
@@ -94,6 +95,7 @@ impl Device {
         message
             .attributes
             .extend([LinkAttribute::Address(self.mac.to_vec()), LinkAttribute::Group(self.group)]);
+
         let failed = Error::netlink(format!("create VXLAN {vni} on port {port}"));
         Kernel::with_connection(async |kernel| {
             kernel.handle.link().add(message).execute().await.map_err(failed)

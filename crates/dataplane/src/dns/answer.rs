@@ -59,20 +59,26 @@ pub(crate) fn decide_for(
     seed: u64,
 ) -> Decision {
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Decision::Ignore };
-    if header[2] & 0x80 != 0 {
+    let is_response = header[2] & 0x80 != 0;
+    if is_response {
         return Decision::Ignore;
     }
+
     let Some(client) = client else {
         return Decision::Refuse(failure(bytes, ResponseCode::Refused));
     };
-    if header[2] & 0x78 != 0 {
+
+    let is_standard_query = header[2] & 0x78 == 0;
+    if !is_standard_query {
         return Decision::Reply(failure(bytes, ResponseCode::NotImp));
     }
+
     // Require one question and no answer or authority records before the parser allocates memory
     // for these counts.
     if header[4..10] != [0, 1, 0, 0, 0, 0] {
         return Decision::Reply(failure(bytes, ResponseCode::FormErr));
     }
+
     let Ok(request) = Message::from_vec(bytes) else {
         return Decision::Reply(failure(bytes, ResponseCode::FormErr));
     };
@@ -82,6 +88,7 @@ pub(crate) fn decide_for(
     if request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
         return Decision::Reply(reply(&request, ResponseCode::BADVERS, Vec::new(), transport));
     }
+
     // A record takes at least 16 bytes. One record more than fits makes `reply` set the truncation
     // flag.
     let records_max = usize::from(bytes_max(&request, transport)) / 16 + 1;
@@ -101,9 +108,11 @@ pub(crate) fn failure(request: &[u8], code: ResponseCode) -> Vec<u8> {
     let mut reply = vec![0; HEADER_BYTES];
     let length = request.len().min(4);
     reply[..length].copy_from_slice(&request[..length]);
+
     // Set QR and keep the opcode and RD.
     reply[2] = reply[2] & 0x79 | 0x80;
     reply[3] = 0x80 | code.low();
+
     // Echo the question if it is complete, because resolvers compare it.
     if let Some(end) = question_end(request) {
         reply[5] = 1;
@@ -117,6 +126,7 @@ pub(crate) fn question_end(message: &[u8]) -> Option<usize> {
     if message.get(4..6)? != [0, 1] {
         return None;
     }
+
     let mut at = HEADER_BYTES;
     loop {
         match usize::from(*message.get(at)?) {
@@ -126,6 +136,8 @@ pub(crate) fn question_end(message: &[u8]) -> Option<usize> {
             _ => return None,
         }
     }
+
+    // The root label takes one byte, and type and class take four. A name has at most 255 bytes.
     let end = at + 5;
     (end <= message.len() && end - HEADER_BYTES <= 255 + 4).then_some(end)
 }
@@ -146,24 +158,29 @@ fn resolve_locally(
     if query.query_class() != DNSClass::IN {
         return None;
     }
+
     if query.query_type() == RecordType::PTR
         && let Some(address) = reverse(query.name())
     {
         let zone = tables.zones_of(client).find(|zone| zone.contains(address))?;
         let owner = zone.owner(address).and_then(|owner| name(&owner));
-        return Some(owner.map_or(LocalAnswer::NxDomain, |owner| {
-            LocalAnswer::Records(vec![record(query, RData::PTR(PTR(owner)))])
-        }));
+        return Some(match owner {
+            Some(owner) => LocalAnswer::Records(vec![record(query, RData::PTR(PTR(owner)))]),
+            None => LocalAnswer::NxDomain,
+        });
     }
+
     let name = text(query.name())?;
     let own = client.own_names.get(&name).map(Vec::as_slice);
     let mut addresses = own.or_else(|| find(tables.zones_of(client), &name))?.to_vec();
+
     let kind = query.query_type();
     addresses.retain(|address| match address {
         IpAddr::V4(_) => matches!(kind, RecordType::A | RecordType::ANY),
         IpAddr::V6(_) => matches!(kind, RecordType::AAAA | RecordType::ANY),
     });
     sample(&mut addresses, records_max, seed);
+
     let data = addresses.into_iter().map(|address| match address {
         IpAddr::V4(address) => RData::A(A(address)),
         IpAddr::V6(address) => RData::AAAA(AAAA(address)),
@@ -173,9 +190,9 @@ fn resolve_locally(
 
 /// Tries the full name in each zone, then the name without the zone's suffix.
 fn find<'a>(zones: impl Iterator<Item = &'a Zone> + Clone, name: &str) -> Option<&'a [IpAddr]> {
-    zones
-        .clone()
-        .filter(|zone| !zone.is_guest_name(name))
+    // The name of a guest yields to the same name in another zone.
+    let preferred = zones.clone().filter(|zone| !zone.is_guest_name(name));
+    preferred
         .chain(zones.clone())
         .find_map(|zone| zone.find(name))
         .or_else(|| zones.clone().find_map(|zone| zone.find(zone.strip_zone(name)?)))
@@ -193,6 +210,7 @@ fn decide_forward(
         Forward::Disabled(false) => fail(ResponseCode::NXDomain),
         Forward::Disabled(true) => fail(ResponseCode::ServFail),
         Forward::Servers(servers) => {
+            // Only the container itself can reach a server inside its networks.
             let inside = |address| tables.zones_of(client).any(|zone| zone.contains(address));
             let servers: Vec<_> =
                 servers.iter().filter(|server| !inside(server.ip())).copied().collect();
@@ -224,7 +242,8 @@ fn text(name: &Name) -> Option<String> {
 /// Parses the address from a reverse lookup name.
 fn reverse(name: &Name) -> Option<IpAddr> {
     let net = name.parse_arpa_name().ok()?;
-    (net.prefix_len() == net.max_prefix_len()).then(|| net.addr())
+    let is_one_address = net.prefix_len() == net.max_prefix_len();
+    if is_one_address { Some(net.addr()) } else { None }
 }
 
 fn name(text: &str) -> Option<Name> {
@@ -250,10 +269,12 @@ fn reply(
     metadata.checking_disabled = requested.checking_disabled;
     metadata.recursion_available = true;
     metadata.response_code = code;
+
     let mut message = Message::new(requested.id, MessageType::Response, OpCode::Query);
     message.metadata = metadata;
     message.queries.clone_from(&request.queries);
     message.answers = records;
+
     let edns = request.edns.as_ref().map(|requested| {
         let mut edns = Edns::new();
         edns.set_max_payload(UDP_BYTES_MAX)
@@ -261,13 +282,16 @@ fn reply(
             .set_dnssec_ok(requested.flags().dnssec_ok);
         edns
     });
+
     // Reserve space for the OPT record, which the encoder would not do.
-    let budget = bytes_max(request, transport) - if edns.is_some() { EDNS_BYTES } else { 0 };
+    let opt_bytes = if edns.is_some() { EDNS_BYTES } else { 0 };
+    let budget = bytes_max(request, transport) - opt_bytes;
     let fitting = count_fitting_records(&message, budget);
     if fitting < message.answers.len() {
         message.answers.truncate(fitting);
         message.metadata.truncation = true;
     }
+
     message.edns = edns;
     message.to_vec().unwrap_or_else(|_| failure_of(requested.id))
 }
@@ -286,6 +310,7 @@ fn count_fitting_records(message: &Message, bytes_max: u16) -> usize {
     let mut encoder = BinEncoder::new(&mut buffer);
     encoder.set_max_size(bytes_max);
     match message.emit(&mut encoder) {
+        // These bytes of the header count the answers that the encoder has written.
         Ok(()) => usize::from(u16::from_be_bytes([buffer[6], buffer[7]])),
         Err(_) => 0,
     }
@@ -305,6 +330,7 @@ fn sample(addresses: &mut Vec<IpAddr>, count_max: usize, seed: u64) {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
+
         let rest = (addresses.len() - first) as u64;
         let offset = usize::try_from((state >> 16) % rest).expect("less than a length");
         addresses.swap(first, first + offset);

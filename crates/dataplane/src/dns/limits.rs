@@ -29,9 +29,15 @@ impl Limits {
         let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = in_flight.values().sum();
         let own = in_flight.get(&client).copied().unwrap_or(0);
-        if own >= self.each_max || all >= self.all_max || (own > 0 && own >= self.all_max - all) {
+        if own >= self.each_max || all >= self.all_max {
             return None;
         }
+
+        let free = self.all_max - all;
+        if own > 0 && own >= free {
+            return None;
+        }
+
         in_flight.insert(client, own + 1);
         Some(Permit { limits: self.clone(), client })
     }

@@ -39,7 +39,7 @@ pub struct Redirect {
 /// Opens a container's namespace. Returns `None` before the engine has created it and after the
 /// engine has removed it.
 pub(super) fn open_container(path: &Path) -> Result<Option<Netns>, Error> {
-    is_pinned(path).then(|| Netns::open(path)).transpose()
+    if is_pinned(path) { Netns::open(path).map(Some) } else { Ok(None) }
 }
 
 /// Replaces the rules in the calling thread's namespace. They precede the engine's own DNAT, which
@@ -47,7 +47,8 @@ pub(super) fn open_container(path: &Path) -> Result<Option<Netns>, Error> {
 pub(super) fn load_rules(resolver: IpAddr, udp_port: u16, tcp_port: u16) -> Result<(), Error> {
     let rule = |protocol: &str, port: u16| {
         format!(
-            "ip saddr != {LISTEN_ADDRESS} ip daddr {resolver} {protocol} dport 53 dnat to {LISTEN_ADDRESS}:{port}"
+            "ip saddr != {LISTEN_ADDRESS} ip daddr {resolver} {protocol} dport 53 \
+             dnat to {LISTEN_ADDRESS}:{port}"
         )
     };
     let udp = rule("udp", udp_port);
@@ -55,20 +56,22 @@ pub(super) fn load_rules(resolver: IpAddr, udp_port: u16, tcp_port: u16) -> Resu
     let chain = format!(
         "chain queries {{\ntype nat hook output priority -105; policy accept;\n{udp}\n{tcp}\n}}"
     );
+
     nft::apply(&format!(
         "table ip {TABLE}\ndelete table ip {TABLE}\ntable ip {TABLE} {{\n{chain}\n}}\n"
     ))?;
+
     // A resolver that keeps its socket would stay with the port of the previous agent.
     conntrack::purge_redirected(LISTEN_ADDRESS).map(drop)
 }
 
 /// Removes the rules from a container, if it still runs. Blocks.
 pub fn remove_redirect(container: &Path) -> Result<(), Error> {
-    open_container(container)?.map_or(Ok(()), |namespace| {
-        namespace.enter(|| {
-            nft::delete(Family::V4, TABLE)
-                .and_then(|()| conntrack::purge_redirected(LISTEN_ADDRESS).map(drop))
-        })
+    let Some(namespace) = open_container(container)? else { return Ok(()) };
+
+    namespace.enter(|| {
+        nft::delete(Family::V4, TABLE)?;
+        conntrack::purge_redirected(LISTEN_ADDRESS).map(drop)
     })
 }
 
@@ -85,6 +88,7 @@ pub(super) async fn query_embedded(
     };
     let socket = tokio::task::spawn_blocking(open).await?.map_err(io::Error::other)??;
     socket.bind(&SocketAddr::new(LISTEN_ADDRESS, 0).into())?;
+
     let server = SocketAddr::new(EMBEDDED_RESOLVER, 53);
     let exchange = async {
         let mut response = Vec::new();

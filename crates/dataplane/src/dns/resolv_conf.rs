@@ -32,6 +32,7 @@ impl ResolvConf {
         let Some(metadata) = swarm_files::ignore_not_found(fs::metadata(&self.path))? else {
             return Ok(Arc::default());
         };
+
         let stamp = stamp(&metadata);
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, servers)) = &*read
@@ -39,6 +40,7 @@ impl ResolvConf {
         {
             return Ok(servers.clone());
         }
+
         let servers: Arc<[SocketAddr]> = parse(&fs::read_to_string(&self.path)?).into();
         *read = Some((stamp, servers.clone()));
         Ok(servers)
@@ -50,10 +52,10 @@ fn stamp(metadata: &Metadata) -> Stamp {
 }
 
 fn parse(text: &str) -> Vec<SocketAddr> {
-    let mut words = text.lines().map(str::split_whitespace);
-    let servers = words
-        .by_ref()
-        .filter_map(|mut line| (line.next() == Some("nameserver")).then(|| line.next())?);
+    let servers = text.lines().filter_map(|line| {
+        let mut words = line.split_whitespace();
+        if words.next() == Some("nameserver") { words.next() } else { None }
+    });
     servers.filter_map(address).take(SERVERS_MAX).collect()
 }
 
@@ -62,6 +64,7 @@ fn address(text: &str) -> Option<SocketAddr> {
     let Some((address, interface)) = text.split_once('%') else {
         return Some(SocketAddr::new(text.parse::<IpAddr>().ok()?, PORT));
     };
+
     let scope = interface.parse().ok().or_else(|| nix::net::if_::if_nametoindex(interface).ok())?;
     Some(SocketAddrV6::new(address.parse::<Ipv6Addr>().ok()?, PORT, 0, scope).into())
 }

@@ -139,18 +139,13 @@ impl Server {
         if listener.namespace != id {
             *listener = Listener { namespace: id, addresses: HashMap::new() };
         }
+
         listener.addresses.retain(|address, _| addresses.contains(address));
         for address in addresses {
             if !listener.addresses.contains_key(address) {
-                listener.addresses.insert(
-                    *address,
-                    self.open(
-                        QueryOrigin::Gateway(network.into()),
-                        namespace,
-                        (*address, PORT).into(),
-                    )?
-                    .0,
-                );
+                let origin = QueryOrigin::Gateway(network.into());
+                let (loops, _, _) = self.open(origin, namespace, (*address, PORT).into())?;
+                listener.addresses.insert(*address, loops);
             }
         }
         Ok(())
@@ -166,10 +161,12 @@ impl Server {
     ) -> Result<Option<RedirectListener>, Error> {
         let Some(namespace) = open_container(container)? else { return Ok(None) };
         let resolver = redirect.resolver;
+
         // The container may have its own server on port 53.
         let origin = QueryOrigin::Container(redirect, namespace.clone());
         let (loops, udp_port, tcp_port) =
             self.open(origin, &namespace, (LISTEN_ADDRESS, 0).into())?;
+
         namespace.enter(|| load_rules(resolver, udp_port, tcp_port))?;
         Ok(Some(RedirectListener { _loops: loops }))
     }
@@ -188,6 +185,7 @@ impl Server {
         let (datagrams, streams) = namespace.enter(open)?;
         let datagrams = UdpSocket::from_std(datagrams.into()).map_err(failed)?;
         let streams = TcpListener::from_std(streams.into()).map_err(failed)?;
+
         let udp_port = datagrams.local_addr().map_err(failed)?.port();
         let tcp_port = streams.local_addr().map_err(failed)?.port();
         Ok((self.serve(Sockets { origin, datagrams, streams }), udp_port, tcp_port))
@@ -198,6 +196,7 @@ impl Server {
         let mut all = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|sockets| sockets.strong_count() > 0);
         all.push(Arc::downgrade(&sockets));
+
         let mut loops = JoinSet::new();
         loops.spawn(serve_datagrams(self.shared.clone(), sockets.clone()));
         loops.spawn(serve_streams(self.shared.clone(), sockets));
@@ -219,17 +218,20 @@ impl Server {
 fn open(to: SocketAddr, kind: Type) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(to), kind, None)?;
     socket.set_nonblocking(true)?;
+
     // The address may not be assigned yet.
     match to.ip() {
         IpAddr::V4(_) => socket.set_freebind_v4(true)?,
         IpAddr::V6(_) => socket.set_freebind_v6(true)?,
     }
+
     // The standby of the previous agent may still have the port. The newer socket gets all
     // datagrams.
     if to.port() == PORT {
         socket.set_reuse_address(true)?;
         socket.set_reuse_port(kind == Type::STREAM)?;
     }
+
     socket.bind(&to.into())?;
     if kind == Type::STREAM {
         socket.listen(BACKLOG)?;
@@ -251,6 +253,7 @@ impl ServerState {
     ) -> Action {
         let tables = self.tables();
         let (network, source) = origin.client(source);
+
         let decision = match origin {
             // The embedded resolver knows the container's other networks and its upstream servers.
             QueryOrigin::Container(Redirect { resolver: EMBEDDED_RESOLVER, .. }, container) => {
@@ -260,17 +263,15 @@ impl ServerState {
                 };
                 match decide_for(&tables, Some(&client), bytes, transport, rand::random()) {
                     Decision::ForwardToHost => {
-                        return self.forward(
-                            source,
-                            bytes,
-                            ForwardTarget::Embedded(container.clone()),
-                        );
+                        let target = ForwardTarget::Embedded(container.clone());
+                        return self.forward(source, bytes, target);
                     }
                     decision => decision,
                 }
             }
             _ => decide(&tables, network, source, bytes, transport, rand::random()),
         };
+
         match decision {
             Decision::Ignore => Action::Ignore,
             Decision::Reply(reply) | Decision::Refuse(reply) => Action::Reply(reply),
@@ -305,7 +306,10 @@ impl ServerState {
             ForwardTarget::Servers(servers) => self.upstream.query(servers, query, transport).await,
             ForwardTarget::Embedded(container) => {
                 let response = query_embedded(container, query, transport).await;
-                response.inspect_err(|error| tracing::debug!(%error, "the embedded resolver of a container did not respond")).ok()
+                if let Err(error) = &response {
+                    tracing::debug!(%error, "the embedded resolver of a container did not respond");
+                }
+                response.ok()
             }
         };
         answer.unwrap_or_else(|| failure(query, ResponseCode::ServFail))
@@ -331,6 +335,7 @@ async fn serve_datagrams(shared: Arc<ServerState>, sockets: Arc<Sockets>) {
     loop {
         // Reap finished queries, so that the set does not grow.
         while in_flight.try_join_next().is_some() {}
+
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
@@ -339,6 +344,7 @@ async fn serve_datagrams(shared: Arc<ServerState>, sockets: Arc<Sockets>) {
                 continue;
             }
         };
+
         let query = &buffer[..length];
         match shared.decide(origin, from.ip(), query, Transport::Udp) {
             Action::Ignore => {}
@@ -363,9 +369,11 @@ async fn serve_streams(shared: Arc<ServerState>, sockets: Arc<Sockets>) {
     let mut streams = JoinSet::new();
     loop {
         while streams.try_join_next().is_some() {}
+
         match listener.accept().await {
             Ok((stream, from)) => {
-                if let Some(permit) = shared.streams.take(origin.client(from.ip()).1) {
+                let (_, client) = origin.client(from.ip());
+                if let Some(permit) = shared.streams.take(client) {
                     let shared = shared.clone();
                     let sockets = sockets.clone();
                     streams.spawn(async move {
@@ -390,6 +398,7 @@ async fn serve_stream(
     client: IpAddr,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
+
     let mut query = Vec::new();
     loop {
         time::timeout(IDLE_MAX, read_message(&mut stream, &mut query)).await??;

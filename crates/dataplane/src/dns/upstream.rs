@@ -50,6 +50,7 @@ impl Upstream {
         let mut refusal = None;
         let give_up = time::sleep(GIVE_UP_AFTER);
         tokio::pin!(give_up);
+
         loop {
             let latest = servers.next();
             match latest {
@@ -57,6 +58,7 @@ impl Upstream {
                 None if in_flight.is_empty() => return refusal,
                 None => {}
             }
+
             let next = time::sleep(if latest.is_some() { NEXT_AFTER } else { GIVE_UP_AFTER });
             tokio::select! {
                 Some((server, outcome)) = in_flight.next() => match outcome {
@@ -89,6 +91,7 @@ impl Upstream {
             silent.remove(&server);
             return;
         }
+
         if silent.len() >= SILENT_MAX {
             silent.clear();
         }
@@ -105,6 +108,7 @@ async fn query_server(
         Transport::Udp => query_udp(server, query).await,
         Transport::Tcp => query_tcp(server, query).await,
     };
+
     let outcome = match answer {
         // SERVFAIL, NOTIMP or REFUSED.
         Ok(answer) if matches!(answer[3] & 0x0f, 2 | 4 | 5) => QueryOutcome::Refusal(answer),
@@ -121,8 +125,10 @@ async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
+
     let (sent, id) = with_new_id(query);
     socket.send(&sent).await?;
+
     let mut buffer = vec![0; usize::from(u16::MAX)];
     loop {
         let length = socket.recv(&mut buffer).await?;
@@ -135,8 +141,10 @@ async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
 async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     stream.set_nodelay(true)?;
+
     let (sent, id) = with_new_id(query);
     write_message(&mut stream, &sent).await?;
+
     let mut buffer = Vec::new();
     loop {
         read_message(&mut stream, &mut buffer).await?;
@@ -176,7 +184,8 @@ fn with_old_id(answer: &[u8], sent: &[u8], id: [u8; 2]) -> Option<Vec<u8>> {
     if !is_answer {
         return None;
     }
-    let same = match (question_end(answer), question_end(sent)) {
+
+    let is_same_question = match (question_end(answer), question_end(sent)) {
         (Some(end), Some(sent_end)) => {
             // A question consists of a name and four bytes of type and class.
             let (name, kind) = answer[HEADER_BYTES..end].split_at(end - HEADER_BYTES - 4);
@@ -188,11 +197,13 @@ fn with_old_id(answer: &[u8], sent: &[u8], id: [u8; 2]) -> Option<Vec<u8>> {
         (None, _) => answer[4..6] == [0, 0] && answer[3] & 0x0f != 0,
         (Some(_), None) => false,
     };
-    same.then(|| {
-        let mut answer = answer.to_vec();
-        answer[..2].copy_from_slice(&id);
-        answer
-    })
+    if !is_same_question {
+        return None;
+    }
+
+    let mut answer = answer.to_vec();
+    answer[..2].copy_from_slice(&id);
+    Some(answer)
 }
 
 #[cfg(test)]

@@ -83,6 +83,7 @@ impl Zone {
             known.extend_from_slice(addresses);
             return;
         }
+
         let new: Vec<_> =
             addresses.iter().filter(|address| !known.contains(address)).copied().collect();
         known.extend(new);

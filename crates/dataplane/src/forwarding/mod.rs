@@ -43,7 +43,8 @@ use drop_chain::{FilterTable, HostLayout};
 
 /// A declared router forwards from its boot on, so the kernel ignores router advertisements before
 /// the agent can raise `accept_ra`.
-const ADVERTISED_ROUTE_NOTE: &str = "If a device learns its default route from router advertisements, also add net.ipv6.conf.DEVICE.accept_ra=2 to that file";
+const ADVERTISED_ROUTE_NOTE: &str = "If a device learns its default route from router \
+    advertisements, also add net.ipv6.conf.DEVICE.accept_ra=2 to that file";
 
 /// What the agent needs of the forwarding of one address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,11 +120,8 @@ impl HostForwarding {
         let forwarding = Self { files: Some(files), claims: Arc::default() };
         for family in [Family::V4, Family::V6] {
             if has_unrecorded_agent && sysctls::is_on(family)? {
-                forwarding.store_claim(
-                    &mut forwarding.lock(),
-                    family,
-                    Claim { owner: Owner::Unexplained, ..Claim::default() },
-                );
+                let claim = Claim { owner: Owner::Unexplained, ..Claim::default() };
+                forwarding.store_claim(&mut forwarding.lock(), family, claim);
             }
         }
         Ok(forwarding)
@@ -249,13 +247,22 @@ impl HostForwarding {
         if claims.get(&family) == Some(&claim) {
             return;
         }
-        tracing::info!(protocol = protocol_name(family), owner = ?claim.owner, "the host's forwarding has a new owner");
+
+        tracing::info!(
+            protocol = protocol_name(family),
+            owner = ?claim.owner,
+            "the host's forwarding has a new owner"
+        );
         claims.insert(family, claim);
 
         let Some(HostFiles { record: path, .. }) = &self.files else { return };
         let record = serde_json::to_vec(claims).expect("the claims serialize to JSON");
         if let Err(error) = replace_file(path, &record, FileMode::Public, Durability::Unsynced) {
-            tracing::warn!(%error, path = %path.display(), "could not record who has turned forwarding on");
+            tracing::warn!(
+                %error,
+                path = %path.display(),
+                "could not record who has turned forwarding on"
+            );
         }
     }
 

@@ -70,12 +70,10 @@ pub(crate) fn check_support() -> Result<(), Error> {
 
 pub(crate) fn count_open_tcp(sources: IpNet, destination: IpAddr) -> Result<usize, Error> {
     let (_, flows) = list_flows(Family::of(destination))?;
-    Ok(flows
-        .iter()
-        .filter(|flow| {
-            flow.is_open_tcp && flow.destination == destination && sources.contains(&flow.source)
-        })
-        .count())
+    let is_counted = |flow: &&Flow| {
+        flow.is_open_tcp && flow.destination == destination && sources.contains(&flow.source)
+    };
+    Ok(flows.iter().filter(is_counted).count())
 }
 
 /// Deletes the DNATed flows whose backend is gone or avoided, and returns their number.
@@ -85,10 +83,11 @@ pub(crate) fn purge(family: Family, network: &Network) -> Result<usize, Error> {
         Some(StaleFlows::Unconnected) => !flow.has_reply || flow.udp_port.is_some(),
         None => false,
     };
+
     delete_matching(family, |flow| {
-        flow.destination != flow.reply_source
-            && flow.mark & FOREIGN_SERVER_MARK == 0
-            && is_stale(flow)
+        let is_translated = flow.destination != flow.reply_source;
+        let has_foreign_server = flow.mark & FOREIGN_SERVER_MARK != 0;
+        is_translated && !has_foreign_server && is_stale(flow)
     })
 }
 
@@ -97,12 +96,15 @@ pub(crate) fn purge(family: Family, network: &Network) -> Result<usize, Error> {
 pub(crate) fn mark_foreign(family: Family, ingress: &Network) -> Result<(), Error> {
     let (socket, flows) = list_flows(family)?;
     for flow in flows {
-        let client = ingress.subnet_of(flow.source).map_or(0, |_| FOREIGN_CLIENT_MARK);
-        let server = ingress
-            .subnet_of(flow.reply_source)
-            .filter(|_| flow.destination != flow.reply_source)
-            .map_or(0, |_| FOREIGN_SERVER_MARK);
-        let mark = flow.mark | client | server;
+        let is_translated = flow.destination != flow.reply_source;
+        let mut mark = flow.mark;
+        if ingress.subnet_of(flow.source).is_some() {
+            mark |= FOREIGN_CLIENT_MARK;
+        }
+        if is_translated && ingress.subnet_of(flow.reply_source).is_some() {
+            mark |= FOREIGN_SERVER_MARK;
+        }
+
         if mark != flow.mark {
             let attributes = [
                 &flow.tuple[..],
@@ -128,8 +130,8 @@ pub(crate) fn purge_untranslated(
     has_backend: impl Fn(IpAddr, u16) -> bool,
 ) -> Result<usize, Error> {
     delete_matching(family, |flow| {
-        flow.destination == flow.reply_source
-            && flow.udp_port.is_some_and(|port| has_backend(flow.destination, port))
+        let is_translated = flow.destination != flow.reply_source;
+        !is_translated && flow.udp_port.is_some_and(|port| has_backend(flow.destination, port))
     })
 }
 
@@ -147,16 +149,17 @@ pub(crate) fn purge_overridden(
     mesh: &Mesh,
     ingress: &Network,
 ) -> Result<usize, Error> {
-    let overriding = mesh
-        .ports
-        .iter()
-        .filter(|(_, published)| published.overrides_docker && !published.backends.is_empty());
-    let ports: Vec<u16> = overriding
-        .filter_map(|(&(protocol, port), _)| (protocol == Protocol::Udp).then_some(port))
-        .collect();
+    let mut ports = Vec::new();
+    for (&(protocol, port), published) in &mesh.ports {
+        let is_overriding = published.overrides_docker && !published.backends.is_empty();
+        if is_overriding && protocol == Protocol::Udp {
+            ports.push(port);
+        }
+    }
     if ports.is_empty() {
         return Ok(0);
     }
+
     delete_matching(family, |flow| {
         let is_foreign = flow.udp_port.is_some_and(|port| ports.contains(&port))
             && ingress.subnet_of(flow.reply_source).is_none();
@@ -169,30 +172,31 @@ fn list_flows(family: Family) -> Result<(Socket, Vec<Flow>), Error> {
     let failed = |action| move |source| Error::Conntrack { action, source };
     let mut socket = Socket::new(NETLINK_NETFILTER).map_err(failed("open"))?;
     socket.bind_auto().map_err(failed("open"))?;
+
     let flows = dump(&socket, family).map_err(failed("list"))?;
     Ok((socket, flows))
 }
 
 fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
     // A dump walks the hash table of the whole kernel, however few flows the namespace has.
-    if std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count")
-        .is_ok_and(|count| count.trim() == "0")
-    {
+    let count = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count");
+    if count.is_ok_and(|count| count.trim() == "0") {
         return Ok(0);
     }
+
     let (socket, flows) = list_flows(family)?;
     let mut purged = 0;
     for flow in flows.iter().filter(|flow| is_stale(flow)) {
-        purged += usize::from(
-            change_flow(&socket, family, DELETE, &flow.tuple)
-                .map_err(|source| Error::Conntrack { action: "delete", source })?,
-        );
+        let existed = change_flow(&socket, family, DELETE, &flow.tuple)
+            .map_err(|source| Error::Conntrack { action: "delete", source })?;
+        purged += usize::from(existed);
     }
     Ok(purged)
 }
 
 fn dump(socket: &Socket, family: Family) -> io::Result<Vec<Flow>> {
     send(socket, family, GET, REQUEST_DUMP, &[])?;
+
     let mut flows = Vec::new();
     loop {
         let (packet, _) = socket.recv_from_full()?;
@@ -214,6 +218,7 @@ fn change_flow(
     attributes: &[u8],
 ) -> io::Result<bool> {
     send(socket, family, request, REQUEST_ACK, attributes)?;
+
     let (packet, _) = socket.recv_from_full()?;
     for (kind, body) in messages(&packet) {
         if kind == NLMSG_ERROR {
@@ -237,6 +242,7 @@ fn send(
         Family::V4 => nix::libc::AF_INET as u8,
         Family::V6 => nix::libc::AF_INET6 as u8,
     };
+
     let length = u32::try_from(HEADERS + attributes.len()).map_err(io::Error::other)?;
     let mut message = length.to_ne_bytes().to_vec();
     message.extend(kind.to_ne_bytes());
@@ -245,6 +251,7 @@ fn send(
     message.extend([0; 8]);
     message.extend([family, 0, 0, 0]);
     message.extend(attributes);
+
     socket.send_to(&message, &SocketAddr::new(0, 0), 0).map(drop)
 }
 
@@ -268,25 +275,34 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
             Family::V6 => Some(IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(value).ok()?))),
         }
     };
+
     let (_, _, original) = find(bytes, CTA_TUPLE_ORIG)?;
     let (_, whole, reply) = find(bytes, CTA_TUPLE_REPLY)?;
     let source = address(original, source_kind)?;
     let destination = address(original, destination_kind)?;
     let reply_source = address(reply, source_kind)?;
+
     let udp_port = find(original, CTA_TUPLE_PROTO).and_then(|(_, _, protocol)| {
         let (_, _, number) = find(protocol, CTA_PROTO_NUM)?;
         let (_, _, port) = find(protocol, CTA_PROTO_DST_PORT)?;
-        (number == [Protocol::Udp.number()]).then_some(u16::from_be_bytes(port.try_into().ok()?))
+        if number != [Protocol::Udp.number()] {
+            return None;
+        }
+        Some(u16::from_be_bytes(port.try_into().ok()?))
     });
+
     let tcp_state = [CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE]
         .into_iter()
         .try_fold(bytes, |outer, kind| find(outer, kind).map(|(_, _, value)| value));
     let is_open_tcp =
         matches!(tcp_state, Some([TCP_CONNTRACK_SYN_RECV | TCP_CONNTRACK_ESTABLISHED]));
-    let has_reply = find(bytes, CTA_STATUS)?.2.last()? & IPS_SEEN_REPLY != 0;
+
+    let (_, _, status) = find(bytes, CTA_STATUS)?;
+    let has_reply = status.last()? & IPS_SEEN_REPLY != 0;
     let mark = find(bytes, CTA_MARK)
         .and_then(|(_, _, mark)| mark.try_into().ok())
         .map_or(0, u32::from_be_bytes);
+
     Some(Flow {
         tuple: whole.to_vec(),
         source,

@@ -44,12 +44,15 @@ impl DataPathFilter {
             self.nodes.iter().filter(|node| Family::of(**node) == family).map(IpAddr::to_string),
         );
         block(table, "set nodes", &with_elements(&format!("type {}", type_of(family)), &nodes));
-        let mut from_nodes = Vec::from_iter(
-            interface.map(|name| format!("iifname \"{name}\" {family} saddr @nodes accept")),
-        );
+
+        let mut from_nodes = Vec::new();
+        if let Some(name) = interface {
+            from_nodes.push(format!("iifname \"{name}\" {family} saddr @nodes accept"));
+        }
         from_nodes.push(format!("{family} saddr @nodes fib saddr . iif oif != 0 accept"));
         from_nodes.push("fib daddr type { local, broadcast, multicast, anycast } drop".into());
         block(table, "chain from_nodes", &from_nodes);
+
         let vnis = Vec::from_iter(self.vnis.iter().map(u32::to_string)).join(", ");
         // Older kernels look up the reverse path only in this hook. The offsets are those of the
         // VNI and of the inner Ethernet type.

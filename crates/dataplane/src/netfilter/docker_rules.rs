@@ -32,22 +32,25 @@ fn parse_rule(table: &str, line: &str, port: u16) -> Option<VniRule> {
     let [options, expression, target] = rule.split('"').collect::<Vec<_>>()[..] else {
         return None;
     };
+
     let vni = match options.split_whitespace().next_back()? {
         "--u32" => {
-            u32::from_str_radix(expression.split_once("@0xc&0xffffff00=0x")?.1, 16).ok()? >> 8
+            let (_, shifted_vni) = expression.split_once("@0xc&0xffffff00=0x")?;
+            u32::from_str_radix(shifted_vni, 16).ok()? >> 8
         }
         // The opcode 21 compares with the constant in the last field.
-        "--bytecode" => expression
-            .split(',')
-            .find(|instruction| instruction.starts_with("21 "))?
-            .rsplit(' ')
-            .next()?
-            .parse()
-            .ok()?,
+        "--bytecode" => {
+            let comparison =
+                expression.split(',').find(|instruction| instruction.starts_with("21 "))?;
+            comparison.rsplit(' ').next()?.parse().ok()?
+        }
         _ => return None,
     };
-    (target.contains("-j DROP") || target.contains("-j MARK"))
-        .then(|| VniRule { vni, removal: format!("iptables -t {table} -D {rule}") })
+
+    if !target.contains("-j DROP") && !target.contains("-j MARK") {
+        return None;
+    }
+    Some(VniRule { vni, removal: format!("iptables -t {table} -D {rule}") })
 }
 
 #[cfg(test)]

@@ -44,21 +44,23 @@ pub(crate) fn ensure_rules(
     let has_mark =
         mangle.as_ref().is_some_and(|rules| rules.lines().any(|line| line == format!("-A {mark}")));
     let has_firewalld = mangle.is_some() && is_firewalld_running();
+
     // firewalld responds only after it has finished a reload.
     let started_at = Instant::now();
     if has_firewalld && let Err(error) = ensure_zone(&prefix.uplink(), report) {
         report.warnings.push(chain("could not put the uplink into a zone of firewalld", &error));
     }
     let may_be_reloading = started_at.elapsed() >= FIREWALLD_TIMEOUT;
+
     let Some(listing) = list(family, "filter")? else { return Ok(false) };
     let forward = ForwardChain::compare(prefix, &listing);
     if !forward.commands.is_empty() {
         restore(family, "filter", &forward.commands)?;
     }
-    forward
-        .missing
-        .iter()
-        .for_each(|subject| report.record_addition(format!("{} {subject}", iptables(family))));
+    for subject in &forward.missing {
+        report.record_addition(format!("{} {subject}", iptables(family)));
+    }
+
     match (has_firewalld, has_mark) {
         (true, false) if may_be_reloading => {
             report
@@ -70,6 +72,7 @@ pub(crate) fn ensure_rules(
             restore(family, "mangle", &[format!("-I {mark}")])?;
             report.record_addition(format!("{} rule -t mangle {mark}", iptables(family)));
         }
+        // firewalld has stopped. The mark stays until the agent's table no longer requires it.
         (false, true) if !is_mark_required => restore(family, "mangle", &[format!("-D {mark}")])?,
         _ => {}
     }
@@ -115,6 +118,7 @@ pub(crate) fn remove_rules(prefix: Prefix, family: Family) -> Result<(), Error> 
         if listing.lines().any(|line| line == format!("-N {chain}")) {
             commands.extend([format!("-F {chain}"), format!("-X {chain}")]);
         }
+
         if !commands.is_empty() {
             restore(family, table, &commands)?;
         }
@@ -127,6 +131,7 @@ pub(crate) fn remove_from_zone(prefix: Prefix) -> Result<(), Error> {
     if !Path::new(FIREWALLD_DIR).exists() || !is_firewalld_running() {
         return Ok(());
     }
+
     let device = prefix.uplink();
     match call_firewalld("getZoneOfInterface", &[&device])?.first() {
         Some(zone) => call_firewalld("removeInterface", &[zone, &device]).map(drop),
@@ -152,23 +157,31 @@ impl ForwardChain {
         let forward = rules_of(listing, "FORWARD");
         let position = |rule: &str| forward.iter().position(|known| *known == rule);
         let own = position(&to_chain);
+
         // dockerd moves its jump to the top. A packet must pass DOCKER-USER only once, because its
         // rules may count packets.
-        let has_passed =
-            own.zip(position(&to_docker_user)).is_some_and(|(own, dockers)| dockers < own);
+        let has_passed = match (position(&to_docker_user), own) {
+            (Some(dockers), Some(own)) => dockers < own,
+            _ => false,
+        };
+
         let short =
             vec![format!("! -i {prefix}+ ! -o {prefix}+ -j RETURN"), "-j ACCEPT".to_owned()];
         let long = vec![short[0].clone(), to_docker_user, short[1].clone()];
         let has_docker_user = listing.lines().any(|line| line == format!("-N {DOCKER_USER}"));
         let desired = if has_docker_user && !has_passed { &long } else { &short };
+
         let observed = rules_of(listing, &chain);
         let mut diff = Self::default();
         if observed != *desired {
             diff.commands.push(format!(":{chain} - [0:0]"));
             diff.commands.extend(desired.iter().map(|rule| format!("-A {chain} {rule}")));
-            diff.missing
-                .extend((observed != short && observed != long).then(|| format!("chain {chain}")));
+            // A switch between the two forms only follows dockerd, and is no repair.
+            if observed != short && observed != long {
+                diff.missing.push(format!("chain {chain}"));
+            }
         }
+
         // An existing jump never moves, so the rules that the operator inserts above it keep their
         // precedence.
         if own.is_none() {
@@ -202,12 +215,9 @@ pub(crate) fn restore(family: Family, table: &str, commands: &[String]) -> Resul
         Family::V4 => "iptables-restore",
         Family::V6 => "ip6tables-restore",
     };
-    program::run(
-        name,
-        &["--wait", "--noflush"],
-        &format!("*{table}\n{}\nCOMMIT\n", commands.join("\n")),
-    )
-    .map(drop)
+
+    let script = format!("*{table}\n{}\nCOMMIT\n", commands.join("\n"));
+    program::run(name, &["--wait", "--noflush"], &script).map(drop)
 }
 
 pub(crate) fn iptables(family: Family) -> &'static str {
@@ -223,12 +233,11 @@ fn ensure_zone(device: &str, report: &mut Report) -> Result<(), Error> {
     if !is_firewalld_running() || !call_firewalld("getZoneOfInterface", &[device])?.is_empty() {
         return Ok(());
     }
+
     // dockerd creates its zone only if firewalld ran first. Both zones accept everything.
-    let zone = if call_firewalld("getZones", &[])?.iter().any(|zone| zone == "docker") {
-        "docker"
-    } else {
-        "trusted"
-    };
+    let has_docker_zone = call_firewalld("getZones", &[])?.iter().any(|zone| zone == "docker");
+    let zone = if has_docker_zone { "docker" } else { "trusted" };
+
     call_firewalld("addInterface", &[zone, device])?;
     report.record_addition(format!("device {device} in firewalld's zone {zone}"));
     Ok(())
@@ -260,12 +269,8 @@ fn call_firewalld(method: &str, arguments: &[&str]) -> Result<Vec<String>, Error
         &interface,
         method,
     ];
+
     let response = program::run("busctl", &[&call[..], &[&signature], arguments].concat(), "")?;
-    Ok(response
-        .split('"')
-        .skip(1)
-        .step_by(2)
-        .filter(|text| !text.is_empty())
-        .map(str::to_owned)
-        .collect())
+    let quoted = response.split('"').skip(1).step_by(2);
+    Ok(quoted.filter(|text| !text.is_empty()).map(str::to_owned).collect())
 }

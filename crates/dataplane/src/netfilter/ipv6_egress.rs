@@ -56,7 +56,8 @@ impl HostEgress {
             let has_default = |is_ipv4| {
                 defaults.clone().any(|route| route.destination.addr().is_ipv4() == is_ipv4)
             };
-            let range: IpNet = RANGE.parse().expect("the constant is a subnet");
+            let is_ipv6_only = has_default(false) && !has_default(true);
+
             let has_ipv6 = |index| {
                 let is_routable =
                     |to: IpNet| matches!(to, IpNet::V6(to) if !to.addr().is_unicast_link_local());
@@ -64,18 +65,18 @@ impl HostEgress {
                     route.value == Value::Link(index) && is_routable(route.destination)
                 })
             };
-            let is_ipv6_only = has_default(false) && !has_default(true);
-            Ok(Self {
-                is_ipv6_only,
-                has_ipv4_gateway_bridge: is_ipv6_only
-                    && kernel
-                        .links()
-                        .await?
-                        .get(EgressBridge::GATEWAY.device)
-                        .is_some_and(|link| !has_ipv6(link.index)),
-                has_ipv6_bridge: routes.iter().any(|route| range.contains(&route.destination)),
-            })
+            let has_ipv4_gateway_bridge = if is_ipv6_only {
+                let links = kernel.links().await?;
+                links.get(EgressBridge::GATEWAY.device).is_some_and(|link| !has_ipv6(link.index))
+            } else {
+                false
+            };
+
+            let range: IpNet = RANGE.parse().expect("the constant is a subnet");
+            let has_ipv6_bridge = routes.iter().any(|route| range.contains(&route.destination));
+            Ok(Self { is_ipv6_only, has_ipv4_gateway_bridge, has_ipv6_bridge })
         };
+
         Netns::run_in_current(|| Kernel::with_connection(observe))
     }
 
@@ -93,6 +94,7 @@ pub(super) fn add_chains(table: &mut String) {
         "chain egress_source",
         &["type nat hook postrouting priority srcnat - 5; policy accept;".into(), masquerade],
     );
+
     let mut rules = vec!["type filter hook forward priority -1; policy accept;".to_owned()];
     // With br_netfilter this also separates the containers of one bridge.
     let closed = |bridge: EgressBridge| {

@@ -54,6 +54,7 @@ impl Settings {
             .flat_map(|ingress| ingress.families())
             .chain([Family::of(desired.vtep)]);
         let families = families.filter(|family| *family == Family::V4 || has_ipv6()).collect();
+
         Self {
             vtep: desired.vtep,
             data_port: desired.data_port,
@@ -76,23 +77,27 @@ impl Isolation {
     ) -> Result<(), Error> {
         self.settings = None;
         let mut previous = std::mem::take(&mut self.tables);
+
         let settings = Settings::of(desired);
         let bridges = Bridges::observe(Some(settings.vtep))?;
         let has_egress = HostEgress::observe()?.needs_rules();
         let mut families = settings.families.clone();
-        families.extend(has_egress.then_some(Family::V6));
+        if has_egress {
+            families.insert(Family::V6);
+        }
         let masquerade = lost_masquerade::plan_chain(prefix)?;
-        let with_previous = |family: &Family| {
-            let position = previous.iter().position(|loaded| loaded.table.family == *family);
-            (
-                table(prefix, *family, &settings, &bridges, has_egress, &masquerade),
-                position.map(|position| previous.swap_remove(position)),
-            )
-        };
-        let tables: Vec<_> = families.iter().map(with_previous).collect();
+
+        let mut tables: Vec<(Table, Option<LoadedTable>)> = Vec::new();
+        for family in families {
+            let position = previous.iter().position(|loaded| loaded.table.family == family);
+            let before = position.map(|position| previous.swap_remove(position));
+            let planned = table(prefix, family, &settings, &bridges, has_egress, &masquerade);
+            tables.push((planned, before));
+        }
         let is_unchanged = tables
             .iter()
             .all(|(table, before)| before.as_ref().is_some_and(|before| before.table == *table));
+
         self.tables = load(tables, true, report)?;
         report.end_step("isolation of containers", is_unchanged);
         self.settings = Some(settings);
@@ -145,9 +150,8 @@ pub(super) struct Bridges {
 
 impl Bridges {
     pub(super) fn observe(vtep: Option<IpAddr>) -> Result<Self, Error> {
-        Ok(Self::classify(&Kernel::with_connection(async |kernel| {
-            observe_devices(kernel, vtep).await
-        })?))
+        let devices = Kernel::with_connection(async |kernel| observe_devices(kernel, vtep).await)?;
+        Ok(Self::classify(&devices))
     }
 
     /// Returns the last rules of a chain. They drop a packet if the expression `device` names a
@@ -187,14 +191,13 @@ pub(crate) async fn observe_devices(
         .await
         .map_err(Error::netlink("list devices"))?;
     let underlay = if let Some(vtep) = vtep { kernel.device_with(vtep).await? } else { None };
-    let is_kind = |link: &LinkMessage, kind: InfoKind| {
-        let kind = LinkInfo::Kind(kind);
-        link.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::LinkInfo(infos) if infos.contains(&kind)))
-    };
+
     let describe = |link: &LinkMessage| {
-        let name = link.attributes.iter().find_map(|it| {
-            if let LinkAttribute::IfName(name) = it { Some(name.clone()) } else { None }
+        let name = link.attributes.iter().find_map(|attribute| match attribute {
+            LinkAttribute::IfName(name) => Some(name.clone()),
+            _ => None,
         })?;
+
         let mut ports = links
             .iter()
             .filter(|port| port.attributes.contains(&LinkAttribute::Controller(link.header.index)));
@@ -208,6 +211,14 @@ pub(crate) async fn observe_devices(
         })
     };
     Ok(links.iter().filter_map(describe).collect())
+}
+
+fn is_kind(link: &LinkMessage, kind: InfoKind) -> bool {
+    let kind = LinkInfo::Kind(kind);
+    link.attributes.iter().any(|attribute| match attribute {
+        LinkAttribute::LinkInfo(infos) => infos.contains(&kind),
+        _ => false,
+    })
 }
 
 fn table(
@@ -224,13 +235,16 @@ fn table(
     };
     let engine = ENGINE_BRIDGES.map(str::to_owned);
     let containers = [&engine[..], &bridges.renamed].concat();
+
     let mut base = peer_usage::declarations(family, data_port);
     settings.filter.add_chains(&mut base, family, data_port, bridges.underlay.as_deref());
+
     let senders = [
         vec![format!("iifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP} drop")],
         bridges.drop_rules("iifname"),
     ];
     block(&mut base, "chain senders", &senders.concat());
+
     // The containers of one bridge may have their own VXLAN. With br_netfilter those packets pass
     // the forward hook.
     let receivers = [
@@ -239,28 +253,26 @@ fn table(
         vec!["goto senders".into()],
     ];
     block(&mut base, "chain receivers", &receivers.concat());
-    block(
-        &mut base,
-        "chain from_ingress",
-        &[rules("oifname", &bridges.external, "return"), rules("oifname", &engine, "drop")]
-            .concat(),
-    );
+
+    let from_ingress =
+        [rules("oifname", &bridges.external, "return"), rules("oifname", &engine, "drop")];
+    block(&mut base, "chain from_ingress", &from_ingress.concat());
+
     let hook = |hook: &str| format!("type filter hook {hook} priority -1; policy accept;");
-    block(
-        &mut base,
-        "chain to_host",
-        &[hook("input"), format!("udp dport {data_port} jump senders")],
-    );
+    let to_host = [hook("input"), format!("udp dport {data_port} jump senders")];
+    block(&mut base, "chain to_host", &to_host);
+
     let unpublished = format!(
         "iifgroup {HOST_UPLINK_GROUP} ct state new ct status & dnat == 0 jump from_ingress"
     );
     // Engines before 28 leave this to the policy of `FORWARD`.
-    let to_tasks = "oifname \"docker_gwbridge\" iifname != \"docker_gwbridge\" ct state new ct status & dnat == 0 drop".to_owned();
-    block(
-        &mut base,
-        "chain routed",
-        &[hook("forward"), format!("udp dport {data_port} jump receivers"), unpublished, to_tasks],
-    );
+    let to_tasks = "oifname \"docker_gwbridge\" iifname != \"docker_gwbridge\" \
+                    ct state new ct status & dnat == 0 drop"
+        .to_owned();
+    let routed =
+        [hook("forward"), format!("udp dport {data_port} jump receivers"), unpublished, to_tasks];
+    block(&mut base, "chain routed", &routed);
+
     // The engine gives the bridges of tasks an MTU of 1500. A cloud with a lower one may send no
     // ICMP error about a larger packet.
     let clamp = |bridge| {
@@ -271,6 +283,7 @@ fn table(
     let clamped =
         ["docker0", EgressBridge::GATEWAY.device, EgressBridge::DEFAULT.device].map(clamp).concat();
     block(&mut base, "chain clamped", &[vec![hook("forward")], clamped].concat());
+
     if has_egress && family == Family::V6 {
         ipv6_egress::add_chains(&mut base);
     }

@@ -42,7 +42,10 @@ impl Frontend {
     /// A named counter survives the replacement of its rule, and older kernels have no counters in
     /// maps.
     fn counter(self) -> Option<String> {
-        matches!(self, Self::Port(..)).then(|| self.chain())
+        match self {
+            Self::Port(..) => Some(self.chain()),
+            Self::Vip(_) => None,
+        }
     }
 
     /// Encodes the map key. The kernel pads each field to four bytes.
@@ -81,17 +84,18 @@ impl LoadBalancer {
         let port = self.target.map(|(_, port)| format!(" : {port}")).unwrap_or_default();
         let round_robin =
             format!("numgen inc mod {} map {{ {} }}{port}", choice.len(), choice.join(", "));
-        let with_port = |backend: &IpAddr| {
-            self.target.map_or(backend.to_string(), |(_, port)| {
-                SocketAddr::new(*backend, port).to_string()
-            })
-        };
+
+        let fallback = self.backends.first().map(|backend| match self.target {
+            Some((_, port)) => SocketAddr::new(*backend, port).to_string(),
+            None => backend.to_string(),
+        });
+
         let protocol = self
             .target
             .map(|(protocol, _)| format!("meta l4proto {protocol} "))
             .unwrap_or_default();
         std::iter::once(round_robin)
-            .chain(self.backends.first().map(with_port))
+            .chain(fallback)
             .map(move |to| format!("{protocol}dnat to {to}"))
     }
 }
@@ -147,6 +151,7 @@ impl Table {
         let mut text = format!(
             "table {family} {name}\ndelete table {family} {name}\ntable {family} {name} {{\n"
         );
+
         for (frontend, balancer) in &self.entries {
             let mut rules = Vec::new();
             if let Some(counter) = frontend.counter() {
@@ -156,6 +161,7 @@ impl Table {
             rules.extend(balancer.rules());
             block(&mut text, &format!("chain {}", frontend.chain()), &rules);
         }
+
         let jumps: Vec<_> = self
             .entries
             .keys()
@@ -166,32 +172,23 @@ impl Table {
                 let address = type_of(*family);
                 let hairpin: Vec<_> =
                     self.hairpin.iter().map(|task| format!("{task} . {task}")).collect();
-                block(
-                    &mut text,
-                    "set hair",
-                    &with_elements(&format!("type {address} . {address}"), &hairpin),
-                );
-                block(
-                    &mut text,
-                    "map vips",
-                    &with_elements(&format!("type {address} : verdict"), &jumps),
-                );
+                let hair = with_elements(&format!("type {address} . {address}"), &hairpin);
+                block(&mut text, "set hair", &hair);
+
+                let vips = with_elements(&format!("type {address} : verdict"), &jumps);
+                block(&mut text, "map vips", &vips);
             }
             TableKind::Mesh => {
                 let published: Vec<_> = self.published.iter().map(Frontend::to_string).collect();
-                block(
-                    &mut text,
-                    "set owned",
-                    &with_elements("type inet_proto . inet_service", &published),
-                );
-                block(
-                    &mut text,
-                    "map ports",
-                    &with_elements("type inet_proto . inet_service : verdict", &jumps),
-                );
+                let owned = with_elements("type inet_proto . inet_service", &published);
+                block(&mut text, "set owned", &owned);
+
+                let ports = with_elements("type inet_proto . inet_service : verdict", &jumps);
+                block(&mut text, "map ports", &ports);
             }
             TableKind::ChainsOnly => {}
         }
+
         text + &self.base + "}\n"
     }
 
@@ -207,26 +204,30 @@ impl Table {
 
     /// Returns the transaction that turns `old` into `self`, or `None` if a full load is needed.
     pub(crate) fn changes_since(&self, old: &Self) -> Option<Transaction> {
-        if (self.family, &self.name, self.kind, &self.base)
-            != (old.family, &old.name, old.kind, &old.base)
-        {
+        let is_same_table =
+            self.family == old.family && self.name == old.name && self.kind == old.kind;
+        if !is_same_table || self.base != old.base {
             return None;
         }
+
         let map = if self.kind == TableKind::Mesh { "ports" } else { "vips" };
         let mut transaction = Transaction::new(self.family, &self.name);
+
         let hairpin = |task: &IpAddr| [octets(*task), octets(*task)].concat();
-        old.hairpin
-            .difference(&self.hairpin)
-            .for_each(|task| transaction.remove_element("hair", &hairpin(task)));
-        self.hairpin
-            .difference(&old.hairpin)
-            .for_each(|task| transaction.add_element("hair", &hairpin(task), None));
-        old.published
-            .difference(&self.published)
-            .for_each(|port| transaction.remove_element("owned", &port.key()));
-        self.published
-            .difference(&old.published)
-            .for_each(|port| transaction.add_element("owned", &port.key(), None));
+        for task in old.hairpin.difference(&self.hairpin) {
+            transaction.remove_element("hair", &hairpin(task));
+        }
+        for task in self.hairpin.difference(&old.hairpin) {
+            transaction.add_element("hair", &hairpin(task), None);
+        }
+
+        for port in old.published.difference(&self.published) {
+            transaction.remove_element("owned", &port.key());
+        }
+        for port in self.published.difference(&old.published) {
+            transaction.add_element("owned", &port.key(), None);
+        }
+
         for frontend in old.entries.keys().filter(|frontend| !self.entries.contains_key(frontend)) {
             transaction.remove_element(map, &frontend.key());
             transaction.remove_chain(&frontend.chain());
@@ -234,6 +235,7 @@ impl Table {
                 transaction.remove_counter(&counter);
             }
         }
+
         for (frontend, balancer) in &self.entries {
             let before = old.entries.get(frontend);
             let chain = frontend.chain();
@@ -242,6 +244,7 @@ impl Table {
                 Some(_) => transaction.flush_chain(&chain),
                 None => transaction.add_chain(&chain),
             }
+
             if let Some(counter) = frontend.counter() {
                 transaction.add_counter_rule(&chain, &counter);
             }
@@ -250,6 +253,7 @@ impl Table {
                 transaction.add_element(map, &frontend.key(), Some(&chain));
             }
         }
+
         Some(transaction)
     }
 }
@@ -264,90 +268,88 @@ pub(crate) fn network_table(
     if let TransitRole::Transit(tasks) = &network.transit {
         return transit_table(tasks);
     }
+
     let of_family = |address: &&IpAddr| Family::of(**address) == family;
     let entries =
         network.services.iter().filter(|(vip, backends)| of_family(vip) && !backends.is_empty());
     let entries = entries.map(|(vip, backends)| {
-        (
-            Frontend::Vip(*vip),
-            LoadBalancer { backends: backends.iter().copied().collect(), target: None },
-        )
+        let balancer = LoadBalancer { backends: backends.iter().copied().collect(), target: None };
+        (Frontend::Vip(*vip), balancer)
     });
+
     let mut base = String::new();
     // A NAT chain sees only the first packet of a connection.
     let mut pre = vec!["type nat hook prerouting priority dstnat; policy accept;".to_owned()];
-    pre.extend(
-        is_ingress.then(|| format!("iifgroup {VXLAN_GROUP} ct mark set ether saddr map @nodes")),
-    );
+    if is_ingress {
+        pre.push(format!("iifgroup {VXLAN_GROUP} ct mark set ether saddr map @nodes"));
+    }
     pre.push(format!("meta l4proto {{ tcp, udp, sctp }} {family} daddr vmap @vips"));
     block(&mut base, "chain pre", &pre);
-    let post = "type nat hook postrouting priority srcnat; policy accept;".to_owned();
-    let hairpin = |gateway: IpAddr| {
-        format!("ct status dnat {family} saddr . {family} daddr @hair snat to {gateway}")
-    };
-    let hairpin = network.subnets(family).next().map(|subnet| hairpin(subnet.gateway));
+
+    let mut post = vec!["type nat hook postrouting priority srcnat; policy accept;".to_owned()];
+    // A task that the load balancer sends to itself sees the gateway as its client.
+    if let Some(subnet) = network.subnets(family).next() {
+        let gateway = subnet.gateway;
+        post.push(format!(
+            "ct status dnat {family} saddr . {family} daddr @hair snat to {gateway}"
+        ));
+    }
+
     // Connections from the host to a VIP have the uplink's source address, to which other nodes
     // have no route.
-    let own = (node_address(desired.node, family), uplinks(family));
-    let own = is_ingress
-        .then(|| format!("oifgroup {VXLAN_GROUP} {family} saddr {} snat to {}", own.1, own.0));
-    let mut post: Vec<_> = std::iter::once(post).chain(hairpin).chain(own).collect();
+    if is_ingress {
+        let sources = uplinks(family);
+        let own = node_address(desired.node, family);
+        post.push(format!("oifgroup {VXLAN_GROUP} {family} saddr {sources} snat to {own}"));
+    }
+
     if matches!(network.transit, TransitRole::Target(_)) && family == Family::V4 {
         // Before Linux 5.5 this hook does not know the input device, so the rule matches the source
         // range.
         post.extend(network.subnets(family).map(|to| {
             format!("ip saddr {TRANSIT_RANGE} ip daddr {} snat to {}", to.range, to.gateway)
         }));
+
         let forged = format!("iifgroup != {TRANSIT_GROUP} ip saddr {TRANSIT_RANGE} drop");
         let replies_only =
             format!("oifgroup {TRANSIT_GROUP} ct state != {{ established, related }} drop");
-        block(
-            &mut base,
-            "chain proxied",
-            &[
-                "type filter hook forward priority filter; policy accept;".into(),
-                forged,
-                replies_only,
-            ],
-        );
+        let hook = "type filter hook forward priority filter; policy accept;".to_owned();
+        block(&mut base, "chain proxied", &[hook, forged, replies_only]);
     }
     block(&mut base, "chain post", &post);
+
     if family == Family::V4 {
         // After a crash of the agent, a resolver repeats an unanswered query but fails on a refused
         // one. The offset is that of the port.
         let refusal =
             "icmp type destination-unreachable icmp code port-unreachable @th,240,16 53 drop"
                 .into();
-        block(
-            &mut base,
-            "chain dns_refusals",
-            &["type filter hook output priority filter; policy accept;".into(), refusal],
-        );
+        let hook = "type filter hook output priority filter; policy accept;".to_owned();
+        block(&mut base, "chain dns_refusals", &[hook, refusal]);
     }
+
     if let Some(mtu) = network.tcp_mtu {
         // An ICMP error may not reach the client of a published port. The kernel never raises the
         // option.
-        let segment_bytes = mtu.saturating_sub(if family == Family::V4 { 40 } else { 60 });
+        let header_bytes = if family == Family::V4 { 40 } else { 60 };
+        let segment_bytes = mtu.saturating_sub(header_bytes);
         let clamp = format!("tcp flags & syn == syn tcp option maxseg size set {segment_bytes}");
-        block(
-            &mut base,
-            "chain clamped",
-            &["type filter hook forward priority mangle; policy accept;".into(), clamp],
-        );
+        let hook = "type filter hook forward priority mangle; policy accept;".to_owned();
+        block(&mut base, "chain clamped", &[hook, clamp]);
     }
+
     if is_ingress {
         reply_steering(&mut base, desired, network, family);
+
         // Unrelated services share this network, so a task opens connections only through the host.
         // Its link has the group 0.
         let replies_only = format!(
             "iifgroup 0 oifgroup != {UPLINK_GROUP} ct state != {{ established, related }} drop"
         );
-        block(
-            &mut base,
-            "chain isolated",
-            &["type filter hook forward priority filter; policy accept;".into(), replies_only],
-        );
+        let hook = "type filter hook forward priority filter; policy accept;".to_owned();
+        block(&mut base, "chain isolated", &[hook, replies_only]);
     }
+
     let hairpin = network.local.iter().filter(of_family).copied().collect();
     Table {
         kind: TableKind::Network,
@@ -365,12 +367,14 @@ fn transit_table(tasks: &BTreeMap<Ipv4Addr, TransitTarget>) -> Table {
         .collect();
     let mut base = String::new();
     block(&mut base, "set routed", &with_elements("type ipv4_addr . inet_service", &ports));
+
     let relayed = [
         "type filter hook forward priority filter; policy drop;".into(),
         format!("iifgroup {VXLAN_GROUP} oifgroup {TRANSIT_GROUP} ip saddr {TRANSIT_RANGE} accept"),
         format!("iifgroup {TRANSIT_GROUP} ip daddr {TRANSIT_RANGE} accept"),
     ];
     block(&mut base, "chain relayed", &relayed);
+
     let to_tasks = [
         "type filter hook postrouting priority filter; policy drop;".into(),
         format!("oifgroup != {TRANSIT_GROUP} accept"),
@@ -395,48 +399,41 @@ fn reply_steering(base: &mut String, desired: &DesiredState, ingress: &Network, 
         .keys()
         .map(|node| format!("{} : {:#x}", mac(*node), NODE_MARKS + u32::from(*node)));
     block(base, "map nodes", &with_elements("type ether_addr : mark", &marks.collect::<Vec<_>>()));
+
+    // The default route points to the host, which packets from other nodes must not reach.
+    let subnets = ranges(ingress, family);
+    let own = node_address(desired.node, family);
+    let mut raw = vec![
+        "type filter hook prerouting priority raw; policy accept;".into(),
+        format!("iifgroup {VXLAN_GROUP} {family} daddr != {subnets} {family} daddr != {own} drop"),
+    ];
+
     // Zone 0 is the default zone. A named map would need `typeof`, which requires nft 0.9.4.
     let zones: Vec<_> =
         desired.nodes.keys().map(|node| format!("{} : {node}", mac(*node))).collect();
-    let zones = (!zones.is_empty()).then(|| {
-        format!(
+    if !zones.is_empty() {
+        raw.push(format!(
             "iifgroup {VXLAN_GROUP} ct original zone set ether saddr map {{ {} }}",
             zones.join(", ")
-        )
-    });
-    // The default route points to the host, which packets from other nodes must not reach.
-    let here = (ranges(ingress, family), node_address(desired.node, family));
-    let mut raw = vec![
-        "type filter hook prerouting priority raw; policy accept;".into(),
-        format!(
-            "iifgroup {VXLAN_GROUP} {family} daddr != {} {family} daddr != {} drop",
-            here.0, here.1
-        ),
-    ];
-    raw.extend(zones);
+        ));
+    }
+
     if desired.checks_ingress_sources {
         let is_routed = if family == Family::V6 { "ip6 saddr != fe80::/10" } else { "" };
         raw.push(format!("iifgroup 0 {is_routed} fib saddr . iif oif 0 drop"));
     }
     block(base, "chain part", &raw);
-    block(
-        base,
-        "chain steer",
-        &[
-            "type filter hook prerouting priority mangle; policy accept;".into(),
-            format!("ct mark != 0 iifgroup != {VXLAN_GROUP} meta mark set ct mark"),
-        ],
-    );
+
+    let steer = [
+        "type filter hook prerouting priority mangle; policy accept;".to_owned(),
+        format!("ct mark != 0 iifgroup != {VXLAN_GROUP} meta mark set ct mark"),
+    ];
+    block(base, "chain steer", &steer);
+
     // Clear the mark, because the VXLAN device would repeat its route lookup for each marked
     // packet.
-    block(
-        base,
-        "chain steered",
-        &[
-            "type filter hook postrouting priority filter; policy accept;".into(),
-            "meta mark set 0".into(),
-        ],
-    );
+    let hook = "type filter hook postrouting priority filter; policy accept;".to_owned();
+    block(base, "chain steered", &[hook, "meta mark set 0".into()]);
 }
 
 /// Builds the host's table for one address family, which DNATs published ports to tasks.
@@ -449,25 +446,20 @@ pub(crate) fn mesh_table(
     open: &OpenPorts,
     family: Family,
 ) -> Table {
-    let backends = |to: &PublishedPort| {
-        to.backends
-            .iter()
-            .filter(|address| Family::of(**address) == family)
-            .copied()
-            .collect::<Vec<_>>()
-    };
-    let ports = mesh
-        .ports
-        .iter()
-        .filter(|(port, _)| open.ports.contains(port))
-        .map(|(port, to)| (port, to.target, backends(to)));
-    let ports = ports.filter(|(.., backends)| !backends.is_empty());
-    let entries = ports.map(|((protocol, port), target, backends)| {
-        (
-            Frontend::Port(*protocol, *port),
-            LoadBalancer { backends, target: Some((*protocol, target)) },
-        )
-    });
+    let mut entries = BTreeMap::new();
+    for (&(protocol, port), PublishedPort { target, backends, .. }) in &mesh.ports {
+        if !open.ports.contains(&(protocol, port)) {
+            continue;
+        }
+
+        let backends: Vec<_> =
+            backends.iter().filter(|address| Family::of(**address) == family).copied().collect();
+        if !backends.is_empty() {
+            let balancer = LoadBalancer { backends, target: Some((protocol, *target)) };
+            entries.insert(Frontend::Port(protocol, port), balancer);
+        }
+    }
+
     // Matches the uplink and the mesh device.
     let to_tasks = format!("{HOST_UPLINK_GROUP}-{MESH_GROUP}");
     let subnet = ranges(ingress, family);
@@ -480,22 +472,18 @@ pub(crate) fn mesh_table(
             "ip6 saddr != fe80::/10 fib daddr type local meta l4proto . th dport vmap @ports",
         ),
     };
+
     // In the other address family, the source is the host's uplink address.
     let snat_address = mesh.snat_address.map(|address| match (address, family) {
         (IpAddr::V4(address), Family::V4) => format!("snat to {address}"),
         (IpAddr::V6(address), Family::V6) => format!("snat to {address}"),
         _ => "masquerade".to_owned(),
     });
+
     let mut base = String::new();
-    block(
-        &mut base,
-        "chain pre",
-        &[
-            "type nat hook prerouting priority dstnat - 5; policy accept;".into(),
-            mesh_marks::first_packet_rule(),
-            lookup.into(),
-        ],
-    );
+    let hook = "type nat hook prerouting priority dstnat - 5; policy accept;".to_owned();
+    block(&mut base, "chain pre", &[hook, mesh_marks::first_packet_rule(), lookup.into()]);
+
     // Before Docker's own rules at -100.
     let mut out = vec!["type nat hook output priority -105; policy accept;".to_owned()];
     // Only the host sends to loopback addresses. Such ports are rare, so they get single rules
@@ -508,22 +496,28 @@ pub(crate) fn mesh_table(
     // The name `out` is a keyword in nft 0.9.8, which Debian 11 has; see
     // findings/nft-chain-named-out.sh.
     block(&mut base, "chain output", &out);
+
     refuse_untranslated(&mut base, open.not_on_loopback.iter().map(exempt));
+
     let mut post = vec![
         "type nat hook postrouting priority srcnat - 5; policy accept;".into(),
         format!("oifgroup {to_tasks} {family} saddr {loopback} masquerade"),
         format!("oifgroup {to_tasks} {family} saddr {subnet} ct status dnat masquerade"),
     ];
-    post.extend(
-        snat_address
-            .map(|snat_address| format!("oifgroup {to_tasks} ct status dnat {snat_address}")),
-    );
+    if let Some(snat_address) = snat_address {
+        post.push(format!("oifgroup {to_tasks} ct status dnat {snat_address}"));
+    }
     // Masquerade the host's connections to a VIP, so that the replies return to the namespace that
     // translated them.
     post.push(format!("oifgroup {to_tasks} ct status & dnat == 0 masquerade"));
-    post.push(format!("oifgroup != {to_tasks} {family} saddr {subnet} ct mark & {FOREIGN_CLIENT_MARK:#x} == 0 masquerade"));
+    post.push(format!(
+        "oifgroup != {to_tasks} {family} saddr {subnet} \
+         ct mark & {FOREIGN_CLIENT_MARK:#x} == 0 masquerade"
+    ));
     block(&mut base, "chain post", &post);
+
     mesh_marks::add_chains(&mut base, family, &subnet);
+
     // Do not track VXLAN packets. Their payload is already tracked, and each flow would add two
     // one-way entries.
     let raw_hook = |hook: &str| format!("type filter hook {hook} priority raw; policy accept;");
@@ -534,36 +528,33 @@ pub(crate) fn mesh_table(
         format!("iifgroup != {MESH_GROUP} udp dport {data_port} fib daddr type local notrack");
     let mut carried_in = vec![raw_hook("prerouting"), drop_foreign, notrack_vxlan];
     // This rule takes the place of `rp_filter`, which IPv6 lacks.
-    let far_end = prefix.uplink_addresses(family).1;
-    carried_in.extend((family == Family::V4).then(|| {
-        format!("iifgroup {HOST_UPLINK_GROUP} ip saddr != {subnet} ip saddr != {far_end} drop")
-    }));
+    if family == Family::V4 {
+        let (_, far_end) = prefix.uplink_addresses(family);
+        carried_in.push(format!(
+            "iifgroup {HOST_UPLINK_GROUP} ip saddr != {subnet} ip saddr != {far_end} drop"
+        ));
+    }
     block(&mut base, "chain carried_in", &carried_in);
-    block(
-        &mut base,
-        "chain carried_out",
-        &[raw_hook("output"), format!("udp dport {data_port} notrack")],
-    );
+
+    let carried_out = [raw_hook("output"), format!("udp dport {data_port} notrack")];
+    block(&mut base, "chain carried_out", &carried_out);
+
     // The mesh device receives only replies from tasks. Any other packet is forged.
     let replies_only = format!("iifgroup {MESH_GROUP} ct state != {{ established, related }} drop");
-    block(
-        &mut base,
-        "chain answers",
-        &["type filter hook prerouting priority mangle; policy accept;".into(), replies_only],
-    );
+    let hook = "type filter hook prerouting priority mangle; policy accept;".to_owned();
+    block(&mut base, "chain answers", &[hook, replies_only]);
+
     // A neighbour or a container could route to a task directly, and so reach its unpublished and
     // its closed ports.
     let published_only = format!("oifgroup {to_tasks} ct state new ct status & dnat == 0 drop");
-    block(
-        &mut base,
-        "chain published",
-        &["type filter hook forward priority -1; policy accept;".into(), published_only],
-    );
+    let hook = "type filter hook forward priority -1; policy accept;".to_owned();
+    block(&mut base, "chain published", &[hook, published_only]);
+
     let published =
         open.ports.iter().map(|(protocol, port)| Frontend::Port(*protocol, *port)).collect();
     Table {
         kind: TableKind::Mesh,
-        entries: entries.collect(),
+        entries,
         published,
         ..Table::of_chains(family, prefix.to_string(), base)
     }
@@ -575,13 +566,11 @@ fn refuse_untranslated(base: &mut String, exemptions: impl Iterator<Item = Strin
     let mut refusal: Vec<_> = exemptions.collect();
     refusal.extend(["meta l4proto tcp reject with tcp reset".into(), "reject".into()]);
     block(base, "chain refusal", &refusal);
+
     let untranslated =
         "ct state new meta l4proto . th dport @owned fib daddr type local jump refusal".into();
-    block(
-        base,
-        "chain untranslated",
-        &["type filter hook input priority -1; policy accept;".into(), untranslated],
-    );
+    let hook = "type filter hook input priority -1; policy accept;".to_owned();
+    block(base, "chain untranslated", &[hook, untranslated]);
 }
 
 impl Table {

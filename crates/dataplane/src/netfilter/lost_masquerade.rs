@@ -27,38 +27,25 @@ pub(super) fn plan_chain(prefix: Prefix) -> Result<String, Error> {
     let recorded = fs::read_to_string(record_path(prefix)).unwrap_or_default();
     // iptables cannot read a table of that name from the operator's `nftables.conf`.
     let listing = firewall::list(Family::V4, "nat").ok().flatten().unwrap_or_default();
-    if listing.lines().any(|rule| {
+
+    let has_engine_rules = listing.lines().any(|rule| {
         matches!(Vec::from_iter(rule.split(' '))[..], ["-A", "PREROUTING", .., "-j", "DOCKER"])
-    }) {
-        let mut bridges = Vec::from_iter(listing.lines().filter_map(parse_masqueraded_bridge));
-        // The engine creates this bridge on demand, with masquerading. A flush may precede the next
-        // pass.
-        bridges.extend(
-            Some(EgressBridge::GATEWAY.device).filter(|bridge| if_nametoindex(*bridge).is_err()),
-        );
-        let bridges = bridges.join("\n");
-        if bridges != recorded
-            && let Err(error) = replace_file(
-                &record_path(prefix),
-                bridges.as_bytes(),
-                FileMode::Public,
-                Durability::Unsynced,
-            )
-        {
-            tracing::warn!(%error, "could not record the engine's bridges; a flush of the firewall would cut them off");
-        }
+    });
+    if has_engine_rules {
+        record_bridges(prefix, &listing, &recorded);
         return Ok(String::new());
     }
+    // The agent has seen no rule that it could replace.
     if recorded.is_empty() {
         return Ok(String::new());
     }
+
     let routes = Kernel::with_connection(async |kernel| observe_main_routes(kernel).await)?;
     // A rule of the operator at the usual priority wins.
     let mut rules =
         vec!["type nat hook postrouting priority srcnat + 5; policy accept;".to_owned()];
-    for (bridge, index) in
-        recorded.lines().filter_map(|bridge| Some((bridge, if_nametoindex(bridge).ok()?)))
-    {
+    for bridge in recorded.lines() {
+        let Ok(index) = if_nametoindex(bridge) else { continue };
         let subnets = routes.iter().filter(|route| {
             route.value == Value::Link(index) && route.destination.addr().is_ipv4()
         });
@@ -66,9 +53,34 @@ pub(super) fn plan_chain(prefix: Prefix) -> Result<String, Error> {
             format!("ip saddr {} oifname != \"{bridge}\" masquerade", route.destination)
         }));
     }
+
     let mut chain = String::new();
     block(&mut chain, CHAIN, &rules);
     Ok(chain)
+}
+
+/// Records the bridges that the engine masquerades in `listing`, unless `recorded` is current.
+fn record_bridges(prefix: Prefix, listing: &str, recorded: &str) {
+    let mut bridges = Vec::from_iter(listing.lines().filter_map(parse_masqueraded_bridge));
+    // The engine creates this bridge on demand, with masquerading. A flush may precede the next
+    // pass.
+    if if_nametoindex(EgressBridge::GATEWAY.device).is_err() {
+        bridges.push(EgressBridge::GATEWAY.device);
+    }
+
+    let bridges = bridges.join("\n");
+    if bridges == recorded {
+        return;
+    }
+
+    let path = record_path(prefix);
+    let written = replace_file(&path, bridges.as_bytes(), FileMode::Public, Durability::Unsynced);
+    if let Err(error) = written {
+        tracing::warn!(
+            %error,
+            "could not record the engine's bridges; a flush of the firewall would cut them off"
+        );
+    }
 }
 
 pub(super) fn remove_record(prefix: Prefix) -> Result<(), Error> {
@@ -91,9 +103,9 @@ fn parse_masqueraded_bridge(rule: &str) -> Option<&str> {
     else {
         return None;
     };
+
     // Other characters would need escaping in a rule.
-    bridge
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-        .then_some(bridge)
+    let is_plain =
+        bridge.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    is_plain.then_some(bridge)
 }

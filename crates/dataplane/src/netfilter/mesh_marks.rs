@@ -16,7 +16,8 @@ use crate::netfilter::load_balancer::block;
 /// Returns the rule that marks the first packet to a published port. It precedes the DNAT.
 pub(super) fn first_packet_rule() -> String {
     format!(
-        "meta l4proto . th dport @owned fib daddr type local meta mark set meta mark | {TO_TASK_MARK:#x}"
+        "meta l4proto . th dport @owned fib daddr type local \
+         meta mark set meta mark | {TO_TASK_MARK:#x}"
     )
 }
 
@@ -36,17 +37,21 @@ pub(super) fn add_chains(table: &mut String, family: Family, subnet: &str) {
         // An ICMP error belongs to the connection, and comes from neither of its ends.
         "ct state related return".into(),
         format!(
-            "{family} saddr {subnet} ct direction original ct mark set ct mark | {FOREIGN_CLIENT_MARK:#x}"
+            "{family} saddr {subnet} ct direction original \
+             ct mark set ct mark | {FOREIGN_CLIENT_MARK:#x}"
         ),
         format!(
-            "ct status & confirmed == 0 {to_server} meta mark & {TO_TASK_MARK:#x} == 0 ct mark set ct mark | {FOREIGN_SERVER_MARK:#x}"
+            "ct status & confirmed == 0 {to_server} meta mark & {TO_TASK_MARK:#x} == 0 \
+             ct mark set ct mark | {FOREIGN_SERVER_MARK:#x}"
         ),
     ];
     block(table, "chain find_foreign", &find_foreign);
+
     let mark_packet = [
         format!("{to_server} ct mark & {FOREIGN_SERVER_MARK:#x} == 0 {mark}"),
         format!(
-            "ct direction reply ct original {family} saddr {subnet} ct mark & {FOREIGN_CLIENT_MARK:#x} == 0 {mark}"
+            "ct direction reply ct original {family} saddr {subnet} \
+             ct mark & {FOREIGN_CLIENT_MARK:#x} == 0 {mark}"
         ),
     ];
     block(table, "chain mark_packet", &mark_packet);
@@ -58,6 +63,7 @@ pub(super) fn add_chains(table: &mut String, family: Family, subnet: &str) {
         "chain from_tasks",
         &[hook("filter", "prerouting", -310), format!("iifgroup {devices} {mark}")],
     );
+
     // This hook follows the NAT, and the rules that overwrite marks.
     block(
         table,
@@ -68,6 +74,7 @@ pub(super) fn add_chains(table: &mut String, family: Family, subnet: &str) {
             "jump mark_packet".into(),
         ],
     );
+
     // The kernel routes the host's own packet as soon as the NAT has changed it.
     block(
         table,
@@ -79,6 +86,7 @@ pub(super) fn add_chains(table: &mut String, family: Family, subnet: &str) {
         "chain after_own_nat",
         &[hook("filter", "output", -90), "jump find_foreign".into()],
     );
+
     // A VXLAN packet inherits the mark of its payload.
     block(
         table,

@@ -81,8 +81,10 @@ pub(crate) fn generation() -> io::Result<u32> {
     let socket = open()?;
     let mut message = Message::new(GET_GENERATION, REQUEST, 0, [0; 4]);
     socket.send_to(&message.finish(), &SocketAddr::new(0, 0), 0)?;
+
     let (response, _) = socket.recv_from_full()?;
     check(&response)?;
+
     // The first attribute is the number.
     let number = response.get(HEADERS + 4..HEADERS + 8).and_then(|bytes| bytes.try_into().ok());
     number
@@ -96,9 +98,11 @@ pub(crate) fn read_counters(table: &str) -> io::Result<BTreeMap<String, u64>> {
     let socket = open()?;
     let request =
         Message::new(GET_OBJECT, DUMP, 0, [0; 4]).text(1, table).number(3, COUNTER).finish();
+
     // A dump repeats an object if the ruleset changes meanwhile, so the key includes the family.
     let mut by_family = BTreeMap::new();
     dump(&socket, &request, |body| parse_counter(body).map(|counter| by_family.extend([counter])))?;
+
     let mut counters = BTreeMap::new();
     for ((_, name), packets) in by_family {
         *counters.entry(name).or_default() += packets;
@@ -126,16 +130,15 @@ pub(super) fn read_addresses(
         .text(1, table)
         .text(2, set)
         .finish();
+
     let mut addresses = Vec::new();
     dump(socket, &request, |body| {
         for (_, _, element) in attributes(find_attribute(body.get(4..)?, 3)?) {
             let key = find_attribute(find_attribute(element, 1)?, 1)?;
-            addresses.push(
-                <[u8; 4]>::try_from(key)
-                    .map(IpAddr::from)
-                    .or_else(|_| <[u8; 16]>::try_from(key).map(IpAddr::from))
-                    .ok()?,
-            );
+            let address = <[u8; 4]>::try_from(key)
+                .map(IpAddr::from)
+                .or_else(|_| <[u8; 16]>::try_from(key).map(IpAddr::from));
+            addresses.push(address.ok()?);
         }
         Some(())
     })?;
@@ -149,6 +152,7 @@ fn dump(
     mut parse: impl FnMut(&[u8]) -> Option<()>,
 ) -> io::Result<()> {
     socket.send_to(request, &SocketAddr::new(0, 0), 0)?;
+
     loop {
         let (responses, _) = socket.recv_from_full()?;
         check(&responses)?;
@@ -204,6 +208,7 @@ impl Transaction {
     /// Appends a rule that counts packets. Creates the counter unless it exists.
     pub(crate) fn add_counter_rule(&mut self, chain: &str, counter: &str) {
         self.message(NEW_OBJECT, CREATE).text(2, counter).number(3, COUNTER).nest(4, |data| data);
+
         let rule = self.message(NEW_RULE, APPEND);
         rule.text(2, chain).nest(4, |rule| {
             rule.expression("objref", |reference| reference.number(1, COUNTER).text(2, counter))
@@ -220,6 +225,7 @@ impl Transaction {
         self.maps += 1;
         let map = self.maps;
         self.add_backend_map(map, &balancer.backends);
+
         self.add_dnat_rule(chain, balancer, |rule| {
             let count = u32::try_from(balancer.backends.len()).unwrap_or(u32::MAX);
             rule.expression("numgen", |number| {
@@ -229,6 +235,7 @@ impl Transaction {
                 lookup.number(2, REGISTER_1).number(3, REGISTER_1).text(1, UNNAMED).number(4, map)
             });
         });
+
         if let Some(first) = balancer.backends.first() {
             self.add_dnat_rule(chain, balancer, |rule| {
                 rule.expression("immediate", |value| {
@@ -258,6 +265,7 @@ impl Transaction {
                         .nest(3, |data| data.attribute(1, &[protocol.number()]))
                 });
             }
+
             load_backend(rule);
             if let Some((_, port)) = balancer.target {
                 rule.expression("immediate", |value| {
@@ -266,6 +274,7 @@ impl Transaction {
                         .nest(2, |data| data.attribute(1, &port.to_be_bytes()))
                 });
             }
+
             rule.expression("nat", |nat| {
                 nat.number(1, DNAT).number(2, family).number(3, REGISTER_1);
                 if balancer.target.is_some() {
@@ -303,10 +312,12 @@ impl Transaction {
     pub(crate) fn commit(mut self, generation: u32) -> io::Result<()> {
         let Some(last) = self.messages.last_mut() else { return Ok(()) };
         last.set_flags(ACKNOWLEDGE);
+
         let mut begin =
             Message::new(BATCH_BEGIN, REQUEST, 0, [0, 0, 0, SUBSYSTEM.to_be_bytes()[1]]);
         begin.number(1, generation);
         let end = Message::new(BATCH_END, REQUEST, 0, [0, 0, 0, SUBSYSTEM.to_be_bytes()[1]]);
+
         let count = self.messages.len();
         let all = std::iter::once(begin).chain(self.messages).chain([end]);
         let bytes: Vec<u8> = (0..)
@@ -316,6 +327,7 @@ impl Transaction {
         if bytes.len() > BYTES_MAX {
             return Err(io::Error::other("the transaction is too large"));
         }
+
         let socket = open()?;
         socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
         loop {
@@ -332,6 +344,7 @@ impl Transaction {
             Family::V4 => (ADDRESS_V4, 4),
             Family::V6 => (ADDRESS_V6, 16),
         };
+
         let set = self.message(NEW_SET, CREATE);
         set.text(2, UNNAMED)
             .number(3, ANONYMOUS_MAP)
@@ -344,6 +357,7 @@ impl Transaction {
             description.number(1, u32::try_from(backends.len()).unwrap_or(u32::MAX))
         });
         set.attribute(13, &BYTE_ORDERS);
+
         let indexed: Vec<(u32, &IpAddr)> = (0..).zip(backends).collect();
         for part in indexed.chunks(ELEMENTS_MAX) {
             let elements = self.message(NEW_ELEMENTS, CREATE);
@@ -428,6 +442,7 @@ impl Message {
         let start = self.0.len();
         self.0.extend([0; 2]);
         self.0.extend((kind | NESTED).to_ne_bytes());
+
         content(self);
         let length = u16::try_from(self.0.len() - start).expect("long lists are split into chunks");
         self.0[start..start + 2].copy_from_slice(&length.to_ne_bytes());
@@ -450,8 +465,13 @@ fn check(mut responses: &[u8]) -> io::Result<Option<u32>> {
     let mut last = None;
     while let Some(header) = responses.get(..16) {
         let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
-        let Some(message) = responses.get(..length).filter(|_| length >= 16) else { break };
-        if u16::from_ne_bytes([header[4], header[5]]) == ERROR {
+        if length < 16 {
+            break;
+        }
+        let Some(message) = responses.get(..length) else { break };
+
+        let kind = u16::from_ne_bytes([header[4], header[5]]);
+        if kind == ERROR {
             let code = message
                 .get(16..20)
                 .map_or(0, |code| i32::from_ne_bytes([code[0], code[1], code[2], code[3]]));
@@ -460,6 +480,7 @@ fn check(mut responses: &[u8]) -> io::Result<Option<u32>> {
             }
             last = Some(u32::from_ne_bytes([header[8], header[9], header[10], header[11]]));
         }
+
         responses = responses.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     Ok(last)

@@ -23,11 +23,13 @@ pub(super) fn declarations(family: Family, data_port: u16) -> String {
         &format!("set {SET}"),
         &[format!("type {}; size 65535; flags dynamic, timeout; timeout 1s;", type_of(family))],
     );
+
     // The offset is that of the inner Ethernet type. Probes and their replies are no traffic,
     // whether ARP or those of the doctor. Unlike `update`, `add` writes only once per timeout, so
     // the cores do not contend for the element.
     let record = format!(
-        "udp dport {data_port} @th,224,16 != 0x0806 @th,224,16 != 0x88b5 add @{SET} {{ {family} daddr }}"
+        "udp dport {data_port} @th,224,16 != 0x0806 @th,224,16 != 0x88b5 \
+         add @{SET} {{ {family} daddr }}"
     );
     // The priority precedes that of firewalls, which may be the reason why a node is unreachable.
     block(
@@ -44,10 +46,12 @@ pub(crate) fn tunnel_table(prefix: Prefix, data_port: u16) -> Table {
 
 /// Removes the set from the output of `nft list`, because its elements change with the traffic.
 pub(super) fn without_set(listing: String) -> String {
-    let parts = listing
-        .split_once(&format!("\tset {SET} {{"))
-        .and_then(|(before, set)| Some([before, set.split_once("\n\t}")?.1].concat()));
-    parts.unwrap_or(listing)
+    if let Some((before, set)) = listing.split_once(&format!("\tset {SET} {{"))
+        && let Some((_, after)) = set.split_once("\n\t}")
+    {
+        return [before, after].concat();
+    }
+    listing
 }
 
 #[derive(Debug)]

@@ -42,6 +42,7 @@ impl PortHold {
         else {
             return Ok(None);
         };
+
         let listeners = list_sockets(&namespace, &[LISTEN_STATE])?;
         let ports: BTreeSet<_> = listeners
             .into_iter()
@@ -51,6 +52,7 @@ impl PortHold {
         if ports.is_empty() {
             return Ok(None);
         }
+
         let hold = Self { namespace, ports };
         // The chains precede conntrack. Only the reset for a SYN has the sequence number 0.
         let rules = format!(
@@ -69,23 +71,21 @@ impl PortHold {
                 }}
             }}\n"
         );
-        hold.apply(
-            &(rules + &hold.restart_timeouts("draining") + &hold.restart_timeouts("closed")),
-        )?;
+
+        let script = rules + &hold.restart_timeouts("draining") + &hold.restart_timeouts("closed");
+        hold.apply(&script)?;
         Ok(Some(hold))
     }
 
     pub fn has_open_connections(&self) -> Result<bool, Error> {
-        Ok(list_sockets(&self.namespace, &OPEN_STATES)?
-            .iter()
-            .any(|(port, _)| self.ports.contains(port)))
+        let sockets = list_sockets(&self.namespace, &OPEN_STATES)?;
+        Ok(sockets.iter().any(|(port, _)| self.ports.contains(port)))
     }
 
     /// Lets the next program that listens receive the connections.
     pub fn admit_successor(&self) -> Result<(), Error> {
-        self.apply(
-            &(self.change_set("draining", &["add", "delete"]) + &self.restart_timeouts("closed")),
-        )
+        let end_drain = self.change_set("draining", &["add", "delete"]);
+        self.apply(&(end_drain + &self.restart_timeouts("closed")))
     }
 
     fn restart_timeouts(&self, set: &str) -> String {
@@ -108,17 +108,6 @@ impl PortHold {
 
 /// Returns the local port and the inode of each TCP socket in one of the `states`.
 fn list_sockets(namespace: &Netns, states: &[&str]) -> Result<Vec<(u16, u64)>, Error> {
-    let parse = |line: &str| {
-        let [_, local, _, state, _, _, _, _, _, inode, ..] =
-            Vec::from_iter(line.split_whitespace())[..]
-        else {
-            return None;
-        };
-        states.contains(&state).then_some((
-            u16::from_str_radix(local.split_once(':')?.1, 16).ok()?,
-            inode.parse().ok()?,
-        ))
-    };
     namespace.enter(|| {
         let mut sockets = Vec::new();
         for table in ["/proc/thread-self/net/tcp", "/proc/thread-self/net/tcp6"] {
@@ -128,10 +117,23 @@ fn list_sockets(namespace: &Netns, states: &[&str]) -> Result<Vec<(u16, u64)>, E
                 path: namespace.path().into(),
                 source,
             })?;
-            sockets.extend(text.unwrap_or_default().lines().filter_map(parse));
+            sockets.extend(
+                text.unwrap_or_default().lines().filter_map(|line| parse_socket(line, states)),
+            );
         }
         Ok(sockets)
     })
+}
+
+fn parse_socket(line: &str, states: &[&str]) -> Option<(u16, u64)> {
+    let fields = Vec::from_iter(line.split_whitespace());
+    let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+    if !states.contains(&state) {
+        return None;
+    }
+
+    let (_, port) = local.split_once(':')?;
+    Some((u16::from_str_radix(port, 16).ok()?, inode.parse().ok()?))
 }
 
 #[cfg(test)]

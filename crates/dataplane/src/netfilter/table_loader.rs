@@ -25,7 +25,12 @@ impl LoadedTable {
         generation: u32,
         listing: impl FnOnce() -> Result<Option<String>, Error>,
     ) -> Result<bool, Error> {
-        Ok(self.generation == generation || self.listing.is_some() && listing()? == self.listing)
+        if self.generation == generation {
+            return Ok(true);
+        }
+
+        // The ruleset has changed, but perhaps only in another table.
+        Ok(self.listing.is_some() && listing()? == self.listing)
     }
 }
 
@@ -47,15 +52,17 @@ pub(crate) fn load(
     let listing = |table: &Table| {
         nft::list(table.family, &table.name).map(|listing| listing.map(peer_usage::without_set))
     };
+
     let mut checked = Vec::new();
     // Check all tables first, because each change advances the generation.
     for (table, before) in tables {
-        let is_intact = before
-            .as_ref()
-            .map(|before| before.is_intact(generation, || listing(&before.table)))
-            .transpose()?;
-        checked.push((table, before.filter(|_| is_intact == Some(true))));
+        let is_intact = match &before {
+            Some(before) => before.is_intact(generation, || listing(&before.table))?,
+            None => false,
+        };
+        checked.push((table, if is_intact { before } else { None }));
     }
+
     let mut all = Vec::new();
     for (table, before) in checked {
         let text = match before {
@@ -65,8 +72,13 @@ pub(crate) fn load(
                 let changes = before.and_then(|before| table.changes_since(&before.table));
                 let committed = changes.map(|changes| changes.commit(generation));
                 if let Some(Err(error)) = &committed {
-                    tracing::debug!(%error, table = table.name, "the incremental change failed; reloading the table");
+                    tracing::debug!(
+                        %error,
+                        table = table.name,
+                        "the incremental change failed; reloading the table"
+                    );
                 }
+
                 let is_full_load = !matches!(committed, Some(Ok(())));
                 if is_full_load {
                     nft::apply(&table.script())?;
@@ -75,6 +87,7 @@ pub(crate) fn load(
                     "nftables table {} {}",
                     table.family, table.name
                 ));
+
                 if !opened.is_empty() {
                     // Flows to the same port on other hosts must stay. An address is local if it
                     // can be bound.
@@ -82,15 +95,19 @@ pub(crate) fn load(
                     report.purged +=
                         conntrack::purge_untranslated(table.family, |address, port| {
                             opened.contains(&Frontend::Vip(address))
-                                || is_port(port) && UdpSocket::bind((address, 0)).is_ok()
+                                || (is_port(port) && UdpSocket::bind((address, 0)).is_ok())
                         })?;
                 }
+
                 generation = read()?;
                 if is_full_load || is_shared { listing(&table)? } else { None }
             }
         };
         all.push(LoadedTable { table, generation, listing: text });
     }
-    all.iter_mut().for_each(|loaded| loaded.generation = generation);
+
+    for loaded in &mut all {
+        loaded.generation = generation;
+    }
     Ok(all)
 }

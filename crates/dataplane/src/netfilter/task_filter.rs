@@ -119,13 +119,14 @@ impl TaskFilter {
     pub fn observe_ports(&self) -> Result<Vec<BridgePort>, Error> {
         let links = observe_links(&self.host)?;
         let describe = |link: &LinkMessage| {
-            let bridge = link.attributes.iter().find_map(|it| {
-                if let LinkAttribute::Controller(index) = it { Some(*index) } else { None }
+            let bridge_index = link.attributes.iter().find_map(|attribute| match attribute {
+                LinkAttribute::Controller(index) => Some(*index),
+                _ => None,
             })?;
-            let mut of_bridge =
-                links.iter().find(|link| link.header.index == bridge)?.attributes.iter();
-            let bridge = of_bridge.find_map(|it| {
-                if let LinkAttribute::IfName(name) = it { Some(name.clone()) } else { None }
+            let bridge_link = links.iter().find(|link| link.header.index == bridge_index)?;
+            let bridge = bridge_link.attributes.iter().find_map(|attribute| match attribute {
+                LinkAttribute::IfName(name) => Some(name.clone()),
+                _ => None,
             })?;
             Some(BridgePort { index: link.header.index, peer: peer_of(link), bridge })
         };
@@ -160,23 +161,28 @@ impl TaskFilter {
                     .map(|family| nft::list(family, table))
                     .collect::<Result<Vec<_>, _>>()
             };
+
             let generation = read_generation()?;
-            if let Some(before) = loaded.take().filter(|before| before.script == script)
-                && (before.generation == generation
-                    || before.listing.is_some() && before.listing == Some(list()?))
+            if let Some(before) = loaded.take()
+                && before.script == script
             {
-                *loaded = Some(LoadedRules { generation, ..before });
-                return Ok(());
+                // A new generation may come from a change of another table.
+                let is_intact = before.generation == generation
+                    || (before.listing.is_some() && before.listing == Some(list()?));
+                if is_intact {
+                    *loaded = Some(LoadedRules { generation, ..before });
+                    return Ok(());
+                }
             }
+
             nft::apply(&script)?;
-            let listing = config.starts.is_empty().then(list).transpose()?;
+            let listing = if config.starts.is_empty() { Some(list()?) } else { None };
+
             // Any further transaction may have changed the tables before the listing.
             let generation = generation.wrapping_add(1);
-            *loaded = (read_generation()? == generation).then_some(LoadedRules {
-                script,
-                generation,
-                listing,
-            });
+            if read_generation()? == generation {
+                *loaded = Some(LoadedRules { script, generation, listing });
+            }
             Ok(())
         })
     }
@@ -197,9 +203,10 @@ fn observe_links(namespace: &Netns) -> Result<Vec<LinkMessage>, Error> {
 }
 
 fn peer_of(link: &LinkMessage) -> Option<u32> {
-    link.attributes
-        .iter()
-        .find_map(|it| if let LinkAttribute::Link(index) = it { Some(*index) } else { None })
+    link.attributes.iter().find_map(|attribute| match attribute {
+        LinkAttribute::Link(index) => Some(*index),
+        _ => None,
+    })
 }
 
 fn script(table: &str, config: &TaskFilterConfig, bridges: &Bridges) -> String {
@@ -209,6 +216,7 @@ fn script(table: &str, config: &TaskFilterConfig, bridges: &Bridges) -> String {
     if config.tasks.is_empty() && config.starts.is_empty() {
         return removal;
     }
+
     let inet = [host_chains(config), task_chains(config, bridges)].concat();
     format!(
         "{removal}table bridge {table} {{\n{}}}\ntable inet {table} {{\n{inet}}}\n",
@@ -220,32 +228,37 @@ fn port_chains(config: &TaskFilterConfig) -> String {
     let set_mark = |mark: u32| format!("meta mark set meta mark | {mark:#x}");
     let mut marking = vec!["type filter hook prerouting priority -300; policy accept;".to_owned()];
     let mut bridged = vec!["type filter hook forward priority -200; policy accept;".to_owned()];
+
     for (has_host_access, mark) in [(false, RESTRICTED_MARK), (true, HOST_ACCESS_MARK)] {
         let ports = config
             .tasks
             .iter()
             .filter(|task| task.has_host_access == has_host_access)
             .flat_map(|task| &task.ports);
-        marking.extend(
-            port_set(ports.clone()).map(|ports| format!("iif {ports} {} accept", set_mark(mark))),
-        );
-        bridged.extend(
-            port_set(ports.filter(|port| port.is_on_shared_bridge()))
-                .map(|ports| format!("iif {ports} drop")),
-        );
+        if let Some(ports) = port_set(ports.clone()) {
+            marking.push(format!("iif {ports} {} accept", set_mark(mark)));
+        }
+        // The other ports of a shared bridge lead to unrelated containers.
+        if let Some(ports) = port_set(ports.filter(|port| port.is_on_shared_bridge())) {
+            bridged.push(format!("iif {ports} drop"));
+        }
     }
+
+    // The port of a starting container is unknown, so the rules cover all new ports.
     for PendingStart { earlier_ports, joins_any_bridge } in &config.starts {
         let is_new =
             port_set(earlier_ports).map(|ports| format!("iif != {ports}")).unwrap_or_default();
-        marking.push(format!(
-            "{is_new} {}",
-            set_mark(if *joins_any_bridge { RESTRICTED_MARK } else { NEW_PORT_MARK })
-        ));
+        let mark = if *joins_any_bridge { RESTRICTED_MARK } else { NEW_PORT_MARK };
+        marking.push(format!("{is_new} {}", set_mark(mark)));
+
         let neighbours = earlier_ports.iter().filter(|port| {
-            port.bridge == GATEWAY_BRIDGE || *joins_any_bridge && port.is_on_shared_bridge()
+            port.bridge == GATEWAY_BRIDGE || (*joins_any_bridge && port.is_on_shared_bridge())
         });
-        bridged.extend(port_set(neighbours).map(|ports| format!("{is_new} oif {ports} drop")));
+        if let Some(ports) = port_set(neighbours) {
+            bridged.push(format!("{is_new} oif {ports} drop"));
+        }
     }
+
     let mut text = String::new();
     block(&mut text, "chain marking", &marking);
     block(&mut text, "chain bridged", &bridged);
@@ -262,11 +275,13 @@ fn host_chains(config: &TaskFilterConfig) -> String {
             Vec::from_iter(ports.iter().map(|(protocol, port)| format!("{protocol} . {port}")));
         block(&mut text, name, &with_elements("type inet_proto . inet_service", &ports));
     }
+
     let mut rules = vec![
         "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } return".to_owned(),
         // A task without an overlay network sends its queries to the host's DNS servers itself.
         format!(
-            "iifgroup != {HOST_UPLINK_GROUP} iifname != \"{GATEWAY_BRIDGE}\" meta l4proto {{ tcp, udp }} th dport 53 return"
+            "iifgroup != {HOST_UPLINK_GROUP} iifname != \"{GATEWAY_BRIDGE}\" \
+             meta l4proto {{ tcp, udp }} th dport 53 return"
         ),
         format!("ip daddr {{ {METADATA_IPV4} }} drop"),
         format!("ip6 daddr {{ {METADATA_IPV6} }} drop"),
@@ -275,6 +290,7 @@ fn host_chains(config: &TaskFilterConfig) -> String {
         "fib daddr type local meta l4proto . th dport @local_ports return".into(),
         "fib daddr type local drop".into(),
     ];
+
     for (family, kind, is_ipv4) in [("ip", "ipv4_addr", true), ("ip6", "ipv6_addr", false)] {
         let hosts = Vec::from_iter(
             config.hosts.iter().filter(|host| host.is_ipv4() == is_ipv4).map(IpAddr::to_string),
@@ -284,6 +300,7 @@ fn host_chains(config: &TaskFilterConfig) -> String {
             &format!("set hosts_{family}"),
             &with_elements(&format!("type {kind}"), &hosts),
         );
+
         let ports = config.host_ports.iter().filter(|(host, ..)| host.is_ipv4() == is_ipv4);
         let ports = Vec::from_iter(
             ports.map(|(host, protocol, port)| format!("{host} . {protocol} . {port}")),
@@ -293,9 +310,11 @@ fn host_chains(config: &TaskFilterConfig) -> String {
             &format!("set ports_{family}"),
             &with_elements(&format!("type {kind} . inet_proto . inet_service"), &ports),
         );
+
         rules.push(format!("{family} daddr . meta l4proto . th dport @ports_{family} return"));
         rules.push(format!("{family} daddr @hosts_{family} drop"));
     }
+
     block(&mut text, "chain to_hosts", &rules);
     text
 }
@@ -307,16 +326,19 @@ fn task_chains(config: &TaskFilterConfig, bridges: &Bridges) -> String {
         "fib daddr type { local, multicast } return".into(),
         // Any other bridge is a network to which the task is attached.
         format!(
-            "iifname != \"{GATEWAY_BRIDGE}\" iifname != \"{DEFAULT_BRIDGE}\" fib daddr . iif oif != 0 return"
+            "iifname != \"{GATEWAY_BRIDGE}\" iifname != \"{DEFAULT_BRIDGE}\" \
+             fib daddr . iif oif != 0 return"
         ),
     ];
     to_containers.extend(bridges.drop_rules("fib daddr oifname"));
     block(&mut text, "chain to_containers", &to_containers);
+
     block(
         &mut text,
         "chain restricted",
         &["ct direction reply return", "jump to_hosts", "jump to_containers"].map(str::to_owned),
     );
+
     // The priority is after conntrack and before the operator's own marks.
     let mut senders = vec![
         "type filter hook prerouting priority -190; policy accept;".to_owned(),
@@ -326,6 +348,7 @@ fn task_chains(config: &TaskFilterConfig, bridges: &Bridges) -> String {
         [(false, RESTRICTED_MARK, "restricted"), (true, HOST_ACCESS_MARK, "to_containers")]
     {
         senders.push(format!("meta mark & {mark:#x} != 0 jump {chain}"));
+
         let addresses = config
             .tasks
             .iter()
@@ -334,15 +357,16 @@ fn task_chains(config: &TaskFilterConfig, bridges: &Bridges) -> String {
         for (family, is_ipv4) in [("ip", true), ("ip6", false)] {
             let sources =
                 anonymous_set(addresses.clone().filter(|address| address.is_ipv4() == is_ipv4));
-            senders.extend(sources.map(|sources| {
-                format!("iifgroup {HOST_UPLINK_GROUP} {family} saddr {sources} jump {chain}")
-            }));
+            if let Some(sources) = sources {
+                senders.push(format!(
+                    "iifgroup {HOST_UPLINK_GROUP} {family} saddr {sources} jump {chain}"
+                ));
+            }
         }
     }
-    senders.push(format!(
-        "meta mark set meta mark & {:#x}",
-        !(RESTRICTED_MARK | HOST_ACCESS_MARK | NEW_PORT_MARK)
-    ));
+
+    let own_marks = RESTRICTED_MARK | HOST_ACCESS_MARK | NEW_PORT_MARK;
+    senders.push(format!("meta mark set meta mark & {:#x}", !own_marks));
     block(&mut text, "chain senders", &senders);
     text
 }
@@ -354,5 +378,5 @@ fn port_set<'a>(ports: impl IntoIterator<Item = &'a BridgePort>) -> Option<Strin
 /// Returns `None` without elements, because nftables has no empty anonymous set.
 fn anonymous_set<T: Ord + Display>(elements: impl Iterator<Item = T>) -> Option<String> {
     let elements = Vec::from_iter(BTreeSet::from_iter(elements).iter().map(T::to_string));
-    (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
+    if elements.is_empty() { None } else { Some(format!("{{ {} }}", elements.join(", "))) }
 }

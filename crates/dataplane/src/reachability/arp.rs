@@ -31,6 +31,7 @@ impl ArpSocket {
     pub(super) fn open() -> io::Result<Self> {
         let index = nix::net::if_::if_nametoindex(VXLAN)?;
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
+
         // `ldh [k]`, `jeq #k`, `ret #k`, `ret #0`
         socket.attach_filter(&[
             SockFilter::new(0x28, 0, 0, OPERATION_OFFSET),
@@ -38,11 +39,13 @@ impl ArpSocket {
             SockFilter::new(0x06, 0, 0, OPERATION_OFFSET),
             SockFilter::new(0x06, 0, 0, 0),
         ])?;
+
         // The root of a user namespace cannot exceed the system's limits.
         setsockopt(&socket, sockopt::RcvBufForce, &BUFFER_BYTES)
             .or_else(|_| socket.set_recv_buffer_size(BUFFER_BYTES))?;
         setsockopt(&socket, sockopt::SndBufForce, &BUFFER_BYTES)
             .or_else(|_| socket.set_send_buffer_size(BUFFER_BYTES))?;
+
         let mut storage = SockAddrStorage::zeroed();
         // SAFETY: `sockaddr_ll` is an address type of Linux, and zero is valid for all its fields.
         let address = unsafe { storage.view_as::<libc::sockaddr_ll>() };
@@ -59,12 +62,9 @@ impl ArpSocket {
     /// `from` and `to` are data path indexes.
     pub(super) fn send_request(&self, from: u16, to: u16, gateway: Ipv4Addr) -> io::Result<()> {
         let own = node_mac(from);
-        self.0
-            .send(
-                &[&node_mac(to)[..], &own, &REQUEST_HEADER, &own, &[0; 10], &gateway.octets()]
-                    .concat(),
-            )
-            .map(drop)
+        let frame =
+            [&node_mac(to)[..], &own, &REQUEST_HEADER, &own, &[0; 10], &gateway.octets()].concat();
+        self.0.send(&frame).map(drop)
     }
 
     /// Returns the indexes of the nodes that have replied since the previous call.

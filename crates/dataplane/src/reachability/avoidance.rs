@@ -41,7 +41,11 @@ impl DesiredState {
     /// Removes the backends behind `avoided` from the VIPs and the published ports, and marks their
     /// flows as stale. The routes stay.
     pub fn avoid(&mut self, avoided: &AvoidedPaths) {
-        for (id, network) in self.networks.iter_mut().filter(|_| !avoided.is_empty()) {
+        if avoided.is_empty() {
+            return;
+        }
+
+        for (id, network) in &mut self.networks {
             let of_node = |node: u16| {
                 avoided
                     .get(&DataPath { node, is_encrypted: network.encrypted })
@@ -50,6 +54,7 @@ impl DesiredState {
             };
             let of_task =
                 |task: &IpAddr| network.remote.get(task).copied().map(of_node).unwrap_or_default();
+
             let ports = self
                 .mesh
                 .iter_mut()
@@ -64,11 +69,13 @@ impl DesiredState {
                 *backends = most_reachable(backends.iter().copied(), of_task).collect();
                 kept.extend(&*backends);
             }
+
             let stale_flows = |task: &IpAddr| match of_task(task) {
                 Reachability::Reachable => None,
                 Reachability::Unreachable if !in_service.contains(task) => {
                     Some((*task, StaleFlows::All))
                 }
+                // Established connections continue if the path recovers.
                 Reachability::Recovering | Reachability::Unreachable => {
                     Some((*task, StaleFlows::Unconnected))
                 }

@@ -62,7 +62,8 @@ impl FailureDetector {
         let is_avoided = self.reachability != Reachability::Reachable;
         self.probation_ticks_left =
             if is_avoided { PROBATION_TICKS } else { self.probation_ticks_left.saturating_sub(1) };
-        let is_needed = observed.is_in_use || is_avoided && observed.has_backends;
+
+        let is_needed = observed.is_in_use || (is_avoided && observed.has_backends);
         self.in_use_ticks_left =
             if is_needed { IN_USE_TICKS } else { self.in_use_ticks_left.saturating_sub(1) };
         if self.in_use_ticks_left == 0 {
@@ -70,6 +71,7 @@ impl FailureDetector {
             self.probing = None;
             return None;
         }
+
         let Some(probing) = &mut self.probing else {
             self.probing = Some(Probing::default());
             return Some(ProbeKind::Regular);
@@ -77,14 +79,21 @@ impl FailureDetector {
         probing.ticks_since_probe += 1;
         probing.ticks_since_reply =
             if observed.has_replied { 0 } else { probing.ticks_since_reply.saturating_add(1) };
+
         let is_silent = probing.ticks_since_reply >= SILENT_TICKS_MAX;
         let is_unanswered = probing.ticks_since_reply >= probing.ticks_since_probe;
-        let is_due = probing.ticks_since_probe >= PROBE_TICKS || is_unanswered && !is_silent;
+        let needs_repeat = is_unanswered && !is_silent;
+        let is_due = probing.ticks_since_probe >= PROBE_TICKS || needs_repeat;
         if is_due {
             probing.ticks_since_probe = 0;
         }
+
         self.reachability = self.judge(is_silent);
-        is_due.then_some(if is_unanswered { ProbeKind::Repeated } else { ProbeKind::Regular })
+        match (is_due, is_unanswered) {
+            (false, _) => None,
+            (true, true) => Some(ProbeKind::Repeated),
+            (true, false) => Some(ProbeKind::Regular),
+        }
     }
 
     /// Whether a new detector would behave like this one.
@@ -106,6 +115,7 @@ impl FailureDetector {
             self.hold_down_ticks_left = self.hold_down_ticks;
             return Reachability::Unreachable;
         }
+
         self.hold_down_ticks_left = self.hold_down_ticks_left.saturating_sub(1);
         if was_reachable || self.hold_down_ticks_left == 0 {
             Reachability::Reachable

@@ -65,14 +65,19 @@ impl PeerMonitor {
         targets: BTreeMap<DataPath, ProbeTarget>,
     ) -> Result<(), Error> {
         let plan = ProbePlan::new(desired, targets);
+        if plan.targets.is_empty() {
+            self.stop();
+            return Ok(());
+        }
+
         match &self.running {
-            _ if plan.targets.is_empty() => self.stop(),
             Some((plan_tx, thread)) if !thread.is_finished() => drop(plan_tx.send_replace(plan)),
             _ => {
                 let (plan_tx, plan_rx) = watch::channel(plan);
                 let prober = Prober::new(self.prefix);
                 let status_tx = self.status_tx.clone();
                 let run = move || prober.run(plan_rx, &status_tx);
+
                 // A thread inherits the namespace of its parent.
                 let thread = self.host.enter(|| {
                     thread::Builder::new()
@@ -90,9 +95,11 @@ impl PeerMonitor {
     /// briefly.
     pub fn stop(&mut self) {
         let Some((plan_tx, thread)) = self.running.take() else { return };
+
         drop(plan_tx);
         thread.thread().unpark();
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+
         publish(&self.status_tx, AvoidedPaths::new(), None);
     }
 }
@@ -120,31 +127,42 @@ struct ProbePlan {
 
 impl ProbePlan {
     fn new(desired: &DesiredState, mut targets: BTreeMap<DataPath, ProbeTarget>) -> Self {
-        let mut nodes_by_vtep = BTreeMap::<_, HashMap<_, _>>::new();
         let mut holders = HashMap::<IpAddr, usize>::new();
-        desired.nodes.values().for_each(|peer| *holders.entry(peer.vtep).or_default() += 1);
+        for peer in desired.nodes.values() {
+            *holders.entry(peer.vtep).or_default() += 1;
+        }
+
+        let mut nodes_by_vtep = BTreeMap::<_, HashMap<_, _>>::new();
         targets.retain(|path, target| {
             target.networks.retain(|id| desired.networks.contains_key(id));
             target.networks.truncate(NETWORKS_MAX);
-            let Some(peer) = desired.nodes.get(&path.node).filter(|_| !target.networks.is_empty())
-            else {
+            if target.networks.is_empty() {
                 return false;
-            };
+            }
+            let Some(peer) = desired.nodes.get(&path.node) else { return false };
+
             // A host that joins again is a new node at the same address. Its traffic says nothing
             // about the former node.
             if holders[&peer.vtep] > 1 && !target.has_backends {
                 return false;
             }
+
             let vtep = if path.is_encrypted { tunnel_address(path.node).into() } else { peer.vtep };
             nodes_by_vtep.entry(path.is_encrypted).or_default().insert(vtep, path.node);
             true
         });
+
         let gateways = desired.networks.iter().map(|(id, network)| {
+            if matches!(network.transit, TransitRole::Transit(_)) {
+                return (id.clone(), None);
+            }
+
             let gateway = network.subnets.iter().find_map(|subnet| {
                 if let IpAddr::V4(gateway) = subnet.gateway { Some(gateway) } else { None }
             });
-            (id.clone(), gateway.filter(|_| !matches!(network.transit, TransitRole::Transit(_))))
+            (id.clone(), gateway)
         });
+
         Self {
             node: desired.node,
             vtep: desired.vtep,
@@ -199,14 +217,13 @@ impl Prober {
                 self.readers.clear();
                 self.error = None;
             }
+
             self.tick(&plan);
             let states =
                 self.detectors.iter().map(|(path, detector)| (*path, detector.reachability));
-            publish(
-                status_tx,
-                states.filter(|(_, state)| *state != Reachability::Reachable).collect(),
-                self.error.clone(),
-            );
+            let avoided = states.filter(|(_, state)| *state != Reachability::Reachable).collect();
+            publish(status_tx, avoided, self.error.clone());
+
             // A late tick is never made up for, so each probe has a whole tick for its reply.
             thread::park_timeout(TICK);
         }
@@ -216,7 +233,10 @@ impl Prober {
         self.ticks = self.ticks.wrapping_add(1);
         let mut in_use = self.observe_usage(plan);
         in_use.extend(self.find_unrouted(plan));
-        in_use.iter().for_each(|path| _ = self.detectors.entry(*path).or_default());
+        for path in &in_use {
+            self.detectors.entry(*path).or_default();
+        }
+
         let replied = self.receive_replies();
         let mut due = Vec::new();
         self.detectors.retain(|path, detector| {
@@ -226,18 +246,24 @@ impl Prober {
                 has_replied: replied.contains(path),
                 has_backends: *has_backends,
             };
-            due.extend(detector.tick(observed).map(|kind| {
-                (*path, if kind == ProbeKind::Regular { &networks[..1] } else { networks })
-            }));
+            match detector.tick(observed) {
+                Some(ProbeKind::Regular) => due.push((*path, &networks[..1])),
+                // The other node may have left the first network.
+                Some(ProbeKind::Repeated) => due.push((*path, networks.as_slice())),
+                None => {}
+            }
             !detector.is_idle()
         });
+
         for (path, networks) in due {
             for network in networks {
                 if let Err(error) = self.send_probe(plan, path, network) {
                     // The next probe opens a new socket, because a pass may have replaced the
                     // device.
                     self.sockets.remove(network);
-                    self.unprobed.extend((*network == networks[0]).then_some(path));
+                    if *network == networks[0] {
+                        self.unprobed.insert(path);
+                    }
                     self.error = Some(chain(&format!("network {network}"), &error));
                 }
             }
@@ -273,6 +299,7 @@ impl Prober {
             },
             Entry::Vacant(entry) => entry.insert(open(Family::of(plan.vtep))?),
         };
+
         reader.read().map_err(Error::Probe)
     }
 
@@ -282,40 +309,43 @@ impl Prober {
         let nodes = plan.nodes_by_vtep.get(&false)?;
         let (vtep, node) = nodes.iter().nth(self.ticks % nodes.len())?;
         let path = DataPath { node: *node, is_encrypted: false };
+
         let connect =
             || UdpSocket::bind((plan.vtep, 0))?.connect(SocketAddr::new(*vtep, plan.data_port));
-        (plan.targets[&path].has_backends && connect().is_err()).then_some(path)
+        let is_unrouted = plan.targets[&path].has_backends && connect().is_err();
+        is_unrouted.then_some(path)
     }
 
     /// A probe that could not be sent counts as answered.
     fn receive_replies(&mut self) -> BTreeSet<DataPath> {
         let mut replied = std::mem::take(&mut self.unprobed);
-        self.sockets.retain(|_, (socket, is_encrypted)| {
-            let nodes = socket
-                .receive_replies()
-                .inspect_err(|error| tracing::debug!(%error, "the monitor reopens its socket"));
-            replied.extend(
-                nodes
-                    .iter()
-                    .flatten()
-                    .map(|node| DataPath { node: *node, is_encrypted: *is_encrypted }),
-            );
-            nodes.is_ok()
+        self.sockets.retain(|_, (socket, is_encrypted)| match socket.receive_replies() {
+            Ok(nodes) => {
+                for node in nodes {
+                    replied.insert(DataPath { node, is_encrypted: *is_encrypted });
+                }
+                true
+            }
+            Err(error) => {
+                tracing::debug!(%error, "the monitor reopens its socket");
+                false
+            }
         });
         replied
     }
 
     fn send_probe(&mut self, plan: &ProbePlan, path: DataPath, network: &str) -> Result<(), Error> {
-        if self
+        let needs_socket = self
             .sockets
             .get(network)
-            .is_none_or(|(_, is_encrypted)| *is_encrypted != path.is_encrypted)
-        {
+            .is_none_or(|(_, is_encrypted)| *is_encrypted != path.is_encrypted);
+        if needs_socket {
             let namespace = Netns::of_network(self.prefix, network)?
                 .ok_or_else(|| Error::NoNetwork(network.into()))?;
             let socket = namespace.enter(|| ArpSocket::open().map_err(Error::Probe))?;
             self.sockets.insert(network.to_owned(), (socket, path.is_encrypted));
         }
+
         let gateway = plan.gateways[network].unwrap_or_else(|| transit_address(path.node));
         self.sockets[network].0.send_request(plan.node, path.node, gateway).map_err(Error::Probe)
     }

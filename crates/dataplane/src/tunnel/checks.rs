@@ -28,22 +28,22 @@ pub fn check_tunnel_support(prefix: Prefix, port: u16) -> Result<(), Error> {
     if Netns::find(&prefix.tunnel())?.is_some() {
         return Ok(());
     }
+
     std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
         .map_err(Error::tunnel(&format!("listen on UDP {port}")))?;
+
     Netns::run_in_current(|| {
         unshare(CloneFlags::CLONE_NEWNET)
             .map_err(|errno| Error::Run { program: "unshare", source: errno.into() })?;
-        tun::open(TUNNEL).map(drop).or_else(|_| {
-            let failed = Error::netlink("create a TUN or a WireGuard device");
-            Kernel::with_connection(async |kernel| {
-                kernel
-                    .handle
-                    .link()
-                    .add(LinkWireguard::new(TUNNEL).build())
-                    .execute()
-                    .await
-                    .map_err(failed)
-            })
+
+        if tun::open(TUNNEL).is_ok() {
+            return Ok(());
+        }
+
+        let failed = Error::netlink("create a TUN or a WireGuard device");
+        Kernel::with_connection(async |kernel| {
+            let device = LinkWireguard::new(TUNNEL).build();
+            kernel.handle.link().add(device).execute().await.map_err(failed)
         })
     })
 }
@@ -72,12 +72,9 @@ impl TunnelPinger {
             echo.chunks(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]]))).sum();
         // The remainder is the one's complement sum of RFC 1071.
         echo[2..4].copy_from_slice(&(!(sum % 0xffff)).to_be_bytes()[2..]);
-        echo.resize(
-            usize::from(packet_bytes.saturating_sub(TUNNEL_BYTES))
-                .saturating_sub(IP_HEADER_BYTES)
-                .max(ECHO_BYTES_MIN),
-            0,
-        );
+
+        let inner_bytes = usize::from(packet_bytes.saturating_sub(TUNNEL_BYTES));
+        echo.resize(inner_bytes.saturating_sub(IP_HEADER_BYTES).max(ECHO_BYTES_MIN), 0);
         self.0.send_to(&echo, (tunnel_address(node), 0)).await.map(drop)
     }
 
@@ -85,15 +82,12 @@ impl TunnelPinger {
     pub async fn receive(&self) -> io::Result<(u64, u16)> {
         let mut packet = [0; IP_HEADER_BYTES + ECHO_BYTES_MIN];
         loop {
-            if self.0.recv(&mut packet).await? == packet.len()
-                && packet[IP_HEADER_BYTES] == ECHO_REPLY
-            {
+            let length = self.0.recv(&mut packet).await?;
+            if length == packet.len() && packet[IP_HEADER_BYTES] == ECHO_REPLY {
                 let id =
                     u64::from_be_bytes(*packet.last_chunk().expect("the buffer ends with the id"));
-                return Ok((
-                    id,
-                    u16::from_be_bytes([packet[2], packet[3]]).saturating_add(TUNNEL_BYTES),
-                ));
+                let inner_bytes = u16::from_be_bytes([packet[2], packet[3]]);
+                return Ok((id, inner_bytes.saturating_add(TUNNEL_BYTES)));
             }
         }
     }

@@ -112,6 +112,7 @@ impl Forwarder {
             next_index: AtomicU64::new(1),
             is_broken: AtomicBool::new(false),
         });
+
         let (stop, stopped) = UnixStream::pair()?;
         let mut forwarder = Self { shared, stop: Some(stop), threads: Vec::new() };
         for (name, work) in [
@@ -150,13 +151,16 @@ impl Forwarder {
                     peer
                 }
             };
+
             peers.by_key.insert(config.public_key, Arc::clone(&peer));
             peers.by_index.insert(peer.index, Arc::clone(&peer));
             peers.by_address.insert(address, peer);
         }
+
         let removed = known.by_address.len() + added.len() - peers.by_address.len();
         *known = peers;
         drop(known);
+
         // After a restart the peers have stale sessions. A handshake replaces them immediately.
         let mut out = vec![0; PACKET_MAX];
         for peer in &added {
@@ -182,6 +186,7 @@ impl ForwarderState {
         // A peer index has 24 bits, which do not wrap within the lifetime of a process.
         let index = u32::try_from(self.next_index.fetch_add(1, Ordering::Relaxed) & 0x00ff_ffff)
             .expect("24 bits");
+
         let key = self.key.clone();
         let other = PublicKey::from(config.public_key);
         let tunn = Tunn::new(
@@ -192,6 +197,7 @@ impl ForwarderState {
             index,
             Some(Arc::clone(&self.limiter)),
         );
+
         Peer {
             address,
             config,
@@ -224,6 +230,7 @@ impl ForwarderState {
     fn encrypt(&self, packet: &[u8], out: &mut [u8]) {
         let Some(IpAddr::V4(to)) = Tunn::dst_address(packet) else { return };
         let Some(peer) = self.find(|peers| peers.by_address.get(&to)) else { return };
+
         let encrypted = peer.tunn().encapsulate(packet, out);
         self.send(encrypted, &peer);
     }
@@ -232,20 +239,23 @@ impl ForwarderState {
         let by_index = |index: u32| self.find(|peers| peers.by_index.get(&(index >> 8)));
         let peer = match Tunn::parse_incoming_packet(datagram) {
             Ok(Packet::HandshakeInit(_)) => self.find_initiator(datagram, from, out),
-            Ok(Packet::HandshakeResponse(it)) => by_index(it.receiver_idx),
-            Ok(Packet::PacketCookieReply(it)) => by_index(it.receiver_idx),
-            Ok(Packet::PacketData(it)) => by_index(it.receiver_idx),
+            Ok(Packet::HandshakeResponse(response)) => by_index(response.receiver_idx),
+            Ok(Packet::PacketCookieReply(cookie)) => by_index(cookie.receiver_idx),
+            Ok(Packet::PacketData(data)) => by_index(data.receiver_idx),
             Err(_) => None,
         };
         let Some(peer) = peer else { return };
+
         let mut tunn = peer.tunn();
         let result = tunn.decapsulate(Some(from.ip()), datagram, out);
         if is_authenticated(datagram, &result) {
             *peer.endpoint() = from;
         }
+
         match result {
             TunnResult::WriteToNetwork(response) => self.send_to(response, from),
             TunnResult::WriteToTunnelV4(packet, source) => {
+                // A peer may send only from its own tunnel address, and only to that of this node.
                 if source == peer.address && Tunn::dst_address(packet) == Some(self.own.into()) {
                     drop(tunn);
                     self.deliver(packet);
@@ -256,6 +266,7 @@ impl ForwarderState {
             TunnResult::Done => {}
             TunnResult::WriteToTunnelV6(..) | TunnResult::Err(_) => return,
         }
+
         while let waiting @ TunnResult::WriteToNetwork(_) = tunn.decapsulate(None, &[], out) {
             self.send(waiting, &peer);
         }
@@ -321,6 +332,7 @@ fn wait(readable: BorrowedFd<'_>, stopped: &UnixStream) -> bool {
 fn encrypt(shared: &ForwarderState, stopped: &UnixStream) {
     let mut packet = vec![0; PACKET_MAX];
     let mut out = vec![0; PACKET_MAX + 256];
+
     while wait(shared.device.as_fd(), stopped) {
         for _ in 0..BURST {
             match (&shared.device).read(&mut packet) {
@@ -340,6 +352,7 @@ fn encrypt(shared: &ForwarderState, stopped: &UnixStream) {
 fn decrypt(shared: &ForwarderState, stopped: &UnixStream) {
     let mut datagram = vec![0; PACKET_MAX];
     let mut out = vec![0; PACKET_MAX + 256];
+
     while wait(shared.socket.as_fd(), stopped) {
         for _ in 0..BURST {
             match shared.socket.recv_from(&mut datagram) {
@@ -361,6 +374,7 @@ fn run_timers(shared: &ForwarderState, stopped: &UnixStream) {
             Ok(0) | Err(nix::errno::Errno::EINTR) => {}
             Ok(_) | Err(_) => return,
         }
+
         shared.limiter.reset_count();
         let peers: Vec<_> = shared
             .peers
@@ -374,6 +388,7 @@ fn run_timers(shared: &ForwarderState, stopped: &UnixStream) {
             // Idle sessions expire here. The next packet starts a new one.
             let mut tunn = peer.tunn();
             shared.send(tunn.update_timers(&mut out), &peer);
+
             // boringtun gives up its keepalives with the session, and the peer cannot start a new
             // one.
             if peer.config.needs_keepalive && tunn.is_expired() {

@@ -80,6 +80,7 @@ impl KernelTunnel {
         if !created {
             return Ok(None);
         }
+
         let device = vec![
             WireguardAttribute::PrivateKey(identity.key.to_bytes()),
             WireguardAttribute::ListenPort(identity.port),
@@ -111,12 +112,17 @@ impl KernelTunnel {
     ) -> Result<(usize, usize), Error> {
         let (added, removed) =
             self.sync_peers(desired).map_err(Error::tunnel("set the tunnel's peers"))?;
+
         if !added.is_empty() {
             // Otherwise a peer would keep using its session with the previous device for 15 s.
             let socket = UdpSocket::bind((own, 0)).map_err(Error::tunnel("open sessions"))?;
             for peer in &added {
                 if let Err(error) = socket.send_to(&[], (*peer, DISCARD)) {
-                    tracing::debug!(%error, %peer, "could not start a handshake; the first packet will start it");
+                    tracing::debug!(
+                        %error,
+                        %peer,
+                        "could not start a handshake; the first packet will start it"
+                    );
                 }
             }
         }
@@ -132,6 +138,7 @@ impl KernelTunnel {
         let keys: BTreeSet<_> = desired.values().map(|peer| peer.public_key).collect();
         let removed: Vec<_> =
             observed.peers.keys().filter(|key| !keys.contains(*key)).copied().collect();
+
         let mut added = Vec::new();
         // Removals come first, because they free allowed IPs.
         let mut changes: Vec<_> = removed.iter().map(|key| peer_removal(*key)).collect();
@@ -140,6 +147,7 @@ impl KernelTunnel {
             let is_current = observed.peers.get(&config.public_key).is_some_and(|peer| {
                 let has_endpoint = match self.configured.get(&config.public_key) {
                     Some(configured) => *configured == config.endpoint,
+                    // The previous agent has configured this peer.
                     None => config.is_behind_nat || peer.endpoint == Some(config.endpoint),
                 };
                 has_endpoint
@@ -151,6 +159,7 @@ impl KernelTunnel {
                 changes.push(peer_update(*config, address));
             }
         }
+
         for changes in changes.chunks(PEERS_PER_MESSAGE) {
             kernel.set(vec![WireguardAttribute::Peers(changes.to_vec())])?;
         }
@@ -191,10 +200,12 @@ impl Wireguard {
     fn open() -> io::Result<Self> {
         let mut socket = Socket::new(NETLINK_GENERIC)?;
         socket.bind_auto()?;
+
         let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().into());
         let lookup =
             GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
         let responses = request(&socket, lookup, 0)?;
+
         let family = responses.iter().flat_map(|response| &response.nlas).find_map(|attribute| {
             match attribute {
                 GenlCtrlAttrs::FamilyId(id) => Some(*id),
@@ -228,7 +239,9 @@ impl Wireguard {
                 WireguardAttribute::PublicKey(key) => observed.public_key = Some(key),
                 WireguardAttribute::ListenPort(port) => observed.port = Some(port),
                 WireguardAttribute::Peers(peers) => {
-                    peers.iter().for_each(|peer| observed.merge_peer(peer))
+                    for peer in &peers {
+                        observed.merge_peer(peer);
+                    }
                 }
                 _ => {}
             }
@@ -245,6 +258,7 @@ impl DeviceState {
             _ => None,
         });
         let Some(key) = key else { return };
+
         let peer = self.peers.entry(key).or_default();
         for attribute in attributes {
             match attribute {
@@ -253,7 +267,7 @@ impl DeviceState {
                     peer.has_keepalive = *seconds != 0
                 }
                 WireguardPeerAttribute::AllowedIps(allowed) => {
-                    peer.allowed.extend(allowed.iter().filter_map(|it| read_allowed(it)))
+                    peer.allowed.extend(allowed.iter().filter_map(|range| read_allowed(range)))
                 }
                 _ => {}
             }
@@ -266,12 +280,13 @@ fn read_allowed(attributes: &[WireguardAllowedIpAttr]) -> Option<(IpAddr, u8)> {
     let mut bits = None;
     for attribute in attributes {
         match attribute {
-            WireguardAllowedIpAttr::IpAddr(it) => address = Some(*it),
-            WireguardAllowedIpAttr::Cidr(it) => bits = Some(*it),
+            WireguardAllowedIpAttr::IpAddr(allowed) => address = Some(*allowed),
+            WireguardAllowedIpAttr::Cidr(length) => bits = Some(*length),
             _ => {}
         }
     }
-    address.zip(bits)
+
+    Some((address?, bits?))
 }
 
 /// Sends a request and collects all parts of the response.
@@ -285,6 +300,7 @@ where
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
     socket.send_to(&bytes, &netlink_sys::SocketAddr::new(0, 0), 0)?;
+
     let mut responses = Vec::new();
     loop {
         let (packet, _) = socket.recv_from_full()?;

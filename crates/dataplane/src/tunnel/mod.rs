@@ -71,46 +71,43 @@ impl Tunnel {
             remove_stale_devices(prefix, host)?;
         }
         namespace.enter(|| ensure_settings(SETTINGS, report))?;
+
         let identity = TunnelIdentity::of(desired, config);
         let id = namespace.id()?;
         let mut old = old.filter(|old| {
             old.identity == identity && old.namespace.id().is_ok_and(|old| old == id)
         });
         let loaded = old.as_mut().and_then(|old| old.table.take());
-        let backend = match Backend::find(
-            &namespace,
-            old.map(|old| old.backend),
-            &identity,
-            userspace_tunnel,
-        )? {
+
+        let old_backend = old.map(|old| old.backend);
+        let backend = match Backend::find(&namespace, old_backend, &identity, userspace_tunnel)? {
             Some(backend) => backend,
             None => {
                 report.record_addition("WireGuard");
-                Backend::start(
-                    host,
-                    &namespace,
-                    &prefix.tunnel(),
-                    &identity,
-                    config.mtu,
-                    userspace_tunnel,
-                )?
+                let name = prefix.tunnel();
+                Backend::start(host, &namespace, &name, &identity, config.mtu, userspace_tunnel)?
             }
         };
-        let table = namespace
-            .enter(|| load(vec![(tunnel_table(prefix, desired.data_port), loaded)], false, report))?
-            .pop();
+
+        let tables = vec![(tunnel_table(prefix, desired.data_port), loaded)];
+        let table = namespace.enter(|| load(tables, false, report))?.pop();
         let mut tunnel = Self { namespace, backend, identity, table };
         if ensure_device(&tunnel.namespace, desired.node, config.mtu)? > 0 {
             report.record_replacement(format_args!("device {TUNNEL}"));
         }
+
         let (added, removed) = match &mut tunnel.backend {
             Backend::Kernel(backend) => tunnel
                 .namespace
                 .enter(|| backend.set_peers(tunnel_address(desired.node), &config.peers))?,
             Backend::Userspace => userspace_tunnel.set_peers(&config.peers)?,
         };
-        (0..added).for_each(|_| report.record_addition("a WireGuard peer"));
-        (0..removed).for_each(|_| report.record_removal("a WireGuard peer"));
+        for _ in 0..added {
+            report.record_addition("a WireGuard peer");
+        }
+        for _ in 0..removed {
+            report.record_removal("a WireGuard peer");
+        }
         Ok(tunnel)
     }
 }
@@ -125,17 +122,15 @@ impl Backend {
     ) -> Result<Option<Self>, Error> {
         let index = namespace.enter(|| {
             Kernel::with_connection(async |kernel| {
-                Ok(kernel
-                    .links()
-                    .await?
-                    .get(TUNNEL)
-                    .filter(|link| link.is_wireguard)
-                    .map(|link| link.index))
+                let links = kernel.links().await?;
+                Ok(links.get(TUNNEL).filter(|link| link.is_wireguard).map(|link| link.index))
             })
         })?;
         let Some(index) = index else {
-            return Ok(userspace_tunnel.find(namespace, identity)?.then_some(Self::Userspace));
+            let is_running = userspace_tunnel.find(namespace, identity)?;
+            return Ok(is_running.then_some(Self::Userspace));
         };
+
         namespace.enter(|| {
             if KernelTunnel::has_identity(identity)? {
                 let known = if let Some(Self::Kernel(backend)) = old {
@@ -145,6 +140,7 @@ impl Backend {
                 };
                 return Ok(Some(Self::Kernel(known)));
             }
+
             Kernel::with_connection(async |kernel| kernel.delete_link(index).await)?;
             Ok(None)
         })
@@ -160,11 +156,13 @@ impl Backend {
         userspace_tunnel: &UserspaceTunnel,
     ) -> Result<Self, Error> {
         let in_kernel = KernelTunnel::start(host, namespace, identity).and_then(|backend| {
-            // The kernel binds the port when the device comes up.
-            backend
-                .map(|backend| ensure_device(namespace, identity.node, mtu).map(|_| backend))
-                .transpose()
+            if backend.is_some() {
+                // The kernel binds the port when the device comes up.
+                ensure_device(namespace, identity.node, mtu)?;
+            }
+            Ok(backend)
         });
+
         let reason = match in_kernel {
             Ok(Some(backend)) => {
                 tracing::info!(port = identity.port, "encrypted networks use kernel WireGuard");
@@ -179,6 +177,7 @@ impl Backend {
                 chain("kernel WireGuard failed", &error)
             }
         };
+
         userspace_tunnel.start(host, name, identity)?;
         // Log only on success, because failures are retried indefinitely.
         tracing::info!(port = identity.port, reason, "encrypted networks use userspace WireGuard");
@@ -196,6 +195,7 @@ fn remove_stale_devices(prefix: Prefix, host: &Netns) -> Result<(), Error> {
             })
         })
     };
+
     remove(host, &prefix.mesh_device())?;
     for name in Netns::names(&format!("{prefix}-"))?.iter().filter(|name| **name != prefix.tunnel())
     {
@@ -225,11 +225,13 @@ fn ensure_device(namespace: &Netns, node: u16, mtu: u32) -> Result<usize, Error>
     let ensure = async |kernel: &Kernel| {
         let links = kernel.links().await?;
         let link = links.get(TUNNEL).ok_or_else(|| Error::NoNetwork(TUNNEL.into()))?;
+
         let mut changed = 0;
         if link.mtu != mtu {
             kernel.set_mtu(link.index, mtu).await?;
             changed += 1;
         }
+
         // The prefix length creates the route to the other nodes.
         kernel.add_address(link.index, tunnel_address(node).into(), TUNNEL_BITS).await?;
         if !link.up {
@@ -238,5 +240,6 @@ fn ensure_device(namespace: &Netns, node: u16, mtu: u32) -> Result<usize, Error>
         }
         Ok(changed)
     };
+
     namespace.enter(|| Kernel::with_connection(ensure))
 }

@@ -31,6 +31,7 @@ pub(super) fn open(name: &str) -> io::Result<File> {
         .custom_flags(libc::O_NONBLOCK)
         .open(PATH)
         .map_err(of_device)?;
+
     let flags =
         libc::c_short::try_from(libc::IFF_TUN | libc::IFF_NO_PI).map_err(io::Error::other)?;
     let mut interface = Interface { name: [0; libc::IFNAMSIZ], flags, rest: [0; 22] };
@@ -38,6 +39,7 @@ pub(super) fn open(name: &str) -> io::Result<File> {
         return Err(io::ErrorKind::InvalidInput.into());
     }
     interface.name[..name.len()].copy_from_slice(name.as_bytes());
+
     let address = std::ptr::from_mut(&mut interface) as libc::c_ulong;
     // SAFETY: the number is the address of an `ifreq`, which the kernel reads and writes before it
     // returns.

@@ -97,6 +97,7 @@ impl UserspaceTunnel {
             address: identity.listen_address(),
             public_key: identity.key.public(),
         };
+
         match self.call(&Request::Status) {
             Ok(Response::Running(status)) if status == desired => Ok(true),
             _ => self.stop().map(|()| false),
@@ -116,16 +117,19 @@ impl UserspaceTunnel {
             self.spawn(listener)
                 .map_err(Error::tunnel(&format!("start {}", self.program.display())))
         });
+
         let request = StartRequest {
             namespace: namespace.into(),
             node: identity.node,
             address: identity.listen_address(),
             key: identity.key.to_bytes(),
         };
-        match spawned.and_then(|()| {
+        let response = spawned.and_then(|()| {
             self.call(&Request::Start(request))
                 .map_err(Error::tunnel("start the tunnel of encrypted networks"))
-        }) {
+        });
+
+        match response {
             Ok(Response::Running(_)) => Ok(()),
             Ok(response) => {
                 self.stop()?;
@@ -151,16 +155,24 @@ impl UserspaceTunnel {
             .stdin(OwnedFd::from(listener))
             .stdout(log.try_clone()?)
             .stderr(log);
+
         // The systemd watchdog and terminal signals apply only to the agent.
         command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
         // SAFETY: `setsid` is async-signal-safe.
         unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
         let mut child = command.spawn()?;
+
         let log = self.log.clone();
         thread::Builder::new().name("tunnel-wait".into()).spawn(move || match child.wait() {
             Ok(status) if status.success() => {}
-            Ok(status) => tracing::warn!(%status, log = %log.display(), "the userspace WireGuard process exited"),
-            Err(error) => tracing::warn!(%error, "could not wait for the userspace WireGuard process"),
+            Ok(status) => tracing::warn!(
+                %status,
+                log = %log.display(),
+                "the userspace WireGuard process exited"
+            ),
+            Err(error) => {
+                tracing::warn!(%error, "could not wait for the userspace WireGuard process")
+            }
         })?;
         Ok(())
     }
@@ -170,10 +182,8 @@ impl UserspaceTunnel {
         &self,
         peers: &BTreeMap<u16, TunnelPeer>,
     ) -> Result<(usize, usize), Error> {
-        match self
-            .call(&Request::SetPeers(peers.clone()))
-            .map_err(Error::tunnel("set the tunnel's peers"))?
-        {
+        let request = Request::SetPeers(peers.clone());
+        match self.call(&request).map_err(Error::tunnel("set the tunnel's peers"))? {
             Response::Changed(added, removed) => Ok((added, removed)),
             Response::Failed(reason) => Err(Error::UserspaceTunnel(reason)),
             response @ (Response::Running(_) | Response::Idle) => {
@@ -187,15 +197,20 @@ impl UserspaceTunnel {
     pub(crate) fn stop(&self) -> Result<(), Error> {
         match self.call(&Request::Stop) {
             Ok(_) => {}
+            // No process runs.
             Err(error)
                 if matches!(
                     error.kind(),
                     io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
                 ) => {}
             Err(error) => {
-                tracing::warn!(%error, "the userspace WireGuard process does not respond; removing its socket")
+                tracing::warn!(
+                    %error,
+                    "the userspace WireGuard process does not respond; removing its socket"
+                )
             }
         }
+
         swarm_files::remove_if_exists(&self.socket)
             .map_err(Error::tunnel(&format!("remove {}", self.socket.display())))
     }
@@ -228,8 +243,12 @@ fn receive<T: for<'a> Deserialize<'a>>(stream: &UnixStream) -> io::Result<T> {
 /// path.
 pub fn run_userspace_tunnel() -> io::Result<()> {
     if let Err(error) = raise_priority() {
-        tracing::warn!(%error, "could not raise the priority of the tunnel; under load, other nodes may avoid this one");
+        tracing::warn!(
+            %error,
+            "could not raise the priority of the tunnel; under load, other nodes may avoid this one"
+        );
     }
+
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     let socket = listener
         .local_addr()?
@@ -238,6 +257,7 @@ pub fn run_userspace_tunnel() -> io::Result<()> {
         .ok_or(io::ErrorKind::InvalidInput)?;
     let inode = |path: &Path| fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
     let own = inode(&socket)?;
+
     let mut tunnel = None;
     let timeout = PollTimeout::try_from(SOCKET_CHECK_INTERVAL).expect("a short time");
     // Exit when the socket file is removed or replaced.
@@ -248,6 +268,7 @@ pub fn run_userspace_tunnel() -> io::Result<()> {
             Ok(_) => {}
             Err(error) => return Err(error.into()),
         }
+
         let received = listener.accept().and_then(|(stream, _)| Ok((receive(&stream)?, stream)));
         let (request, mut stream) = match received {
             Ok(received) => received,
@@ -256,6 +277,7 @@ pub fn run_userspace_tunnel() -> io::Result<()> {
                 continue;
             }
         };
+
         let should_exit = matches!(request, Request::Stop);
         let response = handle(&mut tunnel, request);
         if let Err(error) = send(&mut stream, &response) {
@@ -274,6 +296,7 @@ fn raise_priority() -> io::Result<()> {
     const NICE: i32 = -15;
     // SAFETY: the call takes only integers.
     nix::errno::Errno::result(unsafe { nix::libc::setpriority(nix::libc::PRIO_PROCESS, 0, NICE) })?;
+
     // With autogrouping the kernel divides CPU time among sessions first, see sched(7).
     if nix::unistd::getsid(None)? == nix::unistd::getpid() {
         swarm_files::ignore_not_found(fs::write("/proc/self/autogroup", NICE.to_string()))?;
@@ -321,6 +344,7 @@ fn start(request: &StartRequest) -> Result<(TunnelStatus, Forwarder), Error> {
     let address = request.address;
     let namespace = Netns::find(&request.namespace)?
         .ok_or_else(|| Error::NoNetwork(request.namespace.clone()))?;
+
     let device = namespace.enter(|| {
         tun::open(TUNNEL).map_err(Error::tunnel("create a device for encrypted networks"))
     })?;
@@ -328,17 +352,15 @@ fn start(request: &StartRequest) -> Result<(TunnelStatus, Forwarder), Error> {
         .map_err(Error::tunnel(&format!("listen for encrypted networks on UDP {address}")))?;
     let forwarder = Forwarder::start(&key, tunnel_address(request.node), device, socket);
     let forwarder = forwarder.map_err(Error::tunnel("start the tunnel of encrypted networks"))?;
-    let version = env!("CARGO_PKG_VERSION").to_owned();
-    Ok((
-        TunnelStatus {
-            version,
-            namespace: namespace.id()?,
-            node: request.node,
-            address,
-            public_key: key.public(),
-        },
-        forwarder,
-    ))
+
+    let status = TunnelStatus {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        namespace: namespace.id()?,
+        node: request.node,
+        address,
+        public_key: key.public(),
+    };
+    Ok((status, forwarder))
 }
 
 fn listen(address: SocketAddr) -> io::Result<UdpSocket> {

@@ -35,6 +35,7 @@ impl Server {
                 .iter()
                 .filter_map(Weak::upgrade),
         );
+
         let describe = |sockets: &Arc<Sockets>| {
             let origin = match &sockets.origin {
                 QueryOrigin::Gateway(network) => InheritedOrigin::Gateway(network.clone()),
@@ -45,6 +46,7 @@ impl Server {
             (origin, [sockets.datagrams.as_raw_fd(), sockets.streams.as_raw_fd()])
         };
         let handover: Handover = (self.tables(), all.iter().map(describe).collect());
+
         let inherit = move || {
             for sockets in &all {
                 fcntl(&sockets.datagrams, FcntlArg::F_SETFD(FdFlag::empty()))?;
@@ -54,6 +56,7 @@ impl Server {
         };
         // SAFETY: fcntl is async-signal-safe, and the closure allocates nothing.
         unsafe { command.pre_exec(inherit) };
+
         let mut child = command.stdin(Stdio::piped()).spawn()?;
         child.stdin.take().expect("stdin is piped").write_all(&serde_json::to_vec(&handover)?)
     }
@@ -65,6 +68,7 @@ impl Server {
     pub unsafe fn take_over(&self) -> io::Result<Vec<JoinSet<()>>> {
         let (tables, inherited): Handover = serde_json::from_reader(io::stdin().lock())?;
         self.publish(Arc::unwrap_or_clone(tables));
+
         let mut loops = Vec::new();
         for (origin, fds) in inherited {
             // SAFETY: the process has inherited these descriptors, and the input names each once.
@@ -77,12 +81,10 @@ impl Server {
                     Ok(None) | Err(_) => continue,
                 },
             };
+
             let datagrams = UdpSocket::from_std(datagrams.into())?;
-            loops.push(self.serve(Sockets {
-                origin,
-                datagrams,
-                streams: TcpListener::from_std(streams.into())?,
-            }));
+            let streams = TcpListener::from_std(streams.into())?;
+            loops.push(self.serve(Sockets { origin, datagrams, streams }));
         }
         Ok(loops)
     }
