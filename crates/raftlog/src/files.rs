@@ -42,13 +42,18 @@ pub(crate) fn ensure_dir(dir: &Path) -> Result<(), FileError> {
     if dir.is_dir() {
         return Ok(());
     }
+
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-    parent.map_or(Ok(()), ensure_dir)?;
+    if let Some(parent) = parent {
+        ensure_dir(parent)?;
+    }
+
     match DirBuilder::new().mode(PRIVATE_DIR_MODE).create(dir) {
         // Another thread or process created the directory concurrently.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
         made => made.map_err(failed("create directory", dir))?,
     }
+
     parent.map_or(Ok(()), sync_dir)
 }
 
@@ -61,6 +66,7 @@ pub(crate) fn drop_page_cache(path: &Path) -> Result<(), FileError> {
     let Some(file) = ignore_not_found(File::open(path)).map_err(failed("open", path))? else {
         return Ok(());
     };
+
     let advised = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     advised.map_err(|errno| failed("drop the page cache of", path)(errno.into()))
 }
@@ -91,6 +97,7 @@ pub(crate) fn require_free_space(dir: &Path, bytes: usize) -> Result<(), FileErr
         .write_all(&vec![0; bytes])
         .and_then(|()| file.sync_all())
         .map_err(failed("allocate disk space for", &path));
+
     std::fs::remove_file(&path).map_err(failed("remove", &path))?;
     written
 }

@@ -133,6 +133,7 @@ impl Keys {
     pub fn open(dir: &Path, kek: Option<&Kek>) -> Result<Keys, KeysError> {
         files::ensure_dir(dir)?;
         let path = dir.join(FILE_NAME);
+
         match read_file(&path)? {
             Some(file) => {
                 let deks = unlock(&path, &file, kek)?;
@@ -152,8 +153,12 @@ impl Keys {
         let (keys, _) = deks.as_chunks::<KEY_BYTES>();
         let newest = keys.first().expect("there is always a key");
         let older = &keys[1..];
+
         let sealer = Sealer::new(newest);
-        older.iter().for_each(|key| sealer.add_old_key(key));
+        for key in older {
+            sealer.add_old_key(key);
+        }
+
         Keys { path, deks, sealer, is_locked, kek_version }
     }
 
@@ -170,9 +175,12 @@ impl Keys {
     /// once, and older data stays readable. `kek_version` is stored so that the caller never
     /// reverts to an older autolock setting. An error changes nothing.
     pub fn reseal(&mut self, kek: Option<&Kek>, kek_version: u64) -> Result<bool, KeysError> {
-        let new = (kek.is_some() && !self.is_locked).then(new_key);
-        let mut deks = Zeroizing::new(new.as_ref().map_or_else(Vec::new, |key| key.to_vec()));
+        // An attacker may have copied the key file while it was unlocked.
+        let enables_autolock = kek.is_some() && !self.is_locked;
+        let added_key = if enables_autolock { Some(new_key()) } else { None };
+        let mut deks = Zeroizing::new(added_key.as_ref().map_or_else(Vec::new, |key| key.to_vec()));
         deks.extend_from_slice(&self.deks);
+
         let dek = match kek {
             Some(kek) => BASE64.encode(
                 Sealer::new(kek.as_bytes()).seal(Label::single(RecordKind::DataKey), &deks),
@@ -184,12 +192,15 @@ impl Keys {
             serde_json::to_vec_pretty(&file).expect("a struct of plain fields becomes JSON"),
         );
         files::replace_private(&self.path, &bytes)?;
+
         // The new key is used only after it is durable, so that a crash cannot lose it.
-        if let Some(key) = &new {
+        if let Some(key) = &added_key {
             self.sealer.rotate(key);
         }
-        (self.deks, self.is_locked, self.kek_version) = (deks, kek.is_some(), kek_version);
-        Ok(new.is_some())
+        self.deks = deks;
+        self.is_locked = kek.is_some();
+        self.kek_version = kek_version;
+        Ok(added_key.is_some())
     }
 
     /// The version of the autolock setting that the key file reflects; 0 before the first one.
@@ -243,12 +254,14 @@ fn read_file(path: &Path) -> Result<Option<KeyFile>, KeysError> {
     let bytes =
         swarm_files::ignore_not_found(std::fs::read(path)).map_err(files::failed("read", path))?;
     let Some(bytes) = bytes.map(Zeroizing::new) else { return Ok(None) };
+
     let malformed = || KeysError::Malformed { path: path.to_path_buf() };
     // The parser's message could quote the key, so it is not passed on.
     let KeyFileVersion { version } = serde_json::from_slice(&bytes).map_err(|_| malformed())?;
     if version > FILE_VERSION {
         return Err(KeysError::NewerFormat { path: path.to_path_buf(), version });
     }
+
     let file: KeyFile = serde_json::from_slice(&bytes).map_err(|_| malformed())?;
     if file.version == FILE_VERSION { Ok(Some(file)) } else { Err(malformed()) }
 }
@@ -257,6 +270,7 @@ fn unlock(path: &Path, file: &KeyFile, kek: Option<&Kek>) -> Result<Zeroizing<Ve
     let path = || path.to_path_buf();
     let malformed = || KeysError::Malformed { path: path() };
     let stored = Zeroizing::new(BASE64.decode(&file.dek).map_err(|_| malformed())?);
+
     let plain = match (file.sealed, kek) {
         (false, _) => stored,
         (true, None) => return Err(KeysError::Locked { path: path() }),
@@ -265,6 +279,7 @@ fn unlock(path: &Path, file: &KeyFile, kek: Option<&Kek>) -> Result<Zeroizing<Ve
             .map(Zeroizing::new)
             .map_err(|_| KeysError::WrongKek { path: path() })?,
     };
+
     if plain.is_empty() || plain.len() % KEY_BYTES != 0 { Err(malformed()) } else { Ok(plain) }
 }
 

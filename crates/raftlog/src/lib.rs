@@ -1,6 +1,10 @@
 //! Stores the durable state of one Raft member: log, vote, snapshots, and the keys that encrypt
 //! them.
 //!
+//! For example, the leader sends entry 812 to a follower. The follower's log encrypts the entry,
+//! writes it and syncs the disk before Raft acknowledges it. After a power cut the log opens with
+//! entry 812, and verifies every entry before Raft uses any of them.
+//!
 //! This crate decides the layout on disk, when a write is durable, and whether stored data can be
 //! trusted. It is generic over openraft's type configuration and does not interpret entries.
 //!

@@ -134,14 +134,18 @@ where
             if requested.is_empty() {
                 return Ok(Vec::new());
             }
+
+            // Recent entries are in memory, so reading them does not block.
             if requested.start >= view.tail_start() {
                 let copied = view.copy(requested, bytes_max).into_iter();
                 return Ok(copied.map(|(_, entry)| entry).collect());
             }
         }
+
         if self.shared.in_place {
             return self.shared.read(&range, bytes_max);
         }
+
         let shared = Arc::clone(&self.shared);
         match tokio::task::spawn_blocking(move || shared.read(&range, bytes_max)).await {
             Ok(result) => result,
@@ -196,10 +200,12 @@ where
                     };
                     (requested.start..split, recent)
                 };
+
                 let StoredRecords { records, more } = match stored.is_empty() {
                     true => StoredRecords::default(),
                     false => backend.read(stored.clone(), bytes_max)?,
                 };
+
                 let mut budget = ByteBudget::new(bytes_max);
                 let mut expected = stored.start;
                 let mut entries = Vec::with_capacity(records.len() + recent.len());
@@ -211,12 +217,15 @@ where
                     budget.try_spend(record.bytes.len());
                     entries.push(open_entry::<C>(&self.sealer, record, &self.path)?);
                 }
+
+                // The byte limit ended the read, so the recent entries would leave a gap.
                 if more {
                     return Ok(entries);
                 }
                 if expected < stored.end {
                     return Err(hole(expected, None, &self.path));
                 }
+
                 let fitting = recent.into_iter().take_while(|(bytes, _)| budget.try_spend(*bytes));
                 entries.extend(fitting.map(|(_, entry)| entry));
                 Ok(entries)
@@ -235,11 +244,13 @@ fn open_entry<C: LogTypes>(
     let index = record.index;
     let corrupt = || LogError::Corrupt { index, path: path.to_path_buf() };
     let plain = sealer.open(Label::entry(index), &record.bytes).map_err(|_| corrupt())?;
+
     let entry: C::Entry = codec::decode(&plain).map_err(|source| LogError::Decode {
         index,
         path: path.to_path_buf(),
         source,
     })?;
+
     if entry.log_id().index == index { Ok(entry) } else { Err(corrupt()) }
 }
 

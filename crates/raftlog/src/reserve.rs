@@ -47,13 +47,15 @@ impl LogReserve {
         if !self.is_supported() {
             return Ok(());
         }
+
         let disk = nix::sys::statvfs::statvfs(&self.database)?;
         let bytes = RESERVE_BYTES_MAX.min(disk.blocks() * disk.fragment_size() / RESERVE_DIVISOR);
+
         let database = File::options().write(true).open(&self.database)?;
-        allocate(
-            &database,
-            (database.metadata()?.len() + bytes).next_multiple_of(SEGMENT_BYTES as u64),
-        )?;
+        let reserve_end =
+            (database.metadata()?.len() + bytes).next_multiple_of(SEGMENT_BYTES as u64);
+        allocate(&database, reserve_end)?;
+
         self.allocate_ballast(BALLAST_BYTES)
     }
 
@@ -74,7 +76,8 @@ impl LogReserve {
     }
 
     fn allocate_ballast(&self, bytes: u64) -> io::Result<()> {
-        allocate(&File::options().create(true).append(true).mode(0o600).open(&self.ballast)?, bytes)
+        let ballast = File::options().create(true).append(true).mode(0o600).open(&self.ballast)?;
+        allocate(&ballast, bytes)
     }
 
     fn is_supported(&self) -> bool {
@@ -89,12 +92,9 @@ fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     if allocated_bytes(&file.metadata()?) >= bytes {
         return Ok(());
     }
-    Ok(fallocate(
-        file,
-        FallocateFlags::FALLOC_FL_KEEP_SIZE,
-        0,
-        bytes.try_into().map_err(io::Error::other)?,
-    )?)
+
+    let length = bytes.try_into().map_err(io::Error::other)?;
+    Ok(fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, length)?)
 }
 
 fn allocated_bytes(file: &fs::Metadata) -> u64 {

@@ -129,6 +129,7 @@ impl Sealer {
     pub(crate) fn seal(&self, label: Label<'_>, plain: &[u8]) -> Vec<u8> {
         let mut nonce = [0_u8; NONCE_BYTES];
         rand::fill(&mut nonce[..]);
+
         let mut sealed = Vec::with_capacity(SEAL_OVERHEAD_BYTES + plain.len());
         sealed.push(SEAL_VERSION);
         self.keys()[0].cipher.seal(nonce, &label.associated_data(), plain, &mut sealed);
@@ -144,6 +145,7 @@ impl Sealer {
         let Some((&SEAL_VERSION, rest)) = sealed.split_first() else {
             return Err(AuthenticationError);
         };
+
         let data = label.associated_data();
         self.keys().iter().find_map(|key| key.cipher.open(&data, rest)).ok_or(AuthenticationError)
     }

@@ -115,10 +115,12 @@ impl SledBackend {
     pub fn open(path: &Path) -> Result<SledBackend, LogError> {
         files::ensure_dir(path)?;
         files::require_free_space(path, FREE_BYTES_TO_OPEN)?;
+
         // The previous process may have exited after a failed sync.
         for file in [path.join("db"), path.join("journal"), mark_path(path)] {
             files::drop_page_cache(&file)?;
         }
+
         let marker = MarkFile::open(&mark_path(path), path.join("db").exists())?;
         let mut backend = SledBackend {
             path: path.to_path_buf(),
@@ -136,10 +138,12 @@ impl SledBackend {
         };
         let database = backend.open_with_retry()?;
         backend.database = Some(database);
+
         let journal = backend.replay(&path.join("journal"))?;
         backend.check_mark()?;
         *backend.journal() = Some(journal);
         backend.checkpoint()?;
+
         // sled creates its files and replaces its recovery snapshot without syncing the directory.
         // Segments that the new snapshot marks as free must not be reused before the snapshot is
         // durable.
@@ -173,6 +177,7 @@ impl SledBackend {
                 );
             }
         };
+
         let (journal, frames) = Journal::open(path, last)?;
         for frame in frames {
             for op in frame.ops {
@@ -184,6 +189,7 @@ impl SledBackend {
             }
             self.put(FRAME_KEY, &frame.number.to_be_bytes())?;
         }
+
         Ok(journal)
     }
 
@@ -203,6 +209,7 @@ impl SledBackend {
         self.guard("flush", || database.db.flush())?;
         sync_blobs(&database.blobs)?;
         database.file.sync_data().map_err(files::failed("sync", &self.path.join("db")))?;
+
         self.unsynced_bytes.store(0, Ordering::Relaxed);
         self.with_journal(Journal::rewind);
         Ok(())
@@ -212,10 +219,12 @@ impl SledBackend {
     fn raise_mark(&self) -> Result<(), LogError> {
         let mut marker = self.marker();
         let MarkState { file, pending, must_sync, .. } = &mut *marker;
+
         // Elections depend on the vote, so its mark is synced. That happens with the next sync,
         // because a vote waits for this one. The mark of entries may lose its last seconds.
         let has_vote = pending.without_committed() != file.written().without_committed();
-        file.write(pending, std::mem::replace(must_sync, has_vote))
+        let durable = std::mem::replace(must_sync, has_vote);
+        file.write(pending, durable)
     }
 
     fn store(&self, record: &StoredRecord) -> Result<(), LogError> {
@@ -238,6 +247,7 @@ impl SledBackend {
             if keys.is_empty() {
                 return Ok(());
             }
+
             for found in keys {
                 let (index, chunk_index) = self.parse_key("truncate", &found)?;
                 // Deleting the first chunk removes the record atomically, so it is deleted first.
@@ -254,6 +264,7 @@ impl SledBackend {
     fn check_mark(&self) -> Result<(), LogError> {
         let reverted = |lost: String| LogError::Reverted { lost, path: self.path.clone() };
         let required = *self.marker().file.written();
+
         let mut found = Mark::default();
         for key in MetaKey::ALL {
             let version = self.read_versioned(key)?.map_or(0, |(version, _)| version);
@@ -262,6 +273,7 @@ impl SledBackend {
             }
             found.versions[key as usize] = version;
         }
+
         if let Some((index, expected)) = required.last {
             let records = self.read(index..index + 1, 0)?.records;
             if records.first().map(fingerprint) != Some(expected) {
@@ -269,6 +281,7 @@ impl SledBackend {
             }
             found.last = required.last;
         }
+
         self.marker().pending = found;
         Ok(())
     }
@@ -281,9 +294,11 @@ impl SledBackend {
     fn lower_mark(&self, is_deleted: impl Fn(u64) -> bool) -> Result<(), LogError> {
         let mut marker = self.marker();
         let MarkState { file, pending, .. } = &mut *marker;
+
         if pending.last.is_some_and(|(index, _)| is_deleted(index)) {
             pending.last = None;
         }
+
         if file.written().last.is_some_and(|(index, _)| is_deleted(index)) {
             let lowered = Mark { last: None, ..*file.written() };
             file.write(&lowered, true)?;
@@ -309,6 +324,7 @@ impl SledBackend {
         let Some(value) = value else {
             return Ok(None);
         };
+
         match value.split_first_chunk::<VERSION_BYTES>() {
             Some((version, bytes)) => Ok(Some((u64::from_be_bytes(*version), bytes.to_vec()))),
             None => Err(self.damaged(ACTION, format!("record {key} is truncated"))),
@@ -328,12 +344,14 @@ impl SledBackend {
         if self.broken.load(Ordering::Acquire) {
             return Err(self.damaged(action, "sled panicked earlier".to_owned()));
         }
+
         match catch_unwind(AssertUnwindSafe(operation)) {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(error)) => Err(self.convert_error(action, error)),
             Err(panic) => {
                 self.broken.store(true, Ordering::Release);
                 let reason = panic_text(panic.as_ref());
+
                 // Some sled writes panic on a full disk. Synced data is intact then.
                 if is_disk_full_message(&reason) {
                     let source = std::io::Error::new(ErrorKind::StorageFull, reason);
@@ -359,12 +377,10 @@ impl SledBackend {
             sled::Error::Unsupported(reason) => {
                 LogError::Refused { action, path: self.path.clone(), reason }
             }
-            sled::Error::ReportableBug(reason) if is_disk_full_message(&reason) => files::failed(
-                action, &self.path,
-            )(
-                std::io::Error::new(ErrorKind::StorageFull, reason),
-            )
-            .into(),
+            sled::Error::ReportableBug(reason) if is_disk_full_message(&reason) => {
+                let source = std::io::Error::new(ErrorKind::StorageFull, reason);
+                files::failed(action, &self.path)(source).into()
+            }
             sled::Error::Io(_)
             | sled::Error::Corruption { .. }
             | sled::Error::ReportableBug(_)
@@ -415,7 +431,9 @@ impl LogBackend for SledBackend {
     }
 
     fn append(&self, records: &[StoredRecord]) -> Result<(), LogError> {
-        for (record, replacement) in records.iter().zip(self.value_log.append(records)?) {
+        let replacements = self.value_log.append(records)?;
+
+        for (record, replacement) in records.iter().zip(replacements) {
             let stored = replacement.as_ref().unwrap_or(record);
             self.store(stored)?;
             self.with_journal(|journal| journal.record_append(stored));
@@ -434,11 +452,13 @@ impl LogBackend for SledBackend {
     fn purge(&self, upto: u64) -> Result<PurgeStep, LogError> {
         self.lower_mark(|index| index <= upto)?;
         self.sync_mark_for_purge(upto)?;
+
         let keys = self.guard("purge", || {
             let range = ..=key(upto, u32::MAX);
             let oldest_first = self.database().log.range(range).keys();
             oldest_first.take(PURGE_KEYS_PER_STEP).collect::<sled::Result<Vec<_>>>()
         })?;
+
         let mut step =
             if keys.len() < PURGE_KEYS_PER_STEP { PurgeStep::Done } else { PurgeStep::More };
         let mut bytes = 0;
@@ -448,15 +468,17 @@ impl LogBackend for SledBackend {
             bytes += row.len();
             if let Some(location) = chunks::whole_record(&key, &row).and_then(Location::decode) {
                 self.value_log.purge(location)?;
-                bytes = bytes
-                    .saturating_add(usize::try_from(location.length_bytes).unwrap_or(usize::MAX));
+                let value_bytes = usize::try_from(location.length_bytes).unwrap_or(usize::MAX);
+                bytes = bytes.saturating_add(value_bytes);
             }
+
             left -= 1;
             if bytes >= UNSYNCED_BYTES_MAX && left > 0 {
                 step = PurgeStep::More;
                 break;
             }
         }
+
         Ok(step)
     }
 
@@ -465,27 +487,31 @@ impl LogBackend for SledBackend {
         let mut reader = RecordReader::default();
         let mut budget = ByteBudget::new(bytes_max);
         let mut chunks = self.database().log.range(key(range.start, 0)..key(range.end, 0));
+
         while let Some((key, value)) = self.guard("read", || chunks.next().transpose())? {
             let (index, chunk_index) = self.parse_key("read", &key)?;
-            let Some(mut record) = reader
+            let completed = reader
                 .push_chunk(index, chunk_index, &value)
-                .map_err(|index| self.corrupt(index))?
-            else {
-                continue;
-            };
+                .map_err(|index| self.corrupt(index))?;
+            let Some(mut record) = completed else { continue };
+
+            // Of a large record, sled has only the location in the value log.
             let location = Location::decode(&record.bytes);
-            let length_bytes = location.map_or(record.bytes.len(), |location| {
-                usize::try_from(location.length_bytes).unwrap_or(usize::MAX)
-            });
+            let length_bytes = match location {
+                Some(location) => usize::try_from(location.length_bytes).unwrap_or(usize::MAX),
+                None => record.bytes.len(),
+            };
             if !budget.try_spend(length_bytes) {
                 found.more = true;
                 break;
             }
+
             if let Some(location) = location {
                 record.bytes = self.value_log.read(location)?.ok_or_else(|| self.corrupt(index))?;
             }
             found.records.push(record);
         }
+
         reader.finish().map_err(|index| self.corrupt(index))?;
         Ok(found)
     }
@@ -494,6 +520,7 @@ impl LogBackend for SledBackend {
         let version = self.marker().pending.versions[key as usize] + 1;
         let mut value = version.to_be_bytes().to_vec();
         value.extend_from_slice(bytes);
+
         self.put(key.name(), &value)?;
         self.with_journal(|journal| journal.record_meta(key, &value));
         self.marker().pending.versions[key as usize] = version;
@@ -505,22 +532,21 @@ impl LogBackend for SledBackend {
     }
 
     fn sync(&self) -> Result<(), LogError> {
-        let Some(number) = self
-            .journal()
-            .as_mut()
-            .filter(|journal| journal.has_pending())
-            .map(Journal::next_number)
-        else {
-            return Ok(());
+        let number = match self.journal().as_mut() {
+            Some(journal) if journal.has_pending() => journal.next_number(),
+            _ => return Ok(()),
         };
         self.put(FRAME_KEY, &number.to_be_bytes())?;
+
         let frame_fits = self.journal().as_ref().is_some_and(Journal::frame_fits);
         if frame_fits {
             self.journal().as_mut().map_or(Ok(()), Journal::write)?;
         } else {
+            // The frame is too large or the journal is full, so sled itself is synced.
             self.checkpoint()?;
             self.with_journal(Journal::clear_pending);
         }
+
         self.raise_mark()
     }
 }
@@ -530,11 +556,13 @@ impl Drop for SledBackend {
         let Some(database) = self.database.take() else {
             return;
         };
+
         if self.broken.load(Ordering::Acquire) {
             // Its destructor flushes, taking locks that the panic may have left in any state.
             std::mem::forget(database);
             return;
         }
+
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(database))) {
             tracing::error!(
                 path = %self.path.display(),
@@ -554,6 +582,7 @@ impl Database {
             .segment_size(SEGMENT_BYTES)
             .cache_capacity(PAGE_CACHE_BYTES)
             .open()?;
+
         Ok(Database {
             log: db.open_tree("log")?,
             meta: db.open_tree("meta")?,
@@ -573,12 +602,14 @@ pub(crate) fn mark_path(database: &Path) -> PathBuf {
 fn sync_blobs(dir: &Path) -> Result<(), LogError> {
     let entries = swarm_files::ignore_not_found(std::fs::read_dir(dir))
         .map_err(files::failed("list", dir))?;
+
     let mut found = false;
     for entry in entries.into_iter().flatten() {
         let path = entry.map_err(files::failed("list", dir))?.path();
         File::open(&path).and_then(|file| file.sync_all()).map_err(files::failed("sync", &path))?;
         found = true;
     }
+
     if found {
         files::sync_dir(dir)?;
     }
@@ -595,6 +626,7 @@ fn sync_files(dir: &Path) -> Result<(), LogError> {
                 .map_err(files::failed("sync", &path))?;
         }
     }
+
     files::sync_dir(dir)?;
     Ok(())
 }

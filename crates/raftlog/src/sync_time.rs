@@ -38,6 +38,7 @@ impl SyncTime {
         let before = self.0.average_us.load(Ordering::Relaxed);
         let average = if before == 0 { took } else { (before * (WEIGHT - 1) + took) / WEIGHT };
         self.0.average_us.store(average, Ordering::Relaxed);
+
         let bound = if self.is_slow() { FAST } else { SLOW };
         self.0.is_slow.store(self.average() > bound, Ordering::Relaxed);
     }

@@ -37,6 +37,7 @@ impl LogUsage {
             }
             position -= 1;
         }
+
         sizes.first + position as u64
     }
 

@@ -81,6 +81,7 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
             self.usage.appended(log_id.index, added.encoded_bytes);
             self.tail.push_back(added);
         }
+
         while (self.tail_bytes > TAIL_BYTES_MAX || self.tail.len() > TAIL_ENTRIES_MAX)
             && self.tail.front().is_some_and(|oldest| oldest.write <= written)
         {
@@ -97,8 +98,14 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
         if from > last.index {
             return;
         }
+
         self.usage.truncated(from);
-        self.entries = before.filter(|_| first < from).map(|last| (first, last));
+        self.entries = match before {
+            Some(new_last) if first < from => Some((first, new_last)),
+            // No entry remains.
+            _ => None,
+        };
+
         while self.tail.back().is_some_and(|newest| newest.index() >= from) {
             let newest = self.tail.pop_back();
             self.tail_bytes -= newest.map_or(0, |newest| newest.encoded_bytes);
@@ -109,10 +116,14 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
     pub(crate) fn purge(&mut self, upto: LogId) {
         self.purged = self.purged.max(Some(upto));
         self.usage.purged(upto.index);
-        self.entries = self
-            .entries
-            .filter(|(_, last)| last.index > upto.index)
-            .map(|(first, last)| (first.max(upto.index + 1), last));
+        self.entries = match self.entries {
+            Some((first, last)) if last.index > upto.index => {
+                Some((first.max(upto.index + 1), last))
+            }
+            // No entry remains.
+            _ => None,
+        };
+
         while self.tail.front().is_some_and(|oldest| oldest.index() <= upto.index) {
             self.evict_oldest();
         }
@@ -146,6 +157,7 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId> + Clone> LogView<E> {
     pub(crate) fn copy(&self, range: Range<u64>, bytes_max: usize) -> Vec<(usize, E)> {
         let skip = usize::try_from(range.start - self.tail_start()).unwrap_or(usize::MAX);
         let count = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+
         let mut budget = ByteBudget::new(bytes_max);
         self.tail
             .iter()

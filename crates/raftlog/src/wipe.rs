@@ -17,11 +17,13 @@ pub fn wipe(dir: &Path) -> Result<(), FileError> {
     if !dir.is_dir() {
         return Ok(());
     }
+
     // The key is deleted first, so that an interrupted wipe leaves nothing readable.
     remove_file(&dir.join(keys::FILE_NAME))?;
     for name in [LOG_DIR, SNAPSHOT_DIR] {
         discard(dir, name)?;
     }
+
     // The mark is deleted after the database. A crash in between leaves a mark that reveals the
     // loss.
     remove_file(&mark_path(&dir.join(LOG_DIR)))?;
@@ -35,8 +37,10 @@ pub fn wipe(dir: &Path) -> Result<(), FileError> {
 pub fn set_aside(dir: &Path, aside: &str) -> Result<(), FileError> {
     let to = dir.join(aside);
     files::ensure_dir(&to)?;
+
     let mut names = vec![LOG_DIR.to_owned(), SNAPSHOT_DIR.to_owned()];
     names.extend(mark_path(Path::new(LOG_DIR)).to_str().map(str::to_owned));
+
     let is_malformed = keys::is_malformed(dir).map_err(|error| match error {
         KeysError::File(error) => error,
         other => FileError {
@@ -48,11 +52,13 @@ pub fn set_aside(dir: &Path, aside: &str) -> Result<(), FileError> {
     if is_malformed {
         names.push(keys::FILE_NAME.to_owned());
     }
+
     for name in names {
         let from = dir.join(&name);
         ignore_not_found(std::fs::rename(&from, to.join(&name)))
             .map_err(files::failed("set aside", &from))?;
     }
+
     files::sync_dir(&to)?;
     files::sync_dir(dir)
 }
@@ -68,11 +74,13 @@ pub(crate) fn remove_discarded(dir: &Path, name: &str) -> Result<(), FileError> 
 /// Renames a directory before removing it, so that a partly deleted database is never opened.
 fn discard(dir: &Path, name: &str) -> Result<(), FileError> {
     remove_discarded(dir, name)?;
+
     let path = dir.join(name);
     let discarded = discarded(dir, name);
     ignore_not_found(std::fs::rename(&path, &discarded))
         .map_err(files::failed("set aside", &path))?;
     files::sync_dir(dir)?;
+
     remove_discarded(dir, name)?;
     files::sync_dir(dir)
 }

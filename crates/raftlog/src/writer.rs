@@ -120,12 +120,15 @@ impl Writer {
             while let Some(upto) = self.purge_upto {
                 self.purge_step(upto);
             }
+
             let Some(first) = self.requests.recv().await else { break };
             self.latency = latency();
             tokio::time::sleep(self.latency).await;
+
             let group = self.collect_group(first);
             self.perform(group);
         }
+
         self.close();
     }
 
@@ -138,6 +141,7 @@ impl Writer {
                 Err(TryRecvError::Empty) => self.purge_step(upto),
             }
         }
+
         self.requests.blocking_recv()
     }
 
@@ -167,15 +171,18 @@ impl Writer {
                 Write::Purge { upto, .. } => purged = Some(*upto),
                 Write::Truncate { .. } | Write::Meta { .. } => {}
             }
+
             if result.is_ok() {
                 result = self.store(write);
             }
         }
+
         if durable && result.is_ok() {
             let begun = Instant::now();
             result = self.sync();
             self.record_sync(begun.elapsed() + self.latency);
         }
+
         match result {
             Ok(()) => {
                 if let Some(number) = written {
@@ -219,10 +226,15 @@ impl Writer {
         let was_slow = self.sync_time.is_slow();
         self.sync_time.record(took);
         let is_slow = self.sync_time.is_slow();
+
         let average = self.sync_time.average();
         let path = self.path.display();
         if is_slow && !was_slow {
-            tracing::warn!(%path, ?average, "the disk of the log is slow: each change of the cluster waits for it to sync");
+            tracing::warn!(
+                %path,
+                ?average,
+                "the disk of the log is slow: each change of the cluster waits for it to sync"
+            );
         } else if was_slow && !is_slow {
             tracing::info!(%path, ?average, "the disk of the log is fast enough again");
         }
@@ -253,6 +265,7 @@ impl Writer {
         operation: impl FnOnce(&dyn LogBackend) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         self.check()?;
+
         let guard = self.backend.write().unwrap_or_else(PoisonError::into_inner);
         match guard.as_deref() {
             Some(backend) => operation(backend),
@@ -292,6 +305,7 @@ impl Writer {
         {
             self.fail(error);
         }
+
         let backend = self.backend.write().unwrap_or_else(PoisonError::into_inner).take();
         drop(backend);
         self.status.send_replace(LogStatus::Closed(self.failed));

@@ -34,10 +34,12 @@ impl<C: LogTypes> RaftLog<C> {
         let path = dir.join(LOG_DIR);
         let sealer = keys.sealer();
         let database = path.clone();
+
         let opened = tokio::task::spawn_blocking(move || {
             wipe::remove_discarded(&dir, LOG_DIR)?;
             start(Box::new(SledBackend::open(&database)?), sealer)
         });
+
         opened.await.unwrap_or_else(|failed| match failed.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // The runtime is shutting down.
@@ -65,6 +67,7 @@ fn start<C: LogTypes>(
 ) -> Result<RaftLog<C>, LogError> {
     let path = backend.path().to_path_buf();
     let (log, writer) = prepare(backend, sealer, false)?;
+
     let started =
         std::thread::Builder::new().name("raftlog-writer".to_owned()).spawn(move || writer.run());
     started.map_err(files::failed("start the writer thread of", &path))?;
@@ -103,6 +106,7 @@ fn prepare<C: LogTypes>(
         failed: None,
         path: path.clone(),
     };
+
     let log = RaftLog {
         reader: LogReader {
             shared: Arc::new(SharedLog {
@@ -138,14 +142,17 @@ impl LogVerifier<'_> {
         let path = || self.path.to_path_buf();
         let Some(found) = self.backend.get_meta(MetaKey::Layout)? else {
             // The layout record is synced first, so a database without it must be empty.
-            if self.backend.read(0..u64::MAX, 0)?.records.is_empty() {
-                let mut layout = vec![LAYOUT];
-                layout.extend_from_slice(&self.sealer.key_id());
-                self.backend.put_meta(MetaKey::Layout, &layout)?;
-                return self.backend.sync();
+            let is_empty = self.backend.read(0..u64::MAX, 0)?.records.is_empty();
+            if !is_empty {
+                return Err(self.corrupt(MetaKey::Layout));
             }
-            return Err(self.corrupt(MetaKey::Layout));
+
+            let mut layout = vec![LAYOUT];
+            layout.extend_from_slice(&self.sealer.key_id());
+            self.backend.put_meta(MetaKey::Layout, &layout)?;
+            return self.backend.sync();
         };
+
         match found.split_first() {
             Some((&LAYOUT, key_id)) if self.sealer.has_key(key_id) => Ok(()),
             Some((&LAYOUT, key_id)) if key_id.len() == size_of::<KeyId>() => {
@@ -160,6 +167,7 @@ impl LogVerifier<'_> {
         let Some(sealed) = self.backend.get_meta(key)? else {
             return Ok(None);
         };
+
         let plain = self
             .sealer
             .open(Label::single(kind_of(key)), &sealed)
@@ -188,6 +196,7 @@ impl LogVerifier<'_> {
                     return Err(hole(expected, Some(record.index), self.path));
                 }
                 expected += 1;
+
                 let stored = TailEntry {
                     entry: open_entry::<C>(self.sealer, record, self.path)?,
                     encoded_bytes: record.bytes.len(),
@@ -196,6 +205,7 @@ impl LogVerifier<'_> {
                 view.append([stored], 0);
             }
         }
+
         // Removes the chunks of an unacknowledged entry that a crash left incomplete.
         self.backend.truncate(expected)?;
         self.backend.sync()?;

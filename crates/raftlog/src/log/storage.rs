@@ -107,6 +107,7 @@ where
             .into_iter()
             .filter(|entry| Some(entry.log_id().index) > purged.map(|purged| purged.index))
             .collect();
+
         self.append_entries(entries, callback).await.map_err(|error| io_error(&error))
     }
 
@@ -118,9 +119,11 @@ where
         if self.reader.shared.view().purged() >= Some(log_id) {
             return Ok(());
         }
+
         let write =
             Write::Purge { upto: log_id.index, sealed: self.seal_meta(MetaKey::Purged, &log_id) };
         let permit = self.reserve().await.map_err(|error| io_error(&error))?;
+
         // The entries are hidden before they are deleted. Waiting is unnecessary: the writer
         // deletes only after the purge is durable.
         self.reader.shared.view().purge(log_id);
@@ -143,6 +146,7 @@ where
         if self.written.load(Ordering::Acquire) < self.appends {
             return self.save_vote(vote).await;
         }
+
         self.write_with_next_sync(MetaKey::Vote, vote).await.map_err(|error| io_error(&error))?;
         *self.reader.shared.vote() = Some(*vote);
         Ok(())
@@ -169,6 +173,8 @@ where
             callback.io_completed(Ok(()));
             return Ok(());
         }
+
+        // An append above the limit takes all permits, because it could never get more.
         let bytes =
             records.iter().map(|record| record.bytes.len()).sum::<usize>().min(UNSYNCED_BYTES_MAX);
         let unsynced = Arc::clone(&self.unsynced)
@@ -177,6 +183,7 @@ where
             .expect("the semaphore is never closed");
         let number = self.appends + 1;
         let permit = self.reserve().await?;
+
         let tail = entries.into_iter().zip(&records).map(|(entry, record)| TailEntry {
             entry,
             encoded_bytes: record.bytes.len(),
@@ -184,6 +191,7 @@ where
         });
         let written = self.written.load(Ordering::Acquire);
         self.reader.shared.view().append(tail, written);
+
         permit.send(WriteRequest {
             write: Write::Append { number, records },
             durable: true,
@@ -202,16 +210,17 @@ where
         let mut records = Vec::with_capacity(entries.len());
         for entry in entries {
             let index = entry.log_id().index;
-            match expected {
-                Some(expected) if expected != index => {
-                    return Err(LogError::NotConsecutive {
-                        expected,
-                        given: index,
-                        path: self.reader.shared.path.clone(),
-                    });
-                }
-                _ => expected = Some(index + 1),
+            if let Some(expected) = expected
+                && expected != index
+            {
+                return Err(LogError::NotConsecutive {
+                    expected,
+                    given: index,
+                    path: self.reader.shared.path.clone(),
+                });
             }
+            expected = Some(index + 1);
+
             let bytes =
                 codec::encode(entry).map_err(|source| LogError::Encode { index, source })?;
             if bytes.len() > ENTRY_BYTES_MAX {
@@ -223,6 +232,7 @@ where
             }
             records.push(StoredRecord { index, bytes });
         }
+
         Ok(records)
     }
 
@@ -232,6 +242,7 @@ where
             Some(index) => self.log_id_at(index).await?,
             None => None,
         };
+
         let permit = self.reserve().await?;
         self.reader.shared.view().truncate(from, before);
         let outcome = send(permit, Write::Truncate { from });

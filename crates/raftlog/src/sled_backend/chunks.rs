@@ -22,9 +22,11 @@ pub(super) fn split(
     let (first, rest) = record.bytes.split_at(first_bytes);
     let rest = (1_u32..).zip(rest.chunks(CHUNK_BYTES));
     let rest = rest.map(|(chunk_index, chunk)| (key(record.index, chunk_index), chunk.into()));
+
     let mut value = Vec::with_capacity(LENGTH_BYTES + first.len());
     value.extend_from_slice(&(record.bytes.len() as u64).to_be_bytes());
     value.extend_from_slice(first);
+
     rest.chain([(key(record.index, 0), value.into())])
 }
 
@@ -44,7 +46,10 @@ pub(super) fn parse_key(key: &[u8]) -> Option<(u64, u32)> {
 /// Returns the bytes of a record that has only this row.
 pub(super) fn whole_record<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let (length, bytes) = value.split_first_chunk::<LENGTH_BYTES>()?;
-    (parse_key(key)?.1 == 0 && u64::from_be_bytes(*length) == bytes.len() as u64).then_some(bytes)
+    let (_, chunk_index) = parse_key(key)?;
+
+    let is_whole = chunk_index == 0 && u64::from_be_bytes(*length) == bytes.len() as u64;
+    is_whole.then_some(bytes)
 }
 
 /// Reassembles records from their chunks.
@@ -72,6 +77,7 @@ impl RecordReader {
     ) -> Result<Option<StoredRecord>, u64> {
         if chunk_index == 0 {
             self.finish()?;
+
             let (length, first) = value.split_first_chunk::<LENGTH_BYTES>().ok_or(index)?;
             let length_bytes = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| index)?;
             self.current = Some(PartialRecord {
@@ -87,13 +93,16 @@ impl RecordReader {
                     partial.record.bytes.extend_from_slice(value);
                     partial.next_chunk_index += 1;
                 }
+                // The next chunk of the current record is missing.
                 Some(partial) => return Err(partial.record.index),
+                // A crash left chunks without their first one. Only one record can be affected.
                 None if self.orphan.is_none_or(|orphan| orphan == index) => {
                     self.orphan = Some(index);
                 }
                 None => return Err(index),
             }
         }
+
         let complete =
             |partial: &mut PartialRecord| partial.record.bytes.len() >= partial.length_bytes;
         match self.current.take_if(complete) {

@@ -72,6 +72,7 @@ impl Journal {
             }
             Err(error) => return Err(files::failed("open", path)(error).into()),
         };
+
         let mut bytes = vec![0; FILE_BYTES];
         match file.read_exact_at(&mut bytes, 0) {
             Ok(()) => {}
@@ -80,36 +81,41 @@ impl Journal {
             }
             Err(error) => return Err(files::failed("read", path)(error).into()),
         }
+
         let mut frames = Vec::new();
         let mut rest = bytes.as_slice();
-        let mut expected = None;
-        while let Some((number, body, after)) =
-            next_frame(rest).filter(|(number, ..)| expected.is_none_or(|e| e == *number))
-        {
+        let mut expected: Option<u64> = None;
+        while let Some((number, body, after)) = next_frame(rest) {
+            // Frames from before the last rewind can follow the current ones.
+            if expected.is_some_and(|expected| expected != number) {
+                break;
+            }
+
             let ops = decode(body).ok_or_else(|| damaged(path, "a frame cannot be decoded"))?;
             frames.push(Frame { number, ops });
             expected = Some(number + 1);
             rest = after;
         }
+
         if frames.first().is_some_and(|first| first.number > last + 1) {
             return Err(LogError::Reverted {
                 lost: format!("frame {} of the journal", last + 1),
                 path: path.to_path_buf(),
             });
         }
+
         frames.retain(|frame| frame.number > last);
         let last = frames.last().map_or(last, |frame| frame.number);
+
         // The journal counts as full until sled is synced with these frames.
-        Ok((
-            Journal {
-                file,
-                path: path.to_path_buf(),
-                last,
-                position: FILE_BYTES,
-                frame: Vec::new(),
-            },
-            frames,
-        ))
+        let journal = Journal {
+            file,
+            path: path.to_path_buf(),
+            last,
+            position: FILE_BYTES,
+            frame: Vec::new(),
+        };
+        Ok((journal, frames))
     }
 
     /// Adds an append to the next frame.
@@ -129,11 +135,13 @@ impl Journal {
         if self.frame.is_empty() {
             self.frame.resize(HEADER_BYTES, 0);
         }
+
         if self.frame.len() + bytes.len() > FRAME_BYTES_MAX {
             // An oversized frame is never written, so only its length matters.
             self.frame.resize(FRAME_BYTES_MAX + 1, 0);
             return;
         }
+
         self.frame.push(tag);
         self.frame.extend_from_slice(&number.to_be_bytes());
         self.frame.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
@@ -165,11 +173,13 @@ impl Journal {
         head[4..12].copy_from_slice(&self.last.to_be_bytes());
         let checksum = checksum(length, self.last, body);
         head[12..].copy_from_slice(&checksum);
+
         let written = self
             .file
             .write_all_at(&self.frame, self.position as u64)
             .and_then(|()| self.file.sync_data());
         written.map_err(files::failed("write", &self.path))?;
+
         self.position += self.frame.len();
         self.clear_pending();
         Ok(())
@@ -193,6 +203,7 @@ fn create(path: &Path) -> Result<File, LogError> {
     file.write_all_at(&vec![0; FILE_BYTES], 0)
         .and_then(|()| file.sync_all())
         .map_err(files::failed("write", &temporary))?;
+
     files::publish(&temporary, path)?;
     Ok(file)
 }
@@ -205,6 +216,7 @@ fn next_frame(bytes: &[u8]) -> Option<(u64, &[u8], &[u8])> {
     let (found, rest) = rest.split_first_chunk::<CHECKSUM_BYTES>()?;
     let length = u32::from_be_bytes(*length);
     let number = u64::from_be_bytes(*number);
+
     let (body, after) = rest.split_at_checked(usize::try_from(length).ok()?)?;
     (checksum(length, number, body) == *found).then_some((number, body, after))
 }
@@ -215,6 +227,7 @@ fn checksum(length: u32, number: u64, body: &[u8]) -> [u8; CHECKSUM_BYTES] {
         .chain_update(number.to_be_bytes())
         .chain_update(body)
         .finalize();
+
     let mut checksum = [0; CHECKSUM_BYTES];
     checksum.copy_from_slice(&digest[..CHECKSUM_BYTES]);
     checksum
@@ -226,8 +239,9 @@ fn decode(mut body: &[u8]) -> Option<Vec<Op>> {
         let (number, rest) = rest.split_first_chunk::<8>()?;
         let (length, rest) = rest.split_first_chunk::<4>()?;
         let number = u64::from_be_bytes(*number);
-        let (bytes, after) =
-            rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+        let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+        let (bytes, after) = rest.split_at_checked(length)?;
+
         ops.push(match *tag {
             TAG_APPEND => Op::Append(StoredRecord { index: number, bytes: bytes.to_vec() }),
             TAG_TRUNCATE => Op::Truncate { from: number },

@@ -98,6 +98,7 @@ impl MarkFile {
             }
             newest = newest.into_iter().chain(decode(&bytes)).max_by_key(|(sequence, _)| *sequence);
         }
+
         let (sequence, written) = newest.ok_or_else(|| damaged(path, "no slot is intact"))?;
         // The previous process may have left its last mark in the page cache.
         Ok(MarkFile { file, path: path.to_path_buf(), sequence, written, synced: false })
@@ -120,6 +121,7 @@ impl MarkFile {
             self.written = *mark;
             self.synced = false;
         }
+
         if durable && !self.synced {
             self.file.sync_data().map_err(files::failed("sync", &self.path))?;
             self.synced = true;
@@ -138,6 +140,7 @@ fn encode(sequence: u64, mark: &Mark) -> [u8; SLOT_BYTES] {
     for version in mark.versions {
         body.extend_from_slice(&version.to_be_bytes());
     }
+
     let checksum = checksum(&body);
     body.extend_from_slice(&checksum);
     <[u8; SLOT_BYTES]>::try_from(body).expect("the parts add up to the length of a slot")
@@ -148,15 +151,18 @@ fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(u64, Mark)> {
     if checksum(body) != *found {
         return None;
     }
+
     let (sequence, rest) = body.split_first_chunk()?;
     let (has_last, rest) = rest.split_first()?;
     let (index, rest) = rest.split_first_chunk()?;
     let (fingerprint, rest) = rest.split_first_chunk()?;
+
     let mut versions = [0; META_COUNT];
     for (version, bytes) in versions.iter_mut().zip(rest.chunks_exact(8)) {
         *version = u64::from_be_bytes(bytes.try_into().ok()?);
     }
-    let last = (*has_last == 1).then(|| (u64::from_be_bytes(*index), *fingerprint));
+
+    let last = if *has_last == 1 { Some((u64::from_be_bytes(*index), *fingerprint)) } else { None };
     Some((u64::from_be_bytes(*sequence), Mark { last, versions }))
 }
 

@@ -44,9 +44,11 @@ impl Location {
     /// Returns `None` if the bytes are a record itself.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (&[file_number, offset, length_bytes], []) = bytes.as_chunks() else { return None };
-        let [file_number, offset, length_bytes] =
-            [file_number, offset, length_bytes].map(u64::from_be_bytes);
-        Some(Self { file_number, offset, length_bytes })
+        Some(Self {
+            file_number: u64::from_be_bytes(file_number),
+            offset: u64::from_be_bytes(offset),
+            length_bytes: u64::from_be_bytes(length_bytes),
+        })
     }
 
     fn encode(self) -> Vec<u8> {
@@ -71,17 +73,20 @@ struct FileRange {
 impl ValueLog {
     pub(super) fn open(dir: &Path) -> Result<Self, LogError> {
         files::ensure_dir(dir)?;
+
         let mut numbers = Vec::new();
         for entry in std::fs::read_dir(dir).map_err(files::failed("list", dir))? {
             let name = entry.map_err(files::failed("list", dir))?.file_name();
             numbers.extend(name.to_str().and_then(|name| name.parse::<u64>().ok()));
         }
+
         let first = numbers.iter().copied().min().unwrap_or(0);
         let last = numbers.iter().copied().max().unwrap_or(0);
         let log = Self {
             dir: dir.to_path_buf(),
             files: Mutex::new(FileRange { first, last, open: None }),
         };
+
         // The previous process may have exited after a failed sync.
         files::drop_page_cache(&log.path(last))?;
         Ok(log)
@@ -100,13 +105,16 @@ impl ValueLog {
             })
         });
         let is_stored_here = |record: &StoredRecord| {
-            record.bytes.len() >= LARGE_BYTES_MIN && *has_space
-                || record.bytes.len() == LOCATION_BYTES
+            let is_large = record.bytes.len() >= LARGE_BYTES_MIN;
+            let looks_like_location = record.bytes.len() == LOCATION_BYTES;
+            (is_large && *has_space) || looks_like_location
         };
+
         let mut replacements = vec![None; records.len()];
         if !records.iter().any(is_stored_here) {
             return Ok(replacements);
         }
+
         let range = &mut *self.files.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut file, start) =
             match range.open.take().filter(|(_, length)| *length < FILE_BYTES_MAX) {
@@ -118,6 +126,7 @@ impl ValueLog {
                     (file, 0)
                 }
             };
+
         let path = self.path(range.last);
         let mut offset = start;
         let written = records
@@ -134,6 +143,7 @@ impl ValueLog {
                 offset += location.length_bytes;
                 file.write_all(&record.bytes)
             });
+
         if let Err(error) = written.and_then(|()| file.sync_data()) {
             // On a full disk the next start needs this space.
             if let Err(error) = file.set_len(start) {
@@ -141,6 +151,7 @@ impl ValueLog {
             }
             return Err(files::failed("write", &path)(error).into());
         }
+
         range.open = Some((file, offset));
         Ok(replacements)
     }
@@ -153,18 +164,14 @@ impl ValueLog {
         else {
             return Ok(None);
         };
+
         // A damaged length must not cause a huge allocation.
-        let available = file
-            .metadata()
-            .map_err(files::failed("read", &path))?
-            .len()
-            .saturating_sub(location.offset);
-        let Some(length) = usize::try_from(location.length_bytes)
-            .ok()
-            .filter(|_| location.length_bytes <= available)
-        else {
+        let file_bytes = file.metadata().map_err(files::failed("read", &path))?.len();
+        if location.length_bytes > file_bytes.saturating_sub(location.offset) {
             return Ok(None);
-        };
+        }
+        let Ok(length) = usize::try_from(location.length_bytes) else { return Ok(None) };
+
         let mut bytes = vec![0; length];
         file.read_exact_at(&mut bytes, location.offset).map_err(files::failed("read", &path))?;
         Ok(Some(bytes))
@@ -179,15 +186,17 @@ impl ValueLog {
             swarm_files::remove_if_exists(&path).map_err(files::failed("remove", &path))?;
             range.first += 1;
         }
+
         let path = self.path(purged.file_number);
         let Some(file) = ignore_not_found(File::options().write(true).open(&path))
             .map_err(files::failed("open", &path))?
         else {
             return Ok(());
         };
-        if purged.offset.checked_add(purged.length_bytes)
-            == Some(file.metadata().map_err(files::failed("read", &path))?.len())
-        {
+
+        let file_bytes = file.metadata().map_err(files::failed("read", &path))?.len();
+        let is_last_in_file = purged.offset.checked_add(purged.length_bytes) == Some(file_bytes);
+        if is_last_in_file {
             if purged.file_number == range.last {
                 range.open = None;
             }

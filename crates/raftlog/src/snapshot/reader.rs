@@ -39,6 +39,7 @@ impl SnapshotReader {
         if self.position == self.chunk.len() && !self.advance()? {
             return Ok(None);
         }
+
         let mut chunk = std::mem::take(&mut self.chunk);
         if self.position > 0 {
             chunk.drain(..self.position);
@@ -57,6 +58,7 @@ impl SnapshotReader {
                 Ok(chunk) => chunk,
                 Err(_) => return Err(self.authentication_error(&sealed, last)),
             };
+
             self.position = 0;
             self.ended = last;
             self.chunk_index += 1;
@@ -71,6 +73,7 @@ impl SnapshotReader {
     fn authentication_error(&mut self, sealed: &[u8], last: bool) -> SnapshotError {
         // The next read must fail on the same chunk.
         self.records.step_back(sealed.len());
+
         let opposite = chunk_label(&self.file_id, self.chunk_index, !last);
         match self.sealer.open(opposite, sealed) {
             Ok(_) => SnapshotError::WrongLength { path: self.records.path.clone() },
@@ -87,6 +90,7 @@ impl Read for SnapshotReader {
         if buffer.is_empty() || (self.position == self.chunk.len() && !self.advance()?) {
             return Ok(0);
         }
+
         let left = &self.chunk[self.position..];
         let count = left.len().min(buffer.len());
         buffer[..count].copy_from_slice(&left[..count]);
@@ -115,12 +119,14 @@ impl SnapshotFile {
         let size = file.metadata().map_err(files::failed("read the size of", path))?.len();
         let mut records =
             RecordCursor { file: Arc::new(file), path: path.to_path_buf(), position: 0, size };
+
         let not_a_snapshot = || SnapshotError::NotASnapshot { path: path.to_path_buf() };
         let mut preamble = [0; PREAMBLE_BYTES];
         if size < PREAMBLE_BYTES as u64 {
             return Err(not_a_snapshot());
         }
         records.fill(&mut preamble)?;
+
         let (magic, ids) = preamble.split_at(MAGIC.len());
         let (file_id, key_id) = ids.split_at(size_of::<FileId>());
         if magic != MAGIC {
@@ -130,12 +136,14 @@ impl SnapshotFile {
             return Err(SnapshotError::WrongKey { path: path.to_path_buf() });
         }
         let file_id = FileId::try_from(file_id).map_err(|_| not_a_snapshot())?;
+
         let sealed = records.next(META_BYTES_MAX)?;
         let plain = sealer
             .open(meta_label(&file_id), &sealed)
             .map_err(|_| SnapshotError::CorruptMeta { path: path.to_path_buf() })?;
         let meta = codec::decode(&plain)
             .map_err(|source| SnapshotError::DecodeMeta { path: path.to_path_buf(), source })?;
+
         let opened = SnapshotFile {
             file: records.file,
             path: records.path,
@@ -188,10 +196,12 @@ impl RecordCursor {
             if bytes > bytes_max {
                 return Err(self.wrong_length());
             }
+
             let mut record = vec![0; bytes];
             self.fill(&mut record)?;
             Ok(record)
         });
+
         if record.is_err() {
             self.position = start;
         }

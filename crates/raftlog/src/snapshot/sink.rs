@@ -49,6 +49,7 @@ impl<C: LogTypes> SnapshotSink<C> {
         if self.messages.send(Message::Commit).await.is_err() {
             return Err(self.failure().await);
         }
+
         self.outcome().await?.ok_or_else(|| SnapshotError::stopped(&self.dir))
     }
 
@@ -60,8 +61,10 @@ impl<C: LogTypes> SnapshotSink<C> {
         let Some(thread) = self.thread.as_mut() else {
             return Err(SnapshotError::stopped(&self.dir));
         };
+
         let joined = thread.await;
         self.thread = None;
+
         match joined.map_err(|failed| failed.try_into_panic()) {
             Ok(outcome) => outcome,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),

@@ -81,8 +81,10 @@ impl<C: LogTypes> SnapshotStore<C> {
     ) -> Result<Self, SnapshotError> {
         let dir = dir.join(SNAPSHOT_DIR);
         files::ensure_dir(&dir)?;
+
         let numbers = list(&dir, SUFFIX)?;
         let last_number = numbers.iter().filter_map(|path| number_of(path)).max();
+
         Ok(SnapshotStore {
             shared: Arc::new(SharedStore {
                 dir,
@@ -102,6 +104,7 @@ impl<C: LogTypes> SnapshotStore<C> {
     pub fn remove_unfinished(&self) -> Result<(), SnapshotError> {
         let state_dir = self.shared.dir.parent().expect("the directory is in the state directory");
         wipe::remove_discarded(state_dir, SNAPSHOT_DIR)?;
+
         for path in list(&self.shared.dir, TEMPORARY_SUFFIX)? {
             std::fs::remove_file(&path).map_err(files::failed("remove", &path))?;
         }
@@ -145,19 +148,23 @@ impl<C: LogTypes> SnapshotStore<C> {
                 Err(error) => return Err(error),
             }
         }
+
         let Some(error) = first_error else { return Ok(whole) };
-        let begin = whole
-            .as_ref()
-            .map_or(0, |stored| stored.meta.last_log_id.map_or(0, |last| last.index + 1));
+
+        // The log must hold all entries that only the damaged snapshots cover.
+        let last_covered = whole.as_ref().and_then(|stored| stored.meta.last_log_id);
+        let begin = last_covered.map_or(0, |last| last.index + 1);
         // A file with an unparsable name could cover any index.
         let end = damaged
             .iter()
             .map(|path| next_index_of(path).unwrap_or(u64::MAX))
             .max()
             .unwrap_or(u64::MAX);
+
         if log.start > begin || log.end < end {
             return Err(error);
         }
+
         for path in &damaged {
             tracing::warn!(
                 path = %path.display(),
@@ -180,9 +187,12 @@ impl<C: LogTypes> SnapshotStore<C> {
     ) -> Option<(T, SnapshotMetaOf<C>)> {
         let path = self.newest_first().ok()?.into_iter().next()?;
         let stored = self.open_file(&path).ok()?;
+
         let mut reader = stored.reader();
         let decoded = decode(&mut reader)?;
+        // The file is verified only after its last chunk, which `decode` may not have read.
         while reader.next_chunk().ok()?.is_some() {}
+
         self.state().verified.insert(path);
         Some((decoded, stored.meta))
     }
@@ -193,6 +203,7 @@ impl<C: LogTypes> SnapshotStore<C> {
         if !self.state().verified.contains(&path) {
             return Ok(false);
         }
+
         match self.open_file(&path) {
             Ok(stored) => Ok(stored.meta == *meta),
             Err(error) if error.needs_rebuild() => Ok(false),
@@ -239,11 +250,13 @@ impl<C: LogTypes> SnapshotStore<C> {
         let number = self.take_number();
         let name = format!("{next_index:020}-{number:010}.{SUFFIX}");
         let path = self.shared.dir.join(name);
+
         // The file is opened before the rename, because a concurrent newer snapshot may remove it
         // right afterwards.
         let mut stored = self.open_file(temporary)?;
         files::publish(temporary, &path)?;
         stored.file.path.clone_from(&path);
+
         self.state().verified.insert(path);
         self.drop_oldest()?;
         Ok(stored)
@@ -270,6 +283,7 @@ impl<C: LogTypes> SnapshotStore<C> {
             swarm_files::remove_if_exists(path).map_err(files::failed("remove", path))?;
             self.state().verified.remove(path);
         }
+
         if !dropped.is_empty() {
             files::sync_dir(&self.shared.dir)?;
         }

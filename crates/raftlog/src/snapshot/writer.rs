@@ -49,6 +49,7 @@ impl<C: LogTypes> SnapshotWriter<C> {
         let file = files::create_private(&path)?;
         let mut file_id = FileId::default();
         rand::fill(&mut file_id[..]);
+
         let mut writer = SnapshotWriter {
             store,
             meta,
@@ -68,6 +69,7 @@ impl<C: LogTypes> SnapshotWriter<C> {
         preamble.extend_from_slice(&self.file_id);
         preamble.extend_from_slice(&self.store.sealer().key_id());
         self.put(&preamble)?;
+
         let path = || self.temporary.path.clone();
         let meta = codec::encode(&self.meta)
             .map_err(|source| SnapshotError::EncodeMeta { path: path(), source })?;
@@ -89,6 +91,7 @@ impl<C: LogTypes> SnapshotWriter<C> {
         self.put_chunk(true)?;
         let path = &self.temporary.path;
         self.file.sync_all().map_err(files::failed("sync", path))?;
+
         let stored = self.store.publish(path, &self.meta)?;
         self.temporary.committed = true;
         Ok(stored)
@@ -100,6 +103,7 @@ impl<C: LogTypes> SnapshotWriter<C> {
         if self.chunk.len() == CHUNK_BYTES && !bytes.is_empty() {
             self.put_chunk(false)?;
         }
+
         let count = bytes.len().min(CHUNK_BYTES - self.chunk.len());
         self.chunk.extend_from_slice(&bytes[..count]);
         Ok(count)
@@ -110,6 +114,7 @@ impl<C: LogTypes> SnapshotWriter<C> {
         let file_id = self.file_id;
         let label = chunk_label(&file_id, self.chunk_index, last);
         self.put_sealed(label, &chunk)?;
+
         self.chunk_index += 1;
         self.chunk = chunk;
         self.chunk.clear();
@@ -126,6 +131,7 @@ impl<C: LogTypes> SnapshotWriter<C> {
     fn put(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let path = &self.temporary.path;
         self.file.write_all(bytes).map_err(files::failed("write", path))?;
+
         self.unsynced_bytes += bytes.len();
         if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
             self.file.sync_data().map_err(files::failed("sync", path))?;
@@ -151,9 +157,14 @@ impl Drop for TemporaryFile {
         if self.committed {
             return;
         }
+
         if let Err(error) = std::fs::remove_file(&self.path) {
             // The next start removes it.
-            tracing::warn!(path = %self.path.display(), %error, "could not remove an unfinished snapshot");
+            tracing::warn!(
+                path = %self.path.display(),
+                %error,
+                "could not remove an unfinished snapshot"
+            );
         }
     }
 }
