@@ -97,16 +97,19 @@ pub fn permits(
     if permission == Permission::Anyone {
         return Ok(());
     }
+
     let identity = peer.identity().ok_or(PermissionDenied::NoCertificate)?;
     if identity.cluster_id != cluster_id {
         return Err(PermissionDenied::OtherCluster { cluster_id: cluster_id.to_owned() });
     }
+
     let node_id = || identity.node_id.clone();
     match (permission, identity.role, role_in_state(identity)) {
         (_, _, RoleInState::Removed) => Err(PermissionDenied::Removed { node_id: node_id() }),
         (Permission::ManagerCertificate | Permission::ManagerOnly, Role::Worker, _) => {
             Err(PermissionDenied::NotManager)
         }
+        // The node was demoted, and its manager certificate is still valid.
         (Permission::ManagerOnly, Role::Manager, RoleInState::Worker) => {
             Err(PermissionDenied::Demoted { node_id: node_id() })
         }

@@ -22,6 +22,7 @@ pub(crate) fn encode<const IN: usize, const OUT: usize>(mut bytes: [u8; IN]) -> 
         }
         *digit = DIGITS[usize::from(rest)];
     }
+
     debug_assert!(bytes.iter().all(|byte| *byte == 0), "OUT digits must suffice for IN bytes");
     digits.into_iter().map(char::from).collect()
 }
@@ -39,6 +40,7 @@ pub(crate) fn decode<const OUT: usize>(text: &str) -> Option<[u8; OUT]> {
             *byte = low;
             carry = u16::from(high);
         }
+
         if carry != 0 {
             return None;
         }

@@ -53,7 +53,8 @@ pub enum CaError {
     #[error("could not use the root certificate")]
     Roots(#[from] RootsError),
     #[error(
-        "the root key must be an unencrypted PEM key: ECDSA P-256, ECDSA P-384, or RSA with 2048 to 8192 bits"
+        "the root key must be an unencrypted PEM key: ECDSA P-256, ECDSA P-384, or RSA with 2048 \
+         to 8192 bits"
     )]
     Key,
     #[error("the root key belongs to none of the root certificates")]
@@ -126,10 +127,12 @@ impl RootCa {
         params.distinguished_name.push(DnType::CommonName, ROOT_NAME);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(CaError::Create)?;
         let certificate = params.self_signed(&pair).map_err(CaError::Create)?;
         let key_pem = Zeroizing::new(pair.serialize_pem());
         into_zeroizing(pair);
+
         Self::from_pem(&certificate.pem(), &key_pem)
     }
 
@@ -138,17 +141,23 @@ impl RootCa {
     pub fn from_pem(bundle_pem: &str, key_pem: &str) -> Result<Self, CaError> {
         let roots = RootBundle::from_pem(bundle_pem)?;
         let pair = parse_root_key(key_pem).ok_or(CaError::Key)?;
+
         let public_key = pair.subject_public_key_info();
         let (der, subject, not_after) = roots
             .certificates()
             .iter()
             .find_map(|der| {
                 let root = x509::parse(der).ok()?;
+                if root.public_key().raw != public_key {
+                    return None;
+                }
+
                 let subject = root.subject().as_raw().to_vec();
                 let not_after = x509::system_time(root.validity().not_after);
-                (root.public_key().raw == public_key).then(|| (der.clone(), subject, not_after))
+                Some((der.clone(), subject, not_after))
             })
             .ok_or(CaError::KeyMismatch)?;
+
         let key_pem = Zeroizing::new(pair.serialize_pem());
         let issuer = Issuer::from_ca_cert_der(&der, pair).map_err(CaError::Issuer)?;
         Ok(Self { roots, issuer, certificate: der, subject, not_after, key_pem })
@@ -182,12 +191,14 @@ impl RootCa {
         if self.not_after <= now {
             return Err(SignError::RootExpired);
         }
+
         let start = now.checked_sub(NODE_BACKDATE).ok_or(SignError::Time)?;
         let end = now.checked_add(validity).ok_or(SignError::Time)?.min(self.not_after);
         let mut params = node_params(subject)?;
         params.not_before = certificate_time(start).ok_or(SignError::Time)?;
         params.not_after = certificate_time(end).ok_or(SignError::Time)?;
         params.serial_number = Some(serial_number()?);
+
         let certificate = params.signed_by(&public_key, &self.issuer).map_err(SignError::Sign)?;
         self.check_issuer_name(certificate.der())?;
         Ok(certificate.pem())
@@ -224,6 +235,7 @@ fn node_params(subject: NodeSubject<'_>) -> Result<CertificateParams, SignError>
         .into_iter()
         .map(|name| Ia5String::try_from(name).map(SanType::DnsName).map_err(SignError::Sign))
         .collect::<Result<_, _>>()?;
+
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
@@ -237,10 +249,14 @@ fn node_params(subject: NodeSubject<'_>) -> Result<CertificateParams, SignError>
 ///
 /// The prefix `swarm-` is reserved: a node called `swarm-ca` could impersonate the CA.
 fn check_name(name: &str) -> Result<(), SignError> {
-    let is_valid = (1..=NAME_CHARS_MAX).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
-        && !name.to_ascii_lowercase().starts_with("swarm-");
-    if is_valid { Ok(()) } else { Err(SignError::Name { name: name.to_owned() }) }
+    let has_valid_length = (1..=NAME_CHARS_MAX).contains(&name.len());
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
+    if !has_valid_length || !name.bytes().all(is_allowed) {
+        return Err(SignError::Name { name: name.to_owned() });
+    }
+
+    let is_reserved = name.to_ascii_lowercase().starts_with("swarm-");
+    if is_reserved { Err(SignError::Name { name: name.to_owned() }) } else { Ok(()) }
 }
 
 /// Verifies the signature of a CSR, and returns the [digest](crate::NodeKey::digest) of its key.
@@ -256,6 +272,7 @@ pub(crate) fn verified_csr_key(csr_pem: &str) -> Result<SubjectPublicKeyInfo, Si
         return Err(SignError::Unreadable);
     };
     request.verify_signature().map_err(|_| SignError::Signature)?;
+
     let public_key =
         SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)
             .map_err(|_| SignError::NotP256)?;

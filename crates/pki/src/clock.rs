@@ -67,7 +67,9 @@ impl ClockFault {
         if now < new.not_before {
             return Some(Self::not_yet_valid(now, new.not_before));
         }
-        (new.renew_at(0.0) <= now).then(|| Self::differs_from_managers(now, new.signed_at()))
+
+        let is_due = new.renew_at(0.0) <= now;
+        if is_due { Some(Self::differs_from_managers(now, new.signed_at())) } else { None }
     }
 
     /// Finds a clock message in a node's status message, which lists the node's problems.
@@ -95,6 +97,7 @@ impl ClockFault {
             if let Some(fault) = error.downcast_ref() {
                 return Some(*fault);
             }
+
             // `io::Error::source` skips the wrapped error. Callers that wait for the same
             // connection share its error in an `Arc`.
             let shared = error.downcast_ref::<Arc<io::Error>>().map(|shared| &**shared);
@@ -114,8 +117,8 @@ impl fmt::Display for ClockFault {
             }
             Evidence::NotAfter(end) => write!(
                 f,
-                "the swarm's certificates ended {}. If the swarm was switched off since then, run `swarm ca --renew-expired` on a manager. \
-                 If not",
+                "the swarm's certificates ended {}. If the swarm was switched off since then, run \
+                 `swarm ca --renew-expired` on a manager. If not",
                 self.format_time(end)
             )?,
             Evidence::Managers(time) => {

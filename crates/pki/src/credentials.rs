@@ -37,10 +37,12 @@ impl Credentials {
     pub fn new(chain_pem: &str, key: NodeKey) -> Result<Self, CredentialsError> {
         let chain = x509::certificates(chain_pem)?;
         let identity = peer_identity(&chain)?;
+
         let leaf = x509::parse(&chain[0]).map_err(|_| IdentityError::Unreadable)?;
         if leaf.public_key().raw != key.public_key() {
             return Err(CredentialsError::KeyMismatch);
         }
+
         let signer = provider()
             .key_provider
             .load_private_key(key.to_der())

@@ -129,6 +129,7 @@ impl NodeIdentity {
         let certificate = x509::parse(der).map_err(|_| IdentityError::Unreadable)?;
         let subject = certificate.subject();
         let unit = single_value(subject.iter_organizational_unit(), "organizational unit")?;
+
         Ok(Self {
             node_id: single_value(subject.iter_common_name(), "common name")?,
             role: Role::from_organizational_unit(&unit).ok_or(IdentityError::Role { unit })?,
@@ -185,9 +186,14 @@ fn single_value<'a>(
     mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>,
     part: &'static str,
 ) -> Result<String, IdentityError> {
-    let only = values.next().filter(|_| values.next().is_none());
-    let text = only.and_then(|value| value.as_str().ok()).filter(|text| !text.is_empty());
-    text.map(str::to_owned).ok_or(IdentityError::Subject { part })
+    let (Some(only), None) = (values.next(), values.next()) else {
+        return Err(IdentityError::Subject { part });
+    };
+
+    match only.as_str() {
+        Ok(text) if !text.is_empty() => Ok(text.to_owned()),
+        _ => Err(IdentityError::Subject { part }),
+    }
 }
 
 #[cfg(test)]

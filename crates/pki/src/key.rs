@@ -68,6 +68,7 @@ impl NodeKey {
     pub fn csr_pem(&self) -> Result<String, KeyError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
+
         let pair = KeyPair::from_pkcs8_der_and_sign_algo(&self.pkcs8, &PKCS_ECDSA_P256_SHA256)
             .map_err(KeyError::Request)?;
         let pem = params.serialize_request(&pair).and_then(|request| request.pem());
@@ -112,6 +113,7 @@ pub(crate) fn key_digest(public_key: &[u8]) -> String {
 /// (`BEGIN RSA PRIVATE KEY`).
 pub(crate) fn parse_root_key(text: &str) -> Option<KeyPair> {
     let der = Zeroizing::new(PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?);
+
     let parse = |pkcs8: &[u8]| KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8)).ok();
     match &*der {
         PrivateKeyDer::Pkcs1(_) => parse(&wrap_in_pkcs8(der.secret_der(), OID_RSA, None)),

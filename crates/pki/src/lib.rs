@@ -1,6 +1,10 @@
 //! The swarm's public key infrastructure: the root CA, node certificates and keys, join tokens, the
 //! TLS configurations of the cluster port, and the authorization of its peers.
 //!
+//! For example, a host joins with the token `SWMTKN-1-<digest>-<secret>`. It fetches the root
+//! bundle, compares it with the digest, and only then sends the secret and a signing request. It
+//! gets a certificate with `OU=swarm-worker`, so [`permits`] refuses it the routes of managers.
+//!
 //! Invariants:
 //! - The certificate identifies a node: CN is its id, OU its role, O its cluster. No other claim of
 //!   a peer is trusted. The CA uses only the public key of a signing request.

@@ -132,6 +132,7 @@ impl RootBundle {
             check_root(index, der)?;
             trust.add(der.clone()).map_err(|_| RootsError::Unsupported { index })?;
         }
+
         Ok(Self {
             pem: pem.into(),
             certificates: certificates.into(),
@@ -154,12 +155,8 @@ impl RootBundle {
 
     /// Returns the expiry of the first root, which signs the certificates.
     pub fn not_after(&self) -> SystemTime {
-        x509::system_time(
-            x509::parse(&self.certificates[0])
-                .expect("checked when the bundle was read")
-                .validity()
-                .not_after,
-        )
+        let root = x509::parse(&self.certificates[0]).expect("checked when the bundle was read");
+        x509::system_time(root.validity().not_after)
     }
 
     pub fn trust(&self) -> Arc<RootCertStore> {
@@ -178,6 +175,7 @@ impl RootBundle {
     ) -> Result<(), ChainError> {
         let (leaf, intermediates) = chain.split_first().ok_or(ChainError::Empty)?;
         let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+
         self.client_verifier(ClientAuth::Required)
             .verify_client_cert(leaf, intermediates, UnixTime::since_unix_epoch(since_epoch))
             .map(|_verified| ())
@@ -197,6 +195,7 @@ impl RootBundle {
         let leaf = x509::parse(leaf).map_err(|_| {
             ChainError::Refused(rustls::Error::InvalidCertificate(CertificateError::BadEncoding))
         })?;
+
         intermediates
             .iter()
             .chain(self.certificates.iter())
@@ -208,15 +207,15 @@ impl RootBundle {
 
     pub(crate) fn client_verifier(&self, client_auth: ClientAuth) -> Arc<dyn ClientCertVerifier> {
         let builder = WebPkiClientVerifier::builder_with_provider(self.trust(), provider());
-        let verifier = match client_auth {
+        let builder = match client_auth {
             ClientAuth::Optional => builder.allow_unauthenticated(),
             ClientAuth::Required => builder,
         };
-        Arc::new(NotBeforeIgnoringVerifier(
-            verifier
-                .build()
-                .expect("a bundle holds at least one root, and no revocation list is given"),
-        ))
+
+        let verifier = builder
+            .build()
+            .expect("a bundle holds at least one root, and no revocation list is given");
+        Arc::new(NotBeforeIgnoringVerifier(verifier))
     }
 
     fn tls_info_with(&self, issuer: &X509Certificate<'_>) -> TlsInfo {
@@ -252,6 +251,7 @@ impl ChainError {
 
 fn check_root(index: usize, der: &CertificateDer<'_>) -> Result<(), RootsError> {
     let root = x509::parse(der).map_err(|_| RootsError::Unreadable { index })?;
+
     if !root.is_ca() {
         return Err(RootsError::NotAuthority { index });
     }

@@ -75,9 +75,11 @@ impl ServerCertificate {
     /// time.
     pub fn from_pem(pem: &[u8]) -> Result<Self, InvalidServerCertificate> {
         use InvalidServerCertificate::{Chain, Key, KeyMismatch, NoNames, TooLarge};
+
         if pem.len() > PEM_BYTES_MAX {
             return Err(TooLarge);
         }
+
         let chain: Vec<_> =
             CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| Chain)?;
         let parsed: Vec<_> = chain
@@ -86,6 +88,7 @@ impl ServerCertificate {
             .collect::<Result<_, _>>()
             .map_err(|_| Chain)?;
         let leaf = parsed.first().ok_or(Chain)?;
+
         let extension = leaf.subject_alternative_name().map_err(|_| Chain)?;
         let names: Vec<_> = extension
             .iter()
@@ -95,6 +98,7 @@ impl ServerCertificate {
         if names.is_empty() {
             return Err(NoNames);
         }
+
         let der = PrivateKeyDer::from_pem_slice(pem).map_err(|_| Key)?;
         let label = match der {
             PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
@@ -102,11 +106,13 @@ impl ServerCertificate {
             _ => "PRIVATE KEY",
         };
         let key = Zeroizing::new(encode_pem(label, der.secret_der()));
+
         let signer = provider().key_provider.load_private_key(der).map_err(|_| Key)?;
         CertifiedKey::new(chain.clone(), signer).keys_match().map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => KeyMismatch,
             _ => Chain,
         })?;
+
         Ok(Self {
             chain: chain.iter().map(|der| encode_pem("CERTIFICATE", der)).collect(),
             key,
@@ -140,13 +146,8 @@ impl ServerCertificate {
         now: SystemTime,
     ) -> Result<Self, IssueError> {
         let names = [name.to_owned()];
-        Self::sign_leaf(
-            new_params(&names, "Swarm route", now, LEAF_VALIDITY)?,
-            &names,
-            ExtendedKeyUsagePurpose::ServerAuth,
-            root,
-            root_key,
-        )
+        let params = new_params(&names, "Swarm route", now, LEAF_VALIDITY)?;
+        Self::sign_leaf(params, &names, ExtendedKeyUsagePurpose::ServerAuth, root, root_key)
     }
 
     pub(crate) fn sign_leaf(
@@ -160,11 +161,9 @@ impl ServerCertificate {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![purpose];
-        Self::sign(
-            &params,
-            names,
-            Some(&Issuer::from_ca_cert_pem(root, KeyPair::from_pem(root_key)?)?),
-        )
+
+        let issuer = Issuer::from_ca_cert_pem(root, KeyPair::from_pem(root_key)?)?;
+        Self::sign(&params, names, Some(&issuer))
     }
 
     /// Creates the response to a TLS-ALPN-01 challenge (RFC 8737).
@@ -194,11 +193,14 @@ impl ServerCertificate {
         issuer: Option<&Issuer<'_, KeyPair>>,
     ) -> Result<Self, IssueError> {
         let pair = KeyPair::generate()?;
-        let chain = issuer
-            .map_or_else(|| params.self_signed(&pair), |issuer| params.signed_by(&pair, issuer))?
-            .pem();
+        let chain = match issuer {
+            Some(issuer) => params.signed_by(&pair, issuer)?.pem(),
+            None => params.self_signed(&pair)?.pem(),
+        };
+
         let key = Zeroizing::new(pair.serialize_pem());
         into_zeroizing(pair);
+
         Ok(Self {
             chain,
             key,

@@ -124,6 +124,8 @@ impl CertStore {
     /// Readers do not need it.
     pub fn recover(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
+
+        // A staged pair means that a save has completed its first step.
         if let Some(credentials) = self.read_staged()? {
             for step in &SaveStep::ALL[1..] {
                 self.perform(*step, &credentials)?;
@@ -142,6 +144,7 @@ impl CertStore {
         let Some(credentials) = pair else {
             return Ok(None);
         };
+
         let roots =
             self.load_roots()?.ok_or_else(|| StoreError::Missing { path: self.path(ROOTS) })?;
         Ok(Some(StoredIdentity { roots, credentials }))
@@ -179,12 +182,13 @@ impl CertStore {
     pub fn wipe(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
         self.remove_key_ring()?;
-        if ignore_not_found(fs::rename(&self.dir, self.state_dir.join(WIPED_DIR)))
-            .map_err(io_error("rename", &self.dir))?
-            .is_none()
-        {
+
+        let renamed = ignore_not_found(fs::rename(&self.dir, self.state_dir.join(WIPED_DIR)))
+            .map_err(io_error("rename", &self.dir))?;
+        if renamed.is_none() {
             return Ok(());
         }
+
         sync_dir(&self.state_dir)?;
         self.remove_wiped()
     }
@@ -197,16 +201,14 @@ impl CertStore {
         let chain = credentials.chain_pem();
         match step {
             SaveStep::Stage => {
-                let both = Zeroizing::new(
-                    [chain, "\n", self.key_for_disk(credentials)?.as_str()].concat(),
-                );
+                let key = self.key_for_disk(credentials)?;
+                let both = Zeroizing::new([chain, "\n", key.as_str()].concat());
                 write_atomically(&self.path(STAGED), &both, FileMode::Private)
             }
-            SaveStep::InstallKey => write_atomically(
-                &self.path(KEY),
-                &self.key_for_disk(credentials)?,
-                FileMode::Private,
-            ),
+            SaveStep::InstallKey => {
+                let key = self.key_for_disk(credentials)?;
+                write_atomically(&self.path(KEY), &key, FileMode::Private)
+            }
             SaveStep::InstallCert => write_atomically(&self.path(CERT), chain, FileMode::Public),
             SaveStep::Unstage => {
                 let path = self.path(STAGED);
@@ -221,21 +223,24 @@ impl CertStore {
         let Some(both) = read(&path)? else {
             return Ok(None);
         };
+
         let key_begins = KEY_HEADERS.iter().find_map(|begin| both.find(begin));
         let (chain, key) = both.split_at(key_begins.unwrap_or(both.len()));
         // The line break between the two is not part of the chain.
         let chain = chain.strip_suffix('\n').unwrap_or(chain);
+
         parse_pair(chain, &self.unseal_key(key, &path)?, &path, &path).map(Some)
     }
 
     fn read_installed(&self) -> Result<Option<Credentials>, StoreError> {
         let cert_path = self.path(CERT);
         let key_path = self.path(KEY);
+
         match (read(&cert_path)?, read(&key_path)?) {
             (None, None) => Ok(None),
             (Some(chain), Some(key)) => {
-                parse_pair(&chain, &self.unseal_key(&key, &key_path)?, &cert_path, &key_path)
-                    .map(Some)
+                let key = self.unseal_key(&key, &key_path)?;
+                parse_pair(&chain, &key, &cert_path, &key_path).map(Some)
             }
             (None, Some(_)) => Err(StoreError::Missing { path: cert_path }),
             (Some(_), None) => Err(StoreError::Missing { path: key_path }),
@@ -269,6 +274,7 @@ fn read_pair<T>(
         if let Some(pair) = staged()? {
             return Ok(Some(pair));
         }
+
         match installed() {
             // The writer may be between the two files. Retry.
             Err(StoreError::Missing { .. } | StoreError::Credentials { .. })

@@ -68,11 +68,15 @@ pub fn client_config_external_ca(
     node_config: Option<&ClientConfig>,
     roots: &RootBundle,
 ) -> ClientConfig {
-    let mut config = finish(match node_config {
-        Some(node_config) => builder_with_roots(roots)
-            .with_client_cert_resolver(Arc::clone(&node_config.client_auth_cert_resolver)),
-        None => builder_with_roots(roots).with_no_client_auth(),
-    });
+    let builder = builder_with_roots(roots);
+    let config = match node_config {
+        Some(node_config) => {
+            builder.with_client_cert_resolver(Arc::clone(&node_config.client_auth_cert_resolver))
+        }
+        None => builder.with_no_client_auth(),
+    };
+
+    let mut config = finish(config);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     config
 }
@@ -107,6 +111,7 @@ fn builder_with_roots(roots: &RootBundle) -> ConfigBuilder<ClientConfig, WantsCl
         WebPkiServerVerifier::builder_with_provider(roots.trust(), provider())
             .build()
             .expect("a bundle holds at least one root, and no revocation list is given");
+
     client_builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(NotBeforeIgnoringVerifier(verifier)))

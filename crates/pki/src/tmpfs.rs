@@ -14,6 +14,7 @@ pub fn ensure_mounted(dir: &Path) -> io::Result<bool> {
     if is_mounted(dir)? {
         return Ok(false);
     }
+
     // No `MS_NOEXEC`: configs often contain scripts.
     let flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
     let mounted = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options));
@@ -30,9 +31,11 @@ pub fn unmount_and_remove(dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());
     }
+
     if is_mounted(dir)? {
         umount2(dir, MntFlags::MNT_DETACH)?;
     }
+
     // The mount point contains files if it was restored from a backup.
     fs::remove_dir_all(dir)
 }
@@ -40,6 +43,6 @@ pub fn unmount_and_remove(dir: &Path) -> io::Result<()> {
 /// Returns whether `dir` is the mount point of a tmpfs.
 pub fn is_mounted(dir: &Path) -> io::Result<bool> {
     let parent = dir.parent().unwrap_or(dir);
-    Ok(fs::metadata(dir)?.dev() != fs::metadata(parent)?.dev()
-        && statfs(dir)?.filesystem_type() == TMPFS_MAGIC)
+    let is_mount_point = fs::metadata(dir)?.dev() != fs::metadata(parent)?.dev();
+    Ok(is_mount_point && statfs(dir)?.filesystem_type() == TMPFS_MAGIC)
 }

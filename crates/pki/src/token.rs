@@ -64,6 +64,7 @@ impl FromStr for JoinToken {
         if secret.len() != SECRET_CHARS || !base36::is_base36(secret) {
             return Err(InvalidJoinToken);
         }
+
         let digest = RootDigest::parse(digest).ok_or(InvalidJoinToken)?;
         Ok(Self { digest, secret: Zeroizing::new(secret.to_owned()) })
     }

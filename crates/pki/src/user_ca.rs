@@ -31,13 +31,9 @@ impl UserCa<'_> {
         now: SystemTime,
         validity: Duration,
     ) -> Result<(ServerCertificate, String), IssueError> {
-        let issued = ServerCertificate::sign_leaf(
-            new_params(&[], common_name, now, validity)?,
-            &[],
-            ClientAuth,
-            self.root,
-            self.key,
-        )?;
+        let params = new_params(&[], common_name, now, validity)?;
+        let issued = ServerCertificate::sign_leaf(params, &[], ClientAuth, self.root, self.key)?;
+
         let digest = credential_digest(&CertificateDer::from_pem_slice(issued.chain.as_bytes())?);
         Ok((issued, digest))
     }
@@ -50,6 +46,7 @@ impl UserCa<'_> {
     ) -> Result<(ServerCertificate, String), IssueError> {
         let params = new_params(names, "Swarm API", now, LEAF_VALIDITY)?;
         let issued = ServerCertificate::sign_leaf(params, names, ServerAuth, self.root, self.key)?;
+
         let fingerprint =
             credential_digest(&CertificateDer::from_pem_slice(issued.chain.as_bytes())?);
         Ok((issued, fingerprint))
@@ -77,6 +74,7 @@ impl UserCa<'_> {
             .issuer()
             .as_raw()
             .to_vec();
+
         let config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(Arc::new(KeyPossessionVerifier { issuers: [issuer.into()] }))
@@ -92,7 +90,9 @@ pub fn credential_digest(credential: &[u8]) -> String {
 
 /// Returns the common name of a DER certificate without verifying it.
 pub fn unverified_common_name(der: &[u8]) -> Option<String> {
-    Some(x509::parse(der).ok()?.subject().iter_common_name().next()?.as_str().ok()?.to_owned())
+    let certificate = x509::parse(der).ok()?;
+    let common_name = certificate.subject().iter_common_name().next()?;
+    Some(common_name.as_str().ok()?.to_owned())
 }
 
 #[derive(Debug)]

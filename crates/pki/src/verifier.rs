@@ -31,13 +31,15 @@ fn verify_ignoring_not_before<T>(
         Err(rustls::Error::InvalidCertificate(
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. },
         )) => {
-            let begins =
+            let chain =
                 std::iter::once(leaf).chain(intermediates).filter_map(|der| x509::parse(der).ok());
-            let begin = begins
+            let latest_begin = chain
                 .map(|certificate| x509::system_time(certificate.validity().not_before))
                 .max()
                 .unwrap_or(UNIX_EPOCH);
-            verify(UnixTime::since_unix_epoch(begin.duration_since(UNIX_EPOCH).unwrap_or_default()))
+
+            let since_epoch = latest_begin.duration_since(UNIX_EPOCH).unwrap_or_default();
+            verify(UnixTime::since_unix_epoch(since_epoch))
         }
         verified => verified,
     }

@@ -33,6 +33,7 @@ pub(crate) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Pe
             _ => return Err(PemError::NotOnlyCertificates),
         }
     }
+
     if certificates.is_empty() { Err(PemError::Empty) } else { Ok(certificates) }
 }
 

@@ -45,6 +45,7 @@ pub fn check_successor(
     if x509::system_time(root.validity().not_after) < now + REMAINING_VALIDITY_MIN {
         return Err(CrossSignError::ExpiresSoon);
     }
+
     let has_key = |der: &CertificateDer<'_>| {
         x509::parse(der).is_ok_and(|old| old.public_key().raw == root.public_key().raw)
     };
@@ -58,21 +59,24 @@ impl RootCa {
         if self.not_after <= now {
             return Err(SignError::RootExpired);
         }
+
         let root = x509::parse(&new.certificates()[0]).map_err(|_| SignError::IssuerName)?;
         let start = now.checked_sub(NODE_BACKDATE).ok_or(SignError::Time)?;
+        let end = x509::system_time(root.validity().not_after).min(self.not_after);
+
         let mut params = CertificateParams::default();
         params.not_before = certificate_time(start).ok_or(SignError::Time)?;
-        params.not_after =
-            certificate_time(x509::system_time(root.validity().not_after).min(self.not_after))
-                .ok_or(SignError::Time)?;
+        params.not_after = certificate_time(end).ok_or(SignError::Time)?;
         params.serial_number = Some(serial_number()?);
         params.distinguished_name =
             to_distinguished_name(root.subject()).ok_or(SignError::IssuerName)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.use_authority_key_identifier_extension = true;
+
         let key = SubjectPublicKeyInfo::from_der(root.public_key().raw).map_err(SignError::Sign)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(SignError::Sign)?;
+
         let signed = x509::parse(certificate.der()).map_err(|_| SignError::IssuerName)?;
         // Chain building compares names byte for byte.
         let is_same = signed.subject().as_raw() == root.subject().as_raw()
@@ -81,6 +85,7 @@ impl RootCa {
             return Err(SignError::IssuerName);
         }
         self.check_issuer_name(certificate.der())?;
+
         Ok(certificate.pem())
     }
 }

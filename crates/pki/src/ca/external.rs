@@ -42,6 +42,7 @@ pub fn check_issued(
 ) -> Result<(), IssuedCertError> {
     let chain = x509::certificates(chain_pem)?;
     let identity = peer_identity(&chain)?;
+
     let found =
         format!("{} {} of cluster {}", identity.role, identity.node_id, identity.cluster_id);
     let expected =
@@ -49,13 +50,17 @@ pub fn check_issued(
     if found != expected {
         return Err(IssuedCertError::Subject { found, expected });
     }
+
     let names = x509::parse(&chain[0]).map(|leaf| dns_names(&leaf)).unwrap_or_default();
     if let Some(missing) = node_names(subject).into_iter().find(|name| !names.contains(name)) {
         return Err(IssuedCertError::Name(missing));
     }
-    if public_key_of(&chain[0]).as_deref() != Some(verified_csr_key(csr_pem)?.der_bytes()) {
+
+    let requested_key = verified_csr_key(csr_pem)?;
+    if public_key_of(&chain[0]).as_deref() != Some(requested_key.der_bytes()) {
         return Err(IssuedCertError::Key);
     }
+
     Ok(roots.check_chain(&chain, now)?)
 }
 
@@ -66,6 +71,7 @@ impl RootCa {
         let mut params = CertificateParams::default();
         params.distinguished_name =
             to_distinguished_name(root.subject()).ok_or(SignError::IssuerName)?;
+
         let pair = KeyPair::from_pem(self.key_pem()).map_err(SignError::Sign)?;
         let pem = params.serialize_request(&pair).and_then(|request| request.pem());
         into_zeroizing(pair);
@@ -89,6 +95,7 @@ impl RootCa {
         let certificates = x509::certificates(cross_signed).map_err(|_| SignError::IssuerName)?;
         let own = x509::parse(&self.certificate).map_err(|_| SignError::IssuerName)?;
         let cross = x509::parse(&certificates[0]).map_err(|_| SignError::IssuerName)?;
+
         let is_own = cross.subject().as_raw() == own.subject().as_raw()
             && cross.public_key().raw == own.public_key().raw;
         let is_signed = old

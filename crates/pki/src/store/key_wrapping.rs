@@ -44,9 +44,9 @@ impl WrappingKey {
 
     /// Decrypts a sealed key. Returns `None` if it was altered or sealed with another wrapping key.
     pub(crate) fn open(&self, text: &str) -> Option<Zeroizing<String>> {
-        let sealed = BASE64
-            .decode(text.trim().strip_prefix(BEGIN)?.strip_suffix(END)?.lines().nth(2)?)
-            .ok()?;
+        let body = text.trim().strip_prefix(BEGIN)?.strip_suffix(END)?;
+        let sealed = BASE64.decode(body.lines().nth(2)?).ok()?;
+
         let plain = Zeroizing::new(Cipher::new(&self.0).open(LABEL, &sealed)?);
         std::str::from_utf8(&plain).ok().map(|key| Zeroizing::new(key.to_owned()))
     }
@@ -79,13 +79,13 @@ const UNSEALING: &str = "unsealing";
 impl KeyRing {
     /// Returns the key that seals new node keys.
     pub(crate) fn active_key(&self) -> Option<&WrappingKey> {
-        self.all.first().filter(|_| self.is_sealing)
+        if self.is_sealing { self.all.first() } else { None }
     }
 
     /// Serializes the key ring: a line with the mode, then one line per key.
     pub(crate) fn text(&self) -> Zeroizing<String> {
-        let mut text =
-            Zeroizing::new(format!("{}\n", if self.is_sealing { SEALING } else { UNSEALING }));
+        let mode = if self.is_sealing { SEALING } else { UNSEALING };
+        let mut text = Zeroizing::new(format!("{mode}\n"));
         for wrapping_key in &self.all {
             text.push_str(&Zeroizing::new(BASE64.encode(&wrapping_key.0[..])));
             text.push('\n');
@@ -100,6 +100,7 @@ impl KeyRing {
             UNSEALING => false,
             _ => return None,
         };
+
         let wrapping_key = |line: &str| {
             let bytes = Zeroizing::new(BASE64.decode(line).ok()?);
             Some(WrappingKey::from_bytes(bytes.as_slice().try_into().ok()?))

@@ -26,11 +26,13 @@ impl CertStore {
         let known = self.read_key_ring()?;
         let dir = self.key_ring_dir();
         tmpfs::ensure_mounted(&dir).map_err(io_error("mount a tmpfs at", &dir))?;
+
         let mut all = wrapping_keys.to_vec();
         all.extend(
             known.all.into_iter().filter(|wrapping_key| !wrapping_keys.contains(wrapping_key)),
         );
         all.truncate(WRAPPING_KEYS_MAX);
+
         self.write_key_ring(&KeyRing { is_sealing, all })
     }
 
@@ -66,15 +68,17 @@ impl CertStore {
     ) -> Result<Zeroizing<String>, StoreError> {
         let key = credentials.key().pem();
         let wrapping_keys = self.read_key_ring()?;
+
         // A worker is never unlocked, so it could not unseal its key after a reboot.
-        match wrapping_keys.active_key().filter(|_| credentials.identity().role == Role::Manager) {
-            Some(wrapping_key) => {
+        let is_manager = credentials.identity().role == Role::Manager;
+        match wrapping_keys.active_key() {
+            Some(wrapping_key) if is_manager => {
                 let sealed = wrapping_key.seal(key).map_err(|error| {
                     io_error("seal", &self.path(KEY))(std::io::Error::other(error))
                 })?;
                 Ok(Zeroizing::new(sealed))
             }
-            None => Ok(Zeroizing::new(key.to_owned())),
+            _ => Ok(Zeroizing::new(key.to_owned())),
         }
     }
 
@@ -87,6 +91,7 @@ impl CertStore {
         if key_wrapping::wrapping_key_name(text).is_none() {
             return Ok(Zeroizing::new(text.to_owned()));
         }
+
         let opened =
             self.read_key_ring()?.all.iter().find_map(|wrapping_key| wrapping_key.open(text));
         opened.ok_or_else(|| StoreError::Locked { path: path.to_owned() })
