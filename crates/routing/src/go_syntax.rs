@@ -16,13 +16,15 @@ pub(crate) fn translate_go_syntax(mut source: &str) -> String {
             _ => translated.push_str(token),
         }
     }
+
     translated
 }
 
 /// Takes one character, or a backslash and the character after it.
 fn take_token<'a>(source: &mut &'a str) -> Option<&'a str> {
     let count = if source.starts_with('\\') { 2 } else { 1 };
-    let (token, rest) = source.split_at(source.chars().take(count).map(char::len_utf8).sum());
+    let token_bytes: usize = source.chars().take(count).map(char::len_utf8).sum();
+    let (token, rest) = source.split_at(token_bytes);
     *source = rest;
     (!token.is_empty()).then_some(token)
 }
@@ -34,6 +36,7 @@ fn translate_class(source: &mut &str, translated: &mut String) {
     if source.starts_with('^') {
         translated.extend(take_token(source));
     }
+
     let start = translated.len();
     while let Some(token) = take_token(source) {
         let posix_class =
@@ -45,6 +48,7 @@ fn translate_class(source: &mut &str, translated: &mut String) {
             return translated.push(']');
         } else {
             translated.push_str(escape_in_class(token));
+
             let is_single = ![r"\d", r"\D", r"\s", r"\S", r"\w", r"\W"].contains(&token);
             if is_single && source.starts_with('-') && !source.starts_with("-]") {
                 translated.extend(take_token(source));

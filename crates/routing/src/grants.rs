@@ -17,8 +17,9 @@ pub fn is_host_granted(grants: &Grants, host: &str) -> bool {
 #[must_use]
 pub fn is_label_granted(grants: &Grants, label: &str) -> bool {
     let label = label.to_ascii_lowercase();
-    grants.values(GrantKind::Label).any(|granted| {
-        granted.strip_suffix('*').map_or(granted == label, |start| label.starts_with(start))
+    grants.values(GrantKind::Label).any(|granted| match granted.strip_suffix('*') {
+        Some(start) => label.starts_with(start),
+        None => granted == label,
     })
 }
 
@@ -36,7 +37,10 @@ pub(crate) fn advise_grant(policy: &StackPolicy, grant: Grant) -> String {
 #[must_use]
 pub fn defined_name(reference: &str) -> Option<String> {
     let (name, provider) = reference.split_once('@').unwrap_or((reference, "swarm"));
-    matches!(provider, "swarm" | "docker").then(|| name.to_ascii_lowercase())
+    match provider {
+        "swarm" | "docker" => Some(name.to_ascii_lowercase()),
+        _ => None,
+    }
 }
 
 /// Like [`defined_name`]. Labels may also stand in for Traefik's file.
@@ -47,16 +51,23 @@ pub(crate) fn name_in_labels(reference: &str) -> Option<String> {
 /// Returns the name of the middleware in the proxy's settings that a reference in these settings
 /// means.
 pub fn find_proxy_middleware(reference: &str, is_defined: impl Fn(&str) -> bool) -> Option<String> {
-    let without_provider =
-        (!reference.contains('@')).then(|| format!("{}@file", reference.to_ascii_lowercase()));
-    [qualify_middleware(reference)]
-        .into_iter()
-        .chain(without_provider)
-        .find(|name| is_defined(name))
+    let qualified = qualify_middleware(reference);
+    if is_defined(&qualified) {
+        return Some(qualified);
+    }
+
+    // Only a reference without a provider may also mean the middleware of Traefik's file.
+    if reference.contains('@') {
+        return None;
+    }
+    let of_file = format!("{}@file", reference.to_ascii_lowercase());
+    is_defined(&of_file).then_some(of_file)
 }
 
 /// Returns `NAME@PROVIDER` for a reference in labels.
 pub(crate) fn qualify_middleware(reference: &str) -> String {
-    defined_name(reference)
-        .map_or_else(|| reference.to_ascii_lowercase(), |name| format!("{name}@swarm"))
+    match defined_name(reference) {
+        Some(name) => format!("{name}@swarm"),
+        None => reference.to_ascii_lowercase(),
+    }
 }

@@ -1,6 +1,10 @@
 //! Turns the labels of services into the routes of the reverse proxy, and finds the route of a
 //! request.
 //!
+//! For example, the label `swarm.route=shop.example.com/api:8080` becomes two routes. One passes
+//! `https://shop.example.com/api/users` to port 8080 of the service's tasks. The other redirects
+//! plain HTTP to HTTPS. Neither matches `/apiary`.
+//!
 //! `labels` reads the labels of one service. `compile` resolves the references between services.
 //! `table` matches requests.
 //!

@@ -30,6 +30,7 @@ pub fn normalize_host(authority: &str) -> Cow<'_, str> {
         None => authority,
         Some((host, port)) if !port.contains(':') => host,
         Some(_) => {
+            // Several colons occur only in an IPv6 address.
             let bracketed = authority.strip_prefix('[').and_then(|rest| rest.split_once(']'));
             match bracketed.map_or(authority, |(address, _)| address).parse::<Ipv6Addr>() {
                 Ok(address) => return address.to_string().into(),
@@ -37,6 +38,7 @@ pub fn normalize_host(authority: &str) -> Cow<'_, str> {
             }
         }
     };
+
     let host = host.trim_end_matches('.');
     if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
         host.to_ascii_lowercase().into()
@@ -54,14 +56,18 @@ pub fn parse_host(text: &str) -> Option<String> {
     if let Ok(address) = unbracketed.parse::<IpAddr>() {
         return Some(address.to_string());
     }
+
     let host = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {
         (1..=DNS_LABEL_BYTES_MAX).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    (host.len() <= HOST_BYTES_MAX
-        && host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label))
-    .then(|| host.to_ascii_lowercase())
+    let name = host.strip_prefix("*.").unwrap_or(host);
+    if host.len() > HOST_BYTES_MAX || !name.split('.').all(is_label) {
+        return None;
+    }
+
+    Some(host.to_ascii_lowercase())
 }
 
 /// Decodes the unreserved characters of RFC 3986, and resolves `//`, `.` and `..`. Other escapes,
@@ -73,11 +79,10 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
     if !path.contains('%') {
         return resolve_segments(path);
     }
-    resolve_segments(&decode_escapes(path, |byte| {
-        byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
-    }))
-    .into_owned()
-    .into()
+
+    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    let decoded = decode_escapes(path, is_unreserved);
+    Cow::Owned(resolve_segments(&decoded).into_owned())
 }
 
 /// Returns the form of a path that rules compare. Only the reserved characters of RFC 3986 and `%`
@@ -98,6 +103,7 @@ pub(crate) fn alternative_paths(path: &str, meter: &WorkMeter) -> Vec<String> {
     if !path.bytes().any(|byte| matches!(byte, b'%' | b';' | b'\\')) {
         return Vec::new();
     }
+
     let mut paths = vec![comparable_path(path).into_owned()];
     add_readings(&mut paths, meter, &DECODING_STEPS);
     add_readings(&mut paths, meter, &[drop_authority, |path| resolve_segments(path).into_owned()]);
@@ -112,14 +118,13 @@ pub(crate) fn list_raw_readings(path: &str, meter: &WorkMeter) -> Option<Vec<Str
     let mut paths = vec![path.to_owned(), comparable_path(path).into_owned()];
     paths.dedup();
     add_readings(&mut paths, meter, &DECODING_STEPS);
-    if paths.len() > DECODED_READINGS_MAX
-        || paths
-            .iter()
-            .flat_map(|path| path.split('/'))
-            .any(|segment| matches!(segment, "." | ".."))
-    {
+
+    let has_dot_segment =
+        |path: &String| path.split('/').any(|segment| matches!(segment, "." | ".."));
+    if paths.len() > DECODED_READINGS_MAX || paths.iter().any(has_dot_segment) {
         return None;
     }
+
     add_readings(
         &mut paths,
         meter,
@@ -135,7 +140,9 @@ pub(crate) fn list_raw_readings(path: &str, meter: &WorkMeter) -> Option<Vec<Str
 /// A URL parser reads `//name/path` as a host and a path.
 fn drop_authority(path: &str) -> String {
     let Some(rest) = path.strip_prefix("//") else { return path.to_owned() };
-    format!("/{}", rest.trim_start_matches('/').split_once('/').unwrap_or_default().1)
+    let (_authority, after_authority) =
+        rest.trim_start_matches('/').split_once('/').unwrap_or_default();
+    format!("/{after_authority}")
 }
 
 /// Adds the result of each subset of the steps.
@@ -145,6 +152,7 @@ fn add_readings(paths: &mut Vec<String>, meter: &WorkMeter, steps: &[fn(&str) ->
             if !meter.charge(paths.len() + paths[index].len()) {
                 return;
             }
+
             let changed = step(&paths[index]);
             if !paths.contains(&changed) {
                 paths.push(changed);
@@ -170,13 +178,17 @@ fn decode_escapes(path: &str, should_decode: impl Fn(u8) -> bool) -> String {
         let is_escape =
             |(digits, _): &(&str, &str)| digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         let (digits, rest) = piece.split_at_checked(2).filter(is_escape).unwrap_or(("25", piece));
+
         match u8::from_str_radix(digits, 16) {
             Ok(byte) if should_decode(byte) => decoded.push(byte),
-            _ => decoded
-                .extend("%".bytes().chain(digits.bytes().map(|digit| digit.to_ascii_uppercase()))),
+            _ => {
+                decoded.push(b'%');
+                decoded.extend(digits.bytes().map(|digit| digit.to_ascii_uppercase()));
+            }
         }
         decoded.extend(rest.bytes());
     }
+
     String::from_utf8_lossy(&decoded).into_owned()
 }
 
@@ -184,6 +196,7 @@ pub(crate) fn resolve_segments(path: &str) -> Cow<'_, str> {
     if !path.as_bytes().windows(2).any(|pair| matches!(pair, b"//" | b"/.")) {
         return if path.is_empty() { "/" } else { path }.into();
     }
+
     let mut resolved = String::with_capacity(path.len());
     for segment in path.split('/') {
         match segment {
@@ -192,6 +205,7 @@ pub(crate) fn resolve_segments(path: &str) -> Cow<'_, str> {
             name => resolved.extend(["/", name]),
         }
     }
+
     if resolved.is_empty() || path.ends_with('/') {
         resolved.push('/');
     }

@@ -53,6 +53,7 @@ impl Pattern {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(InvalidPattern::TooLong);
         }
+
         let bytes_max = COMPILED_BYTES_MAX * weigh_counts(source).max().unwrap_or(1);
         let build = |source: &str| RegexBuilder::new(source).size_limit(bytes_max).build();
         // The pattern keeps the translated source, so a proxy of any release can compile it.
@@ -60,6 +61,7 @@ impl Pattern {
             translated if translated == source => Err(error),
             translated => build(&translated),
         };
+
         build(source)
             .or_else(build_translated)
             .map(Self::from_regex)
@@ -94,11 +96,11 @@ impl Pattern {
     /// Returns `None` without a match. A result that is too long for a URI exhausts the meter.
     #[must_use]
     pub fn replace(&self, text: &str, replacement: &str, meter: &WorkMeter) -> Option<String> {
+        let regex = self.charge_search(text.len(), meter)?;
+
         let mut replaced = String::new();
         let mut end = None;
-        for groups in
-            self.charge_search(text.len(), meter)?.captures_iter(text).take(REPLACEMENTS_MAX)
-        {
+        for groups in regex.captures_iter(text).take(REPLACEMENTS_MAX) {
             let found = groups.get(0)?;
             let expansion_bytes =
                 replacement.len() + replacement.matches('$').count() * found.len();
@@ -108,14 +110,18 @@ impl Pattern {
                 meter.exhaust();
                 return None;
             }
+
             replaced.push_str(&text[end.unwrap_or(0)..found.start()]);
             groups.expand(replacement, &mut replaced);
             end = Some(found.end());
             if replaced.len() > REPLACED_BYTES_MAX {
                 meter.exhaust();
             }
+
+            // This pays for the search of the next match.
             self.charge_search(text.len() - found.end(), meter)?;
         }
+
         Some(replaced + &text[end?..])
     }
 
@@ -125,12 +131,17 @@ impl Pattern {
     }
 
     fn charge_search(&self, text_bytes: usize, meter: &WorkMeter) -> Option<&Regex> {
-        let steps = || {
-            (text_bytes + 1)
-                .saturating_mul(self.compiled_bytes() / STATE_BYTES * (1 + self.0.groups / 8))
-        };
+        if meter.is_exhausted() {
+            return None;
+        }
+
+        let steps_per_byte = self.compiled_bytes() / STATE_BYTES * (1 + self.0.groups / 8);
+        if !meter.charge((text_bytes + 1).saturating_mul(steps_per_byte)) {
+            return None;
+        }
+
         let compile = || Regex::new(self.as_str()).expect("the source has compiled before");
-        (!meter.is_exhausted() && meter.charge(steps())).then(|| self.0.regex.get_or_init(compile))
+        Some(self.0.regex.get_or_init(compile))
     }
 
     /// Rounds up to a power of two, because the library only tells whether an expression fits a

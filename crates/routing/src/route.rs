@@ -115,6 +115,7 @@ impl Route {
         if !self.is_tls() {
             return Vec::new();
         }
+
         let mut names = self.rule.hosts();
         names.extend(self.tls_domains.iter().map(String::as_str));
         names.into_iter().map(str::to_owned).collect()
@@ -135,6 +136,7 @@ impl Route {
         } else {
             "listens"
         };
+
         format!(
             "a route of service {} leads to port {}, on which no task {fault}",
             self.service_name, backend.port

@@ -23,6 +23,7 @@ impl Serialize for Route {
         if self.task_tls.is_none() && !self.middlewares.iter().any(is_newer) {
             return Self::serialize(self, serializer);
         }
+
         let mut encoded = self.clone();
         let middlewares = self
             .middlewares
@@ -33,10 +34,12 @@ impl Serialize for Route {
             .collect();
         encoded.extension =
             Some(Box::new(RouteExtension { closed: self.closed.clone(), middlewares }));
+
         encoded.middlewares.retain(|middleware| !is_newer(middleware));
         if self.task_tls.is_some() {
             encoded.closed = Some(NEEDS_UPGRADE.to_owned());
         }
+
         Self::serialize(&encoded, serializer)
     }
 }
@@ -50,6 +53,7 @@ impl<'de> Deserialize<'de> for Route {
                 route.middlewares.insert(position.min(route.middlewares.len()), middleware);
             }
         }
+
         Ok(route)
     }
 }

@@ -29,20 +29,20 @@ impl FromStr for RouteSpec {
         if text.contains("://") {
             return Err(invalid("a route has no scheme"));
         }
+
         let (location, port) = match text.rsplit_once(':').filter(|(_, port)| !port.contains(']')) {
             Some((_, port)) if port.contains('/') => {
                 return Err(invalid("the port comes after the path"));
             }
-            Some((location, port)) => (
-                location,
-                Some(
-                    port.parse::<NonZeroU16>()
-                        .map_err(|_| invalid("the port is not a number from 1 to 65535"))?
-                        .get(),
-                ),
-            ),
+            Some((location, port)) => {
+                let port = port
+                    .parse::<NonZeroU16>()
+                    .map_err(|_| invalid("the port is not a number from 1 to 65535"))?;
+                (location, Some(port.get()))
+            }
             None => (text, None),
         };
+
         let (host, path) = location.split_at(location.find('/').unwrap_or(location.len()));
         // A bare number is probably a port, and an IPv6 address needs its brackets.
         let is_unambiguous = |name: &String| {
@@ -52,12 +52,14 @@ impl FromStr for RouteSpec {
         let host = parse_host(host)
             .filter(is_unambiguous)
             .ok_or_else(|| invalid("the host is not a DNS name or an IP address"))?;
+
         if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%@+=!$&".contains(&byte))
         {
             return Err(invalid(
                 "the path is a plain prefix, without wildcards, spaces or a query",
             ));
         }
+
         Ok(Self { host, path: normalize_path(path).trim_end_matches('/').to_owned(), port })
     }
 }
@@ -65,7 +67,15 @@ impl FromStr for RouteSpec {
 impl fmt::Display for RouteSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, path, port } = self;
-        if host.contains(':') { write!(f, "[{host}]{path}") } else { write!(f, "{host}{path}") }?;
-        port.map_or(Ok(()), |port| write!(f, ":{port}"))
+        if host.contains(':') {
+            write!(f, "[{host}]{path}")?;
+        } else {
+            write!(f, "{host}{path}")?;
+        }
+
+        match port {
+            Some(port) => write!(f, ":{port}"),
+            None => Ok(()),
+        }
     }
 }

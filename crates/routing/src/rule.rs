@@ -59,12 +59,12 @@ impl Rule {
     #[must_use]
     pub fn matches(&self, request: &RequestHead<'_>, path: &str) -> bool {
         let meter = request.meter;
+        let compared_bytes = request.host.len() + path.len();
+        if !meter.charge(1 + compared_bytes / (4 * COMPARED_BYTES_PER_STEP)) {
+            return false;
+        }
+
         match self {
-            _ if !meter
-                .charge(1 + (request.host.len() + path.len()) / (4 * COMPARED_BYTES_PER_STEP)) =>
-            {
-                false
-            }
             Self::Host(host) => match host.strip_prefix("*.") {
                 Some(domain) => parent_domain(request.host) == Some(domain),
                 None => host == request.host,

@@ -14,7 +14,8 @@ const RULE_BYTES_MAX: usize = 16 * 1024;
 /// Bounds the recursion of everything that reads a rule.
 const DEPTH_MAX: usize = 12;
 
-const MATCHERS: &str = "Host HostHeader HostRegexp Path PathPrefix PathRegexp Method ClientIP Header Headers HeaderRegexp HeadersRegexp Query QueryRegexp";
+const MATCHERS: &str = "Host HostHeader HostRegexp Path PathPrefix PathRegexp Method ClientIP \
+    Header Headers HeaderRegexp HeadersRegexp Query QueryRegexp";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidRule {
@@ -38,6 +39,7 @@ pub(crate) fn parse_rule(text: &str) -> Result<Rule, InvalidRule> {
     if text.len() > RULE_BYTES_MAX {
         return Err(InvalidRule::TooLong);
     }
+
     let mut parser = Parser { text, rest: text };
     let rule = parser.parse_alternatives(0)?;
     if parser.rest.trim().is_empty() { Ok(rule) } else { Err(parser.syntax_error("&& or ||")) }
@@ -62,7 +64,8 @@ struct Parser<'a> {
 impl Parser<'_> {
     fn parse_alternatives(&mut self, depth: usize) -> Result<Rule, InvalidRule> {
         let conjunction = |parser: &mut Self| {
-            Ok(combine(parser.parse_list("&&", |parser| parser.parse_operand(depth))?, Rule::All))
+            let operands = parser.parse_list("&&", |parser| parser.parse_operand(depth))?;
+            Ok(combine(operands, Rule::All))
         };
         Ok(combine(self.parse_list("||", conjunction)?, Rule::Any))
     }
@@ -83,6 +86,7 @@ impl Parser<'_> {
         if depth > DEPTH_MAX {
             return Err(InvalidRule::TooDeep);
         }
+
         if self.skip("!") {
             return Ok(Rule::Not(Box::new(self.parse_operand(depth + 1)?)));
         }
@@ -90,12 +94,14 @@ impl Parser<'_> {
             let rule = self.parse_alternatives(depth + 1)?;
             return self.require(")").map(|()| rule);
         }
-        let (name, rest) =
-            self.rest.split_at(self.rest.bytes().take_while(u8::is_ascii_alphabetic).count());
+
+        let name_bytes = self.rest.bytes().take_while(u8::is_ascii_alphabetic).count();
+        let (name, rest) = self.rest.split_at(name_bytes);
         if name.is_empty() {
             return Err(self.syntax_error("a matcher such as Host(`example.com`)"));
         }
         self.rest = rest;
+
         self.require("(")?;
         let arguments = self.parse_list(",", Self::parse_string)?;
         self.require(")")?;
@@ -111,6 +117,7 @@ impl Parser<'_> {
             self.rest = rest;
             return Ok(value.to_owned());
         }
+
         if self.skip("\"") {
             let mut value = String::new();
             let mut characters = self.rest.chars();
@@ -127,12 +134,16 @@ impl Parser<'_> {
                 }
             }
         }
+
         Err(self.syntax_error("a value in backticks"))
     }
 
     fn skip(&mut self, token: &str) -> bool {
         self.rest = self.rest.trim_start();
-        self.rest.strip_prefix(token).inspect(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.strip_prefix(token) else { return false };
+
+        self.rest = rest;
+        true
     }
 
     fn require(&mut self, token: &'static str) -> Result<(), InvalidRule> {
@@ -145,7 +156,10 @@ impl Parser<'_> {
 }
 
 fn combine(rules: Vec<Rule>, operator: fn(Vec<Rule>) -> Rule) -> Rule {
-    <[Rule; 1]>::try_from(rules).map_or_else(operator, |[rule]| rule)
+    match <[Rule; 1]>::try_from(rules) {
+        Ok([only]) => only,
+        Err(rules) => operator(rules),
+    }
 }
 
 fn build_matcher(name: &str, arguments: &[String]) -> Result<Rule, InvalidRule> {
@@ -158,6 +172,7 @@ fn build_matcher(name: &str, arguments: &[String]) -> Result<Rule, InvalidRule> 
             .map(|name| name.to_string())
             .map_err(|_| invalid(name, "a header name"))
     };
+
     match (name.to_ascii_lowercase().as_str(), arguments) {
         ("host" | "hostheader", _) => {
             any(|host| parse_host(host).map(Rule::Host).ok_or_else(|| invalid(host, "a host name")))
@@ -217,6 +232,7 @@ fn build_path(path: &str, anchor: &str, literal: fn(String) -> Rule) -> Result<R
     if !path.starts_with('/') {
         return Err(invalid(path, "a path that starts with /"));
     }
+
     Ok(match expand_template(path, "[^/]+") {
         Some(expanded) => Rule::Path(regexp(&format!("(?s)^{expanded}{anchor}"))?),
         None => literal(comparable_path(path).into_owned()),
@@ -240,23 +256,26 @@ fn build_query_pair(pair: &str) -> Result<Rule, InvalidRule> {
 fn expand_template(mut template: &str, default: &str) -> Option<String> {
     let mut expanded = String::new();
     while let Some((literal, rest)) = template.split_once('{') {
-        if literal.contains('\\')
-            || !rest.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
-        {
+        let is_variable =
+            rest.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');
+        if literal.contains('\\') || !is_variable {
             return None;
         }
+
+        // The expression of a variable may have braces of its own, as in `{id:[0-9]{4}}`.
         let mut depth = 1;
         let (variable, rest) = rest.split_once(|character| {
             depth += i32::from(character == '{') - i32::from(character == '}');
             depth == 0
         })?;
-        expanded.extend([
-            regex_lite::escape(literal).as_str(),
-            "(?:",
-            variable.split_once(':').map_or(default, |(_, source)| source),
-            ")",
-        ]);
+
+        let source = variable.split_once(':').map_or(default, |(_, source)| source);
+        expanded.extend([regex_lite::escape(literal).as_str(), "(?:", source, ")"]);
         template = rest;
     }
-    (!expanded.is_empty()).then(|| expanded + &regex_lite::escape(template))
+
+    if expanded.is_empty() {
+        return None;
+    }
+    Some(expanded + &regex_lite::escape(template))
 }

@@ -14,10 +14,14 @@ pub(crate) fn similar_word<'a>(
         let distance_max = if candidate.len() < LONG_WORD_BYTES { 1 } else { 2 };
         let is_comparable =
             word.len() <= WORD_BYTES_MAX && word.len().abs_diff(candidate.len()) <= distance_max;
-        let distance =
-            is_comparable.then(|| strsim::osa_distance(&word, &candidate.to_ascii_lowercase()))?;
+        if !is_comparable {
+            return None;
+        }
+
+        let distance = strsim::osa_distance(&word, &candidate.to_ascii_lowercase());
         (distance <= distance_max).then_some((distance, candidate))
     };
+
     candidates.into_iter().filter_map(with_distance).min().map(|(_, candidate)| candidate)
 }
 

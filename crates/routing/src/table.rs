@@ -34,21 +34,18 @@ impl<T> RouteTable<T> {
         entries.sort_by_cached_key(|(route, _)| {
             let is_exact = route.rule.requires_host()
                 && !route.rule.hosts().iter().any(|host| host.starts_with('*'));
-            (
-                Reverse((
-                    route.managers.is_some(),
-                    route.priority,
-                    route.is_restricted(),
-                    is_exact,
-                )),
-                route.name.clone(),
-            )
+            let is_web_ui = route.managers.is_some();
+            let rank = (is_web_ui, route.priority, route.is_restricted(), is_exact);
+            (Reverse(rank), route.name.clone())
         });
+
         let mut plain = HostIndex::default();
         let mut tls = HostIndex::default();
         for (position, (route, _)) in entries.iter().enumerate() {
-            if route.is_tls() { &mut tls } else { &mut plain }.insert(route, position);
+            let index = if route.is_tls() { &mut tls } else { &mut plain };
+            index.insert(route, position);
         }
+
         Self { entries, plain, tls }
     }
 
@@ -60,13 +57,15 @@ impl<T> RouteTable<T> {
     /// Neither has a request that exhausts its meter.
     #[must_use]
     pub fn find(&self, request: &RequestHead<'_>) -> Option<&T> {
-        self.compare_readings(request).filter(|_| !request.meter.is_exhausted())
+        let value = self.compare_readings(request);
+        if request.meter.is_exhausted() { None } else { value }
     }
 
     /// Returns the value of a route that names the host most exactly. It runs no rule.
     #[must_use]
     pub fn find_by_host(&self, is_tls: bool, host: &str) -> Option<&T> {
-        let candidates = if is_tls { &self.tls } else { &self.plain }.candidates(host);
+        let index = if is_tls { &self.tls } else { &self.plain };
+        let candidates = index.candidates(host);
         candidates.into_iter().flatten().next().map(|&position| &self.entries[position].1)
     }
 
@@ -76,27 +75,38 @@ impl<T> RouteTable<T> {
         let find_entry = |path: &str| {
             self.find_position(candidates, request, path).map(|position| &self.entries[position])
         };
+
         let mut chosen = find_entry(&comparable_path(path))?;
+        // The only route of the host takes every path, so all readings lead to it.
         if matches!(chosen.0.rule, Rule::Host(_))
             && candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1
         {
             return Some(&chosen.1);
         }
+
         for reading in alternative_paths(path, request.meter) {
             let Some(other) = find_entry(&reading) else { continue };
+
+            // `..` or `//` leads this reading out of all routes.
             let resolved = resolve_segments(&reading);
             if resolved != reading && find_entry(&resolved).is_none() {
                 return None;
             }
+
+            // This reading adds no restriction.
             if std::ptr::eq(other, chosen) || !other.0.is_restricted() {
                 continue;
             }
+
             if !chosen.0.is_restricted() || other.0.closed.is_some() {
+                // The stricter route takes the request.
                 chosen = other;
             } else if chosen.0.closed.is_none() && !chosen.0.guards().eq(other.0.guards()) {
+                // Either route would skip a guard of the other.
                 return None;
             }
         }
+
         Some(&chosen.1)
     }
 
@@ -112,13 +122,15 @@ impl<T> RouteTable<T> {
         let Some(chosen) = self.find_position(candidates, request, &comparable_path(path)) else {
             return false;
         };
-        if !candidates
+
+        let depends_on_path = candidates
             .into_iter()
             .flatten()
-            .any(|&position| position <= chosen && self.entries[position].0.rule.reads_path())
-        {
+            .any(|&position| position <= chosen && self.entries[position].0.rule.reads_path());
+        if !depends_on_path {
             return true;
         }
+
         let Some(readings) = list_raw_readings(raw_path, request.meter) else { return false };
         readings
             .iter()
@@ -132,7 +144,8 @@ impl<T> RouteTable<T> {
     }
 
     fn list_candidates(&self, request: &RequestHead<'_>) -> [&[usize]; 3] {
-        if request.is_tls { &self.tls } else { &self.plain }.candidates(request.host)
+        let index = if request.is_tls { &self.tls } else { &self.plain };
+        index.candidates(request.host)
     }
 
     fn find_position(
@@ -148,7 +161,8 @@ impl<T> RouteTable<T> {
             });
             best = preceding.find(|&at| self.entries[at].0.rule.matches(request, path)).or(best);
         }
-        best.filter(|_| !request.meter.is_exhausted())
+
+        if request.meter.is_exhausted() { None } else { best }
     }
 }
 
@@ -157,6 +171,7 @@ impl HostIndex {
         if !route.rule.requires_host() {
             return self.for_all_hosts.push(position);
         }
+
         for host in route.rule.hosts() {
             let entry = match host.strip_prefix("*.") {
                 Some(domain) => self.by_parent_domain.entry(domain.to_owned()),

@@ -42,14 +42,17 @@ impl Limit {
     fn describe(self, amount: usize, maximum: usize) -> String {
         let sizes =
             format!("{} KiB, and the limit is {} KiB", amount.div_ceil(1024), maximum / 1024);
+
         match self {
             Self::Bytes if maximum < STACK_BYTES_MAX => {
                 format!(
-                    "the routes of the stack expand to {sizes} while the proxy's table is this full; remove routes in any stack"
+                    "the routes of the stack expand to {sizes} while the proxy's table is this \
+                     full; remove routes in any stack"
                 )
             }
             Self::Bytes => format!(
-                "the routes of the stack expand to {sizes}; use fewer routes, or fewer and smaller middlewares"
+                "the routes of the stack expand to {sizes}; use fewer routes, or fewer and \
+                 smaller middlewares"
             ),
             Self::Expressions => {
                 format!("a route has {amount} regular expressions, and the limit is {maximum}")
@@ -60,7 +63,8 @@ impl Limit {
             ),
             Self::BcryptCost => {
                 format!(
-                    "a bcrypt hash has the cost {amount}, and the limit is {maximum}; create it with `htpasswd -nB -C {maximum} USER`"
+                    "a bcrypt hash has the cost {amount}, and the limit is {maximum}; create it \
+                     with `htpasswd -nB -C {maximum} USER`"
                 )
             }
             Self::Ports => format!(
@@ -113,13 +117,12 @@ impl StackUsage {
         self.largest.iter().filter_map(move |(&limit, &(_, service))| {
             let amount = self.amount(limit);
             let maximum = limit.maximum(table_bytes);
-            (amount > maximum).then(|| Excess {
-                service,
-                message: limit.describe(amount, maximum),
-                owner: owner.clone(),
-                limit,
-                amount,
-            })
+            if amount <= maximum {
+                return None;
+            }
+
+            let message = limit.describe(amount, maximum);
+            Some(Excess { service, message, owner: owner.clone(), limit, amount })
         })
     }
 }

@@ -39,6 +39,8 @@ pub fn find_fair_share<K: Ord>(
 ) -> usize {
     let mut sizes = Vec::from_iter(sum_by_owner(items).into_values());
     sizes.sort_unstable();
+
+    // An owner that needs less than an equal share leaves the rest to the larger ones.
     let mut remaining = total_max;
     for (position, size) in sizes.iter().enumerate() {
         let share = remaining / (sizes.len() - position);
@@ -47,6 +49,7 @@ pub fn find_fair_share<K: Ord>(
         }
         remaining -= size;
     }
+
     total_max
 }
 
@@ -58,6 +61,7 @@ pub fn select_fitting<K: Ord>(
 ) -> Vec<bool> {
     let mut positions = Vec::from_iter(0..items.len());
     positions.sort_by_key(|position| items[*position].1);
+
     let mut used = BTreeMap::<&K, usize>::new();
     let mut fits = vec![false; items.len()];
     for position in positions {
@@ -66,6 +70,7 @@ pub fn select_fitting<K: Ord>(
         *total += size;
         fits[position] = *total <= allowance_of(owner);
     }
+
     fits
 }
 

@@ -74,6 +74,7 @@ impl Footprint {
             TextMatcher::Exact(text) => Self::of_texts([text]),
             TextMatcher::Regexp(pattern) => Self::of_patterns([pattern]),
         };
+
         match rule {
             Rule::Host(text)
             | Rule::PathPrefix(text)
@@ -100,13 +101,13 @@ impl Footprint {
                     + auth.users.values().map(Self::of_hash).sum()
             }
             Middleware::ForwardAuth(auth) => {
+                let names = auth
+                    .request_headers
+                    .iter()
+                    .chain(&auth.response_headers)
+                    .chain(&auth.response_cookies);
                 Self::of_header_texts(auth.sign_in_url.iter().chain([&auth.address]))
-                    + Self::of_texts(
-                        auth.request_headers
-                            .iter()
-                            .chain(&auth.response_headers)
-                            .chain(&auth.response_cookies),
-                    )
+                    + Self::of_texts(names)
                     + Self::of_patterns(&auth.response_header_pattern)
             }
             Middleware::IpAllowList { ranges, .. } => Self::of_bytes(ranges.len() * ITEM_BYTES),
@@ -126,22 +127,17 @@ impl Footprint {
                     + Self::of_headers(&[&cors.preflight, &cors.response])
             }
             Middleware::ErrorPages(pages) => {
-                Self::of_bytes((pages.statuses.len() + pages.status_rewrites.len()) * ITEM_BYTES)
-                    + Self::of_texts(
-                        pages
-                            .request_headers
-                            .iter()
-                            .flatten()
-                            .chain([&pages.target, &pages.service]),
-                    )
+                let range_count = pages.statuses.len() + pages.status_rewrites.len();
+                let header_names = pages.request_headers.iter().flatten();
+                Self::of_bytes(range_count * ITEM_BYTES)
+                    + Self::of_texts(header_names.chain([&pages.target, &pages.service]))
             }
             Middleware::RedirectScheme(_) | Middleware::BodyLimit { .. } => Self::default(),
             Middleware::RedirectRegex { pattern, replacement, .. }
             | Middleware::RewritePath(PathRewrite::ReplaceRegex { pattern, replacement }) => {
-                Self {
-                    group_references: replacement.matches('$').count(),
-                    ..Self::of_texts([replacement])
-                } + Self::of_patterns([pattern])
+                let group_references = replacement.matches('$').count();
+                let of_replacement = Self { group_references, ..Self::of_texts([replacement]) };
+                of_replacement + Self::of_patterns([pattern])
             }
             Middleware::RewritePath(PathRewrite::AddPrefix(text) | PathRewrite::Replace(text)) => {
                 Self::of_texts([text])
@@ -154,6 +150,7 @@ impl Footprint {
                 Self::of_texts(compress.included_types.iter().chain(&compress.excluded_types))
             }
         };
+
         Self::of_bytes(MIDDLEWARE_BYTES) + settings
     }
 

@@ -56,15 +56,21 @@ pub(super) fn allocate_table<'a>(
     let sizes = Vec::from_iter(services.iter().map(|service| {
         measure_service(service, resolver, usage.entry(service.owner.clone()).or_default())
     }));
+
     let read = sizes.iter().filter(|size| size.service.is_read);
     let share = find_fair_share(
         read.map(|size| (&size.service.owner, size.total_bytes())),
         TABLE_BYTES_MAX,
     );
+
+    // The closed routes get their space first. A service whose labels are unread never fits.
     let closed = Vec::from_iter(sizes.iter().map(|size| {
-        (&size.service.owner, if size.service.is_read { size.closed_bytes } else { share + 1 })
+        let bytes = if size.service.is_read { size.closed_bytes } else { share + 1 };
+        (&size.service.owner, bytes)
     }));
     let has_routes = select_fitting(&closed, |_| share);
+
+    // The rest of each stack's share opens its routers.
     let routed =
         sizes.iter().zip(&has_routes).filter_map(|(size, has_routes)| has_routes.then_some(size));
     let used = sum_by_owner(routed.clone().map(|size| (&size.service.owner, size.closed_bytes)));
@@ -72,15 +78,18 @@ pub(super) fn allocate_table<'a>(
         routed.flat_map(|size| size.router_bytes.iter().map(|bytes| (&size.service.owner, *bytes))),
     );
     let mut is_open = select_fitting(&routers, |owner| share - used[owner]).into_iter();
+
     let mut allocation = Allocation { usage, open_routers: Vec::new(), unguarded: BTreeSet::new() };
     for (service, has_routes) in services.iter().zip(has_routes) {
-        allocation.open_routers.push(
-            has_routes.then(|| is_open.by_ref().take(service.definitions.routers.len()).collect()),
-        );
-        if !has_routes {
+        if has_routes {
+            let router_count = service.definitions.routers.len();
+            allocation.open_routers.push(Some(is_open.by_ref().take(router_count).collect()));
+        } else {
+            allocation.open_routers.push(None);
             allocation.unguarded.extend(resolver.pools.list_guarded_backends(service));
         }
     }
+
     allocation
 }
 
@@ -99,34 +108,26 @@ fn measure_service<'a>(
         );
         size.closed_bytes += router.kinds.len() * closed.bytes;
         size.router_bytes.push(references.iter().map(|footprint| footprint.bytes).sum());
+
         if router.kinds.contains(&RouteKind::Https) {
-            certificate_names.extend(
-                router
-                    .rule
-                    .hosts()
-                    .into_iter()
-                    .chain(router.tls_domains.iter().map(String::as_str)),
-            );
+            certificate_names.extend(router.rule.hosts());
+            certificate_names.extend(router.tls_domains.iter().map(String::as_str));
         }
+
         for references in references {
-            usage.record(
-                Limit::Expressions,
-                closed.expressions + references.expressions,
-                service.id,
-            );
+            let expressions = closed.expressions + references.expressions;
+            usage.record(Limit::Expressions, expressions, service.id);
             usage.record(Limit::HeaderBytes, references.header_bytes, service.id);
             usage.record(Limit::GroupReferences, references.group_references, service.id);
             usage.record(Limit::BcryptCost, references.bcrypt_cost, service.id);
         }
     }
     size.closed_bytes += certificate_names.len() * CERTIFICATE_BYTES;
+
     // Both sizes include the used expressions. The others take no space in the table, so they close
     // no stored route.
-    usage.record(
-        Limit::Bytes,
-        size.total_bytes().max(measure_expressions(&service.spec.labels)),
-        service.id,
-    );
+    let charged_bytes = size.total_bytes().max(measure_expressions(&service.spec.labels));
+    usage.record(Limit::Bytes, charged_bytes, service.id);
     usage.record(Limit::Ports, service.definitions.count_ports(), service.id);
     size
 }
@@ -134,9 +135,9 @@ fn measure_service<'a>(
 /// A conflict adds alternatives to the rule, or quotes its text.
 fn measure_closed_route(router: &Router<'_>, service: &LabeledService<'_>) -> Footprint {
     let names = NAME_COPIES * (service.spec.name.len() + router.name.len());
-    Footprint::of_bytes(
-        ROUTE_BYTES + names + 2 * router.rule_text.len() + measure_alternatives(&router.rule),
-    ) + Footprint::of_rule(&router.rule)
+    let conflict_bytes = 2 * router.rule_text.len() + measure_alternatives(&router.rule);
+    Footprint::of_bytes(ROUTE_BYTES + names + conflict_bytes)
+        + Footprint::of_rule(&router.rule)
         + Footprint::of_texts(router.tls_domains.iter().chain(stack_of(service.spec)))
 }
 
@@ -149,14 +150,12 @@ fn measure_references<'a>(
     // Building the route reports the problems.
     match resolver.resolve_references(router, kind, service, &mut Report::default()) {
         Ok((pool, middlewares)) => {
-            pool.footprint()
-                + Footprint::of_header_texts(
-                    pool.options
-                        .sticky_cookie
-                        .iter()
-                        .flat_map(|cookie| [&cookie.name, &cookie.attributes]),
-                )
-                + middlewares.footprint
+            let cookie_texts = pool
+                .options
+                .sticky_cookie
+                .iter()
+                .flat_map(|cookie| [&cookie.name, &cookie.attributes]);
+            pool.footprint() + Footprint::of_header_texts(cookie_texts) + middlewares.footprint
         }
         Err(reason) => Footprint::of_texts([&reason]),
     }

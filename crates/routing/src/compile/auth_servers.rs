@@ -42,6 +42,7 @@ impl<'a> AuthServers<'a> {
         let host = uri.host().unwrap_or_default().to_ascii_lowercase();
         let name = host.strip_prefix("tasks.").filter(|name| !name.contains('.')).unwrap_or(&host);
         let may_be_external = name.contains(['.', ':']);
+
         if uri.scheme_str() == Some("https") {
             return if may_be_external {
                 Ok(None)
@@ -49,6 +50,9 @@ impl<'a> AuthServers<'a> {
                 Err(format!("forwardauth to the service {name} supports only http"))
             };
         }
+
+        // Arrays compare in order: the owner's stack precedes the name of a service, which precedes
+        // an alias on a shared network.
         let closeness = |spec: &ServiceSpec| {
             let shares_stack = stack_of(owner).is_some() && stack_of(owner) == stack_of(spec);
             let mut aliased = spec.task_template.networks.iter().filter(|network| {
@@ -63,23 +67,23 @@ impl<'a> AuthServers<'a> {
                 shares_network && (self.boundaries.restriction)(&spec.labels).is_none(),
             ]
         };
-        let named = self
-            .by_name
-            .get_or_init(|| self.index_names())
-            .get(name)
-            .into_iter()
-            .flatten()
-            .map(|&position| self.services[position]);
+
+        let by_name = self.by_name.get_or_init(|| self.index_names());
+        let named =
+            by_name.get(name).into_iter().flatten().map(|&position| self.services[position]);
         let best = named
             .clone()
             .map(|(_, spec)| closeness(spec))
             .max()
             .filter(|best| best.contains(&true));
-        match named.filter(|(_, spec)| Some(closeness(spec)) == best).collect::<Vec<_>>()[..] {
+
+        let closest: Vec<_> = named.filter(|(_, spec)| Some(closeness(spec)) == best).collect();
+        match closest[..] {
             [] if may_be_external => Ok(None),
             [] => Err(format!(
                 "the forwardauth address names the service {name}, which does not exist yet"
             )),
+            // The usual message would name a service that the reader must not see.
             [(_, spec)]
                 if !(self.boundaries.shows)(&spec.labels) && check_reachable(spec).is_err() =>
             {
@@ -88,9 +92,11 @@ impl<'a> AuthServers<'a> {
             [(service, spec)] => check_reachable(spec)
                 .map(|()| Some(Backend { service, port: uri.port_u16().unwrap_or(80) })),
             [(_, first), (_, second), ..] => {
-                let [first, second] = [first, second].map(|spec| self.boundaries.shown_name(spec));
+                let first = self.boundaries.shown_name(first);
+                let second = self.boundaries.shown_name(second);
                 Err(format!(
-                    "the forwardauth address {name} names both {first} and {second}; use one of these names"
+                    "the forwardauth address {name} names both {first} and {second}; use one of \
+                     these names"
                 ))
             }
         }
@@ -99,16 +105,12 @@ impl<'a> AuthServers<'a> {
     fn index_names(&self) -> BTreeMap<String, BTreeSet<usize>> {
         let mut by_name = BTreeMap::<_, BTreeSet<_>>::new();
         for (position, (_, spec)) in self.services.iter().enumerate() {
-            for name in spec
-                .task_template
-                .networks
-                .iter()
-                .flat_map(|network| &network.aliases)
-                .chain([&spec.name])
-            {
+            let aliases = spec.task_template.networks.iter().flat_map(|network| &network.aliases);
+            for name in aliases.chain([&spec.name]) {
                 by_name.entry(name.to_ascii_lowercase()).or_default().insert(position);
             }
         }
+
         by_name
     }
 }

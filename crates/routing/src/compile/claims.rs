@@ -50,6 +50,7 @@ impl Claims {
                 .into_iter()
                 .flatten()
                 .map(|&position| &self.claimants[position]);
+
             if index == 0
                 && holders
                     .clone()
@@ -57,6 +58,7 @@ impl Claims {
             {
                 return;
             }
+
             let describe = |old: &Claimant| {
                 let requests = key.1.host_and_path().unwrap_or_else(|| new.route.summary());
                 format!("the service {} already has the route {requests}", old.shown_name)
@@ -68,7 +70,9 @@ impl Claims {
                 lost.push(Rule::All(conditions.into_iter().cloned().collect()));
                 continue;
             }
-            if let Some(old) = holders.clone().next().filter(|_| overlaps < DESCRIBED_OVERLAPS_MAX)
+
+            if let Some(old) = holders.clone().next()
+                && overlaps < DESCRIBED_OVERLAPS_MAX
             {
                 overlaps += 1;
                 report.warn(format!(
@@ -78,20 +82,26 @@ impl Claims {
             }
             held.push(key);
         }
+
         if held.is_empty() && new.is_implied {
+            // No label asks for this route, and it would get no request.
             return;
         } else if held.is_empty() {
+            // Older routes have all its requests.
             new.route.closed = conflict;
             new.route.priority = i64::MIN;
             new.route.backends.clear();
             new.route.middlewares.clear();
         } else if !lost.is_empty() {
+            // Older routes have some of its requests.
             new.route.rule = Rule::All(vec![new.route.rule, Rule::Not(Box::new(Rule::Any(lost)))]);
         }
+
+        let position = self.claimants.len();
         for key in held {
             let holders = self.holders.entry(key).or_default();
-            if holders.len() < HOLDERS_MAX && holders.last() != Some(&self.claimants.len()) {
-                holders.push(self.claimants.len());
+            if holders.len() < HOLDERS_MAX && holders.last() != Some(&position) {
+                holders.push(position);
             }
         }
         self.claimants.push(new);
@@ -104,8 +114,12 @@ impl Claims {
 
 impl Claimant {
     fn excludes(&self, new: &Self) -> bool {
-        (new.is_implied && !self.is_implied)
-            || (!self.shares_target(new) && !self.is_ranked_against(new))
+        // A route that only the settings ask for yields to one that labels ask for.
+        if new.is_implied && !self.is_implied {
+            return true;
+        }
+
+        !self.shares_target(new) && !self.is_ranked_against(new)
     }
 
     fn shares_target(&self, other: &Self) -> bool {
@@ -154,6 +168,7 @@ fn count_alternatives(rule: &Rule) -> (usize, usize) {
         ),
         _ => None,
     };
+
     expanded.unwrap_or_else(|| (1, Footprint::of_rule(rule).bytes))
 }
 
@@ -167,6 +182,7 @@ fn list_alternatives(rule: &Rule) -> Vec<Vec<&Rule>> {
                 if product.len() * factor.len() > ALTERNATIVES_MAX {
                     return vec![vec![rule]];
                 }
+
                 if let [only] = factor.as_slice() {
                     product.iter_mut().for_each(|conditions| conditions.extend_from_slice(only));
                     continue;
@@ -191,6 +207,7 @@ fn canonical_rule(conditions: &[&Rule]) -> Rule {
         Rule::PathSegments(path) => Some(Rule::PathPrefix(path.clone())),
         other => Some((*other).clone()),
     };
+
     let mut conditions: Vec<_> = conditions.iter().filter_map(canonical).collect();
     conditions.sort_by_key(|condition| match condition {
         Rule::Host(_) | Rule::HostRegexp(_) => 0,

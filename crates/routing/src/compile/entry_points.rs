@@ -31,8 +31,11 @@ pub(super) fn find_redirect(
     } else {
         proxy.entry_points().redirect
     };
-    (kind != RouteKind::Https && redirect != HttpsRedirect::Off)
-        .then(|| redirect_to_https(proxy, redirect == HttpsRedirect::Permanent))
+
+    if kind == RouteKind::Https || redirect == HttpsRedirect::Off {
+        return None;
+    }
+    Some(redirect_to_https(proxy, redirect == HttpsRedirect::Permanent))
 }
 
 /// A router that sends its clients to HTTPS relies on the guards of the routers there. Its own copy
@@ -46,12 +49,14 @@ pub(super) fn rank_implied_route(mut route: Route, own_steps: &[&Middleware]) ->
         Middleware::RedirectRegex { pattern, .. } => pattern.as_str().contains("http:"),
         _ => false,
     });
+
     if route.is_tls() && leaves_http && !own_steps.iter().any(|step| step.is_guard()) {
         if route.backends.is_empty() {
             return None;
         }
         route.priority = route.priority.saturating_add(i64::MIN / 2);
     }
+
     Some(route)
 }
 
@@ -62,15 +67,18 @@ pub(super) fn check_default_entry_points(
     report: &mut Report,
 ) {
     let routers = &service.definitions.routers;
-    if settings.default.is_none()
-        && !routers.iter().any(|router| router.kinds.contains(&RouteKind::Https))
-        && let Some(router) = routers.iter().find(|router| {
-            !router.names_entry_point
-                && !matches!(router.target, Target::LoadBalancer(Some(NO_TARGET)))
-        })
-    {
+    let serves_https = routers.iter().any(|router| router.kinds.contains(&RouteKind::Https));
+    if settings.default.is_some() || serves_https {
+        return;
+    }
+
+    let without_entry_point = routers.iter().find(|router| {
+        !router.names_entry_point && !matches!(router.target, Target::LoadBalancer(Some(NO_TARGET)))
+    });
+    if let Some(router) = without_entry_point {
         report.warn(format!(
-            "the router {} names no entry point, so HTTPS answers 404; `swarm update --proxy-default-entrypoint both` serves it there too",
+            "the router {} names no entry point, so HTTPS answers 404; `swarm update \
+             --proxy-default-entrypoint both` serves it there too",
             router.name
         ));
     }

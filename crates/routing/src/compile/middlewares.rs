@@ -68,14 +68,15 @@ impl ResolvedMiddlewares<'_> {
                 Some(name) => find(&name, owner),
                 None => Err(format!("its service {reference} is not supported")),
             };
-            let pool = pool
-                .map_err(|reason| {
-                    report.warn(format!(
-                        "an errors middleware has no effect: {}",
-                        owner.disclose(reason)
-                    ))
-                })
-                .ok();
+            let pool = match pool {
+                Ok(pool) => Some(pool),
+                Err(reason) => {
+                    let reason = owner.disclose(reason);
+                    report.warn(format!("an errors middleware has no effect: {reason}"));
+                    None
+                }
+            };
+
             self.footprint = self.footprint + pool.iter().map(Pool::footprint).sum();
             self.page_pools.push(pool);
         }
@@ -128,20 +129,22 @@ impl<'a> MiddlewareIndex<'a> {
     fn measure(&mut self, service: &LabeledService<'_>) {
         for (name, definition) in &service.definitions.middlewares {
             if let MiddlewareDefinition::Steps(steps) = definition {
-                self.footprints.insert(
-                    (service.id, name.clone()),
-                    steps.iter().map(Footprint::of_middleware).sum(),
-                );
+                let footprint: Footprint = steps.iter().map(Footprint::of_middleware).sum();
+                self.footprints.insert((service.id, name.clone()), footprint);
             }
         }
     }
 
     pub(super) fn insert(&mut self, service: &'a LabeledService<'a>, report: &mut Report) {
         self.measure(service);
+
         for (name, definition) in &service.definitions.middlewares {
-            if let (MiddlewareDefinition::Unusable(reason), None) = (definition, &service.error) {
+            if let MiddlewareDefinition::Unusable(reason) = definition
+                && service.error.is_none()
+            {
                 report.warn(format!("the middleware {name} closes its routes: {reason}"));
             }
+
             let shared = self.by_name.entry(service.qualify(name)).or_insert(SharedMiddleware {
                 owner: service,
                 definition,
@@ -174,6 +177,7 @@ impl<'a> MiddlewareIndex<'a> {
         references: &[&'a str],
         service: &'a LabeledService<'a>,
     ) -> Result<ResolvedMiddlewares<'a>, String> {
+        // The last reference of `pending` is resolved first.
         let mut pending: Vec<_> = references
             .iter()
             .take(REFERENCES_MAX + 1)
@@ -181,17 +185,20 @@ impl<'a> MiddlewareIndex<'a> {
             .map(|reference| (*reference, service))
             .collect();
         pending.extend(defaults.iter().rev().map(|reference| (*reference, self.settings)));
+
         let mut resolved = ResolvedMiddlewares::default();
         for _ in 0..=REFERENCES_MAX {
             let Some((reference, referrer)) = pending.pop() else { return Ok(resolved) };
             let (owner, name) =
                 self.find(reference, referrer).map_err(|reason| referrer.disclose(reason))?;
+
             match &owner.definitions.middlewares[&name] {
                 MiddlewareDefinition::Steps(steps) => {
                     resolved.steps.extend(steps);
                     if let [Middleware::ErrorPages(pages)] = steps.as_slice() {
                         resolved.page_references.push((&pages.service, owner));
                     }
+
                     // Resolving a reference takes time for each router, even if it adds no step.
                     resolved.footprint = resolved.footprint
                         + Footprint::of_texts([&name])
@@ -205,6 +212,7 @@ impl<'a> MiddlewareIndex<'a> {
                 }
             }
         }
+
         Err(format!(
             "it has more than {REFERENCES_MAX} middlewares, or a chain that contains itself"
         ))
@@ -221,46 +229,75 @@ impl<'a> MiddlewareIndex<'a> {
                 "the provider of the middleware {reference} is not supported; use @swarm or @file"
             )
         })?;
+
         let is_of_file = defined_name(reference).is_none();
         let is_configured = |name: &str| self.settings.definitions.middlewares.contains_key(name);
-        let configured = match is_settings(referrer.spec) {
-            true => find_proxy_middleware(reference, is_configured),
-            false => Some(qualify_middleware(reference)).filter(|name| is_configured(name)),
+        let configured = if is_settings(referrer.spec) {
+            find_proxy_middleware(reference, is_configured)
+        } else {
+            let qualified = qualify_middleware(reference);
+            is_configured(&qualified).then_some(qualified)
         };
+
+        // Labels stand in for `NAME@file` only for a service, and only if the settings lack it.
         let accepts_labels = !is_of_file || (configured.is_none() && !is_settings(referrer.spec));
         let own = &referrer.definitions.middlewares;
         let find_shared = |key: &str| {
-            let shared = self.by_name.get(key).filter(|_| accepts_labels)?;
-            Some(shared.conflict.clone().map_or_else(|| Ok((shared.owner, name.clone())), Err))
+            if !accepts_labels {
+                return None;
+            }
+
+            let shared = self.by_name.get(key)?;
+            Some(match &shared.conflict {
+                Some(conflict) => Err(conflict.clone()),
+                None => Ok((shared.owner, name.clone())),
+            })
         };
+
         if accepts_labels && own.contains_key(&name) {
             return Ok((referrer, name.clone()));
         }
+
+        // A restricted stack uses its own definitions, and needs a grant for any other.
         if let Some(policy) = referrer.policy {
             if let Some(inside) = find_shared(&referrer.qualify(&name)) {
                 return inside;
             }
+
             let granted = if is_of_file { format!("{name}@file") } else { name.clone() };
             if !policy.grants.has(GrantKind::Middleware, &granted) {
                 let advice = advise_grant(policy, Grant::new(GrantKind::Middleware, granted));
                 return Err(format!(
-                    "the stack does not define the middleware {reference} yet; if it is outside, {advice}"
+                    "the stack does not define the middleware {reference} yet; if it is outside, \
+                     {advice}"
                 ));
             }
         }
-        configured.map(|name| Ok((self.settings, name))).or_else(|| find_shared(&name)).unwrap_or_else(|| {
-            Err(if is_of_file {
-                let labels = if accepts_labels {
-                    format!(", or add the labels traefik.http.middlewares.{name}.* to a service")
-                } else {
-                    String::new()
-                };
-                format!("the middleware {reference} is not defined yet; run `swarm route import` with Traefik's file{labels}")
+
+        if let Some(configured) = configured {
+            return Ok((self.settings, configured));
+        }
+        if let Some(shared) = find_shared(&name) {
+            return shared;
+        }
+
+        if is_of_file {
+            let labels = if accepts_labels {
+                format!(", or add the labels traefik.http.middlewares.{name}.* to a service")
             } else {
-                let own_names = own.keys().map(String::as_str).take(REFERENCES_MAX);
-                format!("no service defines the middleware {reference} yet{}", suggestion(&name, own_names))
-            })
-        })
+                String::new()
+            };
+            Err(format!(
+                "the middleware {reference} is not defined yet; run `swarm route import` with \
+                 Traefik's file{labels}"
+            ))
+        } else {
+            let own_names = own.keys().map(String::as_str).take(REFERENCES_MAX);
+            Err(format!(
+                "no service defines the middleware {reference} yet{}",
+                suggestion(&name, own_names)
+            ))
+        }
     }
 }
 

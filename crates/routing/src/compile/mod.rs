@@ -53,6 +53,7 @@ impl RouteSet {
         let mut excesses = Vec::from_iter(
             self.usage.iter().flat_map(|(owner, usage)| usage.list_excesses(owner, table_bytes)),
         );
+
         if !excesses.is_empty() {
             let former = compile_former().usage;
             excesses.retain(|excess| {
@@ -61,6 +62,7 @@ impl RouteSet {
                     .is_none_or(|usage| usage.amount(excess.limit) < excess.amount)
             });
         }
+
         excesses
     }
 }
@@ -80,12 +82,14 @@ pub fn compile_within<'a>(
     boundaries: StackBoundaries<'a>,
 ) -> RouteSet {
     let (mut labeled, mut reports) = LabeledService::read_all(services, proxy, boundaries);
+
     let auth_servers = AuthServers::new(services, boundaries);
     let mut settings = LabeledService::of_settings(proxy);
     resolve_auth_servers(&mut settings, &auth_servers);
     for service in &mut labeled {
         resolve_auth_servers(service, &auth_servers);
     }
+
     let mut resolver = Resolver {
         proxy,
         middlewares: MiddlewareIndex::new(&settings),
@@ -96,11 +100,10 @@ pub fn compile_within<'a>(
         resolver.middlewares.insert(service, report);
         resolver.pools.insert(service, report);
     }
+
     let Allocation { usage, open_routers, unguarded } = allocate_table(&labeled, &resolver);
     resolver.unguarded = unguarded;
-    let mut claims = Claims::default();
-    let mut implied = Vec::new();
-    let mut unclaimed = Vec::new();
+
     // A full table is no fault of a stored stack, so only the fixed limits cause a warning.
     let excesses = usage.iter().flat_map(|(owner, usage)| usage.list_excesses(owner, 0));
     let mut problems = Vec::from_iter(excesses.map(|Excess { service, message, .. }| Problem {
@@ -109,12 +112,17 @@ pub fn compile_within<'a>(
         message,
         routers: BTreeSet::new(),
     }));
+
+    let mut claims = Claims::default();
+    let mut implied = Vec::new();
+    let mut unclaimed = Vec::new();
     for ((service, mut report), open_routers) in labeled.iter().zip(reports).zip(open_routers) {
         if open_routers.is_none() {
             report.error(format!("the service has no routes, because {TABLE_FULL}"));
         } else if service.definitions.routers.is_empty() && service.error.is_none() {
             resolver.pools.check_unrouted(service, &mut report);
         }
+
         for (router, fits) in
             service.definitions.routers.iter().zip(open_routers.unwrap_or_default())
         {
@@ -131,9 +139,11 @@ pub fn compile_within<'a>(
                         is_implied: router.implied_kind == Some(kind),
                         pool: pool_name(router, service).map(|name| service.qualify(&name)),
                     };
+
                     if !router.claims_requests {
                         unclaimed.push(claimant.route);
                     } else if claimant.is_implied {
+                        // It claims its requests after all routes that labels ask for.
                         implied.push(claimant);
                     } else {
                         claims.insert(claimant, report);
@@ -141,11 +151,16 @@ pub fn compile_within<'a>(
                 }
             });
         }
+
         check_default_entry_points(service, proxy.entry_points(), &mut report);
         problems.extend(report.into_problems(service.id));
     }
+
     // The first route of each router has reported its conflicts.
-    implied.into_iter().for_each(|claimant| claims.insert(claimant, &mut Report::default()));
+    for claimant in implied {
+        claims.insert(claimant, &mut Report::default());
+    }
+
     RouteSet { routes: claims.into_routes().chain(unclaimed).collect(), problems, usage }
 }
 
@@ -172,22 +187,27 @@ impl<'a> Resolver<'a> {
             Err(TABLE_FULL.to_owned())
         };
         let closed = resolved.as_ref().err().cloned();
-        if let Some(reason) = closed.as_ref().filter(|_| closed != report.first_error()) {
+        if let Some(reason) = &closed
+            && closed != report.first_error()
+        {
             report.warn(format!(
                 "the route {} is closed and answers 503: {reason}",
                 router.rule_text
             ));
         }
+
         let (pool, middlewares) = resolved.unwrap_or_default();
         // The routes cannot tell how an auth server or a pattern treats another spelling of a path.
         let keeps_path =
             service.keeps_path && !middlewares.steps.iter().any(|step| step.reads_path());
         if service.keeps_path && !keeps_path {
             report.warn(format!(
-                "swarm.route.keep-path has no effect on the route {}, because a middleware reads its path",
+                "swarm.route.keep-path has no effect on the route {}, because a middleware reads \
+                 its path",
                 router.rule_text
             ));
         }
+
         // The name of a service has no `:`, `@` or `/`, so the forms of names never collide.
         let name = if matches!(router.target, Target::Port(..)) {
             format!("{}:{}", service.spec.name, router.name)
@@ -217,17 +237,16 @@ impl<'a> Resolver<'a> {
             managers: None,
             extension: None,
         };
+
         if router.implied_kind != Some(kind) || route.closed.is_some() {
             return Some(route);
         }
-        rank_implied_route(
-            route,
-            &self
-                .middlewares
-                .resolve(&[], &router.middlewares, service)
-                .expect("an open route has its middlewares")
-                .steps,
-        )
+
+        let own = self
+            .middlewares
+            .resolve(&[], &router.middlewares, service)
+            .expect("an open route has its middlewares");
+        rank_implied_route(route, &own.steps)
     }
 
     /// The error is the reason why the router's routes are closed.
@@ -241,6 +260,7 @@ impl<'a> Resolver<'a> {
         if let Some(reason) = service.error.as_ref().or(router.defect.as_ref()) {
             return Err(reason.clone());
         }
+
         let pool = self.check_guarded(self.pools.resolve(router, service, report)?)?;
         let defaults = list_default_middlewares(self.proxy.entry_points(), kind);
         let mut middlewares = self.middlewares.resolve(&defaults, &router.middlewares, service)?;

@@ -46,27 +46,19 @@ pub(super) fn pool_name(router: &Router<'_>, service: &LabeledService<'_>) -> Op
     match router.target {
         Target::Port(..) => None,
         Target::LoadBalancer(Some(reference)) => defined_name(reference),
-        Target::LoadBalancer(None) => own.keys().next().filter(|_| own.len() == 1).cloned(),
+        Target::LoadBalancer(None) if own.len() == 1 => own.keys().next().cloned(),
+        Target::LoadBalancer(None) => None,
     }
 }
 
 impl<'a> PoolIndex<'a> {
     pub(super) fn insert(&mut self, service: &'a LabeledService<'a>, report: &mut Report) {
-        self.targeted.extend(
-            service
-                .definitions
-                .routers
-                .iter()
-                .filter_map(|router| Some(service.qualify(&pool_name(router, service)?))),
-        );
-        self.targeted.extend(
-            service
-                .definitions
-                .error_page_services()
-                .filter_map(defined_name)
-                .map(|name| service.qualify(&name)),
-        );
-        for (name, definition) in &service.definitions.load_balancers {
+        let definitions = &service.definitions;
+        let of_routers = definitions.routers.iter().filter_map(|router| pool_name(router, service));
+        let of_error_pages = definitions.error_page_services().filter_map(defined_name);
+        self.targeted.extend(of_routers.chain(of_error_pages).map(|name| service.qualify(&name)));
+
+        for (name, definition) in &definitions.load_balancers {
             let load_balancer =
                 check_usable(service).and_then(|()| definition.as_ref().map_err(String::clone));
             let members = self.members.entry(service.qualify(name)).or_default();
@@ -83,6 +75,7 @@ impl<'a> PoolIndex<'a> {
                     report.warn(format!("{both} in different stacks, and share its requests"));
                 }
             }
+
             members.push(PoolMember { service, load_balancer });
         }
     }
@@ -92,6 +85,7 @@ impl<'a> PoolIndex<'a> {
         let own = &service.definitions.load_balancers;
         let is_enabled = !own.is_empty()
             || service.spec.labels.get("traefik.enable").is_some_and(|value| value == "true");
+
         match own.iter().find(|(name, _)| self.targeted.contains(&service.qualify(name))) {
             Some((name, definition)) => {
                 if let Some(reason) =
@@ -103,7 +97,11 @@ impl<'a> PoolIndex<'a> {
                 }
             }
             None if is_enabled && service.definitions.middlewares.is_empty() => {
-                report.warn("no route leads to the service yet; add the label traefik.http.routers.NAME.rule".to_owned());
+                report.warn(
+                    "no route leads to the service yet; add the label \
+                     traefik.http.routers.NAME.rule"
+                        .to_owned(),
+                );
             }
             None => {}
         }
@@ -123,6 +121,8 @@ impl<'a> PoolIndex<'a> {
                 backends: vec![Backend { service: service.id, port: *port }],
                 options: options.clone(),
             }),
+            // The service's own load balancer is on the network `host` or `none`, which no other
+            // service can cure.
             (_, Some(name))
                 if own.contains_key(&name) && exclusive_network(service.spec).is_some() =>
             {
@@ -134,14 +134,17 @@ impl<'a> PoolIndex<'a> {
                 return Err(format!("its target {reference} is not supported"));
             }
             (Target::LoadBalancer(None), None) if own.is_empty() => Err(format!(
-                "the router {0} has no port; add the label traefik.http.services.{0}.loadbalancer.server.port",
+                "the router {0} has no port; add the label \
+                 traefik.http.services.{0}.loadbalancer.server.port",
                 router.name
             )),
             (Target::LoadBalancer(None), None) => Err(format!(
-                "the router {0} has several possible targets; add the label traefik.http.routers.{0}.service",
+                "the router {0} has several possible targets; add the label \
+                 traefik.http.routers.{0}.service",
                 router.name
             )),
         };
+
         result.inspect_err(|reason| report.error(reason.clone()))
     }
 
@@ -158,11 +161,13 @@ impl<'a> PoolIndex<'a> {
         if with_suffix(".middlewares").next().is_none() {
             return BTreeSet::new();
         }
+
         let own = defined_objects(labels)
             .filter_map(|object| object.strip_prefix("traefik.http.services.").map(str::to_owned));
-        let names = BTreeSet::from_iter(own.chain(
-            with_suffix(".service").filter_map(|(_, reference)| defined_name(reference.trim())),
-        ));
+        let referenced =
+            with_suffix(".service").filter_map(|(_, reference)| defined_name(reference.trim()));
+        let names = BTreeSet::from_iter(own.chain(referenced));
+
         // A name that does not resolve has no backend.
         let pools = names.iter().filter_map(|name| self.collect_pool(name, service).ok());
         pools
@@ -179,15 +184,19 @@ impl<'a> PoolIndex<'a> {
         name: &str,
         referrer: &LabeledService<'_>,
     ) -> Result<Pool, String> {
+        // A restricted stack needs a grant for a load balancer that it does not define.
         let inside = self.members.get(&referrer.qualify(name));
-        if let Some(policy) = referrer.policy.filter(|policy| {
-            inside.is_none() && !is_label_granted(&policy.grants, &pool_grant(name).value)
-        }) {
+        if let Some(policy) = referrer.policy
+            && inside.is_none()
+            && !is_label_granted(&policy.grants, &pool_grant(name).value)
+        {
             let advice = advise_grant(policy, pool_grant(name));
             return Err(format!(
-                "the stack does not define traefik.http.services.{name} yet; if it is outside, {advice}"
+                "the stack does not define traefik.http.services.{name} yet; if it is outside, \
+                 {advice}"
             ));
         }
+
         let members =
             inside.or_else(|| self.members.get(name)).map(Vec::as_slice).unwrap_or_default();
         let Some(leading) = members
@@ -205,24 +214,25 @@ impl<'a> PoolIndex<'a> {
                 suggestion(name, own_names)
             ));
         };
-        let options = leading
-            .load_balancer
-            .clone()
-            .map_err(|reason| leading.service.disclose(reason))?
-            .options
-            .clone();
-        let backend_of = |member: &PoolMember<'_>| {
-            let load_balancer = member
-                .load_balancer
-                .as_ref()
-                .ok()
-                .filter(|load_balancer| load_balancer.options == options)?;
-            Some(Backend { service: member.service.id, port: load_balancer.port })
+
+        let options = match &leading.load_balancer {
+            Ok(load_balancer) => load_balancer.options.clone(),
+            Err(reason) => return Err(leading.service.disclose(reason.clone())),
         };
+        let backend_of = |member: &PoolMember<'_>| match &member.load_balancer {
+            Ok(load_balancer) if load_balancer.options == options => {
+                Some(Backend { service: member.service.id, port: load_balancer.port })
+            }
+            _ => None,
+        };
+
         Ok(Pool { backends: members.iter().filter_map(backend_of).collect(), options })
     }
 }
 
 fn check_usable(service: &LabeledService<'_>) -> Result<(), String> {
-    service.error.clone().map_or_else(|| check_reachable(service.spec), Err)
+    match &service.error {
+        Some(error) => Err(error.clone()),
+        None => check_reachable(service.spec),
+    }
 }

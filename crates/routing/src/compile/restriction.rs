@@ -41,6 +41,7 @@ pub(super) fn confine(
             confine_router(router, policy, report)
         })
     });
+
     for definition in definitions.middlewares.values_mut() {
         if let MiddlewareDefinition::Steps(steps) = definition
             && let [Middleware::ForwardAuth(auth)] = steps.as_slice()
@@ -60,6 +61,7 @@ pub(super) fn confine(
 /// Returns whether a host remains.
 fn confine_router(router: &mut Router<'_>, policy: &StackPolicy, report: &mut Report) -> bool {
     let grants = &policy.grants;
+    // A rule with only a path, for example, would also match the hosts of other stacks.
     if !router.rule.requires_host() {
         report.error(format!(
             "the rule of the router {} must require a host that is granted to the stack",
@@ -68,6 +70,7 @@ fn confine_router(router: &mut Router<'_>, policy: &StackPolicy, report: &mut Re
         let granted = grants.values(GrantKind::Host).map(|host| Rule::Host(host.to_owned()));
         router.rule = Rule::All(vec![Rule::Any(granted.collect()), router.rule.clone()]);
     }
+
     let mut check_host = |host: &str| {
         let is_granted = is_host_granted(grants, host);
         if !is_granted {
@@ -80,6 +83,7 @@ fn confine_router(router: &mut Router<'_>, policy: &StackPolicy, report: &mut Re
     };
     router.tls_domains.retain(|domain| check_host(domain));
     retain_hosts(&mut router.rule, &mut check_host);
+
     !router.rule.hosts().is_empty()
 }
 

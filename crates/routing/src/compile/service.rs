@@ -49,15 +49,17 @@ impl<'a> LabeledService<'a> {
     ) -> (Vec<Self>, Vec<Report>) {
         let (mut services, mut reports): (Vec<_>, Vec<_>) =
             specs.iter().filter_map(|&(id, spec)| Self::new(id, spec, boundaries)).unzip();
+
         let fits = select_fitting(
             &Vec::from_iter(services.iter().map(|service| (&service.owner, service.label_bytes))),
             |_| READ_BYTES_MAX,
         );
-        for ((service, report), _) in
-            services.iter_mut().zip(&mut reports).zip(fits).filter(|(_, fits)| *fits)
-        {
-            service.read_labels(proxy, report);
+        for ((service, report), fits) in services.iter_mut().zip(&mut reports).zip(fits) {
+            if fits {
+                service.read_labels(proxy, report);
+            }
         }
+
         (services, reports)
     }
 
@@ -92,12 +94,14 @@ impl<'a> LabeledService<'a> {
             spec.task_template.container_spec.iter().flat_map(|container| container.labels.keys());
         if container_labels.any(|name| is_traefik_label(name) && !spec.labels.contains_key(name)) {
             report.warn(
-                "the traefik.* labels of the container have no effect; set them on the service, in a stack file under deploy.labels"
+                "the traefik.* labels of the container have no effect; set them on the service, \
+                 in a stack file under deploy.labels"
                     .to_owned(),
             );
         } else if !has_routing_labels(&spec.labels) {
             return None;
         }
+
         let service = Self {
             id,
             spec,
@@ -119,12 +123,15 @@ impl<'a> LabeledService<'a> {
         let RouteLabels { routers, keeps_path } = read_route_labels(self.spec, report);
         self.definitions.routers.extend(routers);
         self.keeps_path = keeps_path;
+
         if self.definitions.count_ports() > STORED_PORTS_MAX {
             report.error(format!(
                 "the routes lead to more than {STORED_PORTS_MAX} ports of the service"
             ));
         }
         self.error = report.first_error();
+
+        // This follows `self.error`, so a host without a grant does not close the granted routes.
         if let Some(policy) = self.policy {
             confine(&mut self.definitions, policy, report);
         }
@@ -133,7 +140,10 @@ impl<'a> LabeledService<'a> {
     /// Returns the key of a middleware or a load balancer in the whole cluster. A name in a label
     /// has no `@`.
     pub(super) fn qualify(&self, name: &str) -> String {
-        self.policy.map_or_else(|| name.to_owned(), |policy| format!("{name}@{}", policy.name))
+        match self.policy {
+            Some(policy) => format!("{name}@{}", policy.name),
+            None => name.to_owned(),
+        }
     }
 
     /// Returns the reason why a definition of this service is unusable, unless the reader must not
@@ -177,7 +187,8 @@ pub(super) fn exclusive_network(spec: &ServiceSpec) -> Option<&str> {
 pub(super) fn check_reachable(spec: &ServiceSpec) -> Result<(), String> {
     match exclusive_network(spec) {
         Some(network) => Err(format!(
-            "the proxy cannot reach the service {} on the network {network}; use an overlay network",
+            "the proxy cannot reach the service {} on the network {network}; use an overlay \
+             network",
             spec.name
         )),
         None if cluster_networks(spec).next().is_some()

@@ -28,6 +28,7 @@ impl RouteSet {
                 message: format!("the web UI already has the host {host}"),
             });
         }
+
         let route = Route {
             name: NAME.to_owned(),
             service: ServiceId::from_random(*b"the web UI route"),
@@ -49,6 +50,7 @@ impl RouteSet {
             managers: Some(managers.clone()),
             extension: None,
         };
+
         let middlewares = vec![redirect_to_https(proxy, true)];
         let twin = Route {
             name: format!("http/{NAME}"),

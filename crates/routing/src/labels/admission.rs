@@ -26,18 +26,23 @@ const FREE_SETTINGS: [(&str, &str); 4] = [
     ("routers", "entrypoints priority rulesyntax observability tls.certresolver tls.options"),
     (
         "services",
-        "loadbalancer.server.port loadbalancer.server.scheme loadbalancer.server.weight loadbalancer.passhostheader loadbalancer.sticky \
-         loadbalancer.strategy loadbalancer.responseforwarding loadbalancer.healthcheck.interval loadbalancer.healthcheck.timeout",
+        "loadbalancer.server.port loadbalancer.server.scheme loadbalancer.server.weight \
+         loadbalancer.passhostheader loadbalancer.sticky loadbalancer.strategy \
+         loadbalancer.responseforwarding loadbalancer.healthcheck.interval \
+         loadbalancer.healthcheck.timeout",
     ),
     (
         "middlewares",
-        "addprefix buffering circuitbreaker compress contenttype grpcweb headers inflightreq ipallowlist ipwhitelist redirectregex \
-         redirectscheme replacepath replacepathregex retry stripprefix stripprefixregex basicauth.users basicauth.realm \
-         basicauth.headerfield basicauth.removeheader ratelimit.average ratelimit.burst ratelimit.period ratelimit.sourcecriterion \
-         forwardauth.trustforwardheader forwardauth.authrequestheaders forwardauth.authresponseheaders \
-         forwardauth.authresponseheadersregex forwardauth.addauthcookiestoresponse forwardauth.preserverequestmethod \
-         forwardauth.preservelocationheader forwardauth.maxresponsebodysize forwardauth.authsigninurl errors.status \
-         errors.statusrewrites errors.query errors.errorrequestheaders",
+        "addprefix buffering circuitbreaker compress contenttype grpcweb headers inflightreq \
+         ipallowlist ipwhitelist redirectregex redirectscheme replacepath replacepathregex retry \
+         stripprefix stripprefixregex basicauth.users basicauth.realm basicauth.headerfield \
+         basicauth.removeheader ratelimit.average ratelimit.burst ratelimit.period \
+         ratelimit.sourcecriterion forwardauth.trustforwardheader forwardauth.authrequestheaders \
+         forwardauth.authresponseheaders forwardauth.authresponseheadersregex \
+         forwardauth.addauthcookiestoresponse forwardauth.preserverequestmethod \
+         forwardauth.preservelocationheader forwardauth.maxresponsebodysize \
+         forwardauth.authsigninurl errors.status errors.statusrewrites errors.query \
+         errors.errorrequestheaders",
     ),
 ];
 
@@ -57,7 +62,10 @@ pub struct RouteAdmission<'a> {
 /// Returns `traefik.http.SECTION.NAME` for each label of Traefik, in lower case.
 pub fn defined_objects(labels: &Labels) -> impl Iterator<Item = String> {
     let own = labels.keys().filter(|label| is_traefik_label(label));
-    own.filter_map(|label| Some(label[..label.match_indices('.').nth(3)?.0].to_ascii_lowercase()))
+    own.filter_map(|label| {
+        let (object_end, _) = label.match_indices('.').nth(3)?;
+        Some(label[..object_end].to_ascii_lowercase())
+    })
 }
 
 impl RouteAdmission<'_> {
@@ -66,17 +74,18 @@ impl RouteAdmission<'_> {
     pub fn check_label(&self, label: &str, value: &str) -> Option<Vec<MissingGrant>> {
         if label == ROUTE_LABEL {
             // `check_route_labels` rejects an invalid route.
-            Some(
-                split_list(value)
-                    .filter_map(|text| self.check_host(&text.parse::<RouteSpec>().ok()?.host))
-                    .collect(),
-            )
+            let routes = split_list(value).filter_map(|text| text.parse::<RouteSpec>().ok());
+            Some(routes.filter_map(|route| self.check_host(&route.host)).collect())
         } else if label == "swarm.route.middlewares" {
+            // Traefik does not read this label.
             Some(Self { shares_names: false, ..*self }.check_references("middlewares", value))
         } else if is_traefik_label(label) {
             Some(self.check_traefik_label(&label.to_ascii_lowercase(), value.trim()))
+        } else if is_route_label(label) {
+            // The other options of `swarm.route` need no grant.
+            Some(Vec::new())
         } else {
-            is_route_label(label).then(Vec::new)
+            None
         }
     }
 
@@ -84,6 +93,7 @@ impl RouteAdmission<'_> {
         let require_label = |reason: &str| {
             Vec::from_iter(self.require_label(label, format!("the label {label} {reason}")))
         };
+
         let (section, name, key) = match label.splitn(5, '.').collect::<Vec<_>>()[1..] {
             ["enable" | "constraint-label"] | ["docker" | "swarm", "network" | "lbswarm"] => {
                 return Vec::new();
@@ -93,11 +103,13 @@ impl RouteAdmission<'_> {
             ["http", _, _] => return vec![(format!("the label {label} names no setting"), None)],
             _ => return require_label("needs a grant"),
         };
+
         let mut missing = match (section, key) {
             ("routers", "rule") => match parse_rule(value) {
                 Ok(rule) if rule.requires_host() => {
                     rule.hosts().into_iter().filter_map(|host| self.check_host(host)).collect()
                 }
+                // The rule is invalid or may match any host, but an admin has granted this label.
                 _ if is_label_granted(&self.policy.grants, label) => Vec::new(),
                 Ok(_) => vec![(
                     format!("each alternative in the label {label} must require a Host(`…`)"),
@@ -124,6 +136,7 @@ impl RouteAdmission<'_> {
             ("services", "loadbalancer.serverstransport") => {
                 self.check_references("serverstransports", value)
             }
+            // The value has the certificates themselves, and names no file.
             ("serverstransports", "rootcas") if parse_roots(value).is_ok() => Vec::new(),
             ("routers", "middlewares") | ("middlewares", "chain.middlewares") => {
                 self.check_references("middlewares", value)
@@ -154,59 +167,75 @@ impl RouteAdmission<'_> {
             _ if is_free_setting(section, key) => Vec::new(),
             _ => require_label("is unknown, or may reach beyond the stack"),
         };
+
         if self.shares_names && !self.has_stack_prefix(name) {
             let object = format!("traefik.http.{section}.{name}");
             let reason = format!(
-                "the name in {object} must start with {}_, because Traefik shares it among all stacks",
+                "the name in {object} must start with {}_, because Traefik shares it among all \
+                 stacks",
                 self.policy.name
             );
             missing.extend(self.require_label(&object, reason));
         }
+
         missing
     }
 
     fn check_references(&self, section: &str, references: &str) -> Vec<MissingGrant> {
-        let check = |reference: &str| {
-            let name = defined_name(reference).unwrap_or_else(|| reference.to_ascii_lowercase());
-            let object = format!("traefik.http.{section}.{name}");
-            let is_own = match self.stack_objects {
-                // The proxy gives the stack its own definition, or asks for the grant. Traefik
-                // would take the one in its file.
-                objects
-                    if section == "middlewares"
-                        && !self.shares_names
-                        && name.ends_with("@file") =>
-                {
-                    objects.is_none_or(|objects| {
-                        objects.contains(&object)
-                            || objects.contains(object.trim_end_matches("@file"))
-                    })
-                }
-                _ if name.contains('@') => false,
-                Some(objects) => objects.contains(&object),
-                None => !self.shares_names || self.has_stack_prefix(&name),
-            };
-            let (reason, grant) = self
-                .require_label(&object, format!("{object} is not one of the stack"))
-                .filter(|_| !is_own)?;
-            if section != "middlewares" {
-                return Some((reason, grant));
-            }
-            (!self.policy.grants.has(GrantKind::Middleware, &name))
-                .then(|| (reason, Some(Grant::new(GrantKind::Middleware, name))))
+        split_list(references)
+            .filter_map(|reference| self.check_reference(section, reference))
+            .collect()
+    }
+
+    fn check_reference(&self, section: &str, reference: &str) -> Option<MissingGrant> {
+        let name = defined_name(reference).unwrap_or_else(|| reference.to_ascii_lowercase());
+        let object = format!("traefik.http.{section}.{name}");
+        let is_middleware = section == "middlewares";
+
+        let is_own = match self.stack_objects {
+            // The proxy gives the stack its own definition, or asks for the grant. Traefik would
+            // take the one in its file.
+            objects if is_middleware && !self.shares_names && name.ends_with("@file") => objects
+                .is_none_or(|objects| {
+                    objects.contains(&object) || objects.contains(object.trim_end_matches("@file"))
+                }),
+            // Another provider defines the object, as in `api@internal`.
+            _ if name.contains('@') => false,
+            Some(objects) => objects.contains(&object),
+            // A later service of the deployment may define the name.
+            None => !self.shares_names || self.has_stack_prefix(&name),
         };
-        split_list(references).filter_map(check).collect()
+        if is_own {
+            return None;
+        }
+
+        let (reason, grant) =
+            self.require_label(&object, format!("{object} is not one of the stack"))?;
+        if !is_middleware {
+            return Some((reason, grant));
+        }
+
+        // A middleware also has its own kind of grant, which is the one to advise.
+        if self.policy.grants.has(GrantKind::Middleware, &name) {
+            return None;
+        }
+        Some((reason, Some(Grant::new(GrantKind::Middleware, name))))
     }
 
     fn check_host(&self, host: &str) -> Option<MissingGrant> {
-        (!is_host_granted(&self.policy.grants, host)).then(|| {
-            (format!("the host {host} is not granted"), Some(Grant::new(GrantKind::Host, host)))
-        })
+        if is_host_granted(&self.policy.grants, host) {
+            return None;
+        }
+
+        Some((format!("the host {host} is not granted"), Some(Grant::new(GrantKind::Host, host))))
     }
 
     fn require_label(&self, label: &str, reason: String) -> Option<MissingGrant> {
-        (!is_label_granted(&self.policy.grants, label))
-            .then(|| (reason, Some(Grant::new(GrantKind::Label, label))))
+        if is_label_granted(&self.policy.grants, label) {
+            return None;
+        }
+
+        Some((reason, Some(Grant::new(GrantKind::Label, label))))
     }
 
     fn has_stack_prefix(&self, name: &str) -> bool {

@@ -15,6 +15,7 @@ const HTTPS_NAMES: &[&str] =
 pub fn find_entry_point(name: &str, settings: &EntryPoints) -> Option<RouteKind> {
     let plain_name = name.to_ascii_lowercase().replace(['-', '_'], "");
     let ports = list_ports(settings);
+
     let configured =
         ports.iter().find(|(_, names, _)| names.iter().any(|own| own.eq_ignore_ascii_case(name)));
     let usual = ports
@@ -45,6 +46,7 @@ pub(super) fn read_entry_points(
     let Some(field) = named else {
         return vec![default_kind(has_tls || settings.default == Some(DefaultEntryPoints::Https))];
     };
+
     let known = list_ports(settings).map(|(_, names, usual)| {
         if names.is_empty() {
             usual[..2].to_vec()
@@ -53,20 +55,20 @@ pub(super) fn read_entry_points(
         }
     });
     let known = known.concat();
+
     // Traefik's static configuration usually turns TLS on for the entry point of port 443.
     let find_kind = |name: &str| {
         find_entry_point(name, settings)
             .map(|kind| default_kind(has_tls || kind == RouteKind::Https))
     };
+
     let mut kinds = Vec::new();
     let mut unknown = Vec::new();
     for name in split_list(field.value) {
         let is_numbered = name.ends_with(|last: char| last.is_ascii_digit());
         if let Some(kind) = find_kind(name) {
             kinds.push(kind);
-        } else if let Some(similar) =
-            similar_word(name, known.iter().copied()).filter(|_| !is_numbered)
-        {
+        } else if !is_numbered && let Some(similar) = similar_word(name, known.iter().copied()) {
             fields
                 .reject(field, format_args!("unknown entry point {name}; did you mean {similar}?"));
             kinds.extend(find_kind(similar));
@@ -74,6 +76,7 @@ pub(super) fn read_entry_points(
             unknown.push(name);
         }
     }
+
     let advice = format!(
         " for {}; the entry points are {}, and `swarm route import` reads other names",
         unknown.join(", "),
@@ -84,6 +87,7 @@ pub(super) fn read_entry_points(
     } else if !unknown.is_empty() {
         fields.report.warn(format!("the label {} has no effect{advice}", field.label));
     }
+
     [RouteKind::Https, RouteKind::Http].into_iter().filter(|kind| kinds.contains(kind)).collect()
 }
 
@@ -97,6 +101,7 @@ pub(super) fn find_implied_kind(
     // A redirect would otherwise lead the routers of an upgraded swarm to a 404.
     let serves_both =
         settings.default.map_or(redirects, |default| default == DefaultEntryPoints::Both);
+
     match kinds {
         [RouteKind::Http] if serves_both && !names_entry_point => Some(RouteKind::Https),
         [RouteKind::Https] if redirects => Some(RouteKind::RedirectTwin),

@@ -10,13 +10,15 @@ use std::ops::RangeInclusive;
 pub(super) fn read_error_pages(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     let mut status_rewrites = Vec::new();
     for field in fields.take_section("statusrewrites") {
-        match parse_status_range(field.descend().1.key)
-            .and_then(|range| Ok((range, parse_status(field.value)?)))
-        {
+        let (_, entry) = field.descend();
+        let rewrite =
+            parse_status_range(entry.key).and_then(|range| Ok((range, parse_status(field.value)?)));
+        match rewrite {
             Ok(rewrite) => status_rewrites.push(rewrite),
             Err(reason) => fields.reject(field, reason),
         }
     }
+
     vec![Middleware::ErrorPages(ErrorPages {
         statuses: fields.required_list("status", parse_status_range),
         status_rewrites,
@@ -34,11 +36,10 @@ pub(super) fn read_error_pages(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
 
 fn parse_status_range(text: &str) -> Result<RangeInclusive<u16>, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let range =
-        first.parse().ok().zip(last.parse().ok()).map(|(first, last): (u16, u16)| first..=last);
-    range
-        .filter(|range| !range.is_empty())
-        .ok_or("expected a status code, or a range such as 500-599")
+    match (first.parse::<u16>(), last.parse::<u16>()) {
+        (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
+        _ => Err("expected a status code, or a range such as 500-599"),
+    }
 }
 
 fn parse_target(value: &str) -> Result<String, &'static str> {

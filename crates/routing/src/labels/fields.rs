@@ -62,6 +62,7 @@ impl<'a, 'r> Fields<'a, 'r> {
         self.known_keys.push(key);
         let spellings: Vec<_> =
             self.unread.extract_if(.., |field| field.key.eq_ignore_ascii_case(key)).collect();
+
         let first = *spellings.first()?;
         if let Some(other) = spellings.iter().find(|other| other.value != first.value) {
             self.reject(first, format_args!("the label {} has another value", other.label));
@@ -93,6 +94,7 @@ impl<'a, 'r> Fields<'a, 'r> {
                 None => self.fail(format!("the label {}.{key} is missing", self.prefix)),
             }
         }
+
         value
     }
 
@@ -140,12 +142,11 @@ impl<'a, 'r> Fields<'a, 'r> {
     /// Closes the object if it has an unsupported section that it cannot safely work without.
     pub(super) fn close_on(&mut self, sections: &[&'static str], advice: &str) {
         for section in sections {
-            for field in self
-                .take_section(section)
-                .into_iter()
-                .filter(|field| parse_bool(field.value) != Ok(false))
-            {
-                self.close(field, advice);
+            for field in self.take_section(section) {
+                let is_turned_off = parse_bool(field.value) == Ok(false);
+                if !is_turned_off {
+                    self.close(field, advice);
+                }
             }
         }
     }
@@ -164,11 +165,8 @@ impl<'a, 'r> Fields<'a, 'r> {
     }
 
     fn reject_unknown(&mut self, field: Field<'_>) {
-        self.fail(format!(
-            "unknown label {}{}",
-            field.label,
-            suggestion(field.key, self.known_keys.iter().copied())
-        ));
+        let advice = suggestion(field.key, self.known_keys.iter().copied());
+        self.fail(format!("unknown label {}{advice}", field.label));
     }
 
     fn fail(&mut self, message: String) {
@@ -191,17 +189,12 @@ pub(super) fn group_fields(
     options: Option<&Labels>,
 ) -> impl Iterator<Item = (&str, Vec<Field<'_>>)> {
     ProxySpec::group_definitions(options).into_iter().map(|(name, options)| {
-        (
-            name,
-            options
-                .into_iter()
-                .map(|DefinitionOption { label, key, value }| Field {
-                    label,
-                    key,
-                    value: value.trim(),
-                })
-                .collect(),
-        )
+        let fields = options.into_iter().map(|DefinitionOption { label, key, value }| Field {
+            label,
+            key,
+            value: value.trim(),
+        });
+        (name, fields.collect())
     })
 }
 

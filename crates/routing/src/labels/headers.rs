@@ -34,39 +34,46 @@ pub(super) fn read_headers(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
         &["hostsproxyheaders", "sslhost", "sslforcehost", "publickey", "isdevelopment"],
         "",
     );
+
     let mut headers = Headers {
         request: read_custom_headers(fields, "customrequestheaders"),
         response: Vec::new(),
         https_response: Vec::new(),
         https_markers: read_https_markers(fields),
     };
+
     for &(option, name, value) in FLAG_OPTIONS {
-        headers.response.extend(fields.flag(option).then(|| (name.to_owned(), value.to_owned())));
+        if fields.flag(option) {
+            headers.response.push((name.to_owned(), value.to_owned()));
+        }
     }
     for &(option, name) in TEXT_OPTIONS {
         headers.response.extend(
             fields.optional(option, parse_header_value).and_then(|value| header(name, value)),
         );
     }
+
     let subdomains = if fields.flag("stsincludesubdomains") { "; includeSubDomains" } else { "" };
     let preload = if fields.flag("stspreload") { "; preload" } else { "" };
     let seconds = fields.optional("stsseconds", parse_number::<u64>).filter(|seconds| *seconds > 0);
     let hsts = seconds.and_then(|seconds| {
         header("strict-transport-security", format!("max-age={seconds}{subdomains}{preload}"))
     });
-    if fields.flag("forcestsheader") { &mut headers.response } else { &mut headers.https_response }
-        .extend(hsts);
+    if fields.flag("forcestsheader") {
+        headers.response.extend(hsts);
+    } else {
+        headers.https_response.extend(hsts);
+    }
+
     // A later header replaces an earlier one.
     headers.response.extend(read_custom_headers(fields, "customresponseheaders"));
-    read_cors(fields)
-        .map(Middleware::Cors)
-        .into_iter()
-        .chain([Middleware::Headers(headers)])
-        .collect()
+
+    let cors = read_cors(fields).map(Middleware::Cors);
+    cors.into_iter().chain([Middleware::Headers(headers)]).collect()
 }
 
 fn header(name: &str, value: String) -> Option<(String, String)> {
-    (!value.is_empty()).then(|| (name.to_owned(), value))
+    if value.is_empty() { None } else { Some((name.to_owned(), value)) }
 }
 
 fn read_custom_headers(
@@ -75,9 +82,10 @@ fn read_custom_headers(
 ) -> Vec<(String, String)> {
     let mut headers = Vec::new();
     for field in fields.take_section(section) {
-        match parse_header_name(field.descend().1.key)
-            .and_then(|name| Ok((name, parse_header_value(field.value)?)))
-        {
+        let (_, entry) = field.descend();
+        let parsed = parse_header_name(entry.key)
+            .and_then(|name| Ok((name, parse_header_value(field.value)?)));
+        match parsed {
             Ok((name, _)) if CONNECTION_HEADERS.contains(&name.as_str()) => {
                 fields.report.warn(format!(
                     "the label {} has no effect, because the proxy sets this header",
@@ -88,6 +96,7 @@ fn read_custom_headers(
             Err(reason) => fields.reject(field, reason),
         }
     }
+
     headers.sort();
     headers
 }
@@ -102,6 +111,7 @@ fn read_https_markers(fields: &mut Fields<'_, '_>) -> Vec<(String, String)> {
             }
         }
     }
+
     markers
 }
 
@@ -111,12 +121,17 @@ fn read_cors(fields: &mut Fields<'_, '_>) -> Option<Cors> {
     let methods = list_header("accesscontrolallowmethods", "access-control-allow-methods");
     let allowed = list_header("accesscontrolallowheaders", "access-control-allow-headers");
     let exposed = list_header("accesscontrolexposeheaders", "access-control-expose-headers");
-    let credentials = header("access-control-allow-credentials", "true".to_owned())
-        .filter(|_| fields.flag("accesscontrolallowcredentials"));
+
+    let credentials = if fields.flag("accesscontrolallowcredentials") {
+        header("access-control-allow-credentials", "true".to_owned())
+    } else {
+        None
+    };
     let age = fields
         .optional("accesscontrolmaxage", parse_number::<i64>)
         .and_then(|age| header("access-control-max-age", age.to_string()));
-    let default_age = header("access-control-max-age", "0".to_owned()).filter(|_| age.is_none());
+    let has_age = age.is_some();
+
     let mut cors = Cors {
         origins: ["accesscontrolalloworiginlist", "accesscontrolalloworigin"]
             .map(|option| fields.list(option, parse_header_value))
@@ -126,10 +141,17 @@ fn read_cors(fields: &mut Fields<'_, '_>) -> Option<Cors> {
         response: [credentials, exposed].into_iter().flatten().collect(),
         adds_vary: fields.flag("addvaryheader"),
     };
+
     let is_empty = cors.origins.is_empty()
         && cors.origin_patterns.is_empty()
         && cors.preflight.is_empty()
         && cors.response.is_empty();
-    cors.preflight.extend(default_age);
-    (!is_empty || cors.adds_vary).then_some(cors)
+    if is_empty && !cors.adds_vary {
+        return None;
+    }
+
+    if !has_age {
+        cors.preflight.extend(header("access-control-max-age", "0".to_owned()));
+    }
+    Some(cors)
 }

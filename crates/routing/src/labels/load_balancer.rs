@@ -62,11 +62,13 @@ pub(super) fn read_load_balancer(
     );
     // The proxy sends each part of a response at once.
     fields.take("loadbalancer.responseforwarding.flushinterval");
+
     let mut options = PoolOptions {
         passes_host: fields.optional("loadbalancer.passhostheader", parse_bool).unwrap_or(true),
         sticky_cookie: read_sticky_cookie(name, &mut fields),
         ..PoolOptions::default()
     };
+
     let scheme = fields.take("loadbalancer.server.scheme");
     if scheme.is_some_and(|field| field.value.eq_ignore_ascii_case("https")) {
         options.task_tls = read_task_tls(name, transports, &mut fields);
@@ -77,8 +79,12 @@ pub(super) fn read_load_balancer(
         }
     }
     fields.ignore(&["loadbalancer.serverstransport"], "; it applies only to the scheme https");
+
     let port = fields.required("loadbalancer.server.port", parse_port).unwrap_or_default();
-    fields.finish().map_or(Ok(LoadBalancer { port, options }), Err)
+    match fields.finish() {
+        Some(defect) => Err(defect),
+        None => Ok(LoadBalancer { port, options }),
+    }
 }
 
 fn read_task_tls(
@@ -88,10 +94,13 @@ fn read_task_tls(
 ) -> Option<Arc<TaskTls>> {
     let reference = fields.take("loadbalancer.serverstransport").map(|field| field.value);
     let tls = transports.resolve(reference).map_err(|reason| fields.close_because(reason)).ok()?;
+
     if *tls == TaskTls::default() {
         fields.report.warn(format!(
-            "the tasks of traefik.http.services.{name} need certificates for their addresses that the nodes trust; otherwise add \
-             the labels traefik.http.serverstransports.default.servername and .rootcas, or .insecureskipverify=true"
+            "the tasks of traefik.http.services.{name} need certificates for their addresses \
+             that the nodes trust; otherwise add the labels \
+             traefik.http.serverstransports.default.servername and .rootcas, or \
+             .insecureskipverify=true"
         ));
     }
     Some(tls)
@@ -108,11 +117,10 @@ pub(super) fn parse_protocol(value: &str) -> Result<UpstreamProtocol, &'static s
 /// Two pools on one host need different cookies. A hash (FNV-1a) keeps the name of the pool out of
 /// responses.
 pub(super) fn default_cookie_name(pool: &str) -> String {
-    format!(
-        "_{:08x}",
-        pool.bytes()
-            .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
-    )
+    let hash = pool
+        .bytes()
+        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    format!("_{hash:08x}")
 }
 
 fn read_sticky_cookie(pool: &str, fields: &mut Fields<'_, '_>) -> Option<StickyCookie> {
@@ -120,36 +128,44 @@ fn read_sticky_cookie(pool: &str, fields: &mut Fields<'_, '_>) -> Option<StickyC
     let switches = ["loadbalancer.sticky", "loadbalancer.sticky.cookie"]
         .map(|key| fields.optional(key, parse_switch));
     let name = fields.optional("loadbalancer.sticky.cookie.name", parse_cookie_text);
-    let attributes = [
-        Some(format!(
-            "; Path={}",
-            fields.optional("loadbalancer.sticky.cookie.path", parse_cookie_text).unwrap_or("/")
-        )),
-        fields
-            .optional("loadbalancer.sticky.cookie.domain", parse_cookie_text)
-            .map(|domain| format!("; Domain={domain}")),
-        fields
-            .optional("loadbalancer.sticky.cookie.maxage", parse_number::<i64>)
-            .filter(|age| *age != 0)
-            .map(|age| format!("; Max-Age={}", age.max(0))),
-        fields.flag("loadbalancer.sticky.cookie.httponly").then(|| "; HttpOnly".to_owned()),
-        fields.flag("loadbalancer.sticky.cookie.secure").then(|| "; Secure".to_owned()),
-        fields
-            .optional("loadbalancer.sticky.cookie.samesite", parse_same_site)
-            .map(|policy| format!("; SameSite={policy}")),
-    ];
-    (has_section && !switches.contains(&Some(false))).then(|| StickyCookie {
-        name: name.map_or_else(|| default_cookie_name(pool), str::to_owned),
-        attributes: attributes.into_iter().flatten().collect(),
-    })
+
+    let path = fields.optional("loadbalancer.sticky.cookie.path", parse_cookie_text).unwrap_or("/");
+    let mut attributes = format!("; Path={path}");
+    if let Some(domain) = fields.optional("loadbalancer.sticky.cookie.domain", parse_cookie_text) {
+        attributes += &format!("; Domain={domain}");
+    }
+    if let Some(age) = fields.optional("loadbalancer.sticky.cookie.maxage", parse_number::<i64>)
+        && age != 0
+    {
+        attributes += &format!("; Max-Age={}", age.max(0));
+    }
+    if fields.flag("loadbalancer.sticky.cookie.httponly") {
+        attributes += "; HttpOnly";
+    }
+    if fields.flag("loadbalancer.sticky.cookie.secure") {
+        attributes += "; Secure";
+    }
+    if let Some(policy) = fields.optional("loadbalancer.sticky.cookie.samesite", parse_same_site) {
+        attributes += &format!("; SameSite={policy}");
+    }
+
+    // This comes after all reads, because an unread label is an error.
+    if !has_section || switches.contains(&Some(false)) {
+        return None;
+    }
+
+    let name = name.map_or_else(|| default_cookie_name(pool), str::to_owned);
+    Some(StickyCookie { name, attributes })
 }
 
 fn parse_cookie_text(value: &str) -> Result<&str, &'static str> {
     let is_valid = !value.is_empty()
         && value.bytes().all(|byte| byte.is_ascii_graphic() && !b";=,\"".contains(&byte));
-    is_valid
-        .then_some(value)
-        .ok_or("expected a text without spaces, quotes, commas, semicolons and equals signs")
+    if is_valid {
+        Ok(value)
+    } else {
+        Err("expected a text without spaces, quotes, commas, semicolons and equals signs")
+    }
 }
 
 fn parse_same_site(value: &str) -> Result<&'static str, &'static str> {

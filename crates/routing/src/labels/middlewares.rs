@@ -98,6 +98,7 @@ pub(super) fn read_middleware<'a>(
             return MiddlewareDefinition::Unusable(message);
         }
     };
+
     if CLOSING_TYPES.contains(&kind) {
         return MiddlewareDefinition::Unusable(format!(
             "the type {kind} of the middleware {name} is not supported"
@@ -112,6 +113,7 @@ pub(super) fn read_middleware<'a>(
     if !OPTIONAL_TYPES.contains(&kind) {
         return read_options(kind, labels, proxy, report);
     }
+
     match report.demote_errors(|report| read_options(kind, labels, proxy, report)) {
         MiddlewareDefinition::Unusable(_) => {
             report.warn(format!(
@@ -136,6 +138,7 @@ fn read_options<'a>(
             MiddlewareDefinition::Chain(fields.required_list("middlewares", Ok::<_, Infallible>))
         }
     };
+
     fields.finish().map_or(definition, MiddlewareDefinition::Unusable)
 }
 
@@ -155,6 +158,7 @@ fn read_type(name: &str, labels: &[Field<'_>]) -> Result<&'static str, String> {
             .find(|kind| kind.eq_ignore_ascii_case(text))
             .ok_or_else(|| format!("unknown label {}{}", field.label, suggestion(text, known())))
     };
+
     let mut kinds = labels.iter().map(type_of).collect::<Result<Vec<_>, _>>()?;
     kinds.dedup();
     match kinds[..] {
@@ -171,7 +175,10 @@ fn rewrite(rewrite: Option<PathRewrite>) -> Vec<Middleware> {
 }
 
 fn read_replacement(fields: &mut Fields<'_, '_>) -> Option<(Pattern, String)> {
-    fields.required("regex", Pattern::new).zip(fields.required("replacement", parse_header_value))
+    // Both are read first, because an unread label is an error.
+    let pattern = fields.required("regex", Pattern::new);
+    let replacement = fields.required("replacement", parse_header_value);
+    Some((pattern?, replacement?))
 }
 
 pub(crate) fn redirect_to_https(proxy: &ProxySpec, is_permanent: bool) -> Middleware {
@@ -182,7 +189,7 @@ pub(crate) fn redirect_to_https(proxy: &ProxySpec, is_permanent: bool) -> Middle
 /// Reads the options of `headers` that redirect in Traefik 2.
 fn read_ssl_redirect(fields: &mut Fields<'_, '_>, proxy: &ProxySpec) -> Option<Middleware> {
     let is_temporary = fields.flag("ssltemporaryredirect");
-    fields.flag("sslredirect").then(|| redirect_to_https(proxy, !is_temporary))
+    if fields.flag("sslredirect") { Some(redirect_to_https(proxy, !is_temporary)) } else { None }
 }
 
 fn read_redirect_scheme(fields: &mut Fields<'_, '_>, proxy: &ProxySpec) -> Vec<Middleware> {
@@ -194,10 +201,12 @@ fn read_redirect_scheme(fields: &mut Fields<'_, '_>, proxy: &ProxySpec) -> Vec<M
     };
     let to_https = fields.required("scheme", parse_scheme) == Some("https");
     let is_permanent = fields.flag("permanent");
-    vec![match fields
-        .optional("port", |port| (!port.is_empty()).then(|| parse_port(port)).transpose())
-        .flatten()
-    {
+    let port = fields.optional("port", |port| match port {
+        "" => Ok(None),
+        _ => parse_port(port).map(Some),
+    });
+
+    vec![match port.flatten() {
         None if to_https => redirect_to_https(proxy, is_permanent),
         port => Middleware::RedirectScheme(RedirectScheme {
             to_https,
@@ -210,6 +219,7 @@ fn read_redirect_scheme(fields: &mut Fields<'_, '_>, proxy: &ProxySpec) -> Vec<M
 fn read_rate_limit(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.ignore(&["sourcecriterion.ipstrategy"], TRUSTED_IPS_ADVICE);
     fields.ignore(&["redis"], "; each node counts by itself");
+
     let period = fields.optional("period", parse_period).unwrap_or(Duration::from_secs(1));
     let burst = fields.optional("burst", parse_number::<u32>).unwrap_or(1).max(1);
     let default_source = if fields.flag("sourcecriterion.requesthost") {
@@ -220,6 +230,7 @@ fn read_rate_limit(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     let source = fields
         .optional("sourcecriterion.requestheadername", parse_header_name)
         .map_or(default_source, RateSource::Header);
+
     // An average of zero sets no limit.
     let interval =
         fields.optional("average", parse_number).and_then(|average| period.checked_div(average));
@@ -242,6 +253,7 @@ fn read_buffering(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     // The proxy keeps no body in memory.
     fields.take("memrequestbodybytes");
     fields.take("memresponsebodybytes");
+
     let bytes_max =
         fields.optional("maxrequestbodybytes", parse_number::<u64>).filter(|bytes| *bytes > 0);
     Vec::from_iter(bytes_max.map(|bytes_max| Middleware::BodyLimit { bytes_max }))
@@ -249,6 +261,7 @@ fn read_buffering(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
 
 fn read_compress(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.ignore(&["encodings", "defaultencoding"], "; the proxy uses gzip");
+
     let compress = Compress {
         included_types: fields
             .words("includedcontenttypes")
@@ -264,7 +277,7 @@ fn read_compress(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
             .optional("minresponsebodybytes", parse_number)
             .unwrap_or(COMPRESSED_BYTES_MIN),
     };
-    Vec::from_iter(
-        fields.optional("", parse_switch).unwrap_or(true).then_some(Middleware::Compress(compress)),
-    )
+
+    let is_enabled = fields.optional("", parse_switch).unwrap_or(true);
+    if is_enabled { vec![Middleware::Compress(compress)] } else { Vec::new() }
 }

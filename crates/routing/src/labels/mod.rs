@@ -53,6 +53,7 @@ pub(crate) fn measure_labels(labels: &swarm_types::Labels) -> usize {
             + value.split(',').count() * LIST_ITEM_BYTES
             + weigh_counts(value).sum::<usize>() * REPETITION_BYTES
     };
+
     labels
         .iter()
         .filter(|(name, _)| swarm_route::is_route_label(name) || is_traefik_label(name))
@@ -69,5 +70,6 @@ pub(crate) fn measure_expressions(labels: &swarm_types::Labels) -> usize {
             && (value.contains(['{', '=']) || value.to_ascii_lowercase().contains("regexp"));
         is_traefik_label(&name) && (name.ends_with("regex") || is_compiled_rule)
     };
+
     labels.iter().filter(has_expressions).map(|(_, value)| estimate_compiled_bytes(value)).sum()
 }

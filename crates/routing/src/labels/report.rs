@@ -47,7 +47,10 @@ impl Report {
     pub(crate) fn demote_errors<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let mut own = Self::default();
         let result = read(&mut own);
-        own.errors.into_iter().chain(own.warnings).for_each(|message| self.warn(message.text));
+
+        for message in own.errors.into_iter().chain(own.warnings) {
+            self.warn(message.text);
+        }
         result
     }
 
@@ -67,15 +70,15 @@ impl Report {
         let with = |severity| {
             move |Message { text, routers }| Problem { service, severity, message: text, routers }
         };
-        self.errors
-            .into_iter()
-            .map(with(Severity::Error))
-            .chain(self.warnings.into_iter().map(with(Severity::Warning)))
+        let errors = self.errors.into_iter().map(with(Severity::Error));
+        let warnings = self.warnings.into_iter().map(with(Severity::Warning));
+        errors.chain(warnings)
     }
 }
 
 fn add_message(messages: &mut Vec<Message>, mut text: String, router: Option<Arc<str>>) {
     truncate_status_text(&mut text);
+
     if let Some(known) = messages.iter_mut().find(|known| known.text == text) {
         known.routers.extend(router);
     } else if messages.len() < MESSAGES_MAX {

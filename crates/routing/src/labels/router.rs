@@ -58,21 +58,27 @@ pub(super) fn read_router<'a>(
     let target = Target::LoadBalancer(
         fields.take("service").map(|field| field.value).filter(|name| !name.is_empty()),
     );
+
     let has_tls_section = fields.has_section("tls");
     let has_tls = fields.optional("tls", parse_switch).unwrap_or(has_tls_section);
     let tls_domains = read_tls_domains(&mut fields);
+
     let named = fields.take("entrypoints").filter(|field| !field.value.is_empty());
     let mut kinds = read_entry_points(&mut fields, named, has_tls, entry_points);
     let implied_kind = find_implied_kind(&kinds, named.is_some(), entry_points);
     kinds.extend(implied_kind);
+
     fields.take("tls.certresolver");
     fields.take("rulesyntax");
-    if let Some(field) = fields
-        .take("tls.options")
-        .filter(|field| !matches!(field.value, "" | "default" | "default@file"))
+    if let Some(field) = fields.take("tls.options")
+        && !matches!(field.value, "" | "default" | "default@file")
         && !entry_points.tls_options.contains(&field.value.to_ascii_lowercase())
     {
-        fields.close(field, ", and the options may require client certificates; `swarm route import` reads them from Traefik's file");
+        fields.close(
+            field,
+            ", and the options may require client certificates; `swarm route import` reads them \
+             from Traefik's file",
+        );
     }
     fields.ignore(&["observability"], "");
     fields.close_on(&["parentrefs"], "");
@@ -82,6 +88,7 @@ pub(super) fn read_router<'a>(
     // The hosts of an invalid rule are closed if it may guard a part of them. Otherwise such a
     // router only replaces a 404.
     let is_last_resort = kinds.is_empty() || (parsed_rule.is_none() && middlewares.is_empty());
+
     Some(Router {
         name: name.to_owned(),
         priority: if is_last_resort {
@@ -114,13 +121,16 @@ fn read_tls_domains(fields: &mut Fields<'_, '_>) -> Vec<String> {
     let mut domains = Vec::new();
     for field in fields.take_section("tls.domains") {
         let key = field.key.to_ascii_lowercase();
+        if !key.ends_with("].main") && !key.ends_with("].sans") {
+            fields.reject(field, "expected domains[N].main or domains[N].sans");
+            continue;
+        }
+
         match split_list(field.value).map(parse_host).collect::<Option<Vec<_>>>() {
-            _ if !key.ends_with("].main") && !key.ends_with("].sans") => {
-                fields.reject(field, "expected domains[N].main or domains[N].sans")
-            }
             Some(names) => domains.extend(names),
             None => fields.reject(field, "expected host names"),
         }
     }
+
     domains
 }

@@ -50,8 +50,11 @@ pub(crate) fn read_route_labels<'a>(spec: &'a ServiceSpec, report: &mut Report) 
         .filter(|port| port.protocol == PortProtocol::Tcp);
     let targets: BTreeSet<u16> =
         published.filter_map(|port| port.target_port.try_into().ok()).collect();
-    let default_port =
-        targets.first().copied().filter(|_| targets.len() == 1).unwrap_or(DEFAULT_PORT);
+    let default_port = match targets.first() {
+        Some(&only) if targets.len() == 1 => only,
+        _ => DEFAULT_PORT,
+    };
+
     read_routers(&spec.labels, &spec.name, default_port, report)
 }
 
@@ -82,6 +85,7 @@ fn read_routers<'a>(
     if own.is_empty() {
         return RouteLabels { routers: Vec::new(), keeps_path: false };
     }
+
     if !labels.contains_key(ROUTE_LABEL)
         && let Some(first) = own.iter().find(|field| field.key != "keep-path")
     {
@@ -90,6 +94,7 @@ fn read_routers<'a>(
             first.label
         ));
     }
+
     let mut fields = Fields::new(own, report);
     let routes = read_routes(&mut fields);
     let middlewares: Rc<[_]> = fields.words("middlewares").into();
@@ -101,11 +106,12 @@ fn read_routers<'a>(
         protocol: fields.optional("protocol", parse_protocol).unwrap_or(UpstreamProtocol::Http),
         task_tls: None,
         passes_host: true,
-        sticky_cookie: fields.flag("sticky").then(cookie),
+        sticky_cookie: if fields.flag("sticky") { Some(cookie()) } else { None },
     };
     let keeps_path = fields.flag("keep-path");
     // Each defect is also an error, which closes all routes of the service.
     fields.finish();
+
     let to_router = |(name, route): (String, RouteSpec)| Router {
         rule_text: name.clone(),
         name,
@@ -134,17 +140,20 @@ fn read_routers<'a>(
 fn read_routes(fields: &mut Fields<'_, '_>) -> BTreeMap<String, RouteSpec> {
     let mut routes = BTreeMap::new();
     let Some(field) = fields.take("") else { return routes };
+
     for text in field.value.split(',') {
         match text.trim().parse::<RouteSpec>() {
             Ok(route) => {
                 let name = RouteSpec { port: None, ..route.clone() }.to_string();
-                if *routes.entry(name.clone()).or_insert_with(|| route.clone()) != route {
+                let first = routes.entry(name.clone()).or_insert_with(|| route.clone());
+                if *first != route {
                     fields.reject(field, format_args!("{name} is listed with two ports"));
                 }
             }
             Err(error) => fields.reject(field, error),
         }
     }
+
     routes
 }
 

@@ -46,12 +46,9 @@ impl Definitions<'_> {
         let direct = self.routers.iter().filter_map(|router| {
             if let Target::Port(port, _) = router.target { Some(port) } else { None }
         });
-        BTreeSet::from_iter(
-            direct.chain(
-                self.load_balancers.values().flatten().map(|load_balancer| load_balancer.port),
-            ),
-        )
-        .len()
+        let balanced =
+            self.load_balancers.values().flatten().map(|load_balancer| load_balancer.port);
+        BTreeSet::from_iter(direct.chain(balanced)).len()
     }
 }
 
@@ -65,11 +62,13 @@ pub(crate) fn read_traefik_labels<'a>(
     report: &mut Report,
 ) -> Definitions<'a> {
     let mut definitions = Definitions::default();
-    if labels.iter().any(|(name, value)| {
+    let is_disabled = labels.iter().any(|(name, value)| {
         name.eq_ignore_ascii_case("traefik.enable") && parse_bool(value.trim()) == Ok(false)
-    }) {
+    });
+    if is_disabled {
         return definitions;
     }
+
     let mut groups = LabelGroups::default();
     for (label, value) in labels {
         let (root, field) = Field { label, key: label, value: value.trim() }.descend();
@@ -85,6 +84,7 @@ pub(crate) fn read_traefik_labels<'a>(
     for (reason, names) in groups.ineffective {
         report.warn(format!("these labels have no effect, because {reason}: {}", names.join(", ")));
     }
+
     definitions.routers = read_routers(groups.routers, proxy, report);
     let transports = Transports::read(groups.transports, proxy, report);
     for (name, fields) in groups.load_balancers {
@@ -95,6 +95,7 @@ pub(crate) fn read_traefik_labels<'a>(
         let middleware = read_middleware(&name, &fields, proxy, report);
         definitions.middlewares.insert(name, middleware);
     }
+
     definitions
 }
 
@@ -120,17 +121,17 @@ pub fn check_proxy_definitions(proxy: &ProxySpec) -> Vec<String> {
         }
     }
     for (name, fields) in group_fields(proxy.transports.as_ref()) {
-        messages.extend(
-            read_transport(fields, &mut report)
-                .err()
-                .map(|reason| format!("the transport {name} closes its routes: {reason}")),
-        );
+        if let Err(reason) = read_transport(fields, &mut report) {
+            messages.push(format!("the transport {name} closes its routes: {reason}"));
+        }
     }
+
     for problem in report.into_problems(ServiceId::from_random([0; 16])) {
         if !messages.iter().any(|message| message.ends_with(&problem.message)) {
             messages.push(problem.message);
         }
     }
+
     messages
 }
 
@@ -160,6 +161,7 @@ fn read_routers<'a>(
             None => report.warn(describe_missing_rule(&name)),
         }
     }
+
     // A typing error in the name of a router would leave the intended router without its guards.
     for name in unattached_middlewares {
         match similar_word(&name, routers.iter().map(|router| router.name.as_str())) {
@@ -169,6 +171,7 @@ fn read_routers<'a>(
             None => report.warn(describe_missing_rule(&name)),
         }
     }
+
     routers
 }
 
@@ -195,10 +198,10 @@ impl<'a> LabelGroups<'a> {
         let reason = match key.split_once('.').unwrap_or((&key, "")) {
             ("http", _) => return self.insert_http(field.descend().1, report),
             ("enable", "") => {
-                return parse_bool(field.value).map_or_else(
-                    |reason| report.error(format!("invalid label {label}: {reason}")),
-                    drop,
-                );
+                if let Err(reason) = parse_bool(field.value) {
+                    report.error(format!("invalid label {label}: {reason}"));
+                }
+                return;
             }
             // The proxy reaches the tasks on any of their networks.
             ("docker" | "swarm", "network" | "lbswarm") => return,
@@ -209,11 +212,12 @@ impl<'a> LabelGroups<'a> {
                     .error(format!("unknown label {label}; did you mean {PREFIX}http.{key}?"));
             }
             (section, rest) => {
-                let similar_section = similar_word(section, ["http"])
-                    .filter(|_| rest.matches('.').count() >= 2 && !rest.starts_with("frontend"));
-                match similar_word(&key, ["enable", "docker.network", "swarm.network"])
-                    .or(similar_section)
-                {
+                let has_http_form = rest.matches('.').count() >= 2 && !rest.starts_with("frontend");
+                let similar_section =
+                    if has_http_form { similar_word(section, ["http"]) } else { None };
+                let similar_key = similar_word(&key, ["enable", "docker.network", "swarm.network"]);
+
+                match similar_key.or(similar_section) {
                     Some(similar) => {
                         return report
                             .error(format!("unknown label {label}; did you mean {similar}?"));
@@ -225,6 +229,7 @@ impl<'a> LabelGroups<'a> {
                 }
             }
         };
+
         self.ineffective.entry(reason).or_default().push(label);
     }
 
@@ -232,6 +237,7 @@ impl<'a> LabelGroups<'a> {
         let label = field.label;
         let (section, field) = field.descend();
         let (name, field) = field.descend();
+
         let objects = match section.to_ascii_lowercase().as_str() {
             "routers" => &mut self.routers,
             "services" => &mut self.load_balancers,
@@ -246,15 +252,17 @@ impl<'a> LabelGroups<'a> {
                 ));
             }
         };
-        let name = name
-            .strip_suffix("@file")
-            .filter(|_| section.eq_ignore_ascii_case("middlewares"))
-            .unwrap_or(name);
+
+        let name = match name.strip_suffix("@file") {
+            Some(plain) if section.eq_ignore_ascii_case("middlewares") => plain,
+            _ => name,
+        };
         if name.is_empty()
             || !name.bytes().all(|byte| byte.is_ascii_graphic() && !b"@\"\\".contains(&byte))
         {
             return report.error(format!("invalid label {label}: {name:?} is not a name"));
         }
+
         objects.entry(name.to_ascii_lowercase()).or_default().push(field);
     }
 }

@@ -31,33 +31,29 @@ impl Transports {
         let configured = group_fields(proxy.transports.as_ref()).map(|(name, fields)| {
             (name.to_owned(), read_transport(fields, &mut Report::default()))
         });
-        Self(
-            groups
-                .into_iter()
-                .map(|(name, fields)| (name, read_transport(fields, report)))
-                .chain(configured)
-                .collect(),
-        )
+        let own = groups.into_iter().map(|(name, fields)| (name, read_transport(fields, report)));
+        Self(own.chain(configured).collect())
     }
 
     pub(super) fn resolve(&self, reference: Option<&str>) -> Transport {
         let Some(reference) =
             reference.filter(|reference| !["", ProxySpec::DEFAULT_TRANSPORT].contains(reference))
         else {
-            return self
-                .0
-                .get(DEFAULT_NAME)
-                .or(self.0.get(ProxySpec::DEFAULT_TRANSPORT))
-                .cloned()
-                .unwrap_or_else(|| Ok(Arc::default()));
+            let default = self.0.get(DEFAULT_NAME).or(self.0.get(ProxySpec::DEFAULT_TRANSPORT));
+            return default.cloned().unwrap_or_else(|| Ok(Arc::default()));
         };
+
         let transport = self
             .0
             .get(&reference.to_ascii_lowercase())
             .or_else(|| self.0.get(&name_in_labels(reference)?))
             .cloned();
-        transport
-            .unwrap_or_else(|| Err(format!("neither the service nor `swarm route import` has defined the serverstransport {reference}")))
+        transport.unwrap_or_else(|| {
+            Err(format!(
+                "neither the service nor `swarm route import` has defined the serverstransport \
+                 {reference}"
+            ))
+        })
     }
 }
 
@@ -71,6 +67,7 @@ pub(super) fn read_transport(fields: Vec<Field<'_>>, report: &mut Report) -> Tra
         fields.ignore(&["forwardingtimeouts", "maxidleconnsperhost"], "");
         // Only gRPC uses HTTP/2.
         fields.flag("disablehttp2");
+
         let parse_name = |name| {
             parse_host(name).filter(|host| !host.starts_with('*')).ok_or("expected a host name")
         };
@@ -79,6 +76,7 @@ pub(super) fn read_transport(fields: Vec<Field<'_>>, report: &mut Report) -> Tra
             roots: fields.optional("rootcas", parse_roots),
             skips_verification: fields.flag("insecureskipverify"),
         };
+
         fields.finish().map_or(Ok(Arc::new(tls)), Err)
     })
 }
@@ -86,7 +84,9 @@ pub(super) fn read_transport(fields: Vec<Field<'_>>, report: &mut Report) -> Tra
 pub(super) fn parse_roots(value: &str) -> Result<String, &'static str> {
     let is_valid = value.len() <= ROOTS_BYTES_MAX
         && value.split(',').all(|item| item.trim().starts_with("-----BEGIN CERTIFICATE-----"));
-    is_valid
-        .then(|| value.replace(',', "\n"))
-        .ok_or("expected up to 16 KiB of certificates in PEM; the proxy reads no file")
+    if !is_valid {
+        return Err("expected up to 16 KiB of certificates in PEM; the proxy reads no file");
+    }
+
+    Ok(value.replace(',', "\n"))
 }
