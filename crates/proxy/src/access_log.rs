@@ -37,14 +37,15 @@ impl RequestFields {
         let header = |name| {
             request.headers().get(name).map(|value| cut(value.as_bytes())).unwrap_or_default()
         };
+
         Self {
             time: format!("{:.3}", jiff::Timestamp::now()),
             client,
             method: cut(request.method().as_str().as_bytes()),
-            host: request
-                .uri()
-                .host()
-                .map_or_else(|| header(header::HOST), |host| cut(host.as_bytes())),
+            host: match request.uri().host() {
+                Some(host) => cut(host.as_bytes()),
+                None => header(header::HOST),
+            },
             path: cut(request.uri().path().as_bytes()),
             protocol: format!("{:?}", request.version()),
             user_agent: header(header::USER_AGENT),
@@ -80,6 +81,7 @@ impl AccessLog {
     pub(crate) fn start() -> io::Result<Self> {
         let (commands_tx, commands_rx) = mpsc::channel(QUEUED_LINES_MAX);
         let log = Self { commands_tx, dropped_lines: Counter::default() };
+
         let dropped_lines = log.dropped_lines.clone();
         std::thread::Builder::new()
             .name("access-log".into())
@@ -104,6 +106,7 @@ impl AccessLog {
                 written_rx
             )
         };
+
         if tokio::time::timeout(Duration::from_secs(1), flushed).await.is_err() {
             tracing::warn!("could not write the last lines of the access log");
         }
@@ -114,12 +117,15 @@ impl AccessLog {
 fn write_lines(mut commands_rx: mpsc::Receiver<LogCommand>, dropped_lines: &Counter) {
     let mut commands = Vec::new();
     while commands_rx.blocking_recv_many(&mut commands, LINES_PER_WRITE_MAX) > 0 {
-        let lines = commands.iter().filter_map(|command| {
-            if let LogCommand::Write(line) = command { Some(line.as_str()) } else { None }
+        let lines = commands.iter().filter_map(|command| match command {
+            LogCommand::Write(line) => Some(line.as_str()),
+            LogCommand::Flush { .. } => None,
         });
-        if io::stdout().write_all(lines.clone().collect::<String>().as_bytes()).is_err() {
+        let text: String = lines.clone().collect();
+        if io::stdout().write_all(text.as_bytes()).is_err() {
             dropped_lines.inc_by(lines.count() as u64);
         }
+
         commands.clear();
     }
 }

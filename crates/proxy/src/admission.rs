@@ -101,8 +101,10 @@ impl ConnectionTable {
             .map(|(_, usage)| Arc::clone(&usage.client))
             .unwrap_or_default();
         let count = client.connections.load(Relaxed);
+
         let is_client_full = count >= limits.per_client;
         if is_client_full || entries.connections.len() >= limits.total {
+            // A client at its own limit may replace only one of its own connections.
             let victim = if is_client_full {
                 longest_idle(entries.of_client(ip), now)
             } else {
@@ -112,9 +114,11 @@ impl ConnectionTable {
                 self.rejections.fetch_add(1, Relaxed);
                 return None;
             };
+
             self.evictions.fetch_add(1, Relaxed);
             victim.evicted.cancel();
         }
+
         client.connections.fetch_add(1, Relaxed);
         entries.serial += 1;
         let key = (ip, entries.serial);
@@ -122,6 +126,7 @@ impl ConnectionTable {
         let usage =
             Arc::new(ConnectionUsage { client, activity, evicted: CancellationToken::new() });
         entries.connections.insert(key, Arc::clone(&usage));
+
         Some(ConnectionPermit { table: Arc::clone(self), key, usage, limits })
     }
 
@@ -134,6 +139,7 @@ impl ConnectionTable {
         let mut entries = self.entries.lock();
         let victim = entries.choose_stream_victim(client.extra_streams.load(Relaxed));
         let Some(victim) = victim.and_then(|key| entries.remove(key)) else { return false };
+
         self.evictions.fetch_add(1, Relaxed);
         victim.evicted.cancel();
         true
@@ -152,12 +158,13 @@ impl Entries {
     /// than the new one's client.
     fn choose_victim(&mut self, own_count: usize, now: Instant) -> Option<ConnectionKey> {
         let candidates = self.next_candidates();
-        longest_idle(candidates.clone(), now).or_else(|| {
-            let (count, key) = candidates
-                .map(|(key, usage)| (usage.client.connections.load(Relaxed), *key))
-                .max()?;
-            (count > 2 * (own_count + 1)).then_some(key)
-        })
+        if let Some(idle) = longest_idle(candidates.clone(), now) {
+            return Some(idle);
+        }
+
+        let (count, key) =
+            candidates.map(|(key, usage)| (usage.client.connections.load(Relaxed), *key)).max()?;
+        (count > 2 * (own_count + 1)).then_some(key)
     }
 
     /// Chooses a connection with several streams, of a client that has far more streams than the
@@ -168,16 +175,17 @@ impl Entries {
         let (count, key) = candidates
             .map(|(key, usage)| (usage.client.extra_streams.load(Relaxed), *key))
             .max()?;
+
         (count > 2 * (own_count + 1)).then_some(key)
     }
 
     fn next_candidates(
         &mut self,
     ) -> impl Iterator<Item = (&ConnectionKey, &Arc<ConnectionUsage>)> + Clone {
-        let after_cursor = self
-            .connections
-            .range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let start = self.cursor.map_or(Bound::Unbounded, Bound::Excluded);
+        let after_cursor = self.connections.range((start, Bound::Unbounded));
         let candidates = after_cursor.chain(&self.connections).take(EVICTION_CANDIDATES_MAX);
+
         self.cursor = candidates.clone().last().map(|(key, _)| *key);
         candidates
     }
@@ -226,12 +234,14 @@ impl ConnectionPermit {
         if activity.requests == 1 {
             return true;
         }
+
         let has_capacity = |streams: &AtomicUsize, limit: usize| {
             streams.fetch_add(1, Relaxed) < limit.max(STREAMS_MAX as usize)
         };
         let client_has_capacity =
             has_capacity(&self.usage.client.extra_streams, self.limits.per_client);
         let table_has_capacity = has_capacity(&self.table.extra_streams, self.limits.total);
+
         // An eviction locks the activity of each candidate.
         drop(activity);
         client_has_capacity
@@ -241,6 +251,7 @@ impl ConnectionPermit {
     pub(crate) fn end_request(&self) {
         let mut activity = self.usage.activity.lock();
         activity.requests -= 1;
+
         if activity.requests > 0 {
             self.usage.client.extra_streams.fetch_sub(1, Relaxed);
             self.table.extra_streams.fetch_sub(1, Relaxed);
@@ -256,6 +267,7 @@ impl ConnectionPermit {
         let client_has_capacity =
             has_capacity(&self.usage.client.large_windows, self.limits.per_client);
         let table_has_capacity = has_capacity(&self.table.large_windows, self.limits.total);
+
         // Dropping a refused permit undoes both counts.
         let permit = LargeWindowPermit(self);
         (client_has_capacity && table_has_capacity).then_some(permit)

@@ -61,7 +61,9 @@ impl Exchange {
     ) -> Self {
         let is_within_limits = connection.permit.begin_request();
         connection.permit.record_busy(true);
-        let log_fields = is_logged.then(|| Box::new(RequestFields::new(request, origin)));
+
+        let log_fields =
+            if is_logged { Some(Box::new(RequestFields::new(request, origin))) } else { None };
         Self {
             connection,
             is_within_limits,
@@ -84,7 +86,8 @@ impl Exchange {
     }
 
     fn set_busy(&mut self, is_busy: bool) {
-        if std::mem::replace(&mut self.is_busy, is_busy) != is_busy {
+        let was_busy = std::mem::replace(&mut self.is_busy, is_busy);
+        if was_busy != is_busy {
             self.connection.permit.record_busy(is_busy);
         }
     }
@@ -94,9 +97,11 @@ impl Drop for Exchange {
     fn drop(&mut self) {
         self.set_busy(false);
         self.connection.permit.end_request();
+
         if self.status.is_none() {
             self.metrics().record(CLIENT_CLOSED_REQUEST, self.started_at.elapsed());
         }
+
         if let Some(request) = &self.log_fields {
             let RouteMetrics { route, service, .. } = self.metrics();
             let status = self.status.map_or(CLIENT_CLOSED_REQUEST, u16::from);
@@ -128,6 +133,7 @@ impl HttpBody for ResponseBody {
         self.exchange.set_busy(true);
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         self.exchange.set_busy(false);
+
         if let Some(Ok(frame)) = &frame {
             self.exchange.sent_bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
         }

@@ -49,6 +49,7 @@ static QUEUE_THREADS: LazyLock<Runtime> = LazyLock::new(|| {
             tracing::warn!(%error, "could not lower the priority of costly requests");
         }
     };
+
     Builder::new_current_thread()
         .thread_name("queue")
         .on_thread_start(lower_priority)
@@ -97,7 +98,8 @@ impl WorkQueue {
         let locks = self
             .client_locks
             .get_or_init(|| (0..CLIENT_LOCK_COUNT).map(|_| Mutex::new(())).collect());
-        locks[CLIENT_HASHER.hash_one(limit_key(client)) as usize % CLIENT_LOCK_COUNT].lock().await
+        let lock_index = CLIENT_HASHER.hash_one(limit_key(client)) as usize % CLIENT_LOCK_COUNT;
+        locks[lock_index].lock().await
     }
 
     /// Dropping the future cancels work that waits. Work that has started keeps its thread until it
@@ -108,6 +110,7 @@ impl WorkQueue {
     ) -> T {
         let permit =
             Arc::clone(&self.threads).acquire_owned().await.expect("the semaphore stays open");
+
         // The permit returns with the result, so a busy server thread slows the queue.
         match QUEUE_THREADS.spawn_blocking(move || (work(), permit)).await {
             Ok((result, _permit)) => result,
@@ -128,6 +131,7 @@ impl WorkQueue {
                 (Poll::Ready(result), _) => return result,
                 (Poll::Pending, pending) => future = pending,
             }
+
             signal.0.notified().await;
         }
     }
@@ -169,14 +173,19 @@ impl<'a> RequestWork<'a> {
         head: &Parts,
         work: impl Fn(&Parts, &WorkMeter) -> T + Send + 'static,
     ) -> ControlFlow<Response<Body>, T> {
-        if let Some(result) = Some(work(head, &self.inline)).filter(|_| !self.inline.is_exhausted())
+        // The block drops an incomplete result before the request waits.
         {
-            return Continue(result);
+            let result = work(head, &self.inline);
+            if !self.inline.is_exhausted() {
+                return Continue(result);
+            }
         }
+
         let head = Box::new(head.clone());
         let meter = std::mem::replace(&mut self.queued, WorkMeter::new(0));
         let (result, meter) = self.enqueue(move || (work(&head, &meter), meter)).await;
         self.queued = meter;
+
         if self.queued.is_exhausted() { Break(refuse_costly_request()) } else { Continue(result) }
     }
 
@@ -195,9 +204,8 @@ pub(crate) fn refuse_costly_request() -> Response<Body> {
 }
 
 pub(crate) fn measure_head(head: &Parts) -> usize {
-    head.method.as_str().len()
-        + head.uri.path_and_query().map_or(0, |target| target.as_str().len())
-        + measure_headers(&head.headers)
+    let target_bytes = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
+    head.method.as_str().len() + target_bytes + measure_headers(&head.headers)
 }
 
 pub(crate) fn measure_headers(headers: &HeaderMap) -> usize {

@@ -33,6 +33,7 @@ pub(crate) async fn handle(
     let ClientConnection { proxy, ip, is_tls, .. } = *connection;
     let is_http2 = request.version() == Version::HTTP_2;
     let is_head = request.method() == Method::HEAD;
+
     let snapshot = proxy.snapshot.load();
     let is_trusted = snapshot.trusts(ip);
     let origin = if is_trusted {
@@ -43,6 +44,7 @@ pub(crate) async fn handle(
     let client = ClientInfo { origin, is_tls, is_trusted };
     let mut exchange =
         Exchange::begin(connection, &request, origin, snapshot.config.spec.access_log);
+
     let (mut parts, body) = request.into_parts();
     let raw_target = parts.uri.path_and_query().cloned();
     let mut meter = WorkMeter::new(INLINE_STEPS);
@@ -54,10 +56,12 @@ pub(crate) async fn handle(
     };
     // A long request must not keep an old configuration in memory.
     drop(snapshot);
+
     if meter.is_exhausted() {
         (route, parts) = Box::pin(find_route_in_queue(proxy, client, parts, raw_target)).await;
         meter = WorkMeter::new(INLINE_STEPS);
     }
+
     let is_upgrade = parts.headers.contains_key(header::UPGRADE);
     let mut response = match route {
         ControlFlow::Break(response) => response,
@@ -67,6 +71,7 @@ pub(crate) async fn handle(
                 .await
         }
     };
+
     if response.status() == StatusCode::SWITCHING_PROTOCOLS && is_upgrade {
         *exchange.connection.upgrade.lock() = Some(hyper::upgrade::on(&mut response));
     } else if response.status().is_informational() {
@@ -76,6 +81,7 @@ pub(crate) async fn handle(
     }
     // hyper lowers the version for a client of HTTP/1.0.
     *response.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+
     exchange.record_status(response.status());
     Ok(response
         .map(|body| ResponseBody { body: if is_head { Body::empty() } else { body }, exchange }))
@@ -93,12 +99,14 @@ fn prepare_head(
             "Too many requests are in progress.",
         ));
     }
+
     let host = match headers::normalize_request(parts) {
         Ok(host) => host,
         Err(error) => {
             return ControlFlow::Break(plain_page(StatusCode::BAD_REQUEST, &error.to_string()));
         }
     };
+
     exchange.connection.forwarding.add_to(&mut parts.headers, client, &host);
     ControlFlow::Continue(())
 }
@@ -122,6 +130,7 @@ async fn find_route_in_queue(
         .find_by_host(client.is_tls, &read_host(&parts))
         .map(|served| Arc::clone(&served.stack));
     let queue = &stack.as_ref().unwrap_or(&proxy.unrouted_share).matching;
+
     let search = move || {
         let meter = WorkMeter::new(QUEUED_STEPS_MAX);
         let route = find_route(
@@ -131,11 +140,13 @@ async fn find_route_in_queue(
             raw_target.as_ref(),
             &meter,
         );
-        (
-            if meter.is_exhausted() { ControlFlow::Break(refuse_costly_request()) } else { route },
-            parts,
-        )
+        if meter.is_exhausted() {
+            (ControlFlow::Break(refuse_costly_request()), parts)
+        } else {
+            (route, parts)
+        }
     };
+
     let _turn = queue.lock_client(client.origin).await;
     queue.run(search).await
 }
@@ -148,16 +159,17 @@ fn find_route(
     raw_target: Option<&PathAndQuery>,
     meter: &WorkMeter,
 ) -> RouteChoice {
-    if !meter.charge(
-        measure_head(parts) / HEAD_BYTES_PER_STEP
-            + raw_target.map_or(0, |target| target.path().len()),
-    ) {
+    let head_steps = measure_head(parts) / HEAD_BYTES_PER_STEP;
+    let path_steps = raw_target.map_or(0, |target| target.path().len());
+    if !meter.charge(head_steps + path_steps) {
         return ControlFlow::Break(refuse_costly_request());
     }
+
     let host = read_host(parts);
     if let Some(response) = answer_challenge(snapshot, &host, parts.uri.path()) {
         return ControlFlow::Break(response);
     }
+
     let head =
         RequestHead { is_tls: client.is_tls, host: &host, client: client.origin, parts, meter };
     let Some(served) = snapshot.routes.table.find(&head) else {
@@ -166,8 +178,11 @@ fn find_route(
             "No route matches this request.",
         ));
     };
-    if let Some(target) =
-        raw_target.filter(|target| served.route.keeps_path && target.path() != parts.uri.path())
+
+    // The route passes on the path as the client sent it, but the rules saw the normalized one.
+    if let Some(target) = raw_target
+        && served.route.keeps_path
+        && target.path() != parts.uri.path()
     {
         if !snapshot.routes.table.is_unambiguous(&head, target.path()) {
             return ControlFlow::Break(plain_page(
@@ -177,18 +192,21 @@ fn find_route(
         }
         parts.uri = target.clone().into();
     }
+
     ControlFlow::Continue(Arc::clone(served))
 }
 
 /// An unknown token is routed as usual, because a service may run its own ACME client.
 fn answer_challenge(snapshot: &Snapshot, host: &str, path: &str) -> Option<Response<Body>> {
     let requested = path.strip_prefix("/.well-known/acme-challenge/")?;
-    let Challenge::Http01 { token, key_authorization } =
-        &**snapshot.config.challenges.get(host.trim_matches(['[', ']']))?
-    else {
-        return None;
-    };
-    (token == requested).then(|| Response::new(Bytes::from(key_authorization.clone()).into()))
+    let challenge = snapshot.config.challenges.get(host.trim_matches(['[', ']']))?;
+
+    match &**challenge {
+        Challenge::Http01 { token, key_authorization } if token == requested => {
+            Some(Response::new(Bytes::from(key_authorization.clone()).into()))
+        }
+        _ => None,
+    }
 }
 
 async fn serve_route(
@@ -201,6 +219,7 @@ async fn serve_route(
     let (Ok(chain), None) = (&served.chain, &served.route.closed) else {
         return plain_page(StatusCode::SERVICE_UNAVAILABLE, "This route is closed.");
     };
+
     let work = RequestWork::new(&served.stack, client.origin, meter);
     if let Some(managers) = &served.managers {
         return Box::pin(chain.run(request, client, upstream, work, |request| {
@@ -208,9 +227,11 @@ async fn serve_route(
         }))
         .await;
     }
+
     if chain.is_empty() {
         return upstream.forward(&served.route, &served.stack, request).await;
     }
+
     // The box keeps the future of a request without middlewares small.
     Box::pin(chain.run(request, client, upstream, work, |request| {
         upstream.forward(&served.route, &served.stack, request)

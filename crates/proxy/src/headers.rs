@@ -32,13 +32,15 @@ pub(crate) enum InvalidRequest {
 pub(crate) fn normalize_request(parts: &mut Parts) -> Result<HeaderValue, InvalidRequest> {
     let host = find_host(parts).ok_or(InvalidRequest::Host)?;
     normalize_target(parts).ok_or(InvalidRequest::Target)?;
+
     let headers = &mut parts.headers;
     if headers.keys().any(is_hop_by_hop) {
         if tokens(headers, &header::TRANSFER_ENCODING).count() > 1 {
             return Err(InvalidRequest::TransferEncoding);
         }
         let accepts_trailers = has_token(headers, &header::TE, "trailers");
-        let upgrade = find_upgrade(headers).filter(|_| parts.version == Version::HTTP_11);
+        let upgrade = if parts.version == Version::HTTP_11 { find_upgrade(headers) } else { None };
+
         remove_hop_by_hop(headers);
         if accepts_trailers {
             headers.insert(header::TE, HeaderValue::from_static("trailers"));
@@ -48,9 +50,12 @@ pub(crate) fn normalize_request(parts: &mut Parts) -> Result<HeaderValue, Invali
             headers.insert(header::UPGRADE, protocol);
         }
     }
-    if headers.get_all(header::COOKIE).iter().nth(1).is_some() {
+
+    let has_several_cookie_headers = headers.get_all(header::COOKIE).iter().nth(1).is_some();
+    if has_several_cookie_headers {
         headers.insert(header::COOKIE, join_values(headers.get_all(header::COOKIE), b"; "));
     }
+
     headers.insert(header::HOST, host.clone());
     Ok(host)
 }
@@ -60,10 +65,12 @@ fn find_host(parts: &Parts) -> Option<HeaderValue> {
     let host = match (parts.uri.authority(), values.next()) {
         (Some(authority), _) => HeaderValue::from_str(authority.as_str()).ok()?,
         (None, Some(host)) => host.clone(),
-        (None, None) => {
-            return (parts.version == Version::HTTP_10).then(|| HeaderValue::from_static(""));
+        (None, None) if parts.version == Version::HTTP_10 => {
+            return Some(HeaderValue::from_static(""));
         }
+        (None, None) => return None,
     };
+
     let (name, port) = split_port(host.to_str().ok()?);
     let is_valid_name = match name.strip_prefix('[') {
         Some(rest) => rest.strip_suffix(']')?.parse::<std::net::Ipv6Addr>().is_ok(),
@@ -71,28 +78,38 @@ fn find_host(parts: &Parts) -> Option<HeaderValue> {
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_')),
     };
-    (is_valid_name && port.bytes().all(|byte| byte.is_ascii_digit()) && values.next().is_none())
-        .then_some(host)
+
+    let is_valid_port = port.bytes().all(|byte| byte.is_ascii_digit());
+    let is_only_host = values.next().is_none();
+    (is_valid_name && is_valid_port && is_only_host).then_some(host)
 }
 
 fn split_port(host: &str) -> (&str, &str) {
-    host.rsplit_once(':').filter(|_| !host.ends_with(']')).unwrap_or((host, ""))
+    // The colons of `[::1]` belong to the address.
+    if host.ends_with(']') {
+        return (host, "");
+    }
+
+    host.rsplit_once(':').unwrap_or((host, ""))
 }
 
 fn normalize_target(parts: &mut Parts) -> Option<()> {
     if parts.method == Method::CONNECT || !parts.uri.path().starts_with('/') {
         return None;
     }
+
     let target = parts.uri.path_and_query()?;
     let path: Cow<'_, str> = normalize_path(target.path());
     if path != target.path() || !target.as_str().starts_with('/') {
-        parts.uri = Uri::try_from(
-            target.query().map_or_else(|| path.to_string(), |query| format!("{path}?{query}")),
-        )
-        .ok()?;
+        let normalized = match target.query() {
+            Some(query) => format!("{path}?{query}"),
+            None => path.to_string(),
+        };
+        parts.uri = Uri::try_from(normalized).ok()?;
     } else if parts.uri.authority().is_some() {
         parts.uri = target.clone().into();
     }
+
     Some(())
 }
 
@@ -103,9 +120,13 @@ fn find_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let is_http = |token: &[u8]| {
         ["h2", "http", "tls"].iter().any(|prefix| starts_with_ignore_case(token, prefix))
     };
-    (has_token(headers, &header::CONNECTION, "upgrade")
-        && !tokens(headers, &header::UPGRADE).any(is_http))
-    .then(|| protocol.clone())
+
+    let is_requested = has_token(headers, &header::CONNECTION, "upgrade");
+    if !is_requested || tokens(headers, &header::UPGRADE).any(is_http) {
+        return None;
+    }
+
+    Some(protocol.clone())
 }
 
 /// Keeps `Trailer`, because hyper sends only the trailers that it lists.
@@ -133,6 +154,7 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
             .filter(|token| !token.eq_ignore_ascii_case(b"keep-alive"));
         names.extend(listed.filter_map(|token| HeaderName::from_bytes(token).ok()));
     }
+
     for name in names {
         headers.remove(name);
     }
@@ -155,6 +177,7 @@ impl ForwardingHeaders {
         for name in Vec::from_iter(headers.keys().filter(is_forged).cloned()) {
             headers.remove(name);
         }
+
         let addresses = if client.is_trusted {
             join_values(headers.get_all(&FORWARDED_FOR).iter().chain([&self.client_ip]), b", ")
         } else {
@@ -163,18 +186,16 @@ impl ForwardingHeaders {
         headers.reserve(6);
         headers.insert(&FORWARDED_FOR, addresses);
         headers.entry(&FORWARDED_HOST).or_insert_with(|| host.clone());
-        let scheme = headers
-            .entry(&FORWARDED_PROTO)
-            .or_insert(HeaderValue::from_static(if client.is_tls { "https" } else { "http" }));
-        let default_port = HeaderValue::from_static(if *scheme == "https" || *scheme == "wss" {
-            "443"
-        } else {
-            "80"
-        });
+
+        let own_scheme = HeaderValue::from_static(if client.is_tls { "https" } else { "http" });
+        let scheme = headers.entry(&FORWARDED_PROTO).or_insert(own_scheme);
+        let is_secure = *scheme == "https" || *scheme == "wss";
+        let default_port = HeaderValue::from_static(if is_secure { "443" } else { "80" });
         let port = host.to_str().ok().and_then(|host| split_port(host).1.parse::<u16>().ok());
         headers
             .entry(&FORWARDED_PORT)
             .or_insert_with(|| port.map_or(default_port, HeaderValue::from));
+
         headers.insert(&FORWARDED_SERVER, self.server.clone());
         headers.entry(&REAL_IP).or_insert_with(|| self.client_ip.clone());
     }
@@ -195,6 +216,7 @@ pub(crate) fn find_origin(
             text.parse().or_else(|_| text.parse::<SocketAddr>().map(|socket| socket.ip()));
         address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.to_canonical())
     };
+
     tokens(headers, &FORWARDED_FOR)
         .map(parse)
         .reduce(|origin, hop| if is_trusted(hop) { origin } else { hop })

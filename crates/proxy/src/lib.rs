@@ -1,6 +1,11 @@
 //! The reverse proxy: accepts HTTP and HTTPS on a node, and passes each request to a task of its
 //! route.
 //!
+//! For example, a browser requests `https://shop.example.com/cart`. The proxy presents the
+//! certificate for that name, finds the route of the host, runs its middlewares, and sends the
+//! request to one task of the service. If that task refuses the connection, the proxy tries
+//! another.
+//!
 //! `process` owns the sockets and receives the configuration. `server` runs the connections of
 //! clients, `handler` runs one request, and `upstream` chooses a task and repeats what is safe to
 //! repeat.

@@ -17,6 +17,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
+
     // The libraries log the mistakes of clients, which would let a client fill the disk.
     let filter =
         tracing_subscriber::filter::Targets::new().with_target("swarm_proxy", tracing::Level::INFO);
@@ -26,6 +27,7 @@ fn main() -> ExitCode {
         .with_ansi(false)
         .log_internal_errors(false);
     tracing_subscriber::registry().with(log).with(filter).init();
+
     match swarm_proxy::run(&flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

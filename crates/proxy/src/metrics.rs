@@ -32,6 +32,7 @@ impl RouteMetrics {
 
     pub(crate) fn record(&self, status: u16, duration: Duration) {
         self.durations.observe(duration.as_secs_f64());
+
         let mut counts = self.requests_by_status.lock();
         let status = if counts.len() < STATUSES_MAX || counts.contains_key(&status) {
             status
@@ -58,6 +59,7 @@ pub(crate) fn add_routes<'a>(
         }));
         durations.push((LabelSet::new(&[route, service]), metrics.durations.clone()));
     }
+
     exposition.add_counters("proxy_requests", "Requests by route and status", requests);
     exposition.add_histograms(
         "proxy_request_duration_seconds",

@@ -73,6 +73,7 @@ impl Proxy {
             certificates: Arc::new(certificates),
         };
         let stopping = CancellationToken::new();
+
         Self {
             host,
             snapshot: ArcSwap::from_pointee(snapshot),
@@ -94,12 +95,14 @@ impl Proxy {
             let mut next = Snapshot::clone(&self.snapshot.load());
             let delta = config.changes_since(&next.config);
             next.config = config.clone();
+
             if !delta.routes.is_empty() {
                 next.routes = Arc::new(next.routes.rebuild(config.routes.values()));
             }
             if !delta.certificates.is_empty() || !delta.challenges.is_empty() {
                 Arc::make_mut(&mut next.certificates).apply(&delta);
             }
+
             self.upstream
                 .tasks
                 .apply(delta.tasks, delta.canaries, || self.snapshot.store(Arc::new(next)));
@@ -110,17 +113,20 @@ impl Proxy {
     pub(crate) fn admit(&self, ip: IpAddr) -> Option<ConnectionPermit> {
         let snapshot = self.snapshot.load();
         let spec = &snapshot.config.spec;
+
         // A connection needs a socket for its client, one for its request, and one for its share of
         // the further streams.
         let total = (spec.max_connections as usize).min(self.host.open_files_max / 3);
         let per_client =
             if snapshot.trusts(ip) { usize::MAX } else { spec.max_connections_per_client as usize };
+
         self.connections.admit(ip, Limits { total, per_client }, Instant::now())
     }
 
     pub(crate) fn list_problems(&self) -> Vec<String> {
         let snapshot = self.snapshot.load();
         let now = Instant::now();
+
         let mut refusals = BTreeSet::new();
         for route in snapshot.config.routes.values() {
             let refusing = route
@@ -128,14 +134,10 @@ impl Proxy {
                 .filter(|backend| self.upstream.tasks.is_refusing(*backend, now));
             refusals.extend(refusing.map(|backend| route.describe_refusal(backend)));
         }
-        snapshot
-            .routes
-            .problems
-            .iter()
-            .chain(&snapshot.certificates.problems)
-            .cloned()
-            .chain(refusals)
-            .collect()
+
+        let config_problems =
+            snapshot.routes.problems.iter().chain(&snapshot.certificates.problems);
+        config_problems.cloned().chain(refusals).collect()
     }
 
     pub(crate) fn count_requests(&self) -> Vec<swarm_protocol::proxy::RequestCount> {
@@ -148,6 +150,7 @@ impl Proxy {
             &mut exposition,
             self.snapshot.load().routes.metrics().chain([&self.unrouted]),
         );
+
         let table = &self.connections;
         exposition.add_gauge("proxy_connections", "Open connections of clients", table.count());
         exposition.add_counter(
@@ -160,6 +163,7 @@ impl Proxy {
             "Connections closed to admit a new one",
             table.evictions.load(Relaxed),
         );
+
         exposition.add_counter(
             "proxy_retries",
             "Repeated attempts to reach a task",
@@ -170,6 +174,7 @@ impl Proxy {
             "Lines that could not be written",
             self.access_log.dropped_lines.get(),
         );
+
         exposition.encode()
     }
 }

@@ -20,11 +20,14 @@ pub(crate) struct ServedRoute {
 
 impl ServedRoute {
     fn new(route: &Arc<Route>, previous: Option<&Arc<Self>>, stack: &Arc<StackShare>) -> Self {
-        let metrics = previous
-            .map(|previous| Arc::clone(&previous.metrics))
-            .filter(|metrics| metrics.service == route.service_name);
-        let metrics = metrics
-            .unwrap_or_else(|| Arc::new(RouteMetrics::new(&route.name, &route.service_name)));
+        // A changed route keeps its counts while it leads to the same service.
+        let metrics = match previous {
+            Some(previous) if previous.metrics.service == route.service_name => {
+                Arc::clone(&previous.metrics)
+            }
+            _ => Arc::new(RouteMetrics::new(&route.name, &route.service_name)),
+        };
+
         Self {
             route: Arc::clone(route),
             chain: Chain::new(route),
@@ -64,6 +67,7 @@ impl ServedRoutes {
             let stack = stacks
                 .entry(owner.clone())
                 .or_insert_with(|| self.stacks.get(&owner).cloned().unwrap_or_default());
+
             let served = match self.by_name.get(&route.name) {
                 Some(served) if Arc::ptr_eq(&served.route, route) || served.route == *route => {
                     Arc::clone(served)
@@ -71,15 +75,16 @@ impl ServedRoutes {
                 previous => Arc::new(ServedRoute::new(route, previous, stack)),
             };
             by_name.insert(route.name.clone(), served);
-            *rate_limiters.entry(owner).or_default() += route
-                .middlewares
-                .iter()
-                .filter(|step| matches!(step, Middleware::RateLimit(_)))
-                .count();
+
+            let limiters =
+                route.middlewares.iter().filter(|step| matches!(step, Middleware::RateLimit(_)));
+            *rate_limiters.entry(owner).or_default() += limiters.count();
         }
+
         for (owner, count) in rate_limiters {
             stacks[&owner].rate_limiter_count.store(count, Relaxed);
         }
+
         let table = RouteTable::new(
             by_name.values().map(|served| (Arc::clone(&served.route), Arc::clone(served))),
         );
@@ -90,6 +95,7 @@ impl ServedRoutes {
                 format!("the route {name} is closed, because a middleware is invalid: {error}")
             })
             .collect();
+
         Self { by_name, stacks, table, problems }
     }
 

@@ -50,6 +50,7 @@ impl Certificates {
             .with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
         base.alpn_protocols = vec![HTTP2_PROTOCOL.into(), b"http/1.1".into(), b"http/1.0".into()];
         base.ticketer = aws_lc_rs::Ticketer::new()?;
+
         Ok(Self {
             base: Arc::new(base),
             served: BTreeMap::new(),
@@ -67,6 +68,7 @@ impl Certificates {
                 None => self.served.remove(name),
             };
         }
+
         for (name, challenge) in &delta.challenges {
             match challenge.as_deref() {
                 Some(Challenge::TlsAlpn01(certificate)) => {
@@ -75,6 +77,7 @@ impl Certificates {
                 Some(Challenge::Http01 { .. }) | None => self.challenges.remove(name),
             };
         }
+
         let errors = self
             .served
             .iter()
@@ -94,12 +97,12 @@ impl Certificates {
             CertificateDer::pem_slice_iter(certificate.chain.as_bytes()).collect();
         let chain =
             chain.ok().filter(|chain| !chain.is_empty()).ok_or(CertificateError::Pem("chain"))?;
+
         let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes())
             .map_err(|_| CertificateError::Pem("key"))?;
-        let key = CertifiedKey::new(
-            chain,
-            self.base.crypto_provider().key_provider.load_private_key(key)?,
-        );
+        let signing_key = self.base.crypto_provider().key_provider.load_private_key(key)?;
+        let key = CertifiedKey::new(chain, signing_key);
+
         let mut config = ServerConfig::clone(&self.base);
         if is_challenge {
             config.alpn_protocols = vec![ACME_PROTOCOL.into()];
@@ -113,23 +116,26 @@ impl Certificates {
 
     /// A client sends no name if it connects to an IP address. `local_ip` is the name then.
     pub(crate) fn choose(&self, hello: &ClientHello<'_>, local_ip: IpAddr) -> Arc<ServerConfig> {
-        let name = hello.server_name().map_or_else(
-            || local_ip.to_string(),
-            |name| name.trim_end_matches('.').to_ascii_lowercase(),
-        );
+        let name = match hello.server_name() {
+            Some(name) => name.trim_end_matches('.').to_ascii_lowercase(),
+            None => local_ip.to_string(),
+        };
         let find = |configs: &ConfigsByName, name: &str| configs.get(name)?.as_ref().ok().cloned();
-        let config = if hello.alpn().is_some_and(|protocols| protocols.eq([ACME_PROTOCOL])) {
-            find(&self.challenges, &parse_reverse_name(&name).map_or(name, |ip| ip.to_string()))
+
+        let is_challenge = hello.alpn().is_some_and(|protocols| protocols.eq([ACME_PROTOCOL]));
+        let config = if is_challenge {
+            let identifier = parse_reverse_name(&name).map_or(name, |ip| ip.to_string());
+            find(&self.challenges, &identifier)
         } else {
             find(&self.served, &name)
                 .or_else(|| find(&self.served, &format!("*.{}", name.split_once('.')?.1)))
-                .or_else(|| {
-                    hello
-                        .server_name()
-                        .map_or_else(|| self.find_translated_address(local_ip), |_| None)
+                .or_else(|| match hello.server_name() {
+                    Some(_) => None,
+                    None => self.find_translated_address(local_ip),
                 })
                 .or_else(|| find(&self.served, ""))
         };
+
         config.unwrap_or_else(|| Arc::clone(&self.base))
     }
 
@@ -139,7 +145,13 @@ impl Certificates {
         let mut configs = self.served.iter().filter(|(name, _)| {
             name.parse().is_ok_and(|ip: IpAddr| ip.is_ipv4() == local_ip.is_ipv4())
         });
-        configs.next().filter(|_| configs.next().is_none())?.1.as_ref().ok().cloned()
+
+        let (_, config) = configs.next()?;
+        if configs.next().is_some() {
+            return None;
+        }
+
+        config.as_ref().ok().cloned()
     }
 }
 
@@ -148,6 +160,7 @@ fn parse_reverse_name(name: &str) -> Option<IpAddr> {
     if let Some(octets) = name.strip_suffix(".in-addr.arpa") {
         return Vec::from_iter(octets.rsplit('.')).join(".").parse().ok();
     }
+
     let digits: String = name.strip_suffix(".ip6.arpa")?.rsplit('.').collect();
     u128::from_str_radix(&digits, 16).ok().map(|bits| Ipv6Addr::from_bits(bits).into())
 }

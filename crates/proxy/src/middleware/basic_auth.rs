@@ -55,13 +55,11 @@ impl PasswordGuard {
             let user = User { name: name.parse()?, hash, verified: None.into() };
             users.insert(name.into_bytes(), Arc::new(user));
         }
+
+        let escaped_realm = settings.realm.replace('\\', "\\\\").replace('"', "\\\"");
         Ok(Self {
             users,
-            challenge: format!(
-                "Basic realm=\"{}\"",
-                settings.realm.replace('\\', "\\\\").replace('"', "\\\"")
-            )
-            .parse()?,
+            challenge: format!("Basic realm=\"{escaped_realm}\"").parse()?,
             user_header: settings.user_header.map(HeaderName::try_from).transpose()?,
             removes_authorization: settings.removes_authorization,
         })
@@ -81,22 +79,27 @@ impl PasswordGuard {
                 "Too many logins are in progress.",
             ));
         };
+
         let Some(user) = user else {
             let mut response =
                 plain_page(StatusCode::UNAUTHORIZED, "This page needs a user name and a password.");
             response.headers_mut().insert(WWW_AUTHENTICATE, self.challenge.clone());
             return Break(response);
         };
+
         // The task must not see a second header that was not verified.
-        if let Some(verified) =
-            headers.remove(AUTHORIZATION).filter(|_| !self.removes_authorization)
+        let verified = headers.remove(AUTHORIZATION);
+        if let Some(verified) = verified
+            && !self.removes_authorization
         {
             headers.insert(AUTHORIZATION, verified);
         }
+
         if let Some(user_header) = &self.user_header {
             remove_headers(headers, |name| is_same_variable(name, user_header.as_str()));
             headers.insert(user_header, user.name.clone());
         }
+
         Continue(())
     }
 
@@ -110,10 +113,12 @@ impl PasswordGuard {
         if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_BYTES_MAX {
             return None;
         }
+
         let credentials = BASE64_STANDARD.decode(encoded).ok()?;
         let colon = credentials.iter().position(|byte| *byte == b':')?;
         // An unknown name costs a hash too, so the time does not tell which names exist.
         let user = self.users.get(&credentials[..colon]).or_else(|| self.users.values().next())?;
+
         let fingerprint = digest(&SHA256, &credentials);
         let is_verified = || {
             user.verified
@@ -123,11 +128,13 @@ impl PasswordGuard {
         if is_verified() {
             return Some(user);
         }
+
         let _turn = queue.lock_client(client).await;
         // A browser sends many requests with the same password at once.
         if is_verified() {
             return Some(user);
         }
+
         let candidate = Arc::clone(user);
         let is_valid = queue
             .run(move || {
@@ -135,9 +142,11 @@ impl PasswordGuard {
                     && candidate.name == credentials[..colon]
             })
             .await;
-        is_valid.then(|| {
-            *user.verified.lock() = Some(fingerprint);
-            &**user
-        })
+        if !is_valid {
+            return None;
+        }
+
+        *user.verified.lock() = Some(fingerprint);
+        Some(&**user)
     }
 }

@@ -124,6 +124,7 @@ impl Chain {
             has_replaced_path: false,
             edits: Vec::new(),
         };
+
         let own_response = 'response: {
             for (step, settings_bytes) in &self.steps {
                 let head_bytes = measure_head(&head);
@@ -133,6 +134,7 @@ impl Chain {
                         "The headers are too large.",
                     ));
                 }
+
                 work.charge((settings_bytes + head_bytes) / SCANNED_BYTES_PER_STEP).await;
                 if let Break(response) =
                     step.apply(&mut head, client, upstream, &mut work, &mut state).await
@@ -142,19 +144,21 @@ impl Chain {
             }
             None
         };
+
         let RequestState { body, is_https, mut edits, .. } = state;
         // As in Traefik, the service of the error pages sees the request after all middlewares.
-        let kept_head = edits
-            .iter()
-            .any(|edit| matches!(edit, ResponseEdit::ErrorPages(_)))
-            .then(|| Box::new(head.clone()));
+        let has_error_pages = edits.iter().any(|edit| matches!(edit, ResponseEdit::ErrorPages(_)));
+        let kept_head = if has_error_pages { Some(Box::new(head.clone())) } else { None };
+
         let mut response = match own_response {
             Some(response) => response,
             None => next(Request::from_parts(head, body)).await,
         };
+
         while let Some(edit) = edits.pop() {
             let head_bytes = measure_headers(response.headers());
             work.charge(head_bytes / SCANNED_BYTES_PER_STEP).await;
+
             match edit {
                 ResponseEdit::Headers(edits) => edits.apply(response.headers_mut()),
                 ResponseEdit::AddCookie(cookie) => {
@@ -168,7 +172,9 @@ impl Chain {
                 }
                 ResponseEdit::ErrorPages(pages) => {
                     let status = response.status();
-                    if let Some(head) = kept_head.as_deref().filter(|_| has_page(pages, status)) {
+                    if let Some(head) = kept_head.as_deref()
+                        && has_page(pages, status)
+                    {
                         response = Box::pin(replace_with_page(
                             pages, head, is_https, response, upstream, &mut work,
                         ))
@@ -177,6 +183,7 @@ impl Chain {
                 }
             }
         }
+
         response
     }
 }
@@ -223,33 +230,30 @@ impl Step {
             Self::BasicAuth(guard) => {
                 guard.authenticate(&mut head.headers, client.origin, &work.stack.hashing).await?
             }
-            Self::ForwardAuth(server) => edits.extend(
-                Box::pin(server.authorize(head, upstream, work))
-                    .await?
-                    .into_iter()
-                    .rev()
-                    .map(ResponseEdit::AddCookie),
-            ),
+            Self::ForwardAuth(server) => {
+                let cookies = Box::pin(server.authorize(head, upstream, work)).await?;
+                // The edits run in reverse order.
+                edits.extend(cookies.into_iter().rev().map(ResponseEdit::AddCookie));
+            }
             Self::IpAllowList { ranges, reject_status } => {
                 if !ranges.iter().any(|range| range.contains(&client.origin)) {
                     return Break(plain_page(*reject_status, "This page is not available."));
                 }
             }
             Self::RateLimit(limiter) => {
-                limiter
-                    .admit(head, client.origin, work.stack.rate_limiter_count.load(Relaxed))
-                    .await?
+                let limiter_count = work.stack.rate_limiter_count.load(Relaxed);
+                limiter.admit(head, client.origin, limiter_count).await?
             }
             Self::Headers { request, response, https_response, https_markers } => {
                 request.apply(&mut head.headers);
                 edits.push(ResponseEdit::Headers(response));
+
                 let is_marked = https_markers
                     .iter()
                     .any(|(name, value)| head.headers.get(name).is_some_and(|own| own == value));
-                edits.extend(
-                    (state.is_https || state.has_passed_https_redirect || is_marked)
-                        .then_some(ResponseEdit::Headers(https_response)),
-                );
+                if state.is_https || state.has_passed_https_redirect || is_marked {
+                    edits.push(ResponseEdit::Headers(https_response));
+                }
             }
             Self::Cors(policy) => {
                 let shared = Arc::clone(policy);
@@ -273,10 +277,10 @@ impl Step {
             }
             Self::RewritePath(rewrite) => {
                 let rewrite = Arc::clone(rewrite);
-                if let Some(target) = work
+                let target = work
                     .run(head, move |head, meter| rewrite_path(&rewrite, &head.uri, meter))
-                    .await??
-                {
+                    .await??;
+                if let Some(target) = target {
                     target.apply(head, &mut state.has_replaced_path);
                 }
             }
@@ -286,6 +290,7 @@ impl Step {
             Self::ErrorPages(pages) => edits.push(ResponseEdit::ErrorPages(pages)),
             Self::BodyLimit { bytes_max } => limit_body(&mut state.body, *bytes_max)?,
         }
+
         Continue(())
     }
 }
@@ -297,11 +302,10 @@ fn limit_body(body: &mut Body, bytes_max: u64) -> ControlFlow<Response<Body>> {
         Some(bytes) if bytes > bytes_max => return Break(refuse_large_body()),
         Some(_) => {}
         None => {
-            *body = Body::wrap(Limited::new(
-                std::mem::replace(body, Body::empty()),
-                bytes_max.try_into().unwrap_or(usize::MAX),
-            ))
+            let unlimited = std::mem::replace(body, Body::empty());
+            *body = Body::wrap(Limited::new(unlimited, bytes_max.try_into().unwrap_or(usize::MAX)));
         }
     }
+
     Continue(())
 }

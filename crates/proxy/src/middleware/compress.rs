@@ -25,7 +25,8 @@ static ENCODERS: Semaphore = Semaphore::const_new(2 * STACK_ENCODERS_MAX);
 /// Higher levels save a few percent, and hold up the other requests of the stack for longer.
 const LEVEL: Compression = Compression::new(3);
 /// The starts of the media types of message streams and of formats that are compressed already.
-const SKIPPED_TYPES: &str = "text/event-stream application/grpc application/gzip application/x-gzip application/zip application/zstd \
+const SKIPPED_TYPES: &str = "text/event-stream application/grpc application/gzip \
+    application/x-gzip application/zip application/zstd \
     audio/ video/ font/woff image/avif image/gif image/jpeg image/png image/webp";
 
 pub(super) fn accepts_gzip(head: &Parts) -> bool {
@@ -35,6 +36,7 @@ pub(super) fn accepts_gzip(head: &Parts) -> bool {
         let (_, quality) = items.find(|(name, _)| name.trim().eq_ignore_ascii_case(coding))?;
         quality.split_once('=')?.1.parse::<f32>().ok()
     };
+
     head.method != Method::HEAD
         && quality_of("gzip").or_else(|| quality_of("*")).is_some_and(|quality| quality > 0.0)
 }
@@ -48,13 +50,20 @@ pub(super) fn compress_response(
     if !is_compressible(settings, &response) {
         return response;
     }
+
     let headers = response.headers_mut();
     add_vary(headers, "Accept-Encoding");
-    let Some(Ok(permit)) = accepts_gzip.then(|| ENCODERS.try_acquire()) else { return response };
+    if !accepts_gzip {
+        return response;
+    }
+
+    let Ok(permit) = ENCODERS.try_acquire() else { return response };
     let Ok(stack_permit) = Arc::clone(&stack.encoders).try_acquire_owned() else { return response };
+
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::ACCEPT_RANGES);
+
     response.map(|source| {
         Body::wrap(GzipBody {
             source: Some(source),
@@ -81,12 +90,20 @@ fn is_compressible(settings: &Compress, response: &Response<Body>) -> bool {
         .size_hint()
         .exact()
         .or_else(|| header_text(headers, header::CONTENT_LENGTH).parse().ok());
-    !matches!(response.status().as_u16(), ..200 | 204..=206 | 304)
-        && length.is_none_or(|length| length >= settings.body_bytes_min.max(1))
-        && !headers.contains_key(header::CONTENT_ENCODING)
-        && !list_items(headers, header::CACHE_CONTROL)
-            .any(|item| item.eq_ignore_ascii_case("no-transform"))
-        && !SKIPPED_TYPES.split(' ').any(|skipped| media_type.starts_with(skipped))
+
+    let has_whole_body = !matches!(response.status().as_u16(), ..200 | 204..=206 | 304);
+    let is_large_enough = length.is_none_or(|length| length >= settings.body_bytes_min.max(1));
+    if !has_whole_body || !is_large_enough || headers.contains_key(header::CONTENT_ENCODING) {
+        return false;
+    }
+
+    let forbids_changes = list_items(headers, header::CACHE_CONTROL)
+        .any(|item| item.eq_ignore_ascii_case("no-transform"));
+    if forbids_changes {
+        return false;
+    }
+
+    !SKIPPED_TYPES.split(' ').any(|skipped| media_type.starts_with(skipped))
         && !settings.excluded_types.contains(&media_type)
         && (settings.included_types.is_empty() || settings.included_types.contains(&media_type))
 }
@@ -116,6 +133,7 @@ impl GzipBody {
             let mut encoder = encoder.unwrap_or_else(|| GzEncoder::new(Vec::new(), LEVEL));
             operation(&mut encoder).map(|()| encoder)
         };
+
         // A body that its reader stops polling must not keep its turn in the queue.
         self.encoding = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             stack.compression.run(encode).await
@@ -136,14 +154,17 @@ impl HttpBody for GzipBody {
             if let Some(encoding) = &mut this.encoding {
                 let result = ready!(Pin::new(encoding).poll(context));
                 this.encoding = None;
-                let output = std::mem::take(this.encoder.insert(result??).get_mut());
+                let encoder = this.encoder.insert(result??);
+                let output = std::mem::take(encoder.get_mut());
                 if !output.is_empty() {
                     return Poll::Ready(Some(Ok(Frame::data(output.into()))));
                 }
             }
+
             let Some(source) = &mut this.source else {
                 return Poll::Ready(this.trailers.take().map(Ok));
             };
+
             match Pin::new(source).poll_frame(context)?.map(|frame| frame.map(Frame::into_data)) {
                 Poll::Pending if std::mem::take(&mut this.needs_flush) => {
                     this.start_encoding(Encoder::flush)

@@ -33,29 +33,22 @@ impl CorsPolicy {
         meter: &WorkMeter,
     ) -> ControlFlow<Response<Body>, Option<HeaderValue>> {
         let origin = header_text(&head.headers, ORIGIN);
-        let allowed_origin = match self
-            .settings
-            .origins
-            .iter()
-            .find(|allowed| *allowed == "*" || *allowed == origin)
-        {
+        let patterns = &self.settings.origin_patterns;
+        let listed =
+            self.settings.origins.iter().find(|allowed| *allowed == "*" || *allowed == origin);
+        let allowed_origin = match listed {
             Some(allowed) if allowed == "*" => Some(HeaderValue::from_static("*")),
-            None if !self
-                .settings
-                .origin_patterns
-                .iter()
-                .any(|pattern| pattern.is_match(origin, meter)) =>
-            {
-                None
-            }
+            None if !patterns.iter().any(|pattern| pattern.is_match(origin, meter)) => None,
             _ => head.headers.get(ORIGIN).cloned(),
         };
-        if head.method != Method::OPTIONS
-            || origin.is_empty()
-            || !head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
-        {
+
+        let is_preflight = head.method == Method::OPTIONS
+            && !origin.is_empty()
+            && head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+        if !is_preflight {
             return Continue(allowed_origin);
         }
+
         let mut response = Response::new(Body::empty());
         self.preflight.apply(response.headers_mut());
         response

@@ -26,6 +26,7 @@ pub(super) async fn replace_with_page(
         pages.status_rewrites.iter().find(|(range, _)| range.contains(&original.as_u16()));
     let status =
         rewrite.and_then(|(_, status)| StatusCode::from_u16(*status).ok()).unwrap_or(original);
+
     let shared = Arc::clone(pages);
     let build = move |head: &Parts, meter: &WorkMeter| {
         let target = shared
@@ -35,6 +36,7 @@ pub(super) async fn replace_with_page(
         build_request(&shared, &target, head, is_https, meter)
     };
     let Continue(Some(request)) = work.run(head, build).await else { return response };
+
     let replaced = response.into_parts().0.headers;
     let mut page = upstream.fetch_page(pages, work.stack, request).await;
     *page.status_mut() = status;
@@ -57,8 +59,12 @@ fn build_request(
     is_https: bool,
     meter: &WorkMeter,
 ) -> Option<Request<Body>> {
-    let url = Some(format_request_url(is_https, head)).filter(|url| meter.charge(url.len()))?;
+    let url = format_request_url(is_https, head);
+    if !meter.charge(url.len()) {
+        return None;
+    }
     let url = utf8_percent_encode(&url, RESERVED).to_string();
+
     let target_bytes = target.len() + target.matches("{url}").count() * url.len();
     let listed = pages.request_headers.as_ref();
     if target_bytes > TARGET_BYTES_MAX
@@ -66,6 +72,7 @@ fn build_request(
     {
         return None;
     }
+
     let mut request = Request::get(target.replace("{url}", &url)).body(Body::empty()).ok()?;
     // A condition or a range is meant for another resource, and would cut the page.
     copy_headers(&head.headers, request.headers_mut(), |name| {

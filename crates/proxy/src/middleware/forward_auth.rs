@@ -69,6 +69,7 @@ impl AuthServer {
     pub(super) fn new(settings: ForwardAuth) -> http::Result<Self> {
         let address: Uri = settings.address.parse()?;
         let authority = address.authority().map_or("", |authority| authority.as_str());
+
         Ok(Self {
             host: authority.parse()?,
             origin: format!("{}://{authority}", address.scheme_str().unwrap_or("http")),
@@ -96,6 +97,7 @@ impl AuthServer {
         let result = timeout(RESPONSE_TIMEOUT, self.send_request(head, headers, upstream))
             .await
             .unwrap_or_else(|elapsed| Err(elapsed.into()));
+
         let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);
         let (approval, body) = match result {
             Ok(response) if response.status().is_success() => response.into_parts(),
@@ -114,8 +116,10 @@ impl AuthServer {
                 ));
             }
         };
+
         let _drained =
             timeout(APPROVAL_BODY_TIMEOUT, Limited::new(body, APPROVAL_BYTES_MAX).collect()).await;
+
         let server = Arc::clone(self);
         let (headers, cookies) = work
             .run(head, move |head, meter| {
@@ -137,13 +141,17 @@ impl AuthServer {
         // The client must not supply a header that the task believes to come from the server.
         remove_headers(&mut headers, |name| self.is_set_by_server(name, meter));
         copy_headers(approval, &mut headers, |name| self.is_set_by_server(name, meter));
+
         let listed = &self.settings.response_cookies;
         let is_listed = |cookie: &&HeaderValue| {
             let name = cookie.as_bytes().split(|byte| *byte == b'=').next();
             meter.charge(listed.len())
                 && listed.iter().any(|listed| Some(listed.as_bytes()) == name)
         };
-        (headers, approval.get_all(header::SET_COOKIE).iter().filter(is_listed).cloned().collect())
+
+        let cookies =
+            approval.get_all(header::SET_COOKIE).iter().filter(is_listed).cloned().collect();
+        (headers, cookies)
     }
 
     fn select_headers(&self, request: &HeaderMap, meter: &WorkMeter) -> HeaderMap {
@@ -169,6 +177,7 @@ impl AuthServer {
             .uri(&self.uri)
             .header(header::HOST, &self.host)
             .body(Body::empty())?;
+
         let headers = request.headers_mut();
         headers.extend(selected);
         // The server must judge the request that the proxy routes, even if a load balancer passes
@@ -176,6 +185,7 @@ impl AuthServer {
         headers.insert("x-forwarded-method", head.method.as_str().parse()?);
         headers.insert("x-forwarded-host", header_text(&head.headers, header::HOST).parse()?);
         headers.insert("x-forwarded-uri", path_and_query(head).parse()?);
+
         let response = match self.settings.backend {
             Some(backend) => upstream.send_to(backend, request).await,
             None => EXTERNAL_CLIENT.request(request).await?.map(Body::wrap),
@@ -188,31 +198,39 @@ impl AuthServer {
     }
 
     fn is_set_by_server(&self, name: &str, meter: &WorkMeter) -> bool {
-        let mut patterns = self.settings.response_header_pattern.iter();
-        !MESSAGE_HEADERS.contains(&name)
-            && meter.charge(self.settings.response_headers.len() * (1 + name.len() / 8))
-            && (self.settings.response_headers.iter().any(|listed| is_same_variable(listed, name))
-                || patterns.any(|pattern| {
-                    pattern.is_match(name, meter)
-                        || pattern.is_match(
-                            &name.replace(|c: char| !c.is_ascii_alphanumeric(), "-"),
-                            meter,
-                        )
-                }))
+        if MESSAGE_HEADERS.contains(&name) {
+            return false;
+        }
+
+        let listed_names = &self.settings.response_headers;
+        if !meter.charge(listed_names.len() * (1 + name.len() / 8)) {
+            return false;
+        }
+        if listed_names.iter().any(|listed| is_same_variable(listed, name)) {
+            return true;
+        }
+
+        // An application may read `x_user` as `x-user`.
+        self.settings.response_header_pattern.iter().any(|pattern| {
+            pattern.is_match(name, meter)
+                || pattern.is_match(&name.replace(|c: char| !c.is_ascii_alphanumeric(), "-"), meter)
+        })
     }
 
     fn adapt_denial(&self, denial: Response<Body>) -> Response<Body> {
-        if let Some(url) =
-            self.sign_in_url.as_ref().filter(|_| denial.status() == StatusCode::UNAUTHORIZED)
+        if let Some(url) = &self.sign_in_url
+            && denial.status() == StatusCode::UNAUTHORIZED
         {
             let mut redirect = plain_page(StatusCode::FOUND, "This page needs a login.");
             redirect.headers_mut().insert(header::LOCATION, url.clone());
             return redirect;
         }
+
         let (head, body) = denial.into_parts();
         let mut response = Response::new(body);
         *response.status_mut() = head.status;
         copy_headers(&head.headers, response.headers_mut(), |_| true);
+
         let location = header_text(&head.headers, header::LOCATION);
         let is_path = location.starts_with('/') && !location.starts_with("//");
         if is_path
@@ -221,6 +239,7 @@ impl AuthServer {
         {
             response.headers_mut().insert(header::LOCATION, absolute);
         }
+
         response
     }
 }

@@ -80,18 +80,17 @@ pub(super) fn copy_headers(
     to: &mut HeaderMap,
     should_copy: impl Fn(&str) -> bool,
 ) {
-    for (name, value) in from
-        .iter()
-        .filter(|(name, _)| !MESSAGE_HEADERS.contains(&name.as_str()) && should_copy(name.as_str()))
-    {
-        to.append(name, value.clone());
+    for (name, value) in from {
+        if !MESSAGE_HEADERS.contains(&name.as_str()) && should_copy(name.as_str()) {
+            to.append(name, value.clone());
+        }
     }
 }
 
 pub(super) fn remove_headers(headers: &mut HeaderMap, should_remove: impl Fn(&str) -> bool) {
-    for name in
-        headers.keys().filter(|name| should_remove(name.as_str())).cloned().collect::<Vec<_>>()
-    {
+    let names: Vec<_> =
+        headers.keys().filter(|name| should_remove(name.as_str())).cloned().collect();
+    for name in names {
         headers.remove(name);
     }
 }

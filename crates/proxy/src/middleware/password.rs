@@ -20,11 +20,10 @@ pub(super) fn verify_password(password: &[u8], hash: &PasswordHash) -> bool {
         PasswordHash::Md5Crypt { magic, salt, digest } => {
             md5_crypt(password, magic, salt).ct_eq(digest.as_bytes()).into()
         }
-        PasswordHash::Sha1(expected) => BASE64_STANDARD
-            .encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password))
-            .as_bytes()
-            .ct_eq(expected.as_bytes())
-            .into(),
+        PasswordHash::Sha1(expected) => {
+            let actual = BASE64_STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password));
+            actual.as_bytes().ct_eq(expected.as_bytes()).into()
+        }
     }
 }
 
@@ -32,6 +31,7 @@ fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> [u8; 22] {
     let md5 = |parts: &[&[u8]]| -> [u8; 16] {
         parts.iter().fold(Md5::new(), Md5::chain_update).finalize().into()
     };
+
     let salt = salt.as_bytes();
     let filler: Vec<u8> =
         md5(&[password, salt, password]).into_iter().cycle().take(password.len()).collect();
@@ -40,6 +40,7 @@ fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> [u8; 22] {
     let length_code: Vec<u8> =
         length_bits.map(|rest| if rest & 1 == 1 { 0 } else { password[0] }).collect();
     let mut state = md5(&[password, magic.as_bytes(), salt, &filler, &length_code]);
+
     for round in 0..MD5_CRYPT_ROUNDS {
         let mut parts: [&[u8]; 4] = [
             &state,
@@ -52,6 +53,7 @@ fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> [u8; 22] {
         }
         state = md5(&parts);
     }
+
     let number = u128::from_le_bytes(MD5_CRYPT_BYTE_ORDER.map(|index| state[index]));
     std::array::from_fn(|index| CRYPT_ALPHABET[((number >> (6 * index)) & 63) as usize])
 }

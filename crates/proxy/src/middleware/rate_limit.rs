@@ -75,6 +75,7 @@ impl RateLimiter {
             self.started.elapsed(),
             limiter_count,
         );
+
         match reservation {
             Ok(Duration::ZERO) => {}
             Ok(delay) => tokio::time::sleep(delay).await,
@@ -86,6 +87,7 @@ impl RateLimiter {
                 return Break(response);
             }
         }
+
         Continue(())
     }
 }
@@ -100,21 +102,22 @@ impl Buckets {
         now: Duration,
         limiter_count: usize,
     ) -> Result<Duration, Duration> {
-        if self.recent.len()
-            >= SOURCES_PER_GENERATION.min(STACK_SOURCES_PER_GENERATION / limiter_count.max(1))
-        {
+        let stack_share = STACK_SOURCES_PER_GENERATION / limiter_count.max(1);
+        if self.recent.len() >= SOURCES_PER_GENERATION.min(stack_share) {
             self.older = std::mem::take(&mut self.recent);
         }
+
         let full_at = self
             .recent
             .entry(source)
             .or_insert_with(|| self.older.remove(&source).unwrap_or_default());
         let debt = full_at.saturating_sub(now);
-        let delay =
-            debt.saturating_sub(limit.interval.saturating_mul(limit.burst.saturating_sub(1)));
+        let burst_allowance = limit.interval.saturating_mul(limit.burst.saturating_sub(1));
+        let delay = debt.saturating_sub(burst_allowance);
         if delay > DELAY_MAX.min(limit.interval / 2) {
             return Err(delay);
         }
+
         *full_at = now.max(*full_at).saturating_add(limit.interval);
         Ok(delay)
     }

@@ -20,6 +20,7 @@ pub(super) fn redirect_to_scheme(
     let is_https = is_https(head);
     let (host, port) = split_authority(head);
     let port = port.unwrap_or(default_port(is_https));
+
     let target_port = match settings.port {
         RedirectPort::Fixed(fixed) => fixed,
         RedirectPort::Proxy { .. } if is_https => port,
@@ -29,12 +30,11 @@ pub(super) fn redirect_to_scheme(
     if is_https == settings.to_https && port == target_port {
         return Continue(());
     }
-    let target_port = Some(target_port).filter(|port| *port != default_port(settings.to_https));
-    Break(redirect(
-        head,
-        &format_url(settings.to_https, host, target_port, head),
-        settings.is_permanent,
-    ))
+
+    let explicit_port =
+        if target_port == default_port(settings.to_https) { None } else { Some(target_port) };
+    let target = format_url(settings.to_https, host, explicit_port, head);
+    Break(redirect(head, &target, settings.is_permanent))
 }
 
 pub(super) fn redirect_by_pattern(
@@ -46,8 +46,10 @@ pub(super) fn redirect_by_pattern(
     meter: &WorkMeter,
 ) -> ControlFlow<Response<Body>> {
     let url = format_request_url(is_https, head);
-    let target = pattern.replace(&url, replacement, meter).filter(|target| *target != url);
-    target.map_or(Continue(()), |target| Break(redirect(head, &target, is_permanent)))
+    match pattern.replace(&url, replacement, meter) {
+        Some(target) if target != url => Break(redirect(head, &target, is_permanent)),
+        _ => Continue(()),
+    }
 }
 
 pub(super) fn format_request_url(is_https: bool, head: &Parts) -> String {
@@ -62,10 +64,10 @@ fn default_port(is_https: bool) -> u16 {
 /// An IPv6 address keeps its brackets.
 fn split_authority(head: &Parts) -> (&str, Option<u16>) {
     let authority = header_text(&head.headers, HOST);
-    authority
-        .rsplit_once(':')
-        .filter(|(_, port)| !port.ends_with(']'))
-        .map_or((authority, None), |(host, port)| (host, port.parse().ok()))
+    match authority.rsplit_once(':') {
+        Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok()),
+        _ => (authority, None),
+    }
 }
 
 fn format_url(is_https: bool, host: &str, port: Option<u16>, head: &Parts) -> String {
@@ -78,12 +80,14 @@ fn redirect(head: &Parts, target: &str, is_permanent: bool) -> Response<Body> {
     let Ok(location) = target.parse() else {
         return plain_page(StatusCode::BAD_REQUEST, "The URL is invalid.");
     };
+
     let status = match (is_permanent, head.method == Method::GET) {
         (true, true) => StatusCode::MOVED_PERMANENTLY,
         (true, false) => StatusCode::PERMANENT_REDIRECT,
         (false, true) => StatusCode::FOUND,
         (false, false) => StatusCode::TEMPORARY_REDIRECT,
     };
+
     let mut response = plain_page(status, "This page has another address.");
     response.headers_mut().insert(LOCATION, location);
     response

@@ -22,6 +22,7 @@ pub(super) struct RewrittenTarget {
 impl RewrittenTarget {
     pub(super) fn apply(self, head: &mut Parts, has_replaced_path: &mut bool) {
         head.uri = self.uri;
+
         if let Some((name, value)) = self.record {
             // The first value is the original path, even if a load balancer passes on a value of
             // its client.
@@ -38,21 +39,26 @@ pub(super) fn rewrite_path(
     uri: &Uri,
     meter: &WorkMeter,
 ) -> ControlFlow<Response<Body>, Option<RewrittenTarget>> {
-    let change =
-        plan_change(rewrite, uri.path(), meter).filter(|change| meter.charge(change.path.len()));
-    let Some(PathChange { path, record }) = change else { return Continue(None) };
+    let Some(PathChange { path, record }) = plan_change(rewrite, uri.path(), meter) else {
+        return Continue(None);
+    };
+    if !meter.charge(path.len()) {
+        return Continue(None);
+    }
+
     let slash = if path.starts_with('/') { "" } else { "/" };
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let new_uri = format!("{slash}{}{query}", encode(&path)).parse::<Uri>();
+
     // A rewrite can create a dot segment, which would lead the task out of the route's paths.
     let has_dot_segment = path.split('/').any(|segment| matches!(segment, "." | ".."));
     let record = record
         .map(|(name, value)| HeaderValue::try_from(value).map(|value| (name, value)))
         .transpose();
-    let (Ok(new_uri), Ok(record), false) =
-        (format!("{slash}{}{query}", encode(&path)).parse(), record, has_dot_segment)
-    else {
+    let (Ok(new_uri), Ok(record), false) = (new_uri, record, has_dot_segment) else {
         return Break(plain_page(StatusCode::BAD_REQUEST, "The path is invalid."));
     };
+
     Continue(Some(RewrittenTarget { uri: new_uri, record }))
 }
 
@@ -72,6 +78,7 @@ fn plan_change<'a>(
         record: Some(("x-forwarded-prefix", &path[..length])),
     };
     let replace = |new_path| PathChange { path: new_path, record: Some((REPLACED_PATH, path)) };
+
     match rewrite {
         PathRewrite::AddPrefix(prefix) => {
             Some(PathChange { path: format!("{prefix}{path}").into(), record: None })
@@ -99,6 +106,7 @@ fn merge_slashes(path: &str) -> Cow<'_, str> {
     if !path.contains("//") {
         return path.into();
     }
+
     Cow::Owned(path.split_inclusive('/').filter(|segment| *segment != "/").collect())
 }
 

@@ -39,6 +39,7 @@ async fn serve_connection(
     launch_id: &str,
 ) -> io::Result<()> {
     frames.send(&FromProxy::Hello { launch_id: launch_id.into() }).await?;
+
     let mut config = ProxyConfig::default();
     let mut acks = FuturesOrdered::new();
     loop {
@@ -49,9 +50,16 @@ async fn serve_connection(
                     proxy.configure(&config);
                     acks.push_back(proxy.upstream.tasks.wait_for_retired().map(move |()| seq));
                 }
-                Some(ToProxy::RequestCounts) => frames.send(&FromProxy::RequestCounts(proxy.count_requests())).await?,
-                Some(ToProxy::CanaryCounts) => frames.send(&FromProxy::CanaryCounts(proxy.upstream.tasks.canary_counts())).await?,
-                Some(ToProxy::Metrics) => frames.send(&FromProxy::Metrics(proxy.encode_metrics())).await?,
+                Some(ToProxy::RequestCounts) => {
+                    frames.send(&FromProxy::RequestCounts(proxy.count_requests())).await?;
+                }
+                Some(ToProxy::CanaryCounts) => {
+                    let counts = proxy.upstream.tasks.canary_counts();
+                    frames.send(&FromProxy::CanaryCounts(counts)).await?;
+                }
+                Some(ToProxy::Metrics) => {
+                    frames.send(&FromProxy::Metrics(proxy.encode_metrics())).await?;
+                }
                 Some(ToProxy::Avoid(tasks)) => proxy.upstream.tasks.mark_unreachable(&tasks),
                 None => return Ok(()),
             },

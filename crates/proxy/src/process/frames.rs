@@ -22,11 +22,8 @@ impl FrameStream {
     }
 
     pub(super) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
-        tokio::time::timeout(
-            PEER_TIMEOUT,
-            self.stream.write_all(&frame::encode(message).map_err(io::Error::other)?),
-        )
-        .await?
+        let bytes = frame::encode(message).map_err(io::Error::other)?;
+        tokio::time::timeout(PEER_TIMEOUT, self.stream.write_all(&bytes)).await?
     }
 
     /// Returns `None` when the peer has closed. Dropping the future loses no frame.
@@ -35,6 +32,7 @@ impl FrameStream {
             if let Some(message) = self.decoder.next_value().map_err(io::Error::other)? {
                 return Ok(Some(message));
             }
+
             let mut bytes = Vec::with_capacity(16 << 10);
             if self.stream.read_buf(&mut bytes).await? == 0 {
                 return Ok(None);

@@ -55,6 +55,7 @@ pub(super) fn receive_listeners(
         stream => stream?,
     };
     stream.set_read_timeout(Some(PEER_TIMEOUT))?;
+
     let mut byte = [0];
     let mut data = [IoSliceMut::new(&mut byte)];
     let mut space = nix::cmsg_space!(ListenerFds<RawFd>);
@@ -71,10 +72,13 @@ pub(super) fn receive_listeners(
     let Some(ControlMessageOwned::ScmRights(fds)) = message.cmsgs()?.next() else {
         return Ok(None);
     };
+
     // SAFETY: the kernel has just created these descriptors for this process, so they have no other
     // owner.
     let fds: Vec<_> = fds.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }).collect();
-    Ok(Some((stream, fds.try_into().map_err(|_| io::Error::other("it sent too few listeners"))?)))
+    let listeners: ListenerFds<OwnedFd> =
+        fds.try_into().map_err(|_| io::Error::other("it sent too few listeners"))?;
+    Ok(Some((stream, listeners)))
 }
 
 /// The connection to the predecessor or to the successor.
@@ -97,6 +101,7 @@ impl Handover {
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         let mut handover = Self::new(proxy, UnixStream::from_std(stream)?);
+
         handover.wait_for_ready().await?;
         handover.frames.send(&HandoverMessage::Ready).await?;
         handover.wait_for_ready().await?;
@@ -111,7 +116,9 @@ impl Handover {
             tokio::select! {
                 _ = updates_rx.changed() => {}
                 _ = self.frames.receive::<HandoverMessage>() => return Ok(()),
-                () = self.proxy.stopping.cancelled() => return self.frames.send(&HandoverMessage::Stop).await,
+                () = self.proxy.stopping.cancelled() => {
+                    return self.frames.send(&HandoverMessage::Stop).await;
+                }
             }
         }
     }
@@ -143,6 +150,7 @@ impl Handover {
             MsgFlags::MSG_NOSIGNAL,
             None,
         )?;
+
         let mut handover = Self::new(proxy, stream);
         handover.send_changes_and_ready().await?;
         handover.wait_for_ready().await?;
@@ -158,6 +166,7 @@ impl Handover {
         if !*self.proxy.is_configured.borrow() {
             return Ok(());
         }
+
         let previous =
             std::mem::replace(&mut self.shared, self.proxy.snapshot.load().config.clone());
         self.frames.send(&HandoverMessage::Update(self.shared.changes_since(&previous))).await
@@ -170,12 +179,11 @@ impl Handover {
     /// Applies the messages of the other proxy up to its next `Ready`.
     pub(super) async fn follow(&mut self) -> io::Result<()> {
         loop {
-            match self
-                .frames
-                .receive()
-                .await?
-                .ok_or_else(|| io::Error::other("the other proxy closed the connection"))?
-            {
+            let Some(message) = self.frames.receive::<HandoverMessage>().await? else {
+                return Err(io::Error::other("the other proxy closed the connection"));
+            };
+
+            match message {
                 HandoverMessage::Update(delta) => {
                     self.shared.apply(delta);
                     self.proxy.configure(&self.shared);

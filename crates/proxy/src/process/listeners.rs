@@ -29,6 +29,7 @@ pub(super) fn listen_on_port(port: u16, inherited: &mut Vec<OwnedFd>) -> io::Res
         Some(index) => inherited.swap_remove(index).into(),
         None => bind_port(port)?,
     };
+
     socket.set_tcp_nodelay(true)?;
     socket.set_tcp_keepalive(&KEEPALIVE)?;
     socket.set_tcp_user_timeout(Some(WRITE_STALL_TIMEOUT))?;
@@ -43,12 +44,14 @@ fn bind_port(port: u16) -> io::Result<Socket> {
             socket.set_only_v6(false)?;
             (socket, SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)))
         }
+        // The kernel has no IPv6.
         Err(error) if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => (
             Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?,
             SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
         ),
         Err(error) => return Err(error),
     };
+
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     Ok(socket)
@@ -63,6 +66,7 @@ pub(super) fn listen_on_path(path: &Path) -> io::Result<OwnedFd> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     socket.bind(&SockAddr::unix(path)?)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;

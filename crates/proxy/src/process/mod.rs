@@ -98,7 +98,9 @@ pub fn run(flags: &Flags) -> Result<(), StartError> {
         enter_namespace(flags.encrypted_netns.as_deref())?,
     );
     let (predecessor, fds) = open_listeners(flags)?;
-    privileges::drop_root(flags.uid.zip(flags.gid)).map_err(StartError::Privileges)?;
+
+    let ids = flags.uid.zip(flags.gid);
+    privileges::drop_root(ids).map_err(StartError::Privileges)?;
 
     // Static text needs no reference count, for which all requests would contend.
     let name = nix::unistd::gethostname()
@@ -110,18 +112,14 @@ pub fn run(flags: &Flags) -> Result<(), StartError> {
     let host = HostInfo { name: HeaderValue::from_static(name), open_files_max };
     let proxy =
         Box::leak(Box::new(Proxy::new(host, Certificates::new()?, upstream, AccessLog::start()?)));
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(serve(
-        proxy,
-        flags,
-        fds,
-        predecessor,
-    ))
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(serve(proxy, flags, fds, predecessor))
 }
 
 fn enter_namespace(path: Option<&Path>) -> Result<SocketSource, StartError> {
-    path.map_or(Ok(SocketSource::OwnNamespace), |path| {
-        SocketSource::enter(path).map_err(|error| StartError::Namespace(path.into(), error))
-    })
+    let Some(path) = path else { return Ok(SocketSource::OwnNamespace) };
+    SocketSource::enter(path).map_err(|error| StartError::Namespace(path.into(), error))
 }
 
 fn open_listeners(flags: &Flags) -> Result<(Option<UnixStream>, ListenerFds<OwnedFd>), StartError> {
@@ -135,19 +133,22 @@ fn open_listeners(flags: &Flags) -> Result<(Option<UnixStream>, ListenerFds<Owne
                 .map_err(|error| StartError::Port(port, error))
         })
     };
+
     if let Some((predecessor, [control, handover, ports @ ..])) =
         handover::receive_listeners(&handover_path).map_err(StartError::Handover)?
     {
         let [http, https] = on_ports(ports.into());
         return Ok((Some(predecessor), [control, handover, http?, https?]));
     }
+
     // The ports come first: of two proxies that start together, only one gets them and replaces the
     // socket files.
     let [http, https] = on_ports(Vec::new());
     let http = http?;
     let https = https?;
     let handover = on_path(&handover_path)?;
-    Ok((None, [on_path(&flags.control_socket)?, handover, http, https]))
+    let control = on_path(&flags.control_socket)?;
+    Ok((None, [control, handover, http, https]))
 }
 
 async fn serve(
@@ -161,9 +162,11 @@ async fn serve(
         terminate.recv().await;
         proxy.stopping.cancel();
     });
+
     tokio::spawn(proxy.upstream.tasks.expire_periodically());
     let threads = ServerThreads::start()?;
     let listeners = Listeners::register(fds)?;
+
     if let Some(stream) = predecessor {
         let predecessor = Handover::take_over(proxy, stream).await.map_err(StartError::Handover)?;
         // This proxy stays as long as its predecessor, which gets its updates from no other
@@ -174,6 +177,7 @@ async fn serve(
             }
         });
     }
+
     tracing::info!("listening on ports {} and {}", flags.http_port, flags.https_port);
     if let Some(mut successor) =
         listeners.accept_until_replaced(proxy, &threads, &flags.launch_id).await
@@ -185,6 +189,7 @@ async fn serve(
             }
         });
     }
+
     drain(proxy).await;
     Ok(())
 }
@@ -220,6 +225,7 @@ impl Listeners {
             self.http.as_raw_fd(),
             self.https.as_raw_fd(),
         ];
+
         loop {
             let mut successor = tokio::select! {
                 never = accept_clients(proxy, threads, &self.http, false) => match never {},
@@ -228,6 +234,7 @@ impl Listeners {
                 successor = Handover::wait_for_successor(proxy, &self.handover, fds) => successor,
                 () = proxy.stopping.cancelled() => return None,
             };
+
             match successor.send_changes_and_ready().await {
                 Ok(()) => return Some(successor),
                 Err(error) => {
@@ -241,13 +248,18 @@ impl Listeners {
 async fn drain(proxy: &Proxy) {
     proxy.draining.cancel();
     proxy.connection_loops.close();
+
     let deadline = timeout(HANDOVER_DRAIN_MAX, async {
         proxy.stopping.cancelled().await;
         sleep(STOP_DRAIN_MAX).await;
     });
     tokio::select! {
         () = proxy.connection_loops.wait() => {}
-        _ = deadline => tracing::warn!("closing {} connections that did not finish in time", proxy.connection_loops.len()),
+        _ = deadline => tracing::warn!(
+            "closing {} connections that did not finish in time",
+            proxy.connection_loops.len()
+        ),
     }
+
     proxy.access_log.flush().await;
 }

@@ -11,11 +11,13 @@ const OPEN_FILES_MAX: u64 = 1 << 20;
 /// is a flag of each thread.
 pub(super) fn set_limits() -> io::Result<usize> {
     prctl::set_no_new_privs()?;
+
     let set = |resource, limit| {
         setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) }).map(|()| limit)
     };
     // A core dump would have the private keys.
     set(Resource::Core, 0)?;
+
     // Only a process with CAP_SYS_RESOURCE may exceed the hard limit.
     let hard_limit = getrlimit(Resource::Nofile).maximum.unwrap_or(OPEN_FILES_MAX);
     let limit =
@@ -26,11 +28,13 @@ pub(super) fn set_limits() -> io::Result<usize> {
 /// Changes the user and the group of all threads, which also clears their capabilities.
 pub(super) fn drop_root(ids: Option<(u32, u32)>) -> io::Result<()> {
     std::env::set_current_dir("/")?;
+
     if let Some((uid, gid)) = ids {
         unistd::setgroups(&[])?;
         unistd::setresgid(gid.into(), gid.into(), gid.into())?;
         unistd::setresuid(uid.into(), uid.into(), uid.into())?;
     }
+
     // Other processes of the same user must not read the keys. A change of the user resets this
     // flag, so it comes last.
     Ok(prctl::set_dumpable(false)?)

@@ -43,6 +43,7 @@ pub(super) fn serve(
     } else {
         serve_http1(Arc::clone(&client), stream).boxed()
     };
+
     Box::pin(async move {
         tokio::select! {
             biased;
@@ -80,6 +81,7 @@ async fn serve_http1(
         .max_header_size(HEAD_BYTES_MAX as usize)
         .max_buf_size(BUFFER_BYTES_MAX)
         .serve_connection(TokioIo::new(RequestReader::new(stream)), service);
+
     let drained = async {
         client.draining.cancelled().await;
         client
@@ -96,14 +98,23 @@ async fn serve_http1(
             poll_fn(|cx| connection.poll_without_shutdown(cx)).await
         }
     };
+
     let http1::Parts { io, read_buf, .. } = connection.into_parts();
     let mut reader = io.into_inner();
-    let Some(upgrade) = client.upgrade.lock().take().filter(|_| result.is_ok()) else {
+
+    // A connection that has failed opens no tunnel.
+    let mut upgrade = client.upgrade.lock().take();
+    if result.is_err() {
+        upgrade = None;
+    }
+    let Some(upgrade) = upgrade else {
         return Ok(reader.shutdown().await?);
     };
+
     // The task decides how long a tunnel may be idle.
     client.permit.record_busy(true);
-    Box::pin(run_tunnel(reader.stream, [read_buf, reader.unscanned].concat(), upgrade)).await
+    let early_input = [read_buf, reader.unscanned].concat();
+    Box::pin(run_tunnel(reader.stream, early_input, upgrade)).await
 }
 
 async fn run_tunnel(
@@ -115,6 +126,7 @@ async fn run_tunnel(
     let (from_client, to_client) = tokio::io::split(client);
     let upload = pin!(copy_and_close(early_input.as_slice().chain(from_client), to_task));
     let download = pin!(copy_and_close(from_task, to_client));
+
     let (result, other_direction) =
         select(upload.left_future(), download.right_future()).await.into_inner();
     result?;

@@ -48,6 +48,7 @@ pub(crate) async fn accept_clients(
         .wait_for(|is_configured| *is_configured)
         .await
         .expect("the proxy has the sender");
+
     loop {
         match listener.accept().await.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
             Ok((stream, peer)) => {
@@ -86,6 +87,7 @@ async fn shake_hands(
     let local = stream.local_addr()?;
     let mut addresses = Addresses { source: peer, destination: local.ip().to_canonical() };
     let mut socket = ClientSocket::new(TcpStream::from_std(stream)?);
+
     let allows_proxy_header = {
         let snapshot = proxy.snapshot.load();
         snapshot.config.spec.proxy_protocol && snapshot.trusts(peer)
@@ -93,10 +95,12 @@ async fn shake_hands(
     if allows_proxy_header
         && let Some(original) = unless_evicted(&permit, socket.read_proxy_header()).await?
     {
+        // From here on, the connection counts for the client behind the load balancer.
         addresses = original;
         drop(permit);
         permit = proxy.admit(addresses.source).ok_or(io::ErrorKind::ConnectionRefused)?;
     }
+
     let client_ip =
         HeaderValue::try_from(addresses.source.to_string()).expect("an address is ASCII");
     let client = Arc::new(ClientConnection {
@@ -108,10 +112,12 @@ async fn shake_hands(
         draining: proxy.draining.child_token(),
         upgrade: parking_lot::Mutex::default(),
     });
+
     if !is_tls {
         let is_http2 = unless_evicted(&client.permit, socket.starts_with(HTTP2_PREFACE)).await?;
         return Ok(connection::serve(client, socket, is_http2));
     }
+
     let start = unless_evicted(
         &client.permit,
         LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket),
@@ -120,10 +126,13 @@ async fn shake_hands(
     let config =
         proxy.snapshot.load().certificates.choose(&start.client_hello(), addresses.destination);
     let mut stream = unless_evicted(&client.permit, start.into_stream(config)).await?;
+
     let protocol = stream.get_ref().1.alpn_protocol();
     if protocol == Some(ACME_PROTOCOL) {
+        // The handshake alone answers a TLS-ALPN-01 challenge.
         return stream.shutdown().await.map(|()| std::future::ready(()).boxed());
     }
+
     let is_http2 = protocol == Some(HTTP2_PROTOCOL);
     Ok(connection::serve(client, stream, is_http2))
 }

@@ -59,27 +59,28 @@ impl ClientSocket {
                 length += 1;
             }
             self.peek(length).await?;
-            return Ok(
-                match v1::Header::try_from(&self.peeked.split_to(length)[..])
-                    .map_err(io::Error::other)?
-                    .addresses
-                {
-                    v1::Addresses::Tcp4(pair) => {
-                        Some(Addresses::new(pair.source_address, pair.destination_address))
-                    }
-                    v1::Addresses::Tcp6(pair) => {
-                        Some(Addresses::new(pair.source_address, pair.destination_address))
-                    }
-                    v1::Addresses::Unknown => None,
-                },
-            );
+
+            let bytes = self.peeked.split_to(length);
+            let header = v1::Header::try_from(&bytes[..]).map_err(io::Error::other)?;
+            return Ok(match header.addresses {
+                v1::Addresses::Tcp4(pair) => {
+                    Some(Addresses::new(pair.source_address, pair.destination_address))
+                }
+                v1::Addresses::Tcp6(pair) => {
+                    Some(Addresses::new(pair.source_address, pair.destination_address))
+                }
+                v1::Addresses::Unknown => None,
+            });
         }
+
         if !self.starts_with(v2::PROTOCOL_PREFIX).await? {
             return Ok(None);
         }
-        let length = V2_FIXED_BYTES
-            + usize::from((&self.peek(V2_FIXED_BYTES).await?[V2_FIXED_BYTES - 2..]).get_u16());
+
+        let mut length_field = &self.peek(V2_FIXED_BYTES).await?[V2_FIXED_BYTES - 2..];
+        let length = V2_FIXED_BYTES + usize::from(length_field.get_u16());
         self.peek(length).await?;
+
         let bytes = self.peeked.split_to(length);
         let header = v2::Header::try_from(&bytes[..]).map_err(io::Error::other)?;
         Ok(match (header.command, header.addresses) {
@@ -112,6 +113,7 @@ impl AsyncRead for ClientSocket {
         if self.peeked.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, output);
         }
+
         let length = self.peeked.len().min(output.remaining());
         output.put_slice(&self.peeked.split_to(length));
         Poll::Ready(Ok(()))

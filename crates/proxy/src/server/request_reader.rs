@@ -49,6 +49,7 @@ impl<S> RequestReader<S> {
         if !self.scanner.is_in_head() {
             self.head_timer = None;
         }
+
         (length, length + usize::from(replacement.is_some()))
     }
 }
@@ -65,27 +66,28 @@ impl<S: AsyncRead + Unpin> AsyncRead for RequestReader<S> {
                 if !self.scanner.is_in_head() {
                     return Poll::Pending;
                 }
-                ready!(
-                    self.head_timer
-                        .get_or_insert_with(|| Box::pin(sleep(HEAD_TIMEOUT)))
-                        .as_mut()
-                        .poll(cx)
-                );
+
+                let timer = self.head_timer.get_or_insert_with(|| Box::pin(sleep(HEAD_TIMEOUT)));
+                ready!(timer.as_mut().poll(cx));
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
+
             let (length, consumed) = self.scan(&output.filled()[start..]);
             self.unscanned = Bytes::copy_from_slice(&output.filled()[start + consumed..]);
             output.set_filled(start + length);
         }
+
         loop {
             let length = self.replacement.len().min(output.remaining());
             output.put_slice(&self.replacement[..length]);
             self.replacement.advance(length);
+
             let has_whole_request =
                 output.filled().len() > start && self.scanner.is_between_requests();
             if self.unscanned.is_empty() || output.remaining() == 0 || has_whole_request {
                 return Poll::Ready(Ok(()));
             }
+
             let input = self.unscanned.slice(..self.unscanned.len().min(output.remaining()));
             let (length, consumed) = self.scan(&input);
             output.put_slice(&input[..length]);
@@ -126,6 +128,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for RequestReader<S> {
                 return Poll::Ready(Ok(()));
             }
         }
+
         let mut discarded = [0; 8192];
         while self
             .linger_timer
@@ -140,6 +143,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for RequestReader<S> {
                 break;
             }
         }
+
         Poll::Ready(Ok(()))
     }
 }

@@ -77,13 +77,16 @@ impl RequestScanner {
                         self.scan_line(&line[..=index]);
                         return (offset + index, Some(escape));
                     }
+
                     let was_in_headers = matches!(self.part, MessagePart::Header { .. });
                     self.scan_line(line);
                     offset += line.len();
+
                     if let MessagePart::Header { length: Some(_), is_chunked: true } = self.part {
                         self.part = MessagePart::Invalid;
                         return (offset - 1, Some(b"\nambiguous length\r\n\r\n"));
                     }
+
                     // The bytes after an upgrade are not HTTP.
                     if was_in_headers && self.part == MessagePart::RequestLine {
                         break;
@@ -91,6 +94,7 @@ impl RequestScanner {
                 }
             }
         }
+
         (offset, None)
     }
 
@@ -98,12 +102,15 @@ impl RequestScanner {
         if self.part != MessagePart::RequestLine {
             return None;
         }
+
         for (index, byte) in line.iter().enumerate() {
             match byte {
                 b'?' => self.is_in_query = true,
                 b' ' | b'\n' => self.is_in_query = false,
                 _ => {
-                    if let Some(escape) = escape_in_query(*byte).filter(|_| self.is_in_query) {
+                    if self.is_in_query
+                        && let Some(escape) = escape_in_query(*byte)
+                    {
                         return Some((index, escape));
                     }
                 }
@@ -121,8 +128,8 @@ impl RequestScanner {
             self.part = self.part.after_line(bytes.trim_ascii_end());
         } else {
             self.partial_line.extend_from_slice(bytes);
-            self.part =
-                self.part.after_line(std::mem::take(&mut self.partial_line).trim_ascii_end());
+            let line = std::mem::take(&mut self.partial_line);
+            self.part = self.part.after_line(line.trim_ascii_end());
         }
     }
 }
@@ -140,6 +147,7 @@ impl MessagePart {
         let value_of = |name: &[u8]| {
             line.split_at_checked(name.len()).filter(|(start, _)| start.eq_ignore_ascii_case(name))
         };
+
         match self {
             Self::RequestLine if !line.is_empty() => {
                 Self::Header { length: None, is_chunked: false }
@@ -155,15 +163,14 @@ impl MessagePart {
                     .or(length),
                 is_chunked: is_chunked || value_of(b"transfer-encoding:").is_some(),
             },
-            Self::ChunkSize => match line
-                .split(|byte| *byte == b';')
-                .next()
-                .and_then(|size| parse_number(size, 16))
-            {
-                Some(0) => Self::Trailer,
-                Some(size) => Self::Chunk(size.saturating_add(2)),
-                None => Self::Invalid,
-            },
+            Self::ChunkSize => {
+                let digits = line.split(|byte| *byte == b';').next();
+                match digits.and_then(|digits| parse_number(digits, 16)) {
+                    Some(0) => Self::Trailer,
+                    Some(size) => Self::Chunk(size.saturating_add(2)),
+                    None => Self::Invalid,
+                }
+            }
             Self::Trailer if line.is_empty() => Self::RequestLine,
             _ => self,
         }

@@ -26,6 +26,7 @@ impl ServerThreads {
                 .name("server".into())
                 .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
         }
+
         Ok(Self { runtimes, turn: AtomicUsize::new(0) })
     }
 

@@ -61,12 +61,10 @@ impl CanarySplit {
         let share = usize::from(self.config.share_percent);
         // This spreads the turns of the canary evenly over every hundred requests.
         let is_canary = !is_repeated && self.turn.fetch_add(1, Relaxed) % 100 * share % 100 < share;
+
         let mut members = usable.filter(|task| self.is_canary(task) == is_canary);
-        let index = self
-            .group(is_canary)
-            .turn
-            .fetch_add(1, Relaxed)
-            .checked_rem(members.clone().count())?;
+        let turn = self.group(is_canary).turn.fetch_add(1, Relaxed);
+        let index = turn.checked_rem(members.clone().count())?;
         members.nth(index)
     }
 
@@ -100,11 +98,12 @@ impl CountedAttempt {
         let latency = self.started_at.elapsed();
         let mut counts = self.group.counts.lock();
         counts.failed = counts.failed.saturating_add(has_failed.into());
+
         for (count, bound_ms) in
             counts.answered_within.iter_mut().zip(ResponseCounts::LATENCY_BOUNDS_MS)
         {
-            *count =
-                count.saturating_add((latency <= Duration::from_millis(bound_ms.into())).into());
+            let is_within_bound = latency <= Duration::from_millis(bound_ms.into());
+            *count = count.saturating_add(is_within_bound.into());
         }
     }
 }

@@ -51,18 +51,15 @@ impl From<TrySendError<Request<Body>>> for SendError {
     fn from(mut error: TrySendError<Request<Body>>) -> Self {
         let is_returned = error.take_message().is_some();
         let error = error.into_error();
+
         // RFC 9113, section 8.7: the task has not processed such a stream.
-        let is_refused = error
-            .source()
-            .and_then(|source| source.downcast_ref::<h2::Error>())
-            .is_some_and(|error| {
-                let refusal = if error.is_go_away() {
-                    h2::Reason::NO_ERROR
-                } else {
-                    h2::Reason::REFUSED_STREAM
-                };
-                error.is_remote() && error.reason() == Some(refusal)
-            });
+        let http2_error = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
+        let is_refused = http2_error.is_some_and(|error| {
+            let refusal =
+                if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+            error.is_remote() && error.reason() == Some(refusal)
+        });
+
         if is_returned || is_refused {
             Self::Unsent
         } else if error.is_parse() {
@@ -104,10 +101,10 @@ impl TaskConnection {
         address: SocketAddrV4,
         Transport { is_http2, tls }: Transport<'_>,
     ) -> io::Result<Self> {
-        let socket = TaskSocket::new(
-            timeout(CONNECT_TIMEOUT, source.create_socket().await?.connect(address.into()))
-                .await??,
-        )?;
+        let unconnected = source.create_socket().await?;
+        let tcp = timeout(CONNECT_TIMEOUT, unconnected.connect(address.into())).await??;
+        let socket = TaskSocket::new(tcp)?;
+
         let stream = TokioIo::new(match tls {
             None => Either::Left(socket.clone()),
             Some((settings, queue)) => {
@@ -118,12 +115,14 @@ impl TaskConnection {
                 Either::Right(timeout(CONNECT_TIMEOUT, queue.drive(handshake)).await??)
             }
         });
+
         let sender = if is_http2 {
             let mut builder = http2::Builder::new(TokioExecutor::new());
             builder
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .max_header_list_size(BUFFER_BYTES_MAX);
             builder.max_send_buf_size(BUFFER_BYTES_MAX as usize);
+
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection);
             RequestSender::Http2(sender)
@@ -134,10 +133,12 @@ impl TaskConnection {
             builder
                 .allow_obsolete_multiline_headers_in_responses(true)
                 .allow_spaces_after_header_name_in_responses(true);
+
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection.with_upgrades());
             RequestSender::Http1(sender)
         };
+
         Ok(Self {
             sender,
             socket,
@@ -177,6 +178,8 @@ impl TaskConnection {
         if let Ok(result) = timeout(FAST_PROBE_INTERVAL, &mut response).await {
             return result;
         }
+
+        // The response is late. Probes tell a slow task from a dead host.
         self.socket.set_fast_probes(true)?;
         while self.socket.observe_silence()? < silence_max {
             if let Ok(result) = timeout(SILENCE_CHECK_INTERVAL, &mut response).await {
@@ -184,6 +187,7 @@ impl TaskConnection {
                 return result;
             }
         }
+
         self.socket.abort()?;
         Err(SendError::Silent)
     }

@@ -80,10 +80,12 @@ impl Managers {
         client: IpAddr,
     ) -> Result<Response<Body>, BoxError> {
         let _permit = self.queue_of(client).acquire_owned().await?;
+
         *request.version_mut() = Version::HTTP_11;
         request.headers_mut().insert("x-real-ip", HeaderValue::try_from(client.to_string())?);
         let mut sender = self.choose().await?;
         let mut response = sender.send_request(request).await?;
+
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             headers::remove_hop_by_hop(response.headers_mut());
         }
@@ -97,6 +99,7 @@ impl Managers {
         } else {
             client
         };
+
         let mut queues = self.queues.lock();
         queues.retain(|_, queue| queue.strong_count() > 0);
         let queue = queues
@@ -114,6 +117,7 @@ impl Managers {
         let mut untried = (preferred..self.ports.hosts.len()).chain(0..preferred);
         let mut connects = FuturesUnordered::new();
         let mut fallback = Err("the cluster has no manager".into());
+
         loop {
             if let Some(position) = untried.next() {
                 connects.push(async move {
@@ -122,6 +126,7 @@ impl Managers {
                     (position, connected.unwrap_or_else(|elapsed| Err(elapsed.into())))
                 });
             }
+
             match timeout(super::HEDGE_DELAY, connects.next()).await {
                 Ok(Some((position, Ok((sender, true))))) => {
                     self.preferred.store(position, Ordering::Relaxed);
@@ -129,6 +134,7 @@ impl Managers {
                 }
                 Ok(Some((_, result))) => fallback = fallback.or(result.map(|(sender, _)| sender)),
                 Ok(None) => return fallback,
+                // No manager has responded within the delay, so the next one joins.
                 Err(_) => {}
             }
         }
@@ -140,10 +146,12 @@ impl Managers {
         tcp.set_nodelay(true)?;
         SockRef::from(&tcp).set_tcp_keepalive(&KEEPALIVE)?;
         SockRef::from(&tcp).set_tcp_user_timeout(Some(SEND_TIMEOUT))?;
+
         let tls = self.connector.connect(ManagerPorts::SERVER_NAME.try_into()?, tcp).await?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(tls)).await?;
         // The loop ends when the sender and the response are dropped. They also report its error.
         tokio::spawn(connection.with_upgrades());
+
         let probe = Request::head(ManagerPorts::HEALTH_PATH)
             .header(header::HOST, ManagerPorts::SERVER_NAME)
             .body(Body::empty())?;

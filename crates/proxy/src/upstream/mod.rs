@@ -94,6 +94,7 @@ impl Upstream {
         let sticky_cookie = route.sticky_cookie.as_ref();
         let is_grpc = headers::is_grpc(request.headers());
         let tls = route.task_tls.as_ref().map(|settings| (settings, &stack.handshakes));
+
         self.send(
             Destination {
                 backends: &route.backends,
@@ -134,6 +135,7 @@ impl Upstream {
     ) -> Response<Body> {
         let &ErrorPages { protocol, passes_host, .. } = pages;
         let tls = pages.task_tls.as_ref().map(|settings| (settings, &stack.handshakes));
+
         self.send(
             Destination {
                 backends: &pages.backends,
@@ -151,22 +153,25 @@ impl Upstream {
     async fn send(&self, destination: Destination<'_>, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let is_grpc = destination.is_grpc;
-        let is_http2 = (is_grpc || destination.protocol == UpstreamProtocol::H2c)
-            && !head.headers.contains_key(header::UPGRADE);
+        let wants_http2 = is_grpc || destination.protocol == UpstreamProtocol::H2c;
+        let is_http2 = wants_http2 && !head.headers.contains_key(header::UPGRADE);
         let transport = Transport { is_http2, tls: destination.tls };
         let is_idempotent = head.method.is_idempotent();
         let silence_max =
             if is_idempotent { SILENCE_BEFORE_REPEAT } else { SILENCE_BEFORE_FAILURE };
+
         let upload = Upload::new(body, is_grpc);
         let cookie = destination
             .sticky_cookie
             .and_then(|cookie| headers::find_cookie(&head.headers, &cookie.name));
         let mut selector = Selector { backends: destination.backends, cookie, failed: Vec::new() };
+
         for attempt in 0..SENDS_MAX {
             let Some(body) = upload.begin_attempt() else { break };
             if attempt > 0 {
                 self.retries.inc();
             }
+
             let (lease, mut connection) = match self.connect(&selector, transport).await {
                 Ok(connected) => connected,
                 Err(status) => return error_page(status),
@@ -176,6 +181,7 @@ impl Upstream {
             else {
                 return error_page(StatusCode::BAD_REQUEST);
             };
+
             let counted = lease.start_attempt();
             let result = connection.send(request, silence_max).await;
             if let Some(counted) = counted {
@@ -183,34 +189,44 @@ impl Upstream {
             }
             let error = match result {
                 Ok(response) => {
-                    let new_cookie =
-                        destination.sticky_cookie.filter(|_| !selector.sticks_to(&lease.task));
-                    let reusable =
-                        (!headers::authenticates_connection(&head.headers)).then_some(connection);
+                    let new_cookie = if selector.sticks_to(&lease.task) {
+                        None
+                    } else {
+                        destination.sticky_cookie
+                    };
+                    let is_shareable = !headers::authenticates_connection(&head.headers);
+                    let reusable = is_shareable.then_some(connection);
                     return adapt_response(response, lease, reusable, new_cookie);
                 }
                 Err(error) => error,
             };
+
             if let Some(status) = upload.client_error() {
                 return error_page(status);
             }
+
             lease.log_failure(&error);
             lease.task.close_connections_idle_for(Duration::ZERO);
             let is_silent = matches!(error, SendError::Silent);
             if is_silent {
                 lease.task.avoid(AVOIDANCE_AFTER_SILENCE);
             }
+
             // One closed connection does not end a session.
             if is_silent || attempt > 0 || !selector.sticks_to(&lease.task) {
                 selector.failed.push(lease.task.id);
             }
+
             match error {
+                // The task has not processed the request, so any method may be repeated.
                 SendError::Unsent => {}
+                // The task may have processed the request.
                 SendError::Closed(_) | SendError::Silent | SendError::Probe(_) if is_idempotent => {
                 }
                 _ => break,
             }
         }
+
         error_page(StatusCode::BAD_GATEWAY)
     }
 
@@ -226,6 +242,7 @@ impl Upstream {
         {
             return Ok((lease, connection));
         }
+
         // The box keeps the future of a request small.
         Box::pin(timeout(SEARCH_TIMEOUT, self.search(selector, first, transport)))
             .await
@@ -245,6 +262,7 @@ impl Upstream {
         // Read before the connects, because another request may find the task listening after this
         // one was refused.
         let mut was_expected = self.tasks.expects_task(selector.backends, Instant::now());
+
         loop {
             let changed = self.tasks.changed.notified();
             let mut delay = HEDGE_DELAY;
@@ -259,16 +277,20 @@ impl Upstream {
                 tried.push(lease.address);
                 connects.push(self.open(lease, transport));
             }
+
             if !connects.is_empty() {
                 if let Ok(Some(Some(connected))) = timeout(delay, connects.next()).await {
                     return Ok(connected);
                 }
                 continue;
             }
+
             let is_expected = self.tasks.expects_task(selector.backends, Instant::now());
-            if !std::mem::replace(&mut was_expected, is_expected) && !is_expected {
+            if !was_expected && !is_expected {
                 return Err(StatusCode::SERVICE_UNAVAILABLE);
             }
+            was_expected = is_expected;
+
             tried.clear();
             tokio::select! {
                 () = changed => {}
@@ -284,6 +306,7 @@ impl Upstream {
     ) -> Option<(TaskLease, TaskConnection)> {
         let source = if lease.task.is_encrypted { &self.encrypted } else { &self.plain };
         let mut opening = pin!(TaskConnection::open(source, lease.address, transport));
+
         let mut counted = None;
         let (result, avoidance) = match timeout(HEDGE_DELAY, &mut opening).await {
             Ok(result) => (result, AVOIDANCE_AFTER_ERROR),
@@ -295,6 +318,7 @@ impl Upstream {
                 (opening.await, AVOIDANCE_AFTER_SILENCE)
             }
         };
+
         match result {
             Ok(connection) => {
                 lease.task.record_connect(lease.address.port());
@@ -309,6 +333,7 @@ impl Upstream {
                 if is_bad_handshake || error.kind() == std::io::ErrorKind::ConnectionRefused {
                     lease.task.record_refusal(lease.address.port(), Instant::now());
                 }
+
                 if let Some(counted) = counted.or_else(|| lease.start_connect_attempt()) {
                     counted.finish(true);
                 }
@@ -351,6 +376,7 @@ fn build_request(
     if !passes_host || head.headers.get(header::HOST).is_none_or(HeaderValue::is_empty) {
         head.headers.insert(header::HOST, HeaderValue::try_from(address.to_string())?);
     }
+
     // The body alone decides the framing, whatever a middleware has done to the headers.
     let length = body.size_hint().exact();
     let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
@@ -360,17 +386,19 @@ fn build_request(
         }
         _ => head.headers.remove(header::TRANSFER_ENCODING),
     };
-    if let Some(length) = length.filter(|length| {
-        *length > 0 || had_length || matches!(head.method.as_str(), "POST" | "PUT" | "PATCH")
-    }) {
+    if let Some(length) = length
+        && (length > 0 || had_length || matches!(head.method.as_str(), "POST" | "PUT" | "PATCH"))
+    {
         head.headers.insert(header::CONTENT_LENGTH, length.into());
     }
+
     head.version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
     if is_http2 && let Some(host) = head.headers.remove(header::HOST) {
         let scheme = if transport.tls.is_some() { "https" } else { "http" };
         head.uri =
             http::uri::Builder::from(head.uri).scheme(scheme).authority(host.as_bytes()).build()?;
     }
+
     Ok(Request::from_parts(head, body))
 }
 
@@ -386,17 +414,20 @@ fn adapt_response(
             Err(error) => lease.log_failure(&error),
         }
     }
+
     // Tunnels and event streams end their lease here, because a drain would wait for them in vain.
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return response.map(|_| Body::empty());
     }
+
     let closes = response.version() == Version::HTTP_10
         || response.headers().get(header::CONNECTION).is_some_and(|value| value == "close");
     headers::remove_hop_by_hop(response.headers_mut());
     if headers::has_content_type(response.headers(), "text/event-stream") {
         return response.map(Body::wrap);
     }
-    lease.reusable = reusable.filter(|_| !closes);
+
+    lease.reusable = if closes { None } else { reusable };
     response.map(|body| Body::wrap(LeasedBody { body, _lease: lease }))
 }
 

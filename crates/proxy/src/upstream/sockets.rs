@@ -24,6 +24,7 @@ impl SocketSource {
         let (entered_tx, entered_rx) = oneshot::channel();
         let (requests_tx, mut requests_rx) =
             mpsc::channel::<oneshot::Sender<_>>(QUEUED_REQUESTS_MAX);
+
         // A send fails only if the caller no longer waits.
         std::thread::Builder::new().name("sockets".into()).spawn(move || {
             entered_tx.send(setns(namespace, CloneFlags::CLONE_NEWNET)).ok();
@@ -31,12 +32,14 @@ impl SocketSource {
                 socket_tx.send(TcpSocket::new_v4()).ok();
             }
         })?;
+
         entered_rx.blocking_recv().map_err(io::Error::other)??;
         Ok(Self::Thread(requests_tx))
     }
 
     pub(super) async fn create_socket(&self) -> io::Result<TcpSocket> {
         let Self::Thread(requests_tx) = self else { return TcpSocket::new_v4() };
+
         let (socket_tx, socket_rx) = oneshot::channel();
         requests_tx.send(socket_tx).await.map_err(io::Error::other)?;
         socket_rx.await.map_err(io::Error::other)?

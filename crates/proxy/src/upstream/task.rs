@@ -64,6 +64,7 @@ impl Task {
             starting_until: Some(now + STARTUP_GRACE),
             ..TaskState::default()
         });
+
         Self {
             id,
             service: routed.service,
@@ -160,10 +161,12 @@ impl TaskLease {
 
     /// A task that may not listen yet has not failed.
     pub(super) fn start_connect_attempt(&self) -> Option<CountedAttempt> {
-        self.group
-            .as_ref()
-            .filter(|_| !self.task.is_starting(Instant::now()))
-            .map(TaskGroup::start_attempt)
+        let group = self.group.as_ref()?;
+        if self.task.is_starting(Instant::now()) {
+            return None;
+        }
+
+        Some(group.start_attempt())
     }
 
     pub(super) fn take_pooled(
@@ -176,6 +179,7 @@ impl TaskLease {
         let index = pool.iter().rposition(|(connection, _)| {
             connection.is_ready_for(thread, self.address.port(), transport)
         })?;
+
         let (connection, used_at) = pool.remove(index);
         (now < used_at + POOL_IDLE_MAX).then_some(connection)
     }
@@ -186,6 +190,7 @@ impl TaskLease {
         if state.warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
             state.warned_at = Some(Instant::now());
             drop(state);
+
             tracing::warn!(
                 "could not reach task {} at {}: {}",
                 self.task.id,
@@ -200,6 +205,7 @@ impl Drop for TaskLease {
     fn drop(&mut self) {
         let mut state = self.task.state.lock();
         state.requests -= 1;
+
         if state.is_retired && state.requests == 0 {
             self.task.drained.notify_waiters();
         } else if !state.is_retired && state.pool.len() < POOLED_CONNECTIONS_MAX {

@@ -45,11 +45,8 @@ impl TaskSocket {
     }
 
     pub(super) fn set_fast_probes(&self, is_fast: bool) -> io::Result<()> {
-        SockRef::from(&*self.0.lock()).set_tcp_keepalive(if is_fast {
-            &FAST_PROBES
-        } else {
-            &SLOW_PROBES
-        })
+        let probes = if is_fast { &FAST_PROBES } else { &SLOW_PROBES };
+        SockRef::from(&*self.0.lock()).set_tcp_keepalive(probes)
     }
 
     /// Returns the time since the last acknowledgement if several segments or probes are
@@ -59,6 +56,7 @@ impl TaskSocket {
         let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
         let mut length = size_of_val(&info) as libc::socklen_t;
         let fd = self.0.lock().as_raw_fd();
+
         // SAFETY: `self` keeps the descriptor open, and the kernel writes at most `length` bytes to
         // `info`.
         nix::errno::Errno::result(unsafe {
@@ -70,6 +68,7 @@ impl TaskSocket {
                 &raw mut length,
             )
         })?;
+
         let is_unanswered = info.tcpi_retransmits >= 2 || info.tcpi_probes >= 2;
         Ok(if is_unanswered {
             Duration::from_millis(info.tcpi_last_ack_recv.into())
@@ -118,6 +117,7 @@ impl AsyncWrite for TaskSocket {
             [bytes] => Pin::new(&mut *stream).poll_write(cx, bytes),
             _ => Pin::new(&mut *stream).poll_write_vectored(cx, slices),
         };
+
         match result {
             Poll::Ready(Err(error))
                 if matches!(

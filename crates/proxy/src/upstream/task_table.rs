@@ -79,6 +79,7 @@ impl TaskTable {
         let now = Instant::now();
         let mut entries = self.entries.write();
         publish_routes();
+
         let identity = |task: &Arc<RoutedTask>| {
             (task.service, task.address, task.is_encrypted, task.readiness)
         };
@@ -90,12 +91,14 @@ impl TaskTable {
                 }
             }
         }
+
         for (service, config) in canaries {
             let previous = entries.canaries.remove(&service);
-            entries
-                .canaries
-                .extend(config.map(|config| (service, CanarySplit::new(config, previous, now))));
+            if let Some(config) = config {
+                entries.canaries.insert(service, CanarySplit::new(config, previous, now));
+            }
         }
+
         drop(entries);
         self.changed.notify_waiters();
     }
@@ -134,11 +137,13 @@ impl TaskTable {
     pub(crate) async fn expire_periodically(&self) -> Infallible {
         loop {
             tokio::time::sleep(POOL_IDLE_MAX).await;
+
             for task in
                 self.entries.read().services.values().flat_map(|service| &service.in_service)
             {
                 task.close_connections_idle_for(POOL_IDLE_MAX);
             }
+
             let now = Instant::now();
             let mut entries = self.entries.write();
             entries.draining.retain(|(_, deadline)| now < *deadline);
@@ -165,23 +170,27 @@ impl TaskTable {
             .iter()
             .flat_map(|(service, port)| service.in_service.iter().map(|task| (task, *port)));
         let in_turn = tasks.clone().skip(start).chain(tasks.take(start));
+
         // Avoided tasks lose their turns. Otherwise the task after them would get all their
         // requests.
-        turn.fetch_add(
-            in_turn.clone().take_while(|(task, _)| task.is_avoided(now)).count(),
-            Relaxed,
-        );
+        let avoided_count = in_turn.clone().take_while(|(task, _)| task.is_avoided(now)).count();
+        turn.fetch_add(avoided_count, Relaxed);
+
         let allowed = in_turn
             .filter(|(task, port)| !excluded.contains(&SocketAddrV4::new(task.address, *port)));
         let untried = allowed.clone().filter(|(task, _)| !selector.failed.contains(&task.id));
-        let sticky = selector.cookie.and_then(|_| {
+        let sticky = if selector.cookie.is_some() {
             untried.clone().find(|(task, _)| selector.sticks_to(task) && !task.is_unreachable(now))
-        });
+        } else {
+            None
+        };
         let preferred = sticky.or_else(|| untried.clone().find(|(task, _)| !task.is_avoided(now)));
         let (task, port) = preferred.or_else(|| untried.chain(allowed).next())?;
+
         let Some((split, siblings)) = entries.split_of(task.service) else {
             return Some(task.lease(port, None));
         };
+
         // The turn has chosen the service, and the share chooses among its tasks.
         let is_tried = |task: &Task| {
             excluded.contains(&SocketAddrV4::new(task.address, port))
@@ -191,7 +200,9 @@ impl TaskTable {
         let is_repeated = !excluded.is_empty() || !selector.failed.is_empty();
         let task =
             if sticky.is_some() { task } else { split.choose(usable, is_repeated).unwrap_or(task) };
-        Some(task.lease(port, Some(Arc::clone(split.group(split.is_canary(task))))))
+
+        let group = split.group(split.is_canary(task));
+        Some(task.lease(port, Some(Arc::clone(group))))
     }
 
     /// Whether the backend has tasks, and each of them has refused its last connect.
@@ -206,8 +217,8 @@ impl TaskTable {
     /// Whether a task is about to serve, so that a request without a task should wait.
     pub(super) fn expects_task(&self, backends: &[Backend], now: Instant) -> bool {
         self.entries.read().services_of(backends).any(|(service, _)| {
-            (!service.expected.is_empty() && now < service.hold_until)
-                || service.in_service.iter().any(|task| task.is_starting(now))
+            let is_holding = !service.expected.is_empty() && now < service.hold_until;
+            is_holding || service.in_service.iter().any(|task| task.is_starting(now))
         })
     }
 }
@@ -236,6 +247,7 @@ impl Entries {
             hold_until: now + HOLD_MAX,
             turn: AtomicUsize::new(0),
         });
+
         service.listed_count += 1;
         match task.readiness {
             Readiness::InService => service.in_service.push(Arc::new(Task::new(id, &task, now))),
@@ -251,8 +263,10 @@ impl Entries {
         else {
             return;
         };
+
         service.listed_count -= 1;
         service.expected.remove(&id);
+
         if let Some(index) = service.in_service.iter().position(|task| task.id == id) {
             let task = service.in_service.swap_remove(index);
             task.retire();

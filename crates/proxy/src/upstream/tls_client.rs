@@ -29,13 +29,17 @@ static NODE_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 /// Trusts the certificates in `roots`, which is PEM, or else those of the node. An invalid root
 /// verifies no server.
 pub(crate) fn build_client_config(roots: Option<&str>) -> ClientConfig {
-    let parse = |pem: &str| {
-        collect_roots(CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok))
+    let roots = match roots {
+        Some(pem) => {
+            collect_roots(CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok))
+        }
+        None => Arc::clone(&NODE_ROOTS),
     };
+
     ClientConfig::builder_with_provider(default_provider().into())
         .with_safe_default_protocol_versions()
         .expect("the default provider supports the default versions")
-        .with_root_certificates(roots.map_or_else(|| Arc::clone(&NODE_ROOTS), parse))
+        .with_root_certificates(roots)
         .with_no_client_auth()
 }
 
@@ -56,10 +60,13 @@ pub(super) async fn connect_tls(
 ) -> io::Result<TlsStream<TaskSocket>> {
     let mut config = build_client_config(settings.roots.as_deref());
     config.resumption = Resumption::disabled();
-    config.alpn_protocols.extend(is_http2.then(|| b"h2".to_vec()));
+    if is_http2 {
+        config.alpn_protocols.push(b"h2".to_vec());
+    }
     if settings.skips_verification {
         config.dangerous().set_certificate_verifier(Arc::new(SkippedVerification));
     }
+
     let name = settings.server_name.clone().unwrap_or_else(|| address.to_string());
     let name = ServerName::try_from(name)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;

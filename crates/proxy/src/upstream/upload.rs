@@ -34,22 +34,25 @@ struct UploadState {
 
 impl Upload {
     pub(super) fn new(source: Body, may_pause: bool) -> Self {
-        let has_body = !source.is_end_stream();
-        Self(has_body.then(|| {
-            Arc::new(Mutex::new(UploadState {
-                source,
-                recorded: Some(Vec::new()),
-                may_pause,
-                attempt: 0,
-                client_error: None,
-            }))
-        }))
+        if source.is_end_stream() {
+            return Self(None);
+        }
+
+        let state = UploadState {
+            source,
+            recorded: Some(Vec::new()),
+            may_pause,
+            attempt: 0,
+            client_error: None,
+        };
+        Self(Some(Arc::new(Mutex::new(state))))
     }
 
     /// Returns the body from its start, unless too much was sent. The body of the previous attempt
     /// fails from now on.
     pub(super) fn begin_attempt(&self) -> Option<Body> {
         let Some(shared) = &self.0 else { return Some(Body::empty()) };
+
         let mut state = shared.lock();
         state.attempt += 1;
         let replayed = Bytes::copy_from_slice(state.recorded.as_ref()?);
@@ -59,6 +62,8 @@ impl Upload {
             replayed,
             stall_timer: None,
         };
+
+        // `Body::wrap` asks whether the body has ended, which takes the lock.
         drop(state);
         Some(Body::wrap(body))
     }
@@ -94,23 +99,23 @@ impl HttpBody for AttemptBody {
         if state.attempt != this.attempt {
             return Poll::Ready(Some(Err("the request went to another task".into())));
         }
+
         if !this.replayed.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.replayed)))));
         }
+
         let Poll::Ready(frame) = Pin::new(&mut state.source).poll_frame(cx) else {
             if state.may_pause {
                 return Poll::Pending;
             }
-            ready!(
-                this.stall_timer
-                    .get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)))
-                    .as_mut()
-                    .poll(cx)
-            );
+
+            let timer = this.stall_timer.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
+            ready!(timer.as_mut().poll(cx));
             state.client_error = Some(StatusCode::REQUEST_TIMEOUT);
             return Poll::Ready(Some(Err("the client stopped sending".into())));
         };
         this.stall_timer = None;
+
         match &frame {
             Some(Ok(frame)) => match (frame.data_ref(), &mut state.recorded) {
                 (Some(data), Some(recorded))
@@ -130,6 +135,7 @@ impl HttpBody for AttemptBody {
             }
             None => state.source = Body::empty(),
         }
+
         Poll::Ready(frame)
     }
 

@@ -41,17 +41,20 @@ pub(super) async fn serve(
         .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
         .handshake(transport)
         .await?;
+
     let mut shutdown = pin!(shutdown.fuse());
     let large_upload = Arc::new(Notify::new());
     // HTTP/2 cannot take back the window of a connection, so the permit lasts as long as the
     // connection.
     let mut window_permit = None;
+
     loop {
         tokio::select! {
             // All three are cancel-safe.
             accepted = connection.accept() => {
                 let Some((request, responder)) = accepted.transpose()? else { return Ok(()) };
-                tokio::spawn(stream::serve(Arc::clone(client), request, responder, Arc::clone(&large_upload)));
+                let large_upload = Arc::clone(&large_upload);
+                tokio::spawn(stream::serve(Arc::clone(client), request, responder, large_upload));
             }
             () = large_upload.notified(), if window_permit.is_none() => {
                 // h2 refuses new settings until the client has acknowledged the first ones. The

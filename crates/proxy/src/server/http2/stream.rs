@@ -50,13 +50,20 @@ pub(super) async fn serve(
     let (first_read_tx, first_read_rx) = oneshot::channel();
     let first_read_tx = expects_continue.then_some(first_read_tx);
     let mut first_read_rx = first_read_rx.fuse();
+
     let remaining_bytes = request
         .headers()
         .get(header::CONTENT_LENGTH)
         .and_then(|value| value.to_str().ok()?.parse().ok());
     let is_small =
         !expects_continue && remaining_bytes.is_some_and(|bytes: u64| bytes <= DISCARDED_BYTES_MAX);
-    let (unread_tx, unread_rx) = is_small.then(oneshot::channel::<RecvStream>).unzip();
+    let (unread_tx, unread_rx) = if is_small {
+        let (unread_tx, unread_rx) = oneshot::channel::<RecvStream>();
+        (Some(unread_tx), Some(unread_rx))
+    } else {
+        (None, None)
+    };
+
     let request = request.map(|stream| {
         Body::wrap(RequestBody {
             stream: Some(stream),
@@ -67,20 +74,28 @@ pub(super) async fn serve(
             large_upload,
         })
     });
+
     let mut handling = Box::pin(handle(client, request));
     let response = loop {
         tokio::select! {
             biased;
-            Ok(()) = &mut first_read_rx => responder.send_informational(Response::builder().status(StatusCode::CONTINUE).body(())?)?,
+            Ok(()) = &mut first_read_rx => {
+                let interim = Response::builder().status(StatusCode::CONTINUE).body(())?;
+                responder.send_informational(interim)?;
+            }
             response = &mut handling => break response?,
-            reason = poll_fn(|cx| responder.poll_reset(cx)) => return Err(h2::Error::from(reason?).into()),
+            reason = poll_fn(|cx| responder.poll_reset(cx)) => {
+                return Err(h2::Error::from(reason?).into());
+            }
         }
     };
     drop(handling);
+
     if let Some(unread) = unread_rx.and_then(|mut unread_rx| unread_rx.try_recv().ok()) {
         // A slower client gets the response with the reset.
         timeout(DISCARD_TIMEOUT, discard_body(unread)).await.unwrap_or(Ok(()))?;
     }
+
     send_response(response, responder).await
 }
 
@@ -102,14 +117,19 @@ async fn send_response(
         HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())).expect("a date is ASCII")
     };
     head.headers.entry(header::DATE).or_insert_with(format_date);
+
     let is_empty = body.is_end_stream();
-    if let Some(length) = body.size_hint().exact().filter(|_| !is_empty) {
+    if let Some(length) = body.size_hint().exact()
+        && !is_empty
+    {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
     }
+
     let mut stream = responder.send_response(Response::from_parts(head, ()), is_empty)?;
     if is_empty {
         return Ok(());
     }
+
     send_body(body, &mut stream)
         .await
         .inspect_err(|error| stream.send_reset(find_reset_reason(&**error)))
@@ -120,13 +140,16 @@ async fn send_body(mut body: ResponseBody, stream: &mut SendStream<Bytes>) -> Re
         let frame = tokio::select! {
             biased;
             frame = body.frame() => frame.transpose()?,
-            reason = poll_fn(|cx| stream.poll_reset(cx)) => return Err(h2::Error::from(reason?).into()),
+            reason = poll_fn(|cx| stream.poll_reset(cx)) => {
+                return Err(h2::Error::from(reason?).into());
+            }
         };
         let (data, is_last) = match frame.map(Frame::into_trailers) {
             Some(Ok(trailers)) => return Ok(stream.send_trailers(trailers)?),
             Some(Err(frame)) => (frame.into_data().unwrap_or_default(), body.is_end_stream()),
             None => (Bytes::new(), true),
         };
+
         // h2 buffers without a limit, so the data waits until the client's window and the send
         // buffer have room.
         stream.reserve_capacity(data.len().min(1));
@@ -135,6 +158,7 @@ async fn send_body(mut body: ResponseBody, stream: &mut SendStream<Bytes>) -> Re
                 .await
                 .ok_or("the client has reset the stream")??;
         }
+
         stream.send_data(data, is_last)?;
         if is_last {
             return Ok(());
@@ -165,7 +189,9 @@ struct RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        if let Some((unread_tx, stream)) = self.unread_tx.take().zip(self.stream.take()) {
+        if let Some(stream) = self.stream.take()
+            && let Some(unread_tx) = self.unread_tx.take()
+        {
             // Without a receiver, the response has begun.
             unread_tx.send(stream).ok();
         }
@@ -182,11 +208,13 @@ impl HttpBody for RequestBody {
             let _ = first_read_tx.send(());
         }
         self.unread_tx = None;
+
         let stream = self.stream.as_mut().expect("only the drop takes the stream");
         let Some(data) = ready!(stream.poll_data(cx)?) else {
             return stream.poll_trailers(cx)?.map(|trailers| trailers.map(Frame::trailers).map(Ok));
         };
         stream.flow_control().release_capacity(data.len())?;
+
         self.remaining_bytes =
             self.remaining_bytes.map(|bytes| bytes.saturating_sub(data.len() as u64));
         if self.bulk_bytes >= LARGE_UPLOAD_BYTES {
@@ -194,6 +222,7 @@ impl HttpBody for RequestBody {
         } else if data.len() >= BULK_FRAME_BYTES_MIN {
             self.bulk_bytes += data.len();
         }
+
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
 
