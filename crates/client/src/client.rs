@@ -82,6 +82,7 @@ impl Client {
         F: Future<Output = Result<Connection, ConnectError>> + Send + 'static,
     {
         let connector = tower::service_fn(move |_: Uri| dial().map_ok(TokioIo::new));
+
         let mut headers: HeaderMap = options
             .headers
             .iter()
@@ -94,6 +95,7 @@ impl Client {
             USER_AGENT,
             HeaderValue::from_static(concat!("swarm/", env!("CARGO_PKG_VERSION"))),
         );
+
         let pool =
             PoolClient::builder(TokioExecutor::new()).build(BoxCloneSyncService::new(connector));
         Client {
@@ -117,6 +119,7 @@ impl Client {
         if let Some(pinned) = self.inner.pinned {
             return Ok(pinned);
         }
+
         let negotiated = self.inner.negotiated.get_or_try_init(|| async {
             let daemon_version = self.ping().await?.api_version.unwrap_or(ApiVersion::OLDEST);
             Ok::<_, ClientError>(daemon_version.min(NEWEST_API_VERSION))
@@ -128,10 +131,12 @@ impl Client {
     pub async fn ping(&self) -> Result<Ping, ClientError> {
         let ping =
             |method| self.exchange(method, "/_ping", HeaderMap::new(), RequestBody::default());
+
         let head = ping(Method::HEAD).await?;
         if head.status().is_success() {
             return Ok(Ping::from_headers(head.headers()));
         }
+
         // A proxy may block HEAD.
         Ok(Ping::from_headers(ping(Method::GET).await?.headers()))
     }
@@ -177,10 +182,12 @@ impl Client {
         let endpoint = &self.inner.endpoint;
         let url =
             format!("{}://{}{}{path}", endpoint.scheme(), endpoint.authority(), endpoint.base_path);
+
         let mut request = Request::builder().method(&method).uri(&url).body(body)?;
         *request.headers_mut() = self.inner.headers.clone();
         // The request's own headers override the configured ones.
         request.headers_mut().extend(headers);
+
         let response = self.inner.pool.request(request).await;
         match response {
             Ok(response) => Ok(Response::new(response, url)),
@@ -193,6 +200,7 @@ impl Client {
         if let Some(error) = source.and_then(|source| source.downcast_ref::<ConnectError>()) {
             return error.clone().into();
         }
+
         let reason = match source {
             Some(source) => transport_reason(source, self.inner.endpoint.scheme()),
             None => error.to_string(),
@@ -206,6 +214,7 @@ fn transport_reason(error: &(dyn std::error::Error + 'static), scheme: &str) -> 
     if find_tls_error(error).is_some() {
         return tls_reason(error);
     }
+
     let http = error.downcast_ref::<hyper::Error>();
     if http.is_some_and(hyper::Error::is_parse) && scheme == "http" {
         return "malformed HTTP response.\n\
@@ -215,6 +224,7 @@ fn transport_reason(error: &(dyn std::error::Error + 'static), scheme: &str) -> 
     if http.is_some_and(hyper::Error::is_incomplete_message) {
         return "EOF".into();
     }
+
     let mut deepest = error;
     while let Some(source) = deepest.source() {
         deepest = source;

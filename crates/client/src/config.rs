@@ -67,6 +67,7 @@ impl ConfigFile {
             }
             Err(source) => return Err(ConfigError::Read { path, source }),
         };
+
         serde_json::from_slice(&text).map_err(|source| ConfigError::Parse { path, source })
     }
 }
@@ -77,6 +78,7 @@ pub fn config_dir(flag: Option<&Path>, environment: &Environment) -> PathBuf {
     if let Some(dir) = flag {
         return dir.into();
     }
+
     match environment.get("DOCKER_CONFIG") {
         Some(dir) => dir.into(),
         None => Path::new(environment.get("HOME").unwrap_or("/")).join(".docker"),

@@ -36,10 +36,9 @@ pub async fn dial(endpoint: &Endpoint) -> Result<Connection, ConnectError> {
         Transport::Unix { path } => unix(path, name).await,
         Transport::Tcp { host, port, tls } => tcp(host, *port, tls.as_ref(), name).await,
         Transport::Ssh(target) => {
-            Ok(Box::new(ssh::connect(target).map_err(|source| ConnectError::Ssh {
-                endpoint: name,
-                source: Arc::new(source),
-            })?))
+            let stream = ssh::connect(target)
+                .map_err(|source| ConnectError::Ssh { endpoint: name, source: Arc::new(source) })?;
+            Ok(Box::new(stream))
         }
     }
 }
@@ -67,6 +66,7 @@ async fn tcp(
         .map(|material| material.client_config().map(Arc::new))
         .transpose()
         .map_err(|error| ConnectError::Tls(Arc::new(error)))?;
+
     let stream =
         with_connect_timeout(TcpStream::connect((host, port))).await.map_err(|source| {
             let endpoint = endpoint.clone();
@@ -78,13 +78,16 @@ async fn tcp(
                 _ => ConnectError::Dial { endpoint, source },
             }
         })?;
+
     // Requests are small, so Nagle's algorithm would delay them.
     let dial_error =
         |source| ConnectError::Dial { endpoint: endpoint.clone(), source: Arc::new(source) };
     stream.set_nodelay(true).map_err(dial_error)?;
+
     let Some(config) = config else {
         return Ok(Box::new(stream));
     };
+
     let handshake_error =
         |reason: String| ConnectError::Handshake { endpoint: endpoint.clone(), reason };
     let name = ServerName::try_from(host.to_string())
@@ -106,6 +109,7 @@ pub(crate) fn tls_reason(error: &(dyn std::error::Error + 'static)) -> String {
     let Some(tls) = find_tls_error(error) else {
         return error.to_string();
     };
+
     match tls {
         rustls::Error::InvalidMessage(_) => {
             "http: server gave HTTP response to HTTPS client".into()
@@ -142,6 +146,7 @@ pub(crate) fn find_tls_error<'e>(
         if let Some(tls) = error.downcast_ref::<rustls::Error>() {
             return Some(tls);
         }
+
         // `io::Error::source` skips the wrapped error.
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         next = match inner {
@@ -149,5 +154,6 @@ pub(crate) fn find_tls_error<'e>(
             None => error.source(),
         };
     }
+
     None
 }

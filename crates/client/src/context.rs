@@ -58,6 +58,7 @@ pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, C
     let root = config_dir.join("contexts");
     let id = context_dir(name);
     let path = context_metadata_path(config_dir, name);
+
     let text = fs::read(&path).map_err(|source| ContextError::NotFound {
         name: name.into(),
         path: path.clone(),
@@ -73,6 +74,7 @@ pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, C
     let ca = file("ca.pem");
     let cert = file("cert.pem");
     let key = file("key.pem");
+
     let has_files = ca.is_some() || cert.is_some() || key.is_some();
     let tls = if has_files || docker.skip_tls_verify {
         let mut material = TlsMaterial::read(ca.as_deref(), cert.as_deref(), key.as_deref())?;
@@ -82,6 +84,7 @@ pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, C
     } else {
         None
     };
+
     Ok(Endpoint::parse(&docker.host, tls)?)
 }
 

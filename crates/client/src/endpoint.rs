@@ -75,6 +75,7 @@ impl Endpoint {
     pub fn parse(address: &str, tls: Option<TlsMaterial>) -> Result<Endpoint, EndpointError> {
         let address = address.trim();
         let (scheme, rest) = address.split_once("://").unwrap_or(("tcp", address));
+
         match scheme {
             "unix" => unix(rest),
             "tcp" if address.is_empty() => Ok(Endpoint::local()),
@@ -135,6 +136,7 @@ fn unix(path: &str) -> Result<Endpoint, EndpointError> {
     if path.contains("://") {
         return Err(EndpointError::Scheme { expected: "unix", address: path.into() });
     }
+
     Ok(Endpoint::unix(if path.is_empty() { DEFAULT_SOCKET } else { path }))
 }
 
@@ -147,6 +149,7 @@ fn tcp(
     if rest.contains("://") {
         return Err(EndpointError::Scheme { expected: "tcp", address: rest.into() });
     }
+
     let (authority, base_path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (host, port) =
         split_port(authority).ok_or_else(|| EndpointError::Format { address: address.into() })?;
@@ -158,6 +161,7 @@ fn tcp(
         })?,
     };
     let host = if host.is_empty() { "localhost" } else { host };
+
     Ok(Endpoint {
         transport: Transport::Tcp { host: host.into(), port, tls },
         base_path: base_path.trim_end_matches('/').into(),
@@ -173,6 +177,7 @@ fn split_port(authority: &str) -> Option<(&str, &str)> {
             None => rest.is_empty().then_some((host, "")),
         };
     }
+
     match authority.split_once(':') {
         Some((_, port)) if port.contains(':') => None, // An IPv6 address needs brackets.
         Some((host, port)) => Some((host, port)),
@@ -188,6 +193,7 @@ fn ssh(rest: &str) -> Result<Endpoint, EndpointError> {
     if let Some((_, query)) = rest.split_once('?') {
         return Err(invalid(format!("query parameters are not allowed: {query:?}")));
     }
+
     let (authority, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (user, authority) = match authority.rsplit_once('@') {
         Some((user, authority)) => (Some(user), authority),
@@ -196,6 +202,7 @@ fn ssh(rest: &str) -> Result<Endpoint, EndpointError> {
     if user.is_some_and(|user| user.contains(':')) {
         return Err(invalid("plain-text password is not supported".into()));
     }
+
     let (host, port) = split_port(authority)
         .ok_or_else(|| invalid(format!("{authority:?} is not a host and port")))?;
     if host.is_empty() {
@@ -205,11 +212,13 @@ fn ssh(rest: &str) -> Result<Endpoint, EndpointError> {
     if host.starts_with('-') || user.is_some_and(|user| user.starts_with('-')) {
         return Err(invalid("user and host must not start with a dash".into()));
     }
+
     let port = match port {
         "" => None,
         port => Some(port.parse().map_err(|_| invalid(format!("invalid port {port:?}")))?),
     };
-    let socket = (!socket.trim_matches('/').is_empty()).then(|| socket.to_string());
+    let socket = if socket.trim_matches('/').is_empty() { None } else { Some(socket.to_string()) };
+
     Ok(Endpoint {
         transport: Transport::Ssh(SshTarget {
             user: user.filter(|user| !user.is_empty()).map(str::to_string),

@@ -23,7 +23,8 @@ pub enum ClientError {
     Connect(#[from] ConnectError),
     /// An error status with an empty body. Most likely the daemon does not know the path.
     #[error(
-        "request returned {status} for API route and version {url}, check if the server supports the requested API version"
+        "request returned {status} for API route and version {url}, check if the server supports \
+         the requested API version"
     )]
     NoMessage { status: StatusCode, url: String },
     /// The connection failed before the response head arrived.
@@ -103,7 +104,8 @@ pub enum ConnectError {
 
 fn unreachable_advice(endpoint: &str) -> &'static str {
     if endpoint.starts_with("tcp://") {
-        "Check that the host is up, that a firewall allows the port, and that the port is on (`swarm update --api=on`)."
+        "Check that the host is up, that a firewall allows the port, and that the port is on \
+         (`swarm update --api=on`)."
     } else {
         "Is swarm-agent running? Check `systemctl status swarm-agent`."
     }

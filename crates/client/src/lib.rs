@@ -1,5 +1,9 @@
 //! HTTP client for the Docker Engine API, served by a local agent, a remote agent or dockerd.
 //!
+//! For example, with `DOCKER_HOST=ssh://root@node1` a request for `/services` starts `ssh`, runs
+//! `system dial-stdio` on that host, asks `/_ping` for the API version, and then sends
+//! `GET /v1.51/services`.
+//!
 //! [`resolve`] selects the endpoint from flags, environment variables and Docker contexts, with
 //! Docker's precedence. [`Client`] connects over a Unix socket, TCP, TLS or ssh, and negotiates the
 //! API version. Error messages follow Docker's.

@@ -70,6 +70,7 @@ impl RequestBuilder {
         let parsed = HeaderName::from_bytes(name.as_bytes())
             .map_err(http::Error::from)
             .and_then(|name| Ok((name, HeaderValue::from_str(value)?)));
+
         match parsed {
             Ok((name, value)) => {
                 self.headers.insert(name, value);
@@ -119,6 +120,7 @@ impl RequestBuilder {
         if let Some(build_error) = self.build_error.take() {
             return Err(build_error);
         }
+
         let mut path = String::new();
         if !self.unversioned {
             let _ = write!(path, "/v{}", self.client.version().await?);
@@ -128,16 +130,15 @@ impl RequestBuilder {
             path.push('?');
             path.push_str(&self.query);
         }
+
         let takes_body = matches!(self.method, Method::POST | Method::PUT);
         if takes_body && !self.headers.contains_key(CONTENT_TYPE) {
             // The docker CLI sends this type for an empty body.
             self.headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         }
-        self.client
-            .exchange(self.method, &path, self.headers, self.body)
-            .await?
-            .error_for_status()
-            .await
+
+        let response = self.client.exchange(self.method, &path, self.headers, self.body).await?;
+        response.error_for_status().await
     }
 
     /// Sends the request and decodes the JSON response.
@@ -162,6 +163,7 @@ impl RequestBuilder {
                 status: response.status(),
             });
         }
+
         response.into_upgraded().await
     }
 }

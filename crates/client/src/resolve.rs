@@ -15,13 +15,10 @@ pub struct Environment(BTreeMap<String, String>);
 impl Environment {
     /// Captures the variables of this process that are valid UTF-8.
     pub fn from_process() -> Environment {
-        Environment(
-            std::env::vars_os()
-                .filter_map(|(name, value)| {
-                    Some((name.into_string().ok()?, value.into_string().ok()?))
-                })
-                .collect(),
-        )
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        Environment(variables.collect())
     }
 
     /// Returns `None` if the variable is unset or empty.
@@ -85,16 +82,19 @@ pub fn resolve(
     if flags.context.is_some() && !flags.hosts.is_empty() {
         return Err(ResolveError::Conflict);
     }
+
     let context = context_name(flags, environment, config);
     if context != DEFAULT_CONTEXT {
         return Ok(read_endpoint(config_dir, context)?);
     }
+
     let host = match flags.hosts.as_slice() {
         [] => host_variable(environment).unwrap_or(""),
         [host] => host,
         _ => return Err(ResolveError::MultipleHosts),
     };
     let tls = tls_material(flags, environment, config_dir)?;
+
     let host = host.trim();
     // With TLS and no host, Docker connects to its TLS port on localhost.
     let host = if host.is_empty() && tls.is_some() { "tcp://localhost:2376" } else { host };
@@ -131,6 +131,7 @@ fn tls_material(
     if !enabled && !verify {
         return Ok(None);
     }
+
     let dir = environment.get("DOCKER_CERT_PATH").map_or(config_dir, Path::new);
     let default = |file: &str| dir.join(file);
     let ca = flags.tls_ca_cert.clone().unwrap_or_else(|| default("ca.pem"));
@@ -140,6 +141,7 @@ fn tls_material(
     };
     let cert = optional(&flags.tls_cert, "cert.pem");
     let key = optional(&flags.tls_key, "key.pem");
+
     let mut material = TlsMaterial::read(Some(&ca), cert.as_deref(), key.as_deref())?;
     material.skip_verify = !verify;
     Ok(Some(material))

@@ -76,6 +76,7 @@ impl Response {
         if status.is_success() || status.is_redirection() || status.is_informational() {
             return Ok(self);
         }
+
         let is_json = self
             .headers()
             .get(CONTENT_TYPE)
@@ -90,6 +91,7 @@ impl Response {
         if body.is_empty() {
             return Err(ClientError::NoMessage { status, url });
         }
+
         let message = if is_json {
             serde_json::from_slice::<ErrorBody>(&body).map_err(ClientError::Json)?.message
         } else {
@@ -103,6 +105,7 @@ impl Response {
             ),
             message => message.to_string(),
         };
+
         Err(ApiError { status, message }.into())
     }
 
@@ -114,11 +117,11 @@ impl Response {
 
 fn body_error(error: &hyper::Error) -> ClientError {
     let source = std::error::Error::source(error);
-    let is_end = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
-    if error.is_incomplete_message()
-        || source.and_then(|source| source.downcast_ref::<io::Error>()).is_some_and(is_end)
-    {
+    let io_error = source.and_then(|source| source.downcast_ref::<io::Error>());
+    let has_ended = io_error.is_some_and(|error| error.kind() == io::ErrorKind::UnexpectedEof);
+    if error.is_incomplete_message() || has_ended {
         return ClientError::Truncated;
     }
+
     ClientError::Body { reason: source.map_or_else(|| error.to_string(), ToString::to_string) }
 }

@@ -25,8 +25,8 @@ fn start(program: &str, arguments: &[String]) -> io::Result<CommandStream> {
         move |status, stderr| {
             let how = status.code().map_or("a signal".into(), |code| format!("exit status {code}"));
             format!(
-                "command [{command}] has exited with {how}, make sure the URL is valid, and swarm or \
-             Docker 18.09 or later is installed on the remote host: stderr={stderr}"
+                "command [{command}] has exited with {how}, make sure the URL is valid, and \
+                 swarm or Docker 18.09 or later is installed on the remote host: stderr={stderr}"
             )
         },
     )
@@ -55,14 +55,17 @@ impl CommandStream {
         let stdout = child.stdout.take().ok_or_else(missing)?;
         // A full pipe would block the process.
         let stderr = tokio::spawn(read_tail(child.stderr.take().ok_or_else(missing)?));
+
         let wait_for_exit = Box::pin(async move {
             let status = child.wait().await?;
             if status.success() {
                 return Ok(());
             }
+
             let stderr = stderr.await??;
             Err(io::Error::other(describe_failure(status, &String::from_utf8_lossy(&stderr))))
         });
+
         Ok(Self { stdin: Some(stdin), stdout, wait_for_exit, exited: false })
     }
 
@@ -70,6 +73,7 @@ impl CommandStream {
         if self.exited {
             return Poll::Ready(Ok(()));
         }
+
         let result = ready!(self.wait_for_exit.as_mut().poll(cx));
         self.exited = true;
         Poll::Ready(result)
@@ -94,6 +98,7 @@ fn arguments(target: &SshTarget) -> Vec<String> {
         arguments.extend(["-p".into(), port.to_string()]);
     }
     arguments.extend(["--".into(), target.host.clone()]);
+
     let options = match &target.socket {
         Some(path) => format!(" {}", quote(&format!("--host=unix://{path}"))),
         None => String::new(),
@@ -124,6 +129,8 @@ impl AsyncRead for CommandStream {
         if buf.filled().len() > before || buf.remaining() == 0 {
             return Poll::Ready(Ok(()));
         }
+
+        // The output has ended, and the exit status tells whether that is an error.
         self.poll_exit(cx)
     }
 }
@@ -137,8 +144,10 @@ impl AsyncWrite for CommandStream {
         let Some(stdin) = &mut self.stdin else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
+
         match ready!(Pin::new(stdin).poll_write(cx, buf)) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                // The error of a failed process says more than the broken pipe.
                 ready!(self.poll_exit(cx))?;
                 Poll::Ready(Err(error))
             }

@@ -69,6 +69,7 @@ impl TlsMaterial {
             })
             .transpose()
         };
+
         Ok(TlsMaterial { ca: read(ca)?, cert: read(cert)?, key: read(key)?, skip_verify: false })
     }
 
@@ -83,6 +84,7 @@ impl TlsMaterial {
         } else {
             builder.with_root_certificates(self.roots()?)
         };
+
         let mut config = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => {
                 let chain = certificates("the client certificate", cert)?;
@@ -95,6 +97,7 @@ impl TlsMaterial {
             (None, None) => builder.with_no_client_auth(),
             _ => return Err(TlsError::IncompleteKeyPair),
         };
+
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(config)
     }
@@ -115,6 +118,7 @@ impl TlsMaterial {
                 }
             }
         }
+
         Ok(roots)
     }
 }
@@ -135,6 +139,7 @@ fn certificates(what: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'st
     let all = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| wrong(error.to_string()))?;
+
     if all.is_empty() { Err(wrong("no certificates found".into())) } else { Ok(all) }
 }
 
