@@ -24,6 +24,7 @@ pub fn choose_address(
         // It may belong to a 1:1 NAT. The check of the ports shows whether it leads to the host.
         return Ok(address);
     }
+
     let mut choices: Vec<IpNet> = match selector {
         None => usable_addresses(facts).collect(),
         Some(text) => {
@@ -38,19 +39,21 @@ pub fn choose_address(
                 .collect()
         }
     };
+
     let others = new_hosts.iter().filter(|other| other.identity != facts.identity);
     let others = others.map(|other| usable_addresses(other).map(|net| net.addr()).collect());
     let peers: Vec<Vec<IpAddr>> =
         others.chain(managers.iter().map(|address| vec![*address])).collect();
     let all_have_private = peers.iter().all(|peer| peer.iter().any(is_private));
+
+    let wants_ipv4 = managers.first().is_none_or(IpAddr::is_ipv4);
     prefer(&mut choices, |net| !peers.iter().any(|peer| peer.contains(&net.addr())));
-    prefer(&mut choices, |net| {
-        net.addr().is_ipv4() == managers.first().is_none_or(IpAddr::is_ipv4)
-    });
+    prefer(&mut choices, |net| net.addr().is_ipv4() == wants_ipv4);
     prefer(&mut choices, |net| is_private(&net.addr()) == all_have_private);
     prefer(&mut choices, |net| {
         peers.iter().all(|peer| peer.iter().any(|address| net.contains(address)))
     });
+
     match (choices.as_slice(), selector) {
         ([only], _) => Ok(only.addr()),
         ([], Some(text)) => Err(format!("none of its addresses matches --advertise-addr {text}")),

@@ -45,12 +45,16 @@ pub(crate) fn pack_programs(directory: &Path) -> io::Result<Vec<u8>> {
         header.set_size(data.len() as u64);
         archive.append_data(&mut header, format!("swarm/{path}"), data)
     };
+
     for (path, text) in FILES {
-        append(path, if path.ends_with(".sh") { 0o755 } else { 0o644 }, text.as_bytes())?;
+        let mode = if path.ends_with(".sh") { 0o755 } else { 0o644 };
+        append(path, mode, text.as_bytes())?;
     }
     for program in PROGRAMS {
-        append(&format!("usr/bin/{program}"), 0o755, &std::fs::read(directory.join(program))?)?;
+        let binary = std::fs::read(directory.join(program))?;
+        append(&format!("usr/bin/{program}"), 0o755, &binary)?;
     }
+
     archive.into_inner()?.finish()
 }
 

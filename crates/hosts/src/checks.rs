@@ -76,23 +76,28 @@ pub async fn check_hosts(
             errors.push(candidate.host.error(conflict));
             continue;
         }
-        errors.extend(
-            find_problems(&candidate.facts, beside_docker_swarm)
-                .iter()
-                .map(|problem| candidate.host.error(problem)),
-        );
+
+        let problems = find_problems(&candidate.facts, beside_docker_swarm);
+        errors.extend(problems.iter().map(|problem| candidate.host.error(problem)));
         distinct.push(candidate);
     }
+
+    // A host that neither has an agent nor can get one has its error already.
     distinct.retain(|Candidate { facts, .. }| {
         facts.agent.is_some() || (facts.has_systemd && !facts.has_stored_membership)
     });
+
     let needs_package = options.package.is_some()
         || distinct.iter().any(|candidate| candidate.facts.agent.is_none());
-    let package =
-        match needs_package.then(|| Package::locate(options.package.as_deref())).transpose() {
-            Ok(package) => package,
+    let package = if needs_package {
+        match Package::locate(options.package.as_deref()) {
+            Ok(package) => Some(package),
             Err(error) => return collect_all(errors.into_iter().chain([error]).map(Err).collect()),
-        };
+        }
+    } else {
+        None
+    };
+
     let mut results = for_each_host(distinct, async |candidate| {
         let package = match &package {
             Some(package) if candidate.facts.agent.is_none() => {
@@ -103,10 +108,12 @@ pub async fn check_hosts(
         Ok(CheckedHost { candidate, package, beside_docker_swarm })
     })
     .await;
+
     let hosts: Vec<&CheckedHost> = results.iter().flatten().collect();
     if !options.skip_ports && hosts.iter().any(|host| host.is_new()) {
         errors.extend(check_ports(&hosts, options).await.err());
     }
+
     results.extend(errors.into_iter().map(Err));
     collect_all(results)
 }
@@ -117,11 +124,12 @@ fn find_conflict(
     options: &CheckOptions,
 ) -> Option<String> {
     let name = other.host.name();
+    let are_both_members =
+        candidate.facts.membership().is_some() && other.facts.membership().is_some();
+
     if candidate.facts.identity == other.facts.identity {
         Some(format!("it is the same host as {name}"))
-    } else if options.beside_docker_swarm
-        || (candidate.facts.membership().is_some() && other.facts.membership().is_some())
-    {
+    } else if options.beside_docker_swarm || are_both_members {
         // Existing nodes keep their names and addresses.
         None
     } else if candidate.facts.hostname == other.facts.hostname {
@@ -129,9 +137,10 @@ fn find_conflict(
             "{name} also has the hostname {}; change one with `hostnamectl set-hostname`",
             other.facts.hostname
         ))
+    } else if candidate.address == other.address {
+        Some(format!("{name} also has the address {}; use --advertise-addr", other.address))
     } else {
-        (candidate.address == other.address)
-            .then(|| format!("{name} also has the address {}; use --advertise-addr", other.address))
+        None
     }
 }
 
@@ -145,6 +154,7 @@ async fn check_ports(hosts: &[&CheckedHost], options: &CheckOptions) -> Result<(
     });
     let (mut probes, busy): (Vec<Probe>, Vec<Vec<Port>>) =
         collect_all(started.await)?.into_iter().unzip();
+
     let mut errors = Vec::new();
     let mut targets: Vec<Port> = options.managers.iter().copied().map(Port::Tcp).collect();
     for (host, busy) in hosts.iter().zip(&busy) {
@@ -153,28 +163,25 @@ async fn check_ports(hosts: &[&CheckedHost], options: &CheckOptions) -> Result<(
         if !options.is_encrypted || host.candidate.role == Role::Manager {
             targets.extend(host.new_ports(options).into_iter().filter(|port| !busy.contains(port)));
         }
+
         // An agent that runs may have another port.
-        if options.is_encrypted
-            && host.package.is_some()
-            && busy.iter().any(|port| matches!(port, Port::Udp(_)))
-        {
-            let advice = "install its agent with another --encrypted-port, or create a swarm with --encrypt=off";
-            errors.push(
-                host.candidate
-                    .host
-                    .error(format!("another program uses UDP port {WIREGUARD_PORT}; {advice}")),
-            );
+        let is_udp_busy = busy.iter().any(|port| matches!(port, Port::Udp(_)));
+        if options.is_encrypted && host.package.is_some() && is_udp_busy {
+            let advice = "install its agent with another --encrypted-port, or create a swarm \
+                with --encrypt=off";
+            let problem = format!("another program uses UDP port {WIREGUARD_PORT}; {advice}");
+            errors.push(host.candidate.host.error(problem));
         }
+
+        // A node of a Docker swarm has its own error already.
         let is_in_docker_swarm = !options.beside_docker_swarm
             && host.candidate.facts.engine.as_ref().is_some_and(|engine| engine.is_in_swarm);
         if busy.iter().any(|port| matches!(port, Port::Tcp(_))) && !is_in_docker_swarm {
-            errors.push(
-                host.candidate
-                    .host
-                    .error(format!("another program listens on TCP port {}", options.manager_port)),
-            );
+            let problem = format!("another program listens on TCP port {}", options.manager_port);
+            errors.push(host.candidate.host.error(problem));
         }
     }
+
     let reached = for_each_host(hosts.iter().zip(&mut probes), async |(host, probe)| {
         let others = targets
             .iter()
@@ -188,6 +195,7 @@ async fn check_ports(hosts: &[&CheckedHost], options: &CheckOptions) -> Result<(
         }
     });
     errors.extend(collect_all(reached.await).err());
+
     errors.extend(collect_all(for_each_host(probes, Probe::stop).await).err());
     HostError::combine(errors)
 }
@@ -208,37 +216,38 @@ impl CheckedHost {
     pub fn installation_steps(&self) -> Vec<String> {
         let Some(package) = &self.package else { return Vec::new() };
         let facts = &self.candidate.facts;
-        let starts_docker = facts.engine.is_none() && facts.programs.contains("dockerd");
-        let steps = [
-            self.missing_software().map(|names| format!("install {names}")),
-            starts_docker.then(|| "start Docker".into()),
-            Some(format!("install Swarm {}", package.version)),
-        ];
-        steps.into_iter().flatten().collect()
+
+        let mut steps = Vec::new();
+        if let Some(names) = self.missing_software() {
+            steps.push(format!("install {names}"));
+        }
+        if facts.engine.is_none() && facts.programs.contains("dockerd") {
+            steps.push("start Docker".to_owned());
+        }
+        steps.push(format!("install Swarm {}", package.version));
+        steps
     }
 
     /// Changes nothing if the agent runs, and never restarts dockerd.
     pub async fn ensure_installed(&self, report: impl Fn(&str)) -> Result<(), HostError> {
         let Some(package) = &self.package else { return Ok(()) };
         let Candidate { host, facts, .. } = &self.candidate;
+
         if let Some(names) = self.missing_software() {
             report(&format!("installing {names}"));
-            package
-                .run_step(
-                    &format!("install {names}"),
-                    &format!("install_programs {}", facts.missing_programs().join(" ")),
-                )
-                .await?;
+            let command = format!("install_programs {}", facts.missing_programs().join(" "));
+            package.run_step(&format!("install {names}"), &command).await?;
         }
+
         if facts.engine.is_none() {
             report("starting Docker");
             package.run_step("start Docker", "start_unit docker.service").await?;
-            if let Some(problem) =
-                find_engine_problem(&observe_engine(host).await?, self.beside_docker_swarm)
-            {
+            let engine = observe_engine(host).await?;
+            if let Some(problem) = find_engine_problem(&engine, self.beside_docker_swarm) {
                 return Err(host.error(problem));
             }
         }
+
         report("installing Swarm");
         package.install_and_enable().await?;
         report("installed");
@@ -247,12 +256,14 @@ impl CheckedHost {
 
     fn missing_software(&self) -> Option<String> {
         let mut names = self.candidate.facts.missing_programs();
-        names
-            .iter_mut()
-            .filter(|name| name.starts_with("docker"))
-            .for_each(|name| *name = "Docker");
+        for name in &mut names {
+            if name.starts_with("docker") {
+                *name = "Docker";
+            }
+        }
         names.dedup();
-        (!names.is_empty()).then(|| names.join(", "))
+
+        if names.is_empty() { None } else { Some(names.join(", ")) }
     }
 
     fn is_new(&self) -> bool {
@@ -261,13 +272,19 @@ impl CheckedHost {
 
     /// The ports that the host opens when it joins.
     fn new_ports(&self, options: &CheckOptions) -> Vec<Port> {
+        if !self.is_new() {
+            return Vec::new();
+        }
+
         let at = |port| SocketAddr::new(self.candidate.address, port);
-        let manager =
-            (self.candidate.role == Role::Manager).then(|| Port::Tcp(at(options.manager_port)));
-        let udp = (!options.is_encrypted)
-            .then_some(options.data_path_port)
-            .into_iter()
-            .chain([WIREGUARD_PORT]);
-        manager.into_iter().chain(udp.map(at).map(Port::Udp)).filter(|_| self.is_new()).collect()
+        let mut ports = Vec::new();
+        if self.candidate.role == Role::Manager {
+            ports.push(Port::Tcp(at(options.manager_port)));
+        }
+        if !options.is_encrypted {
+            ports.push(Port::Udp(at(options.data_path_port)));
+        }
+        ports.push(Port::Udp(at(WIREGUARD_PORT)));
+        ports
     }
 }

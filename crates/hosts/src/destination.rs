@@ -34,6 +34,7 @@ impl FromStr for Destination {
         let is_plain =
             |part: &str| part.chars().all(|c| c.is_ascii_alphanumeric() || "._-@:".contains(c));
         let url = format!("ssh://{}", text.strip_prefix("ssh://").unwrap_or(text));
+
         match Endpoint::parse(&url, None).map(|endpoint| endpoint.transport) {
             Ok(Transport::Ssh(target))
                 if target.socket.is_none()
@@ -53,9 +54,19 @@ impl FromStr for Destination {
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SshTarget { user, host, port, .. } = &self.0;
-        user.iter().try_for_each(|user| write!(f, "{user}@"))?;
-        if host.contains(':') { write!(f, "[{host}]") } else { f.write_str(host) }?;
-        port.iter().try_for_each(|port| write!(f, ":{port}"))
+
+        if let Some(user) = user {
+            write!(f, "{user}@")?;
+        }
+        if host.contains(':') {
+            write!(f, "[{host}]")?;
+        } else {
+            f.write_str(host)?;
+        }
+        if let Some(port) = port {
+            write!(f, ":{port}")?;
+        }
+        Ok(())
     }
 }
 

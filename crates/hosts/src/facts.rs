@@ -74,17 +74,19 @@ impl HostFacts {
 
     /// The programs that an installation takes from the distribution.
     pub(crate) fn missing_programs(&self) -> Vec<&'static str> {
-        let docker = ["dockerd", "docker"].into_iter().filter(|_| self.engine.is_none());
-        docker
-            .chain(["nft", "iptables"])
-            .filter(|program| !self.programs.contains(*program))
-            .collect()
+        let mut programs =
+            if self.engine.is_none() { vec!["dockerd", "docker"] } else { Vec::new() };
+        programs.extend(["nft", "iptables"]);
+
+        programs.retain(|program| !self.programs.contains(*program));
+        programs
     }
 }
 
 /// Waits for an init or a join that is in progress.
 pub async fn observe(host: &Host) -> Result<HostFacts, HostError> {
     let mut facts = observe_system(host).await?;
+
     // A stopped daemon may leave its socket behind. The checks refuse a member whose agent does not
     // respond.
     let engine =
@@ -92,6 +94,7 @@ pub async fn observe(host: &Host) -> Result<HostFacts, HostError> {
     let agent =
         async { if facts.has_agent_socket { read_settled_info(host).await.ok() } else { None } };
     let (engine, agent) = tokio::join!(engine, agent);
+
     facts.engine = engine;
     if let Some(info) = agent {
         // A manager responds without a name while its engine is slow.
@@ -100,6 +103,7 @@ pub async fn observe(host: &Host) -> Result<HostFacts, HostError> {
         }
         facts.agent = Some(info.swarm);
     }
+
     Ok(facts)
 }
 
@@ -109,6 +113,7 @@ pub async fn observe_system(host: &Host) -> Result<HostFacts, HostError> {
     let now = || {
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs().cast_signed())
     };
+
     let started = now();
     let output = host.run(include_str!("scripts/facts.sh")).await?;
     Ok(parse_facts(&output, started..=now()))
@@ -118,6 +123,7 @@ pub(crate) async fn observe_engine(host: &Host) -> Result<EngineFacts, HostError
     let info = read_info(host.engine())
         .await
         .map_err(|error| host.error(format!("dockerd does not respond: {error}")))?;
+
     Ok(EngineFacts {
         version: info.server_version,
         is_in_swarm: info.swarm.local_node_state != LocalNodeState::Inactive,
@@ -131,8 +137,8 @@ pub(crate) fn parse_facts(output: &str, client_time: RangeInclusive<i64>) -> Hos
         match line {
             ("time", time) => {
                 let time: i64 = time.parse().unwrap_or_default();
-                facts.clock_offset_seconds =
-                    time.saturating_sub(time.max(*client_time.start()).min(*client_time.end()));
+                let nearest_client_time = time.max(*client_time.start()).min(*client_time.end());
+                facts.clock_offset_seconds = time.saturating_sub(nearest_client_time);
             }
             ("hostname", name) => facts.hostname = name.into(),
             ("identity", identity) => facts.identity = identity.into(),
@@ -152,14 +158,14 @@ pub(crate) fn parse_facts(output: &str, client_time: RangeInclusive<i64>) -> Hos
             _ => {}
         }
     }
+
     facts
 }
 
 /// The address of a point-to-point link has no prefix length.
 fn parse_address(text: &str) -> Option<(String, IpNet)> {
     let (interface, address) = text.split_once(' ')?;
-    Some((
-        interface.into(),
-        address.parse().ok().or_else(|| address.parse::<IpAddr>().ok().map(IpNet::from))?,
-    ))
+    let net: IpNet =
+        address.parse().ok().or_else(|| address.parse::<IpAddr>().ok().map(IpNet::from))?;
+    Some((interface.into(), net))
 }

@@ -50,8 +50,10 @@ impl Host {
             Resource::Nofile,
             Rlimit { current: limit.maximum.or(Some(MACOS_OPEN_FILES_MAX)), ..limit },
         );
+
         let attempts =
             for_each_host(destinations, |destination| Shell::connect(destination, false)).await;
+
         let mut hosts = Vec::new();
         for (destination, attempt) in destinations.iter().zip(attempts) {
             hosts.push(Self::finish_login(destination, attempt).await);
@@ -71,10 +73,9 @@ impl Host {
             }
             attempt = Shell::connect(destination, true).await;
         }
-        Ok(Self::new(
-            destination.to_string(),
-            attempt.map_err(|error| HostError::new(destination, error))?,
-        ))
+
+        let shell = attempt.map_err(|error| HostError::new(destination, error))?;
+        Ok(Self::new(destination.to_string(), shell))
     }
 
     fn new(name: String, shell: Shell) -> Self {
@@ -118,7 +119,8 @@ impl Host {
     /// Runs a POSIX shell script as root with `set -eu` and an empty standard input, and returns
     /// its standard output.
     pub async fn run(&self, script: &str) -> Result<String, HostError> {
-        Ok(String::from_utf8_lossy(&self.run_with(script, &[], SCRIPT_TIMEOUT).await?).into_owned())
+        let output = self.run_with(script, &[], SCRIPT_TIMEOUT).await?;
+        Ok(String::from_utf8_lossy(&output).into_owned())
     }
 
     /// Like [`Host::run`], with standard input. After a timeout the script may still run.
@@ -132,17 +134,20 @@ impl Host {
             let (reader, mut writer) = tokio::io::split(self.start(script).await?);
             let mut reader = reader.take(OUTPUT_BYTES_MAX);
             let mut output = Vec::new();
+
             let send = async {
                 writer.write_all(input).await?;
                 writer.shutdown().await
             };
             tokio::try_join!(send, reader.read_to_end(&mut output))?;
+
             if reader.limit() == 0 {
                 Err(io::Error::other("a script printed too much"))
             } else {
                 Ok(output)
             }
         };
+
         with_timeout(timeout, exchange).await.map_err(|error| self.error(error))
     }
 
@@ -159,9 +164,15 @@ impl fmt::Debug for Host {
 
 /// Returns `None` if a prompt would not help.
 fn explain_missing_prompt(ssh_error: &str) -> Option<String> {
+    // ssh frames its warning about a changed host key with `@`.
     if ssh_error.contains("Host key verification failed") && !ssh_error.contains("@@@") {
-        return Some("its host key is unknown; run this command on a terminal, or add the key to known_hosts".into());
+        return Some(
+            "its host key is unknown; run this command on a terminal, or add the key to \
+             known_hosts"
+                .into(),
+        );
     }
+
     let refusal = ssh_error
         .lines()
         .find_map(|line| line.find("Permission denied (").map(|start| &line[start..]))?;
@@ -172,13 +183,16 @@ fn open_client(name: &str, shell: &Arc<Shell>, socket: &'static str) -> Client {
     if shell.connection.is_none() && !shell.needs_sudo {
         return Client::new(Endpoint::unix(socket));
     }
+
     let endpoint = name.to_owned();
     let shell = shell.clone();
     // An unrelated program is also called `swarm`.
     let script = format!(
-        "program=docker; ! command -v swarm-agent >/dev/null || ! command -v swarm >/dev/null || program=swarm\n\
+        "program=docker; ! command -v swarm-agent >/dev/null || ! command -v swarm >/dev/null || \
+         program=swarm\n\
          exec $program --host unix://{socket} system dial-stdio"
     );
+
     Client::with_dialer(Endpoint::unix(socket), ClientOptions::default(), move || {
         let endpoint = endpoint.clone();
         let shell = shell.clone();

@@ -1,5 +1,9 @@
 //! Reaches hosts through the system's `ssh`, checks them, and installs Swarm on them.
 //!
+//! For example, the operator adds `root@node3`, a new Debian host. The crate logs in, reads the
+//! host's facts, uploads a package to a temporary directory and tests the ports. Only then does it
+//! install Docker and Swarm, and tell the new agent to join.
+//!
 //! Scripts and API requests travel on standard input, so a command line never contains a token.
 //! Each helper process and temporary directory ends when its standard input closes, so a killed
 //! client leaves none behind.

@@ -37,6 +37,7 @@ pub async fn init_swarm(
         ..InitRequest::default()
     };
     request.spec.encrypt_data_path = is_encrypted.then_some(true);
+
     enter_swarm(host, "/swarm/init", &request)
         .await
         .map_err(|error| host.error(format!("could not create the swarm: {error}")))
@@ -56,6 +57,7 @@ pub async fn join_swarm(
         join_token: token.into(),
         ..JoinRequest::default()
     };
+
     enter_swarm(host, "/swarm/join", &request)
         .await
         .map_err(|error| host.error(format!("could not join: {error}")))
@@ -71,13 +73,15 @@ fn advertise_addr(address: IpAddr) -> String {
 
 async fn enter_swarm(host: &Host, path: &str, request: &impl Serialize) -> io::Result<NodeId> {
     // A slow join returns an error and continues in the background.
-    if let Err(error) = post(host.agent(), path, request).await
-        && !read_info(host.agent())
-            .await
-            .is_ok_and(|info| info.swarm.local_node_state == LocalNodeState::Pending)
-    {
-        return Err(error);
+    if let Err(error) = post(host.agent(), path, request).await {
+        let info = read_info(host.agent()).await;
+        let is_pending =
+            info.is_ok_and(|info| info.swarm.local_node_state == LocalNodeState::Pending);
+        if !is_pending {
+            return Err(error);
+        }
     }
+
     let swarm = read_settled_info(host).await?.swarm;
     match swarm.local_node_state {
         LocalNodeState::Active => swarm.node_id.parse().map_err(io::Error::other),
@@ -105,6 +109,7 @@ pub async fn ensure_ready_with_labels(
         // An untyped spec keeps the fields of a newer manager.
         let node: Value = get(manager, &path).await?;
         let mut spec = node["Spec"].as_object().cloned().unwrap_or_default();
+
         let has_role = node["Spec"]["Role"] != "manager"
             || node["ManagerStatus"]["Reachability"] == "reachable";
         if node["Status"]["State"] != "ready" || !has_role {
@@ -112,15 +117,18 @@ pub async fn ensure_ready_with_labels(
                 "it is not ready; see `journalctl -u swarm-agent` on its host",
             ));
         }
+
         let stored = node["Spec"]["Labels"].as_object().cloned().unwrap_or_default();
         let mut merged = stored.clone();
         merged.extend(labels.iter().map(|(key, value)| (key.clone(), value.as_str().into())));
         if merged == stored {
             return Ok(());
         }
+
         spec.insert("Labels".into(), merged.into());
         post(manager, &format!("{path}/update?version={}", node["Version"]["Index"]), &spec).await
     });
+
     update.await.map_err(|error| HostError::new(format!("node {node_id}"), error))
 }
 

@@ -43,6 +43,7 @@ impl Package {
         if file.is_dir() {
             return Self::from_folder(file);
         }
+
         let formats = [PackageFormat::Deb, PackageFormat::Rpm, PackageFormat::Archive];
         let format =
             formats.into_iter().find(|format| file.to_string_lossy().ends_with(format.extension()));
@@ -52,6 +53,7 @@ impl Package {
                 "a package must be a .deb, an .rpm or a .tar.gz, or a folder of them",
             )
         })?;
+
         Ok(Self(PackageSource::File(format, read_file(file)?)))
     }
 
@@ -62,6 +64,7 @@ impl Package {
                 .collect()
         };
         let names = list_names().map_err(|error| HostError::new(path.display(), error))?;
+
         let folder = PackageFolder::from_names(&names)
             .map_err(|problem| HostError::new(path.display(), problem))?;
         Ok(Self(PackageSource::Folder(path.into(), folder)))
@@ -71,12 +74,14 @@ impl Package {
         let mut directory = std::env::current_exe()
             .map_err(|error| HostError::new("could not find this program", error))?;
         directory.pop();
+
         if let Some(missing) = PROGRAMS.iter().find(|program| !directory.join(program).is_file()) {
             return Err(HostError::new(
                 directory.display(),
                 format!("{missing} is missing; name a folder of packages with --package"),
             ));
         }
+
         let bytes = pack_programs(&directory)
             .map_err(|error| HostError::new(directory.display(), error))?;
         Ok(Self(PackageSource::File(PackageFormat::Archive, bytes)))
@@ -92,6 +97,7 @@ impl Package {
             }
         };
         check_format(format, facts).map_err(|problem| host.error(problem))?;
+
         let create_directory = async {
             let mut owner = host.start(include_str!("scripts/temporary_directory.sh")).await?;
             Ok((quote(&read_line(&mut owner).await?), owner))
@@ -99,18 +105,21 @@ impl Package {
         let (directory, owner) = with_timeout(SCRIPT_TIMEOUT, create_directory)
             .await
             .map_err(|error| host.error(error))?;
+
         let file = format!("swarm{}", format.extension());
         let script = format!(
             "cd {directory}; exec 9<.; flock 9; file={file}\n{}",
             include_str!("scripts/unpack.sh")
         );
         let output = host.run_with(&script, &bytes, INSTALL_TIMEOUT).await?;
+
         let output = String::from_utf8_lossy(&output);
         let (version, state) = output
             .trim()
             .split_once(' ')
             .ok_or_else(|| host.error("the package reports no version"))?;
         let is_installed = state == "installed";
+
         Ok(StagedPackage {
             version: version.into(),
             is_installed,
@@ -129,14 +138,23 @@ fn read_file(path: &Path) -> Result<Vec<u8>, HostError> {
 fn check_format(format: PackageFormat, facts: &HostFacts) -> Result<(), String> {
     match (format, facts.installation) {
         (PackageFormat::Deb | PackageFormat::Rpm, Some(PackageFormat::Archive)) => {
-            Err("Swarm was installed without a package manager; omit --package to copy this machine's programs, or name a .tar.gz".into())
+            Err("Swarm was installed without a package manager; omit --package to copy this \
+                machine's programs, or name a .tar.gz"
+                .into())
         }
-        (_, Some(installed)) if installed != format => {
-            Err(format!("Swarm was installed from a {} file; name such a file with --package", installed.extension()))
+        (_, Some(installed)) if installed != format => Err(format!(
+            "Swarm was installed from a {} file; name such a file with --package",
+            installed.extension()
+        )),
+        _ if facts.has_foreign_program => Err("/usr/bin/swarm is another program or was \
+            installed by hand; remove it first"
+            .into()),
+        (PackageFormat::Deb, _) if !facts.programs.contains("apt-get") => {
+            Err("a .deb needs apt; use the .rpm or the .tar.gz".into())
         }
-        _ if facts.has_foreign_program => Err("/usr/bin/swarm is another program or was installed by hand; remove it first".into()),
-        (PackageFormat::Deb, _) if !facts.programs.contains("apt-get") => Err("a .deb needs apt; use the .rpm or the .tar.gz".into()),
-        (PackageFormat::Rpm, _) if !facts.programs.contains("dnf") => Err("an .rpm needs dnf; use the .deb or the .tar.gz".into()),
+        (PackageFormat::Rpm, _) if !facts.programs.contains("dnf") => {
+            Err("an .rpm needs dnf; use the .deb or the .tar.gz".into())
+        }
         _ => Ok(()),
     }
 }
@@ -156,6 +174,7 @@ impl StagedPackage {
 
     async fn install_and_run(&self, command: &str) -> Result<(), HostError> {
         self.run_step("install Swarm", &format!("install_swarm {}\n{command}", self.file)).await?;
+
         let info = retry(async || read_info(self.host.agent()).await).await;
         info.map(drop).map_err(|error| {
             self.host.error(format!(
@@ -175,10 +194,13 @@ impl StagedPackage {
     pub(crate) async fn run_step(&self, action: &str, command: &str) -> Result<(), HostError> {
         let step = quote(&format!("{}\n{command}", include_str!("scripts/install.sh")));
         let script = format!(
-            "cd {}\nsetsid --wait flock --close . flock --close /run/swarm-install.lock sh -euc {step} </dev/null >log 2>&1 ||\n\
+            "cd {}\n\
+             setsid --wait flock --close . flock --close /run/swarm-install.lock sh -euc {step} \
+             </dev/null >log 2>&1 ||\n\
              {{ echo 'could not {action}:'; tail -n 12 log; exit 1; }} >&2",
             self.directory
         );
+
         self.host.run_with(&script, &[], INSTALL_TIMEOUT).await.map(drop)
     }
 }

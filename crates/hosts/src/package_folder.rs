@@ -25,6 +25,7 @@ impl PackageFolder {
         let files = Vec::from_iter(names.iter().filter_map(|name| parse_name(name)));
         let versions =
             Vec::from_iter(BTreeSet::from_iter(files.iter().map(|file| file.version.clone())));
+
         match versions.len() {
             0 => Err("the folder has no package of Swarm for Linux under its original name".into()),
             1 => Ok(Self(files)),
@@ -48,6 +49,7 @@ impl PackageFolder {
             }
             None => vec![PackageFormat::Archive],
         };
+
         let find = |format: &PackageFormat| {
             self.0
                 .iter()
@@ -68,6 +70,7 @@ fn parse_name(name: &str) -> Option<PackageFile> {
             (PackageFormat::Rpm, "swarm-", format!("-1.{architecture}")),
             (PackageFormat::Archive, "swarm-", format!("-linux-{architecture}")),
         ];
+
         patterns.into_iter().find_map(|(format, prefix, suffix)| {
             let version = name
                 .strip_prefix(prefix)?

@@ -56,6 +56,7 @@ impl Probe {
             self.session.write_all(&encode_line(request)?).await?;
             decode_line(&read_line(&mut self.session).await?)
         };
+
         with_timeout(REQUEST_TIMEOUT, exchange)
             .await
             .map_err(|error| self.host.error(format!("could not test the ports: {error}")))
@@ -67,6 +68,7 @@ impl Probe {
             self.session.shutdown().await?;
             self.session.read(&mut [0]).await.map(drop)
         };
+
         with_timeout(REQUEST_TIMEOUT, exit).await.map_err(|error| self.host.error(error))
     }
 }
@@ -98,8 +100,10 @@ pub async fn serve_probe() -> io::Result<()> {
                     .await
             }
         };
+
         io::Write::write_all(&mut io::stdout(), &encode_line(&failed)?)?;
     }
+
     Ok(())
 }
 
@@ -119,6 +123,7 @@ fn listen(port: Port, listeners: &mut JoinSet<io::Result<()>>) -> io::Result<()>
             listeners.spawn(answer_pings(UdpSocket::from_std(socket)?));
         }
     }
+
     Ok(())
 }
 
@@ -148,8 +153,10 @@ async fn reach(port: Port) -> io::Result<()> {
         }
         Port::Udp(address) => address,
     };
+
     let socket = UdpSocket::bind(wildcard(address, 0)).await?;
     socket.connect(address).await?;
+
     let mut packet = [0; 16];
     for _ in 0..ATTEMPTS {
         socket.send(PING).await?;
@@ -159,6 +166,7 @@ async fn reach(port: Port) -> io::Result<()> {
             return Ok(());
         }
     }
+
     Err(io::ErrorKind::TimedOut.into())
 }
 

@@ -11,8 +11,13 @@ pub(crate) fn find_problems(facts: &HostFacts, beside_docker_swarm: bool) -> Vec
         return Vec::new();
     }
     if facts.agent.is_none() && facts.has_stored_membership {
-        return vec!["it is a member of a swarm, but its agent does not respond; check `systemctl status docker swarm-agent`".into()];
+        return vec![
+            "it is a member of a swarm, but its agent does not respond; check `systemctl status \
+             docker swarm-agent`"
+                .into(),
+        ];
     }
+
     let mut problems = Vec::new();
     let offset = facts.clock_offset_seconds.unsigned_abs();
     if offset > CLOCK_OFFSET_SECONDS_MAX {
@@ -21,12 +26,14 @@ pub(crate) fn find_problems(facts: &HostFacts, beside_docker_swarm: bool) -> Vec
             "its clock is {offset} s {direction} the clock of this machine; set the wrong one"
         ));
     }
-    problems.extend(
-        facts.engine.as_ref().and_then(|engine| find_engine_problem(engine, beside_docker_swarm)),
-    );
+
+    if let Some(engine) = &facts.engine {
+        problems.extend(find_engine_problem(engine, beside_docker_swarm));
+    }
     if facts.agent.is_none() {
         problems.extend(find_installation_problems(facts));
     }
+
     problems
 }
 
@@ -39,9 +46,13 @@ pub(crate) fn find_engine_problem(
     if version.len() == 2 && version.as_slice() < OLDEST_ENGINE.as_slice() {
         return Some(format!("Docker {} is too old; upgrade it to 20.10 or later", engine.version));
     }
-    let problem =
-        "it is a node of a Docker swarm; move that swarm with `swarm adopt` on one of its managers";
-    (engine.is_in_swarm && !beside_docker_swarm).then(|| problem.into())
+
+    if engine.is_in_swarm && !beside_docker_swarm {
+        let problem = "it is a node of a Docker swarm; move that swarm with `swarm adopt` on one \
+            of its managers";
+        return Some(problem.into());
+    }
+    None
 }
 
 fn find_installation_problems(facts: &HostFacts) -> Vec<String> {
@@ -49,6 +60,7 @@ fn find_installation_problems(facts: &HostFacts) -> Vec<String> {
     if !facts.has_systemd {
         problems.push("systemd does not run; install and start swarm-agent by hand first".into());
     }
+
     // RHEL and its rebuilds have no package of Docker.
     let dnf_has = |program: &str| {
         facts.programs.contains("dnf")
@@ -62,6 +74,7 @@ fn find_installation_problems(facts: &HostFacts) -> Vec<String> {
             missing.join(", ")
         ));
     }
+
     problems
 }
 

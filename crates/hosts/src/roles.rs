@@ -11,6 +11,7 @@ pub fn count_new_managers(managers: usize, new: usize, requested: Option<Role>) 
     match requested {
         Some(Role::Manager) => new,
         None if managers + new >= MANAGERS_DEFAULT => MANAGERS_DEFAULT.saturating_sub(managers),
+        // A new swarm needs its first manager.
         Some(Role::Worker) | None => usize::from(managers == 0),
     }
 }

@@ -21,7 +21,8 @@ const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Runs the first line of standard input. It has no character that fish or csh interpret inside
 /// single quotes.
 const BOOTSTRAP: &str = r#"IFS= read -r script && eval "$(printf %b "$script")""#;
-const PRELUDE: &str = "set -eu; umask 022; cd /; export LC_ALL=C PATH=\"$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin\"";
+const PRELUDE: &str = "set -eu; umask 022; cd /; export LC_ALL=C \
+    PATH=\"$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin\"";
 /// Runs its arguments and then removes the directory `$0`, also after Ctrl-C. No shell could
 /// continue it after Ctrl-Z.
 const RUN_AND_REMOVE: &str =
@@ -77,6 +78,7 @@ impl Shell {
             .permissions(private)
             .tempdir_in("/tmp")?;
         let control_socket = directory.path().join("control");
+
         let mut command = Command::new("sh");
         command.args(["-c", RUN_AND_REMOVE]).arg(directory.path());
         command
@@ -90,15 +92,19 @@ impl Shell {
             unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
         }
         add_remote_shell(&mut command, destination, "");
-        let loan = may_prompt.then(|| TerminalLoan::new(&mut command)).transpose()?;
+
+        let loan = if may_prompt { Some(TerminalLoan::new(&mut command)?) } else { None };
         let stream = CommandStream::spawn(&mut command, describe_failure)?;
+        // From here on, `RUN_AND_REMOVE` removes the directory.
         directory.disable_cleanup(true);
+
         let login = async {
             let mut master = send_script(stream, "id -u; read -r _").await?;
             Ok((read_line(&mut master).await?, master))
         };
-        let login =
-            with_timeout(if may_prompt { PROMPT_TIMEOUT } else { START_TIMEOUT }, login).await;
+        let timeout = if may_prompt { PROMPT_TIMEOUT } else { START_TIMEOUT };
+        let login = with_timeout(timeout, login).await;
+
         match (loan, &login) {
             (Some(loan), Ok(_)) => loan.finish(),
             // Ctrl-C at a prompt has reached only ssh.
@@ -108,15 +114,15 @@ impl Shell {
             }
             _ => {}
         }
+
         let (uid, master) = login?;
-        Ok(Self::new(
-            Some(SshConnection {
-                destination: destination.clone(),
-                control_socket,
-                _master: Mutex::new(master),
-            }),
-            uid != "0",
-        ))
+        let connection = SshConnection {
+            destination: destination.clone(),
+            control_socket,
+            _master: Mutex::new(master),
+        };
+        let needs_sudo = uid != "0";
+        Ok(Self::new(Some(connection), needs_sudo))
     }
 
     /// Starts `script` as root. Dropping the session closes the script's streams, but does not end
@@ -128,11 +134,8 @@ impl Shell {
             command
                 .args(["-oControlMaster=no", "-oBatchMode=yes", "-S"])
                 .arg(&connection.control_socket);
-            add_remote_shell(
-                &mut command,
-                &connection.destination,
-                if self.needs_sudo { "sudo -n " } else { "" },
-            );
+            let prefix = if self.needs_sudo { "sudo -n " } else { "" };
+            add_remote_shell(&mut command, &connection.destination, prefix);
         } else if self.needs_sudo {
             command = Command::new("sudo");
             command.args(["-n", "sh", "-c", BOOTSTRAP]);
@@ -140,6 +143,7 @@ impl Shell {
             command = Command::new("sh");
             command.args(["-c", BOOTSTRAP]);
         }
+
         let _slot = self.starting_sessions.acquire().await;
         // Ctrl-C reaches only the client, which may want to complete a step.
         let stream =
@@ -157,10 +161,10 @@ fn add_remote_shell(command: &mut Command, destination: &Destination, prefix: &s
 /// cannot consume a part of the script.
 async fn send_script(stream: CommandStream, script: &str) -> io::Result<Session> {
     let script = format!("{PRELUDE}; echo {MARKER} >&2; echo {MARKER}\n{script}");
+    let line = format!("{}\n", script.replace('\\', r"\\").replace('\n', r"\n"));
     let mut session = BufReader::new(stream);
-    session
-        .write_all(format!("{}\n", script.replace('\\', r"\\").replace('\n', r"\n")).as_bytes())
-        .await?;
+    session.write_all(line.as_bytes()).await?;
+
     let mut banner = session.take(LINE_BYTES_MAX);
     while !read_line(&mut banner).await?.ends_with(MARKER) {}
     Ok(banner.into_inner())
@@ -173,6 +177,7 @@ pub(crate) async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::R
     if line.pop() != Some(b'\n') {
         return Err(io::Error::other("the shell did not print the expected output"));
     }
+
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
@@ -195,11 +200,13 @@ fn describe_failure(status: ExitStatus, stderr: &str) -> String {
         Some("") if is_ssh_failure => "the ssh connection was lost".into(),
         Some("") => format!("a script failed ({status})"),
         Some(output) => output.into(),
+        // Without the marker, the script has not started.
         None if status.code() == Some(130) => INTERRUPTED.into(),
         None => match stderr.trim().lines().last() {
             Some(line) if !is_ssh_failure && line.contains("sudo") => {
                 format!(
-                    "cannot become root ({line}); log in as root, or allow this user sudo without a password"
+                    "cannot become root ({line}); log in as root, or allow this user sudo \
+                     without a password"
                 )
             }
             Some(_) => stderr.trim().into(),

@@ -20,6 +20,7 @@ impl TerminalLoan {
         let terminal = File::open("/dev/tty")?;
         // A client in the background stops here until the operator continues it.
         tcsetpgrp(&terminal, getpgrp())?;
+
         let inherited = terminal.try_clone()?;
         // SAFETY: `take_foreground` makes only async-signal-safe calls and does not allocate.
         unsafe { command.process_group(0).pre_exec(move || take_foreground(&inherited)) };
@@ -35,11 +36,13 @@ impl TerminalLoan {
 impl Drop for TerminalLoan {
     /// The calls fail only if the command has exited or the terminal has closed.
     fn drop(&mut self) {
-        if let Some(group) =
-            tcgetpgrp(&self.terminal).ok().filter(|group| self.may_prompt && *group != getpgrp())
+        if let Ok(group) = tcgetpgrp(&self.terminal)
+            && self.may_prompt
+            && group != getpgrp()
         {
             let _ = kill_process_group(group, Signal::TERM);
         }
+
         let _ = take_foreground(&self.terminal);
     }
 }

@@ -44,16 +44,20 @@ impl DrainEffects {
     pub fn of(moves: &[TaskMove], warnings: &[DrainWarning], policy: DrainPolicy) -> Self {
         let mut effects = Self::default();
         let has_volume = |task: &String| {
-            warnings.iter().any(|it| it.kind == DrainWarningKind::Volume && it.tasks.contains(task))
+            warnings.iter().any(|warning| {
+                warning.kind == DrainWarningKind::Volume && warning.tasks.contains(task)
+            })
         };
+
         for warning in warnings {
             let is_moved = moves
                 .iter()
                 .any(|row| row.outcome == DrainOutcome::Moves && warning.tasks.contains(&row.task));
-            if warning.kind == DrainWarningKind::Bind
+            let leaves_bind_behind = warning.kind == DrainWarningKind::Bind
                 && policy.move_volumes
-                && warning.tasks.iter().any(has_volume)
-            {
+                && warning.tasks.iter().any(has_volume);
+
+            if leaves_bind_behind {
                 let effect = format!(
                     "{} moves with its volumes, and without the files in {}",
                     warning.tasks.join(", "),
@@ -65,14 +69,16 @@ impl DrainEffects {
             }
         }
         effects.notes.dedup();
-        for TaskMove { task, outcome, detail } in
-            moves.iter().filter(|row| row.outcome != DrainOutcome::Moves && !row.detail.is_empty())
-        {
+
+        let volume_decides = policy.move_volumes || (policy.is_removal && !policy.leave_data);
+        let stranded =
+            moves.iter().filter(|row| row.outcome != DrainOutcome::Moves && !row.detail.is_empty());
+        for TaskMove { task, outcome, detail } in stranded {
             // The decision on the volume comes first. The caller checks again after a move.
-            if has_volume(task) && (policy.move_volumes || policy.is_removal && !policy.leave_data)
-            {
+            if has_volume(task) && volume_decides {
                 continue;
             }
+
             if *outcome == DrainOutcome::Waits && policy.is_reactivated {
                 effects.notes.push(format!("{task} is down until the host is back: {detail}"));
             } else {
@@ -83,6 +89,7 @@ impl DrainEffects {
                 );
             }
         }
+
         effects
     }
 
@@ -99,8 +106,10 @@ impl DrainEffects {
             DrainWarningKind::Volume if policy.is_removal => {
                 "the volume leaves with the host, so use --move-volumes or --leave-data"
             }
+            // The task would start on another node without its data.
             DrainWarningKind::Volume if is_moved => {
-                "keep it here with `swarm service update --sticky-volumes`, or use --move-volumes or --leave-data"
+                "keep it here with `swarm service update --sticky-volumes`, or use \
+                 --move-volumes or --leave-data"
             }
             DrainWarningKind::Bind if is_moved => {
                 "keep it here with `swarm service update --sticky-volumes`, or use --leave-data"
@@ -113,6 +122,7 @@ impl DrainEffects {
                 return self.notes.push(text.clone());
             }
         };
+
         self.add(text.clone(), policy.leave_data, advice);
     }
 

@@ -68,15 +68,18 @@ pub enum MemberError {
     #[error("several nodes match {0}; use the id from `swarm node ls`")]
     Ambiguous(String),
     #[error(
-        "the quorum needs {needed} of the other managers, but has {reachable}; start or remove the unreachable ones first"
+        "the quorum needs {needed} of the other managers, but has {reachable}; start or remove \
+         the unreachable ones first"
     )]
     Quorum { reachable: usize, needed: usize },
     #[error(
-        "the last manager cannot be removed; promote another node, or end the swarm with `swarm leave --force` on that host"
+        "the last manager cannot be removed; promote another node, or end the swarm with `swarm \
+         leave --force` on that host"
     )]
     LastManager,
     #[error(
-        "the reboot of manager {0} is unfinished; wait for it, or continue it with `swarm host reboot {0}`"
+        "the reboot of manager {0} is unfinished; wait for it, or continue it with `swarm host \
+         reboot {0}`"
     )]
     Rebooting(String),
 }
@@ -84,17 +87,16 @@ pub enum MemberError {
 /// Finds nodes by id, host name or SSH destination. No name selects all nodes.
 pub fn select_members(members: &[Member], names: &[String]) -> Result<Vec<Member>, MemberError> {
     let ids = names.iter().map(|name| find_member(members, name)).collect::<Result<Vec<_>, _>>()?;
-    Ok(members
-        .iter()
-        .filter(|member| names.is_empty() || ids.contains(&member.id))
-        .cloned()
-        .collect())
+
+    let selected = members.iter().filter(|member| names.is_empty() || ids.contains(&member.id));
+    Ok(selected.cloned().collect())
 }
 
 fn find_member(members: &[Member], name: &str) -> Result<NodeId, MemberError> {
     if let Some(member) = members.iter().find(|member| member.id.as_str() == name) {
         return Ok(member.id);
     }
+
     let mut matches =
         members.iter().filter(|member| member.name == name || member.destination() == Some(name));
     match (matches.next(), matches.next()) {
@@ -125,9 +127,11 @@ pub fn check_restart(members: &[Member], id: NodeId) -> Result<(), MemberError> 
     if !members.iter().any(|member| member.id == id && member.is_manager()) {
         return Ok(());
     }
+
     let others: Vec<_> =
         members.iter().filter(|member| member.is_manager() && member.id != id).collect();
-    require_reachable(&others, (others.len().div_ceil(2) + 1).min(others.len()))
+    let quorum = others.len().div_ceil(2) + 1;
+    require_reachable(&others, quorum.min(others.len()))
 }
 
 /// Checks a series of restarts. Each manager is reachable after its turn, because the series stops
@@ -136,11 +140,11 @@ pub fn check_restarts(members: &[Member], series: &[Member]) -> Result<(), Membe
     let mut members = members.to_vec();
     for manager in series.iter().filter(|member| member.is_manager()) {
         check_restart(&members, manager.id)?;
-        members
-            .iter_mut()
-            .filter(|member| member.id == manager.id)
-            .for_each(|member| member.reachability = Some(Reachability::Reachable));
+        for member in members.iter_mut().filter(|member| member.id == manager.id) {
+            member.reachability = Some(Reachability::Reachable);
+        }
     }
+
     Ok(())
 }
 
@@ -150,6 +154,7 @@ pub fn check_removal(members: &[Member], removed: &[NodeId]) -> Result<(), Membe
         member.is_manager() && member.role == Role::Manager && !removed.contains(&member.id)
     };
     let others: Vec<_> = members.iter().filter(stays).collect();
+
     if others.is_empty() {
         Err(MemberError::LastManager)
     } else {

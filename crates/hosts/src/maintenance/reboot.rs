@@ -47,6 +47,7 @@ pub fn check_other_reboots(members: &[Member], id: NodeId) -> Result<(), MemberE
     let rebooting = managers().filter(|member| {
         RebootRecord::is_started(member) && member.availability == Availability::Drain
     });
+
     match rebooting.min_by_key(|member| member.id) {
         Some(other) if other.id != id && managers().any(|member| member.id == id) => {
             Err(MemberError::Rebooting(other.name.clone()))

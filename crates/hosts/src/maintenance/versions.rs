@@ -17,7 +17,8 @@ pub enum VersionError {
     #[error("{name} has the invalid version {version:?}")]
     Invalid { name: String, version: String },
     #[error(
-        "{name} runs {version}, and a swarm may mix only two consecutive minor releases; install the releases in between first"
+        "{name} runs {version}, and a swarm may mix only two consecutive minor releases; install \
+         the releases in between first"
     )]
     Gap { name: String, version: Version },
     #[error("{name} runs {version}, which is newer than the package; --allow-downgrade goes back")]
@@ -33,6 +34,7 @@ pub fn plan_upgrade(
     allow_downgrade: bool,
 ) -> Result<RoleOrder, VersionError> {
     let package = parse_version("the package", package)?;
+
     let mut order = RoleOrder::ManagersFirst;
     let mut releases = Vec::new();
     for host in hosts {
@@ -40,15 +42,20 @@ pub fn plan_upgrade(
         if !can_mix(&version, &package) {
             return Err(VersionError::Gap { name: host.name.clone(), version });
         }
-        if host.is_selected && version.cmp_precedence(&package).is_gt() {
+
+        let is_downgrade = host.is_selected && version.cmp_precedence(&package).is_gt();
+        if is_downgrade {
             if !allow_downgrade {
                 return Err(VersionError::Downgrade { name: host.name.clone(), version });
             }
             order = RoleOrder::WorkersFirst;
         }
+
         let result = if host.is_selected { &package } else { &version };
         releases.push(((result.major, result.minor), host));
     }
+
+    // A worker that is ahead of a manager is an error only if this upgrade includes one of them.
     for (release, manager) in releases.iter().filter(|(_, host)| host.is_manager) {
         let mut ahead = releases.iter().filter(|(other, host)| !host.is_manager && other > release);
         if let Some((_, worker)) =
@@ -60,6 +67,7 @@ pub fn plan_upgrade(
             });
         }
     }
+
     Ok(order)
 }
 
