@@ -19,6 +19,7 @@ impl<'a> DockerConstraint<'a> {
     pub(crate) fn matches(&self, node: &Node) -> Option<bool> {
         let description = &node.description;
         let label = self.key.splitn(3, '.').nth(2).filter(|label| !label.is_empty());
+
         let actual = match self.key.to_ascii_lowercase().as_str() {
             "node.id" => node.id.as_str(),
             "node.hostname" => &description.hostname,
@@ -31,10 +32,9 @@ impl<'a> DockerConstraint<'a> {
                     .parse()
                     .ok()
                     .or_else(|| self.value.parse::<IpAddr>().ok().map(ipnet::IpNet::from))?;
-                return Some(
-                    node.status.addr.parse().is_ok_and(|address: IpAddr| subnet.contains(&address))
-                        != self.is_negated,
-                );
+                let is_inside =
+                    node.status.addr.parse().is_ok_and(|address: IpAddr| subnet.contains(&address));
+                return Some(is_inside != self.is_negated);
             }
             key if key.starts_with("node.labels.") => {
                 node.spec.labels.get(label?).map_or("", String::as_str)
@@ -44,6 +44,7 @@ impl<'a> DockerConstraint<'a> {
             }
             _ => return None,
         };
+
         Some(actual.eq_ignore_ascii_case(self.value) != self.is_negated)
     }
 }

@@ -30,6 +30,9 @@ pub(crate) fn form_groups(
             Group { containers: vec![container], ..Group::default() },
         )
     });
+
+    // Each service and container starts as its own group, and absorbs the groups with which it
+    // shares a resource.
     let mut merged: Vec<(BTreeSet<SharedResource>, Group)> = Vec::new();
     for (mut resources, mut group) in services.chain(containers) {
         let related: Vec<_> =
@@ -41,12 +44,14 @@ pub(crate) fn form_groups(
         }
         merged.push((resources, group));
     }
+
     let mut groups: Vec<_> = merged
         .into_iter()
         .map(|(resources, group)| complete_group(inventory, resources, group))
         .collect();
     groups.sort_by_cached_key(|group| {
-        (group.services.iter().any(|service| !service.data_nodes.is_empty()), group.name.clone())
+        let has_data = group.services.iter().any(|service| !service.data_nodes.is_empty());
+        (has_data, group.name.clone())
     });
     groups
 }
@@ -59,15 +64,19 @@ fn resources_of(service: &ServicePlan) -> BTreeSet<SharedResource> {
         .iter()
         .map(|network| &network.target)
         .filter(|name| !ENGINE_NETWORKS.contains(&name.as_str()));
+
     let mounts = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
     let sources = mounts.filter(|mount| mount.kind == MountType::Volume).map(|mount| &mount.source);
     let volumes = sources
         .filter(|name| !name.is_empty() && !name.contains("{{"))
         .chain(service.volumes.iter().map(|used| &used.volume));
+
     let mut resources: BTreeSet<_> = networks.cloned().map(SharedResource::Network).collect();
     resources.extend(volumes.cloned().map(SharedResource::Volume));
     resources.extend(spec.labels.get(STACK_LABEL).cloned().map(SharedResource::Stack));
-    resources.extend((is_traefik(spec) || is_routed(spec)).then_some(SharedResource::Traefik));
+    if is_traefik(spec) || is_routed(spec) {
+        resources.insert(SharedResource::Traefik);
+    }
     resources
 }
 
@@ -75,6 +84,7 @@ fn is_traefik(spec: &ServiceSpec) -> bool {
     spec.task_template.container_spec.iter().any(|container| {
         let has_name = |path: &str| path.rsplit('/').next() == Some("traefik");
         let mut settings = container.command.iter().chain(&container.args).chain(&container.env);
+
         ImageReference::parse(&container.image).is_ok_and(|image| has_name(&image.path))
             || settings.any(|text| {
                 has_name(text)
@@ -96,6 +106,7 @@ fn complete_group(
 ) -> Group {
     group.services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     group.containers.sort_by(|a, b| a.name.cmp(&b.name));
+
     let specs = group.services.iter().map(|service| &service.spec);
     let mut names: BTreeSet<&str> =
         specs.map(|spec| spec.labels.get(STACK_LABEL).unwrap_or(&spec.name).as_str()).collect();
@@ -103,15 +114,18 @@ fn complete_group(
         names.extend(group.containers.iter().map(|container| container.name.as_str()));
     }
     group.name = Vec::from_iter(names).join(", ");
+
     for resource in resources {
         if let SharedResource::Network(name) = resource {
             group.networks.push(name);
         }
     }
+
     for index in 0..group.services.len() {
         group.services[index].calls =
             find_calls(inventory, &group.services[index].spec, &group.services);
     }
+
     group
 }
 
@@ -121,6 +135,8 @@ fn find_calls(
     services: &[ServicePlan],
 ) -> BTreeSet<String> {
     let Some(container) = &caller.task_template.container_spec else { return BTreeSet::new() };
+
+    // A setting such as `DATABASE_URL=postgres://db:5432` has the word `db`.
     let configs = inventory
         .configs
         .iter()
@@ -132,17 +148,22 @@ fn find_calls(
     let words: BTreeSet<&str> = texts
         .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c)))
         .collect();
-    let routes = is_traefik(caller);
+
+    let is_caller_traefik = is_traefik(caller);
     let is_called = |spec: &ServiceSpec| {
+        if is_caller_traefik && is_routed(spec) {
+            return true;
+        }
+
         let networks = spec.task_template.networks.iter();
         let mut shared = networks.filter(|network| {
             caller.task_template.networks.iter().any(|own| own.target == network.target)
         });
-        routes && is_routed(spec)
-            || shared.any(|network| {
-                network.aliases.iter().chain([&spec.name]).any(|name| words.contains(name.as_str()))
-            })
+        shared.any(|network| {
+            network.aliases.iter().chain([&spec.name]).any(|name| words.contains(name.as_str()))
+        })
     };
+
     let others =
         services.iter().map(|service| &service.spec).filter(|spec| spec.name != caller.name);
     others.filter(|spec| is_called(spec)).map(|spec| spec.name.clone()).collect()

@@ -28,6 +28,7 @@ impl IdMap {
         let find = |ids: &BTreeMap<String, String>, kind, name: &str| {
             ids.get(name).cloned().ok_or_else(|| MissingObject { kind, name: name.to_owned() })
         };
+
         if let Some(container) = &mut spec.task_template.container_spec {
             for secret in &mut container.secrets {
                 secret.secret_id = find(&self.secrets, "secret", &secret.secret_name)?;
@@ -36,19 +37,20 @@ impl IdMap {
                 config.config_id = find(&self.configs, "config", &config.config_name)?;
             }
         }
+
         for text in
             spec.task_template.placement.iter_mut().flat_map(|placement| &mut placement.constraints)
         {
             // The id of a removed node matches no node in either swarm.
             if let Some(constraint) = DockerConstraint::parse(text)
-                .filter(|constraint| constraint.key.eq_ignore_ascii_case("node.id"))
-                && let Some(ours) = NodeId::parse(&constraint.value.to_ascii_lowercase())
-                    .ok()
-                    .and_then(|id| self.nodes.get(&id))
+                && constraint.key.eq_ignore_ascii_case("node.id")
+                && let Ok(docker_id) = NodeId::parse(&constraint.value.to_ascii_lowercase())
+                && let Some(ours) = self.nodes.get(&docker_id)
             {
                 *text = text.replace(constraint.value, ours.as_str());
             }
         }
+
         Ok(spec)
     }
 

@@ -120,8 +120,8 @@ impl Inventory {
     }
 
     pub(crate) fn hostnames<'a>(&self, ids: impl IntoIterator<Item = &'a NodeId>) -> String {
-        Vec::from_iter(ids.into_iter().map(|id| self.hostname(*id)).collect::<BTreeSet<_>>())
-            .join(", ")
+        let names: BTreeSet<_> = ids.into_iter().map(|id| self.hostname(*id)).collect();
+        Vec::from_iter(names).join(", ")
     }
 
     pub(crate) fn copies_of(&self, name: &str) -> impl Iterator<Item = (NodeId, &EngineVolume)> {
@@ -167,10 +167,9 @@ impl EngineContainer {
 
     /// The labels alone prove nothing, because a committed image passes them on.
     pub(crate) fn is_standalone(&self) -> bool {
-        self.labels
-            .get("com.docker.swarm.task.id")
-            .is_none_or(|task| task.is_empty() || !self.name().ends_with(task))
-            && !self.labels.contains_key(HELPER_LABEL)
+        let task_id = self.labels.get("com.docker.swarm.task.id");
+        let is_task = task_id.is_some_and(|id| !id.is_empty() && self.name().ends_with(id));
+        !is_task && !self.labels.contains_key(HELPER_LABEL)
     }
 
     #[must_use]

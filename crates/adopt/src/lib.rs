@@ -1,6 +1,10 @@
 //! Decides how a running Docker swarm becomes one of ours: [`plan_adoption`] turns an [`Inventory`]
 //! into a [`Plan`].
 //!
+//! For example, a stack has three replicas of `web` and one `db` with a volume on `node2`. Both
+//! form one group. The new `web` starts beside the old one. The new `db` starts on `node2` with the
+//! same volume, and only after Docker's `db` has stopped.
+//!
 //! Invariants:
 //! - The plan never guesses where data is. Several candidates are a blocker.
 //! - A service that has finished gets a spec that starts no task.

@@ -87,16 +87,21 @@ impl ServicePlan {
     /// Whether the tasks that run in Docker now use the data that the plan has found.
     #[must_use]
     pub fn has_same_data(&self, tasks: &[DockerTask]) -> bool {
+        if self.data_nodes.is_empty() {
+            return true;
+        }
+
         let is_in_place = |task: &DockerTask| match self.slots.get(&task.slot) {
             Some(node) => task.node_id == Some(*node),
-            None => {
-                task.slot == 0 || task.node_id.is_some_and(|node| self.data_nodes.contains(&node))
-            }
+            // The task of a global service has no slot.
+            None if task.slot == 0 => true,
+            None => task.node_id.is_some_and(|node| self.data_nodes.contains(&node)),
         };
+        let has_same_anonymous_volumes =
+            |task: &DockerTask| self.anonymous_task.is_none_or(|id| id == task.id);
+
         let mut running = tasks.iter().filter(|task| task.is_running());
-        self.data_nodes.is_empty()
-            || running
-                .all(|task| is_in_place(task) && self.anonymous_task.is_none_or(|id| id == task.id))
+        running.all(|task| is_in_place(task) && has_same_anonymous_volumes(task))
     }
 }
 

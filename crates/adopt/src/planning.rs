@@ -18,24 +18,31 @@ pub fn plan_adoption(
     for json in &inventory.services {
         let is_moved = moved.iter().any(|id| json["ID"] == id.as_str());
         let mut ignored = Remarks::default();
-        services.extend(service::plan_service(
-            inventory,
-            choices,
-            json,
-            if is_moved { &mut ignored } else { &mut remarks },
-        ));
+        let own_remarks = if is_moved { &mut ignored } else { &mut remarks };
+        services.extend(service::plan_service(inventory, choices, json, own_remarks));
     }
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+
     check_choices(inventory, choices, &services, &mut remarks);
     if inventory.nodes.len() > 1 && services.iter().any(|service| !service.volumes.is_empty()) {
-        remarks.note("volumes", "a task stays with its volume, and waits while that node is down or drained. See `swarm volume move`.");
+        remarks.note(
+            "volumes",
+            "a task stays with its volume, and waits while that node is down or drained. See \
+             `swarm volume move`.",
+        );
     }
     if inventory.has_external_ca {
-        remarks.note("cluster", "gets a root certificate of its own. Return to the external CA with `swarm ca --rotate` after `finish`.");
+        remarks.note(
+            "cluster",
+            "gets a root certificate of its own. Return to the external CA with `swarm ca \
+             --rotate` after `finish`.",
+        );
     }
+
     let containers = objects::plan_containers(inventory, &mut remarks);
     let (containers, untouched_containers) =
         containers.into_iter().partition(|container| !container.networks.is_empty());
+
     Plan {
         docker_cluster: inventory.cluster,
         nodes: objects::plan_nodes(inventory, &mut remarks),
@@ -56,20 +63,18 @@ fn check_choices(
     services: &[ServicePlan],
     remarks: &mut Remarks,
 ) {
-    for name in choices
-        .secret_files
-        .keys()
-        .filter(|name| !inventory.secrets.iter().any(|secret| secret.spec.name == **name))
-    {
-        remarks.block("--secret-file", format!("Docker has no secret {name}."));
+    for name in choices.secret_files.keys() {
+        if !inventory.secrets.iter().any(|secret| secret.spec.name == *name) {
+            remarks.block("--secret-file", format!("Docker has no secret {name}."));
+        }
     }
-    for name in choices
-        .renew_anonymous_volumes
-        .iter()
-        .filter(|name| !services.iter().any(|service| service.spec.name == **name))
-    {
-        remarks.block("--renew-anonymous-volumes", format!("Docker has no service {name}."));
+
+    for name in &choices.renew_anonymous_volumes {
+        if !services.iter().any(|service| service.spec.name == *name) {
+            remarks.block("--renew-anonymous-volumes", format!("Docker has no service {name}."));
+        }
     }
+
     for (volume, host) in &choices.volume_nodes {
         let is_chosen = |node| inventory.hostname(node) == *host;
         let mut uses = services
@@ -77,10 +82,17 @@ fn check_choices(
             .flat_map(|service| &service.volumes)
             .filter(|used| used.volume == *volume)
             .peekable();
+
         if !inventory.copies_of(volume).any(|(node, _)| is_chosen(node)) {
             remarks.block("--volume-node", format!("no node {host} has a volume {volume}."));
         } else if uses.peek().is_some() && !uses.any(|used| is_chosen(used.node)) {
-            remarks.block("--volume-node", format!("a running task uses {volume} on another node than {host}. Stop it, or omit the flag."));
+            remarks.block(
+                "--volume-node",
+                format!(
+                    "a running task uses {volume} on another node than {host}. Stop it, or omit \
+                     the flag."
+                ),
+            );
         }
     }
 }

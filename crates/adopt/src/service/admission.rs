@@ -47,15 +47,19 @@ fn validate_spec(spec: &ServiceSpec) -> Result<(), Box<dyn std::error::Error>> {
         }
         validate::check_container_form(container)?;
         validate::check_references(container)?;
+
         let mut literal = container.clone();
         literal.mounts.retain(|mount| !mount.source.contains("{{") && !mount.target.contains("{{"));
         validate::check_container(&literal)?;
     }
-    if template.networks.iter().any(|network| {
+
+    let has_engine_network_options = template.networks.iter().any(|network| {
         ENGINE_NETWORKS.contains(&network.target.as_str()) && !network.driver_opts.is_empty()
-    }) {
+    });
+    if has_engine_network_options {
         return Err("driver options for the engine's own networks are not supported".into());
     }
+
     validate::check_service_name(&spec.name)?;
     validate::check_mode(spec)?;
     template.resources.iter().try_for_each(validate::check_resources_form)?;

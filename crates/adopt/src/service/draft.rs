@@ -51,12 +51,12 @@ impl<'a> ServiceDraft<'a> {
 
     /// Adds a constraint, unless the service can run only on these nodes anyway.
     pub(super) fn restrict_to(&mut self, nodes: &BTreeSet<NodeId>, cause: &str) {
-        if self.is_global()
-            || self.eligible_nodes.is_subset(nodes)
-            || self.eligible_nodes.is_disjoint(nodes)
-        {
+        let is_restricted_already = self.eligible_nodes.is_subset(nodes);
+        let would_leave_no_node = self.eligible_nodes.is_disjoint(nodes);
+        if self.is_global() || is_restricted_already || would_leave_no_node {
             return;
         }
+
         self.eligible_nodes.retain(|node| nodes.contains(node));
         let hosts = self.inventory.hostnames(&self.eligible_nodes);
         let constraint = if self.eligible_nodes.len() == 1 {
@@ -64,6 +64,7 @@ impl<'a> ServiceDraft<'a> {
         } else {
             format!("node.hostname in ({hosts})")
         };
+
         self.note(format!(
             "gets the constraint `{constraint}`, because other nodes may lack {cause}.{}",
             self.file_advice()

@@ -26,14 +26,22 @@ pub(crate) fn plan_service(
     remarks: &mut Remarks,
 ) -> Option<ServicePlan> {
     let object = format!("service {}", json["Spec"]["Name"].as_str().unwrap_or_default());
-    let decoded = swarm_engine_api::decode_value::<Service>(json.clone());
-    let service = decoded
-        .map_err(|error| remarks.block(&object, format!("{error}. Change the service in Docker.")))
-        .ok()?;
+    let service = match swarm_engine_api::decode_value::<Service>(json.clone()) {
+        Ok(service) => service,
+        Err(error) => {
+            remarks.block(&object, format!("{error}. Change the service in Docker."));
+            return None;
+        }
+    };
     if service.spec.task_template.container_spec.is_none() {
-        remarks.block(&object, "plugins as services are not supported. Remove it, and install the plugin on each host.");
+        remarks.block(
+            &object,
+            "plugins as services are not supported. Remove it, and install the plugin on each \
+             host.",
+        );
         return None;
     }
+
     let plan = ServicePlan {
         docker_id: service.id,
         docker_version: service.version,
@@ -51,6 +59,7 @@ pub(crate) fn plan_service(
     let tasks = activity::current_tasks(inventory, &service);
     let eligible_nodes = inventory.nodes.iter().map(|node| node.id).collect();
     let mut draft = ServiceDraft { inventory, plan, tasks, eligible_nodes, remarks };
+
     admission::check_unknown_fields(&mut draft);
     conversion::convert_spec(&mut draft, &service);
     activity::plan_activity(&mut draft, &service);
@@ -59,6 +68,7 @@ pub(crate) fn plan_service(
     image::keep_image(&mut draft);
     activity::check_placement(&mut draft);
     admission::check_spec(&mut draft);
+
     if draft.plan.handover != Handover::Idle
         && let Some(reason) = conversion::reason_to_stop_first(&draft)
     {

@@ -29,8 +29,12 @@ pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
     let containers: Vec<_> =
         running.iter().filter_map(|task| draft.inventory.container_of(task)).collect();
     if containers.len() < running.len() {
-        draft.block("an engine does not list the container of a running task. Try again when the service is stable.");
+        draft.block(
+            "an engine does not list the container of a running task. Try again when the service \
+             is stable.",
+        );
     }
+
     let mut mounts = std::mem::take(&mut draft.container().mounts);
     for mount in &mut mounts {
         fix_ids_in_source(draft, mount, &containers);
@@ -38,11 +42,16 @@ pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
             plan_bind(draft, mount);
         }
     }
+
     if !choices.renew_anonymous_volumes.contains(&draft.plan.spec.name) {
         name_anonymous_volumes(draft, &mut mounts, &containers);
     }
-    draft.plan.anonymous_task =
-        running.first().filter(|_| !draft.plan.anonymous_mounts.is_empty()).map(|task| task.id);
+    draft.plan.anonymous_task = if draft.plan.anonymous_mounts.is_empty() {
+        None
+    } else {
+        running.first().map(|task| task.id)
+    };
+
     // After an undo Docker's spec has the name too, but the stack file still lacks it.
     for mount @ Mount { target, source, .. } in
         mounts.iter().filter(|mount| crate::inventory::is_generated_name(&mount.source))
@@ -55,21 +64,25 @@ pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
             draft.plan.anonymous_mounts.push(mount.clone());
         }
     }
+
     draft.container().mounts = mounts;
 }
 
 /// Services, tasks and nodes get new ids, so a source that contains one would name an empty volume.
 fn fix_ids_in_source(draft: &mut ServiceDraft, mount: &mut Mount, containers: &[&EngineContainer]) {
-    if !mount.source.contains("{{")
-        || ![".ID", ".Task.Name"].iter().any(|field| mount.source.contains(field))
-    {
+    let is_template = mount.source.contains("{{");
+    let names_id = [".ID", ".Task.Name"].iter().any(|field| mount.source.contains(field));
+    if !is_template || !names_id {
         return;
     }
+
+    // The id of the service is equal for all tasks, so the other fields can stay templates.
     let with_service_id = expand_source(&mount.source, |field| match field {
         ".Service.ID" => Some(draft.plan.docker_id.to_string()),
         ".Service.Name" | ".Task.Slot" | ".Node.Hostname" => Some(format!("{{{{{field}}}}}")),
         _ => None,
     });
+
     // The values come from the manager, because a worker could name any path or volume.
     let of_only_task = || {
         let [task] = draft.running_tasks()[..] else { return None };
@@ -84,6 +97,7 @@ fn fix_ids_in_source(draft: &mut ServiceDraft, mount: &mut Mount, containers: &[
             _ => None,
         })
     };
+
     let is_per_task = mount.source.contains(".Task.ID") || mount.source.contains(".Task.Name");
     match with_service_id.or_else(of_only_task) {
         Some(source) => {
@@ -97,6 +111,7 @@ fn fix_ids_in_source(draft: &mut ServiceDraft, mount: &mut Mount, containers: &[
                 draft.plan.anonymous_mounts.push(mount.clone());
             }
         }
+        // Each task gets a new source anyway, and no running task has data in one.
         None if is_per_task && containers.is_empty() => {}
         None => draft.block(format!(
             "the ids in the mount {} change, so it would be empty. Use a source without ids.",
@@ -114,8 +129,13 @@ fn plan_bind(draft: &mut ServiceDraft, mount: &mut Mount) {
         ));
         AGENT_SOCKET.clone_into(&mut mount.source);
     } else if is_docker_socket(&format!("{}/docker.sock", mount.source)) {
-        draft.note(format!("still finds Docker's socket in {}. If it reads services, point it to swarm/swarm.sock there.", mount.source));
+        draft.note(format!(
+            "still finds Docker's socket in {}. If it reads services, point it to \
+             swarm/swarm.sock there.",
+            mount.source
+        ));
     }
+
     if !SYSTEM_PATHS.iter().any(|path| Path::new(&mount.source).starts_with(path)) {
         stay_on_current_nodes(draft, &mount.source);
     }
@@ -125,13 +145,13 @@ fn plan_bind(draft: &mut ServiceDraft, mount: &mut Mount) {
 pub(super) fn stay_on_current_nodes(draft: &mut ServiceDraft, source: &str) {
     let is_idle = draft.plan.handover == Handover::Idle;
     let mut nodes = draft.running_nodes();
-    nodes.extend(
-        draft
-            .tasks
-            .iter()
-            .filter(|task| is_idle && task.status.state == swarm_types::TaskState::Complete)
-            .filter_map(|task| task.node_id),
-    );
+    if is_idle {
+        // A finished service has left its data where its tasks completed.
+        let completed =
+            draft.tasks.iter().filter(|task| task.status.state == swarm_types::TaskState::Complete);
+        nodes.extend(completed.filter_map(|task| task.node_id));
+    }
+
     if nodes.is_empty() && draft.eligible_nodes.len() > 1 && !draft.is_global() {
         let text =
             format!("no running task shows which node has the data in {source}. Add a constraint");
@@ -141,6 +161,7 @@ pub(super) fn stay_on_current_nodes(draft: &mut ServiceDraft, source: &str) {
             draft.block(format!("{text}, or scale it to 0."))
         }
     }
+
     draft.restrict_to(&nodes, source);
     draft.plan.data_nodes.extend(nodes);
 }
@@ -160,18 +181,22 @@ fn name_anonymous_volumes(
     let mut anonymous: Vec<_> =
         actual.filter(|actual| actual.has_generated_name() && !is_named(actual)).collect();
     anonymous.sort_by_key(|actual| &actual.destination);
-    if !anonymous.is_empty() && draft.replicas().unwrap_or(containers.len() as u64) > 1 {
-        let targets = Vec::from_iter(
-            anonymous.iter().map(|actual| actual.destination.as_str()).collect::<BTreeSet<_>>(),
-        )
-        .join(", ");
+
+    let task_count = draft.replicas().unwrap_or(containers.len() as u64);
+    if !anonymous.is_empty() && task_count > 1 {
+        let targets: BTreeSet<_> =
+            anonymous.iter().map(|actual| actual.destination.as_str()).collect();
+        let targets = Vec::from_iter(targets).join(", ");
         return draft.block(format!(
-            "each task has its own anonymous volume at {targets}, and one spec cannot name them all. \
-             To start on empty ones, as after each update in Docker, pass --renew-anonymous-volumes {}. The old ones stay.",
+            "each task has its own anonymous volume at {targets}, and one spec cannot name them \
+             all. To start on empty ones, as after each update in Docker, pass \
+             --renew-anonymous-volumes {}. The old ones stay.",
             draft.plan.spec.name
         ));
     }
+
     for actual in anonymous {
+        // The spec has no mount for a volume that only the image declares.
         let declared = mounts
             .iter()
             .position(|mount| has_target(mount, actual))
@@ -182,6 +207,7 @@ fn name_anonymous_volumes(
             target: actual.destination.clone(),
             ..declared.unwrap_or_default()
         };
+
         draft.plan.anonymous_mounts.push(mount.clone());
         mounts.push(mount);
     }

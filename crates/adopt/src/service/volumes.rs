@@ -14,29 +14,35 @@ const FORMER_SLOTS_MAX: u64 = 256;
 pub(super) fn locate_volumes(draft: &mut ServiceDraft, choices: &Choices) {
     let mounts = draft.container().mounts.clone();
     for mount in mounts.iter().filter(|mount| is_local_volume(mount)) {
-        match slots_by_volume(draft, &mount.source).filter(|_| !draft.is_global()) {
-            Some(volumes) => volumes
-                .iter()
-                .for_each(|(name, slots)| locate_volume(draft, choices, mount, name, slots)),
-            None => stay_on_current_nodes(draft, &mount.source),
+        match slots_by_volume(draft, &mount.source) {
+            Some(volumes) if !draft.is_global() => {
+                for (name, slots) in &volumes {
+                    locate_volume(draft, choices, mount, name, slots);
+                }
+            }
+            // The service has no slots, or the name depends on more than the slot.
+            _ => stay_on_current_nodes(draft, &mount.source),
         }
     }
+
     let mut nodes = BTreeMap::new();
     for SlotVolume { slot, node, .. } in draft.plan.volumes.clone() {
         draft.plan.data_nodes.insert(node);
-        if *nodes.entry(slot).or_insert(node) != node {
-            draft.block(format!("the volumes of slot {slot} are on different nodes. Choose one node with a constraint."));
+        let first_node = *nodes.entry(slot).or_insert(node);
+        if first_node != node {
+            draft.block(format!(
+                "the volumes of slot {slot} are on different nodes. Choose one node with a \
+                 constraint."
+            ));
         }
     }
 }
 
 /// Returns `None` if the name depends on more than the service and the slot.
 fn slots_by_volume(draft: &ServiceDraft, source: &str) -> Option<BTreeMap<String, Vec<u64>>> {
-    let count = draft.replicas().unwrap_or(1).max(if source.contains(".Task.Slot") {
-        FORMER_SLOTS_MAX
-    } else {
-        1
-    });
+    let count_min = if source.contains(".Task.Slot") { FORMER_SLOTS_MAX } else { 1 };
+    let count = draft.replicas().unwrap_or(1).max(count_min);
+
     let mut volumes: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for slot in 1..=count {
         let name = expand_source(source, |field| match field {
@@ -46,6 +52,7 @@ fn slots_by_volume(draft: &ServiceDraft, source: &str) -> Option<BTreeMap<String
         });
         volumes.entry(name?).or_default().push(slot);
     }
+
     Some(volumes)
 }
 
@@ -57,8 +64,10 @@ fn locate_volume(
     slots: &[u64],
 ) {
     let inventory = draft.inventory;
+    // A running task shows the node of its slot.
     let mut nodes: BTreeMap<u64, NodeId> =
         slots.iter().filter_map(|slot| Some((*slot, *draft.plan.slots.get(slot)?))).collect();
+
     let remote: BTreeSet<_> = inventory
         .copies_of(name)
         .filter(|(_, copy)| is_remote(mount, copy))
@@ -74,6 +83,8 @@ fn locate_volume(
         // storage.
         return draft.restrict_to(&remote, &format!("the volume {name}"));
     }
+
+    // A slot without a running task gets a copy only if no other copy could be the current one.
     let stopped: Vec<u64> =
         slots.iter().copied().filter(|slot| !nodes.contains_key(slot)).collect();
     let mut candidates = find_candidates(draft, choices, name, nodes.is_empty());
@@ -81,11 +92,13 @@ fn locate_volume(
     if !stopped.is_empty() && candidates.len() > 1 {
         let hosts = inventory.hostnames(&candidates);
         draft.block(format!(
-            "volume {name} is on {hosts}, and no running task shows which copy is current. Pass --volume-node {name}=NODE."
+            "volume {name} is on {hosts}, and no running task shows which copy is current. Pass \
+             --volume-node {name}=NODE."
         ));
     } else {
         nodes.extend(stopped.into_iter().zip(candidates));
     }
+
     draft.plan.volumes.extend(nodes.into_iter().map(|(slot, node)| SlotVolume {
         volume: name.to_owned(),
         slot,
@@ -114,11 +127,16 @@ fn find_candidates(
     if let Some(host) = choices.volume_nodes.get(name) {
         return copies.filter(|node| inventory.hostname(*node) == *host).collect();
     }
+
     let copies: BTreeSet<_> = copies
         .filter(|node| draft.eligible_nodes.is_empty() || draft.eligible_nodes.contains(node))
         .collect();
-    let running =
-        inventory.tasks.iter().filter(|task| is_stopped && !copies.is_empty() && task.is_running());
+
+    if !is_stopped || copies.is_empty() {
+        return copies;
+    }
+
+    let running = inventory.tasks.iter().filter(|task| task.is_running());
     let users = running.filter(|task| {
         swarm_types::volumes::local_volume_sources(&task.spec).any(|source| source == name)
     });

@@ -17,12 +17,16 @@ pub(super) fn rank_services(
     let mut callers: Vec<BTreeSet<usize>> =
         all().map(|callee| all().filter(|caller| calls(*caller, callee)).collect()).collect();
     close_transitively(&mut callers);
+
     for callee in all().filter(|index| !entrances.contains(index)) {
-        if !entrances.iter().any(|entrance| callers[*entrance].contains(&callee)) {
+        let calls_entrance = entrances.iter().any(|entrance| callers[*entrance].contains(&callee));
+        if !calls_entrance {
             callers[callee].extend(entrances);
         }
     }
     close_transitively(&mut callers);
+
+    // Each round settles one more level, and no chain of calls is longer than `count`.
     let mut ranks = vec![0; count];
     for _ in all() {
         for callee in all() {
@@ -31,16 +35,16 @@ pub(super) fn rank_services(
             ranks[callee] = outside_cycle.map(|caller| ranks[*caller] + 1).max().unwrap_or(0);
         }
     }
+
     ranks
 }
 
 fn close_transitively(callers: &mut [BTreeSet<usize>]) {
     for middle in 0..callers.len() {
         let indirect = callers[middle].clone();
-        callers
-            .iter_mut()
-            .filter(|direct| direct.contains(&middle))
-            .for_each(|direct| direct.extend(&indirect));
+        for direct in callers.iter_mut().filter(|direct| direct.contains(&middle)) {
+            direct.extend(&indirect);
+        }
     }
 }
 

@@ -40,6 +40,7 @@ pub fn park_command(spec: &Value) -> String {
     } else {
         format!("--constraint-add {CONSTRAINT}")
     };
+
     format!(
         "docker -H unix:///var/run/docker.sock service update -d {flag} {}",
         spec["Name"].as_str().unwrap_or_default()

@@ -58,6 +58,7 @@ impl ServiceRecord {
     pub fn lose_node(&mut self, node: NodeId) {
         let slots = self.slots.values().filter(|used| **used == node).count() as u64;
         self.slots.retain(|_, used| *used != node);
+
         let tasks = if self.replicas > 0 {
             slots
         } else {
@@ -77,16 +78,17 @@ pub fn record_services(group: &Group) -> Vec<ServiceRecord> {
     };
     let calls =
         |caller: usize, callee: usize| services[caller].calls.contains(&services[callee].spec.name);
-    let ranks = rank_services(
-        services.len(),
-        calls,
-        &Vec::from_iter((0..services.len()).filter(has_ports)),
-    );
+
+    let entrances = Vec::from_iter((0..services.len()).filter(has_ports));
+    let ranks = rank_services(services.len(), calls, &entrances);
+
     group.services.iter().zip(ranks).map(|(service, rank)| record_service(service, rank)).collect()
 }
 
 fn record_service(service: &ServicePlan, rank: usize) -> ServiceRecord {
+    let volume_slots = service.volumes.iter().map(|volume| (volume.slot, volume.node));
     let mut ports = service.spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+
     ServiceRecord {
         name: service.spec.name.clone(),
         concurrency: match service.handover {
@@ -100,12 +102,7 @@ fn record_service(service: &ServicePlan, rank: usize) -> ServiceRecord {
         returning_tasks: service.running_tasks,
         has_ingress_ports: ports.any(|port| port.publish_mode == PublishMode::Ingress),
         data_nodes: service.data_nodes.clone(),
-        slots: service
-            .volumes
-            .iter()
-            .map(|volume| (volume.slot, volume.node))
-            .chain(service.slots.clone())
-            .collect(),
+        slots: volume_slots.chain(service.slots.clone()).collect(),
         is_pinned: service.data_nodes.len() == 1 || !service.volumes.is_empty(),
         anonymous_mounts: service.anonymous_mounts.clone(),
         docker_digest: parking::digest_spec(&service.docker_spec, &service.anonymous_mounts),

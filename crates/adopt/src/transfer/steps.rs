@@ -64,30 +64,35 @@ pub enum Step {
 pub fn plan_steps(services: &[ServiceRecord], has_containers: bool, target: Side) -> Vec<Step> {
     let overlapping = order_stops(services, Concurrency::Overlapping);
     let exclusive = order_stops(services, Concurrency::Exclusive);
+
     let mut steps = vec![Step::Recover];
-    steps.extend(
-        overlapping
-            .iter()
-            .rev()
-            .flat_map(|batch| [Step::Start(batch.clone()), Step::AwaitStart(batch.clone())]),
-    );
+    for batch in overlapping.iter().rev() {
+        steps.extend([Step::Start(batch.clone()), Step::AwaitStart(batch.clone())]);
+    }
+
+    // The whole group runs in the target already, so the switch can wait for its health.
     let is_complete = exclusive.is_empty() && !has_containers;
-    steps.extend(is_complete.then_some(Step::AwaitHealth));
+    if is_complete {
+        steps.push(Step::AwaitHealth);
+    }
+
     steps.push(Step::BeginSwitch);
     if exclusive.is_empty() {
         steps.push(Step::Verify);
     } else {
         steps.extend([Step::PauseNodes, Step::Verify]);
         for batch in &exclusive {
-            steps.extend((target == Side::Swarm).then(|| Step::StopContainers(batch.clone())));
+            if target == Side::Swarm {
+                steps.push(Step::StopContainers(batch.clone()));
+            }
             steps.push(Step::Park(batch.clone()));
         }
-        steps.extend([
-            Step::Start(exclusive.into_iter().rev().flatten().collect()),
-            Step::ResumeNodes,
-        ]);
+
+        let start_order = exclusive.into_iter().rev().flatten().collect();
+        steps.extend([Step::Start(start_order), Step::ResumeNodes]);
     }
     steps.extend([Step::Redirect, Step::EndSwitch]);
+
     if !is_complete {
         steps.extend([Step::AwaitHealth, Step::PassPorts]);
     }
@@ -105,6 +110,7 @@ fn order_stops(services: &[ServiceRecord], concurrency: Concurrency) -> Vec<Vec<
         let is_store = concurrency == Concurrency::Exclusive && !service.data_nodes.is_empty();
         batches.entry((is_store, service.rank)).or_default().push(index);
     }
+
     batches.into_values().collect()
 }
 
