@@ -15,7 +15,8 @@ pub(crate) const EXAMPLES: &str =
     "swarm audit --stack shop --since 24h\nswarm audit --follow --format json";
 
 const FORMATS: Formats = Formats {
-    table: "table {{.Time}}\t{{.User}}\t{{.Address}}\t{{.Action}}\t{{.Object}}\t{{.Verdict}}\t{{.Detail}}",
+    table: "table {{.Time}}\t{{.User}}\t{{.Address}}\t{{.Action}}\t{{.Object}}\t{{.Verdict}}\t\
+            {{.Detail}}",
     raw: None,
     raw_quiet: None,
     quiet: "{{.Sequence}}",
@@ -45,6 +46,7 @@ pub(crate) struct AuditArgs {
 
 pub(crate) async fn run(args: &AuditArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
+
     let follows = args.follow.unwrap_or_default();
     let format = match choose_format(args.format.as_deref(), "", false) {
         "table" if follows => STREAM_FORMAT,
@@ -53,6 +55,7 @@ pub(crate) async fn run(args: &AuditArgs, invocation: &Invocation, cli: &Cli) ->
         }
         format => format,
     };
+
     let now = Timestamp::from_system(std::time::SystemTime::now());
     let since =
         args.since.as_deref().map(|text| times::unix_seconds("since", text, now)).transpose()?;
@@ -65,10 +68,12 @@ pub(crate) async fn run(args: &AuditArgs, invocation: &Invocation, cli: &Cli) ->
     let query: Vec<_> =
         query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let path = Filters::default().url(paths::LIST_AUDIT_RECORDS, &query);
+
     warn_if_off(cli).await;
     if !follows {
         return print_records(&cli.api.get_text(&path).await?, format);
     }
+
     cli.api.for_each_line(&path, |line| print_records(line, format)).await?;
     Err("the manager ended the stream; continue with --since".into())
 }
@@ -77,7 +82,9 @@ pub(crate) async fn run(args: &AuditArgs, invocation: &Invocation, cli: &Cli) ->
 async fn warn_if_off(cli: &Cli) {
     // `/info` fails on a local socket while dockerd is down, which must not hide the log.
     let cluster = cli.api.swarm_info().await.ok().and_then(|info| info.cluster);
-    if cluster.is_some_and(|cluster| !cluster.spec.audit.unwrap_or(cluster.spec.api.is_some())) {
+    let is_off =
+        cluster.is_some_and(|cluster| !cluster.spec.audit.unwrap_or(cluster.spec.api.is_some()));
+    if is_off {
         warn("The audit log is off. Turn it on with 'swarm update --audit=on'.");
     }
 }
@@ -86,6 +93,7 @@ fn print_records(json_lines: &str, format: &str) -> CliResult {
     if format == "json" {
         return json_lines.lines().try_for_each(print_line);
     }
+
     let header = Header::new([
         ("Sequence", "SEQUENCE"),
         ("Time", "TIME"),

@@ -65,13 +65,12 @@ impl Cli {
     /// Loads the configuration and resolves the endpoint. The first request opens the connection.
     pub(crate) fn open(globals: &GlobalFlags) -> CliResult<Self> {
         let levels = ["trace", "debug", "info", "warn", "warning", "error", "fatal", "panic"];
-        if let Some(level) = globals
-            .log_level
-            .as_deref()
-            .filter(|level| !levels.contains(&level.to_lowercase().as_str()))
+        if let Some(level) = &globals.log_level
+            && !levels.contains(&level.to_lowercase().as_str())
         {
             return Err(CliError::new(format!("unable to parse logging level: {level}")));
         }
+
         let environment = Environment::from_process();
         let dir = config_dir(globals.config.as_deref(), &environment);
         // An invalid file must not prevent access to the cluster.
@@ -79,6 +78,7 @@ impl Cli {
             warn(&format!("WARNING: {error}"));
             ConfigFile::default()
         });
+
         let flags = ConnectFlags {
             hosts: globals.host.clone(),
             context: globals.context.clone(),
@@ -97,11 +97,13 @@ impl Cli {
             Transport::Tcp { host, port, tls: Some(_) } => Some(format!("{host}:{port}")),
             _ => None,
         };
+
         let version = environment
             .get("DOCKER_API_VERSION")
             .map(str::parse::<ApiVersion>)
             .transpose()
             .map_err(|e| CliError::new(e.to_string()))?;
+
         let mut headers = config.http_headers.clone();
         if let Some(text) = environment.get("DOCKER_CUSTOM_HEADERS") {
             let custom = parse_custom_headers(text, &endpoint.transport)
@@ -111,6 +113,7 @@ impl Cli {
             });
             headers.extend(custom);
         }
+
         let client = Client::with_options(
             endpoint,
             ClientOptions { version, headers: headers.into_iter().collect() },
@@ -145,6 +148,7 @@ fn parse_custom_headers(text: &str, transport: &Transport) -> CliResult<Vec<(Str
             .split_once('=')
             .ok_or("expected NAME=VALUE, as in \"Authorization=Bearer TOKEN\"")?;
         let name = name.trim();
+
         if name.eq_ignore_ascii_case("authorization") {
             match transport {
                 Transport::Tcp { tls: Some(tls), .. } if !tls.skip_verify => {}
@@ -157,6 +161,7 @@ fn parse_custom_headers(text: &str, transport: &Transport) -> CliResult<Vec<(Str
                 Transport::Unix { .. } | Transport::Ssh(_) => continue,
             }
         }
+
         headers.push((name.to_owned(), value.to_owned()));
     }
     Ok(headers)
@@ -205,8 +210,11 @@ impl Api {
     ) -> CliResult {
         let mut stream = self.get_stream(path).await?;
         let mut buffer = Vec::new();
+
         while let Some(chunk) = unless_stdout_closed(stream.next()).await? {
             buffer.extend_from_slice(&chunk?);
+
+            // An incomplete last line stays in the buffer until the next chunk.
             let end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
             String::from_utf8_lossy(&buffer[..end])
                 .lines()
@@ -276,6 +284,7 @@ impl Api {
     /// Posts JSON and prints the warnings of the response.
     pub(crate) async fn post_and_warn(&self, path: &str, body: &impl Serialize) -> CliResult {
         let response: serde_json::Value = self.post(path, body).await?;
+
         let warnings = response["Warnings"]
             .as_array()
             .into_iter()
@@ -311,13 +320,8 @@ impl Api {
         query: &[(&str, &str)],
         body: Vec<u8>,
     ) -> CliResult<T> {
-        Ok(self
-            .client
-            .post(path)
-            .queries(query.iter().copied())
-            .body("application/octet-stream", body)
-            .fetch()
-            .await?)
+        let request = self.client.post(path).queries(query.iter().copied());
+        Ok(request.body("application/octet-stream", body).fetch().await?)
     }
 
     pub(crate) async fn delete(&self, path: &str) -> CliResult {
@@ -365,14 +369,10 @@ impl Api {
     pub(crate) async fn suggest_name(&self, collections: &[&str], typed: &str) -> String {
         let mut objects = Vec::new();
         for collection in collections {
-            objects.extend(
-                self.client
-                    .get(collection)
-                    .fetch::<Vec<serde_json::Value>>()
-                    .await
-                    .unwrap_or_default(),
-            );
+            let listed = self.client.get(collection).fetch::<Vec<serde_json::Value>>().await;
+            objects.extend(listed.unwrap_or_default());
         }
+
         let names = objects
             .iter()
             .flat_map(|object| [&object["Spec"]["Name"], &object["Description"]["Hostname"]]);
@@ -394,6 +394,7 @@ impl Api {
         if name_or_id != "self" {
             return Ok(name_or_id.to_owned());
         }
+
         let info = self.swarm_info().await?;
         if info.node_id.is_empty() {
             // A manager-only request fails with the daemon's explanation of why this host has no
@@ -430,7 +431,9 @@ pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> CliResult<T> {
 pub(crate) fn explain_missing_endpoint(error: ClientError) -> CliError {
     match error {
         ClientError::Api(error) if error.message == "page not found" => {
-            "this command needs swarm-agent, but the daemon is a Docker engine: check DOCKER_HOST, or use the docker CLI".into()
+            "this command needs swarm-agent, but the daemon is a Docker engine: check \
+             DOCKER_HOST, or use the docker CLI"
+                .into()
         }
         error => error.into(),
     }

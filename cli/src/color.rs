@@ -57,8 +57,10 @@ pub(crate) fn state_style(text: &str) -> Style {
 /// Splits an aligned table into cells with their styles. Coloring after the alignment keeps escape
 /// codes out of widths and templates.
 pub(crate) fn style_table(table: &str) -> Vec<(Style, &str)> {
-    let (header, body) = table.split_at(table.find('\n').map_or(table.len(), |end| end + 1));
+    let header_end = table.find('\n').map_or(table.len(), |end| end + 1);
+    let (header, body) = table.split_at(header_end);
     let mut cells = vec![(Style::new(), header)];
+
     for mut row in body.split_inclusive('\n') {
         let mut headings = header;
         while !row.is_empty() {
@@ -69,15 +71,19 @@ pub(crate) fn style_table(table: &str) -> Vec<(Style, &str)> {
             } else {
                 split_at_width(row, text_width(headings) - text_width(rest))
             };
+
             let style = match heading.trim() {
                 "ERROR" => ERROR,
                 heading if STATE_HEADINGS.contains(&heading) => state_style(cell),
                 _ => Style::new(),
             };
             cells.push((style, cell));
-            (headings, row) = (rest, others);
+
+            headings = rest;
+            row = others;
         }
     }
+
     cells
 }
 

@@ -159,6 +159,7 @@ pub(crate) fn run(mut words: Vec<String>) -> CliResult {
     let leaf = leaf_matches(&matches);
     let found = command_line::locate(&tree, &words);
     let help = command_line::render_help(&found.path, found.command, help_width());
+
     if leaf.get_flag(command_line::HELP) {
         return print(&help);
     }
@@ -171,6 +172,7 @@ pub(crate) fn run(mut words: Vec<String>) -> CliResult {
         print_to_stderr(anstyle::Style::new(), help.trim_end());
         return Ok(());
     }
+
     let invocation = Invocation::new(&found.path, found.command, leaf, help);
     let parsed = CommandLine::from_arg_matches(&matches)
         .map_err(|error| command_line::translate_error(&tree, &words, &error))?;
@@ -194,6 +196,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
         RootCommand::Reference => return print(&system::render_reference(&tree())),
         command => command,
     };
+
     // Commands are I/O-bound, and a thread pool takes longer to start than most commands take to
     // run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -233,6 +236,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             | RootCommand::Reference => Ok(()),
         }
     });
+
     // A pending read of standard input cannot be cancelled, so the shutdown must not wait for it.
     runtime.shutdown_background();
     outcome
@@ -244,5 +248,6 @@ fn help(words: &[String]) -> CliResult {
     if found.start < words.len() {
         return Err(CliError::new(format!("unknown help topic: {}", words.join(" "))));
     }
+
     print(&command_line::render_help(&found.path, found.command, help_width()))
 }

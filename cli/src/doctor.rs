@@ -43,9 +43,9 @@ pub(crate) async fn run(args: &DoctorArgs, invocation: &Invocation, cli: &Cli) -
             return Err(CliError::flags(format!("invalid format {other:?}: use text or json")));
         }
     };
-    let findings =
-        fetch_findings(&cli.api, if args.local == Some(true) { "local" } else { "cluster" })
-            .await?;
+
+    let scope = if args.local == Some(true) { "local" } else { "cluster" };
+    let findings = fetch_findings(&cli.api, scope).await?;
     report(findings, args.all == Some(true), is_json)
 }
 
@@ -59,18 +59,20 @@ pub(crate) async fn check_cluster(api: &Api) -> CliResult {
         tokio::time::sleep(RECHECK_INTERVAL).await;
         findings = fetch_findings(api, "cluster").await;
     }
+
     let mut findings = findings?;
     findings.iter_mut().for_each(|findings| findings.retain(|finding| !finding.is_note()));
     // A service that was broken before says nothing about the hosts, and neither does a backup.
-    for finding in findings
-        .iter_mut()
-        .flatten()
-        .filter(|finding| finding.check == Finding::TASKS || finding.check.starts_with("backup"))
-    {
-        finding.severity = finding.severity.min(Severity::Warning);
+    for finding in findings.iter_mut().flatten() {
+        if finding.check == Finding::TASKS || finding.check.starts_with("backup") {
+            finding.severity = finding.severity.min(Severity::Warning);
+        }
     }
-    report(findings, false, false)
-        .or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
+
+    match report(findings, false, false) {
+        Err(error) if error.code() == EXIT_WARNINGS => Ok(()),
+        outcome => outcome,
+    }
 }
 
 /// A node is ready a moment before it serves the published ports.
@@ -84,28 +86,34 @@ fn report(findings: Option<Vec<Finding>>, shows_all: bool, is_json: bool) -> Cli
         "This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.",
     )?;
     findings.sort_by(|a, b| natural::compare(&a.hostname, &b.hostname));
-    for finding in findings.iter().filter(|finding| {
-        shows_all || finding.severity != Severity::Ok || (finding.is_note() && !is_json)
-    }) {
+
+    for finding in &findings {
+        let is_shown =
+            shows_all || finding.severity != Severity::Ok || (finding.is_note() && !is_json);
+        if !is_shown {
+            continue;
+        }
+
         if is_json {
             print_line(&serde_json::to_string(finding).expect("a finding is plain JSON"))?;
         } else {
             print_finding(finding)?;
         }
     }
-    let [passed, warnings, errors] = [Severity::Ok, Severity::Warning, Severity::Error]
-        .map(|severity| findings.iter().filter(|finding| finding.severity == severity).count());
+
+    let count =
+        |severity: Severity| findings.iter().filter(|finding| finding.severity == severity).count();
+    let passed = count(Severity::Ok);
+    let warnings = count(Severity::Warning);
+    let errors = count(Severity::Error);
     if !is_json {
-        let hosts = findings
-            .iter()
-            .filter_map(|finding| finding.node_id)
-            .collect::<BTreeSet<_>>()
-            .len()
-            .max(1);
+        let nodes: BTreeSet<_> = findings.iter().filter_map(|finding| finding.node_id).collect();
+        let hosts = nodes.len().max(1);
         print_line(&format!(
             "Hosts: {hosts}, passed: {passed}, warnings: {warnings}, errors: {errors}"
         ))?;
     }
+
     match (errors, warnings) {
         (0, 0) => Ok(()),
         (0, _) => Err(CliError::silent(EXIT_WARNINGS)),
@@ -154,6 +162,7 @@ pub(crate) fn format_line(finding: &Finding) -> String {
         finding.severity.as_str().to_uppercase()
     };
     let message = reword_error(finding.message.trim_end_matches('.'));
+
     // Errors of other programs may span several lines.
     format!("{severity}: {subject}: {}: {message}.{advice}", finding.check).replace('\n', " ")
 }

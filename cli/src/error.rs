@@ -63,6 +63,7 @@ impl CliError {
         let Some(mut all) = failures.next() else {
             return Ok(());
         };
+
         for next in failures {
             if !all.text.is_empty() && !next.text.is_empty() {
                 all.text.push('\n');

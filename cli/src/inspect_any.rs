@@ -42,6 +42,7 @@ pub(crate) async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &C
     invocation.at_least_one_arg(&args.names)?;
     let mut output =
         InspectOutput::new(InspectFormat::parse(args.format.as_deref().unwrap_or_default())?);
+
     let mut types = TYPES.to_vec();
     if let Some(given) = &args.object_type {
         types.retain(|(name, _)| name == given);
@@ -54,6 +55,7 @@ pub(crate) async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &C
     } else if !cli.api.is_manager().await? {
         types.retain(|(_, kind)| matches!(kind, None | Some(ObjectKind::Network)));
     }
+
     for name in &args.names {
         match find_object(name, &types, args, cli).await {
             Ok((kind, json)) => output.add(kind, Ok(json)),
@@ -70,7 +72,8 @@ async fn find_object(
     cli: &Cli,
 ) -> CliResult<(Option<ObjectKind>, String)> {
     // An empty name would select the list of all objects.
-    for (object_type, kind) in types.iter().filter(|_| !name.is_empty()) {
+    let searched = if name.is_empty() { &[][..] } else { types };
+    for (object_type, kind) in searched {
         let suffix = match *object_type {
             "service" => "?insertDefaults=true",
             "container" if args.size.unwrap_or_default() => "/json?size=1",
@@ -78,6 +81,7 @@ async fn find_object(
             _ => "",
         };
         let path = format!("/{object_type}s/{}{suffix}", escape(name));
+
         // The API port refuses some types.
         let json = if args.object_type.is_some() {
             cli.api.find_text(&path).await?
@@ -88,14 +92,13 @@ async fn find_object(
             return Ok((*kind, json));
         }
     }
+
     let (noun, collections): (&str, &[&str]) = match args.object_type.as_deref() {
         None => ("object", &["/services", "/nodes"]),
         Some(noun @ "service") => (noun, &["/services"]),
         Some(noun @ "node") => (noun, &["/nodes"]),
         Some(noun) => (noun, &[]),
     };
-    Err(CliError::new(format!(
-        "no such {noun}: {name}{}",
-        cli.api.suggest_name(collections, name).await
-    )))
+    let suggestion = cli.api.suggest_name(collections, name).await;
+    Err(CliError::new(format!("no such {noun}: {name}{suggestion}")))
 }

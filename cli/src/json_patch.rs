@@ -23,6 +23,7 @@ fn patch(raw: &mut Value, before: &Value, after: &Value) {
     if before == after {
         return;
     }
+
     let empty = Map::new();
     // Only two objects can be merged. Any other value, such as `null`, is replaced.
     let (Value::Object(raw_map), Value::Object(after_map)) = (&mut *raw, after) else {
@@ -30,9 +31,11 @@ fn patch(raw: &mut Value, before: &Value, after: &Value) {
         return;
     };
     let before_map = before.as_object().unwrap_or(&empty);
+
     for key in before_map.keys().filter(|key| !after_map.contains_key(*key)) {
         raw_map.remove(key);
     }
+
     for (key, after) in after_map {
         match (raw_map.get_mut(key), before_map.get(key)) {
             (Some(raw), Some(before)) => patch(raw, before, after),

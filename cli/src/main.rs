@@ -1,7 +1,10 @@
 //! The `swarm` binary: a client of the Docker Engine API.
 //!
-//! It turns flags into API requests and responses into the output of the docker CLI. It has no
-//! cluster logic, so its version may differ from the daemon's. Only `host` and `adopt` log in to
+//! For example, `swarm node update --label-add disk=ssd n1` reads the node with `GET /nodes/n1`,
+//! adds the label to its spec, posts the spec with the version that it has read, and prints `n1`.
+//!
+//! The binary turns flags into API requests and responses into the output of the docker CLI. It has
+//! no cluster logic, so its version may differ from the daemon's. Only `host` and `adopt` log in to
 //! the hosts, and only `adopt` keeps state between runs.
 
 #![cfg_attr(
@@ -56,6 +59,7 @@ fn main() -> ExitCode {
             })
         })
         .collect();
+
     match words.and_then(command::run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -25,12 +25,14 @@ pub(crate) fn print_raw(text: &str) -> CliResult {
 
 /// Writes to standard error or to standard output, and flushes.
 pub(crate) fn write_bytes(is_stderr: bool, bytes: &[u8]) -> CliResult {
-    let mut out = std::io::stdout();
-    Ok(if is_stderr {
-        std::io::stderr().write_all(bytes)
+    if is_stderr {
+        std::io::stderr().write_all(bytes)?;
     } else {
-        out.write_all(bytes).and_then(|()| out.flush())
-    }?)
+        let mut out = std::io::stdout();
+        out.write_all(bytes)?;
+        out.flush()?;
+    }
+    Ok(())
 }
 
 pub(crate) fn print_line(text: &str) -> CliResult {
@@ -42,12 +44,12 @@ pub(crate) fn print_table(table: &str) -> CliResult {
     if !stdout_has_colors() {
         return print(table);
     }
-    print_raw(
-        &color::style_table(table)
-            .into_iter()
-            .map(|(style, cell)| color::paint(style, &escape_control(cell)))
-            .collect::<String>(),
-    )
+
+    let painted: String = color::style_table(table)
+        .into_iter()
+        .map(|(style, cell)| color::paint(style, &escape_control(cell)))
+        .collect();
+    print_raw(&painted)
 }
 
 /// True on a terminal with colors. `NO_COLOR` and `CLICOLOR_FORCE` override the detection.
@@ -74,6 +76,7 @@ pub(crate) fn print_to_stderr(style: Style, text: &str) {
     let text = if stderr.is_terminal() { escape_control(text) } else { text.into() };
     let style =
         if AutoStream::choice(&stderr) == ColorChoice::Never { Style::new() } else { style };
+
     // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(stderr.lock(), "{}", color::paint(style, &text));
 }
@@ -84,6 +87,7 @@ pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
     if !text.contains(is_escaped) {
         return text.into();
     }
+
     text.chars()
         .map(|c| if is_escaped(c) { c.escape_default().to_string() } else { c.to_string() })
         .collect()

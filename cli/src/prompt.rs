@@ -13,10 +13,13 @@ pub(crate) fn read_hidden_line(prompt: &str, mut output: impl Write) -> io::Resu
     let mut hidden = shown.clone();
     hidden.local_modes.remove(LocalModes::ECHO);
     tcsetattr(&stdin, OptionalActions::Flush, &hidden)?;
+
     let mut line = String::new();
     let result = write!(output, "{prompt}")
         .and_then(|()| output.flush())
         .and_then(|()| stdin.read_line(&mut line));
+
+    // The terminal gets its echo back even if the read has failed.
     tcsetattr(&stdin, OptionalActions::Now, &shown)?;
     writeln!(output)?;
     result.map(|_| line)
@@ -25,6 +28,7 @@ pub(crate) fn read_hidden_line(prompt: &str, mut output: impl Write) -> io::Resu
 /// Prompts on standard input. Only `y` confirms; end of input declines.
 pub(crate) fn confirm(prompt: &str) -> CliResult<bool> {
     print(&format!("{prompt} [y/N] "))?;
+
     let mut input = String::new();
     if io::stdin().read_line(&mut input)? == 0 {
         warn("");

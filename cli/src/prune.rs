@@ -26,17 +26,18 @@ impl PruneFlags {
     /// Fails unless the operator confirms the removal of `objects`.
     pub(crate) fn confirm(&self, objects: &str, invocation: &Invocation) -> CliResult {
         invocation.no_args(&self.args)?;
-        if self.force.unwrap_or_default()
-            || confirm(&format!(
-                "WARNING! This will remove {objects}\nAre you sure you want to continue?"
-            ))?
-        {
+        if self.force.unwrap_or_default() {
             return Ok(());
         }
-        Err(CliError::new(format!(
-            "{} has been cancelled",
-            invocation.path.trim_start_matches("swarm ")
-        )))
+
+        let prompt =
+            format!("WARNING! This will remove {objects}\nAre you sure you want to continue?");
+        if confirm(&prompt)? {
+            return Ok(());
+        }
+
+        let command = invocation.path.trim_start_matches("swarm ");
+        Err(CliError::new(format!("{command} has been cancelled")))
     }
 }
 
@@ -60,6 +61,7 @@ impl PruneTarget {
             .and_then(ApiVersion::parse_lenient)
             .unwrap_or(ApiVersion::OLDEST);
         let version = engine.min(cli.api.version().await);
+
         let keeps_named = !version.is_before(42);
         if !keeps_named && !all {
             return Err(CliError::new(format!(
@@ -67,6 +69,7 @@ impl PruneTarget {
                  `swarm volume prune --all` removes all unused volumes, including named ones."
             )));
         }
+
         Ok(Self::Volumes { sets_all_filter: keeps_named && all })
     }
 }
@@ -86,9 +89,10 @@ pub(crate) async fn prune_objects(
         .into_iter()
         .flatten()
         .filter_map(Value::as_str);
-    let mut filters = Filters::from_flags(
-        &configured.map(str::to_owned).chain(flags.filter.iter().cloned()).collect::<Vec<_>>(),
-    );
+    let conditions: Vec<_> =
+        configured.map(str::to_owned).chain(flags.filter.iter().cloned()).collect();
+    let mut filters = Filters::from_flags(&conditions);
+
     let mut parameters = Vec::new();
     let (path, field, title) = match target {
         PruneTarget::Containers => ("/containers/prune", "ContainersDeleted", "Containers"),
@@ -104,10 +108,13 @@ pub(crate) async fn prune_objects(
             ("/images/prune", "ImagesDeleted", "Images")
         }
         PruneTarget::BuildCache { all } => {
-            parameters.extend(all.then_some(("all", "1")));
+            if all {
+                parameters.push(("all", "1"));
+            }
             ("/build/prune", "CachesDeleted", "build cache objects")
         }
     };
+
     let report: Value = cli.api.post(&filters.url(path, &parameters), &json!({})).await?;
     let deleted: Vec<String> =
         report[field].as_array().into_iter().flatten().filter_map(format_deleted).collect();

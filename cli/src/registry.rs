@@ -13,7 +13,8 @@ use swarm_template::{Formats, Header, Row};
 use swarm_types::{RegistryLoginRequest, RegistryLoginStatus, Timestamp, parse_registry};
 
 const FORMATS: Formats = Formats {
-    table: "table {{.Registry}}\t{{.Stack}}\t{{.Username}}\t{{.Helper}}\t{{.UpdatedAt}}\t{{.Error}}",
+    table: "table {{.Registry}}\t{{.Stack}}\t{{.Username}}\t{{.Helper}}\t{{.UpdatedAt}}\t\
+            {{.Error}}",
     raw: None,
     raw_quiet: None,
     quiet: "{{.Registry}}",
@@ -65,13 +66,12 @@ impl ScopeArgs {
         let registry = parse_registry(invocation.one_arg(&self.args)?);
         let registry = registry
             .ok_or("a registry needs a host name with a dot or a port, such as docker.io")?;
+
         match self.stack.as_deref() {
             // An unset variable in a script must not widen the login to the cluster.
             Some("") => Err("--stack needs the name of a stack".into()),
-            stack => Ok((
-                registry,
-                stack.map(|stack| format!("?stack={}", percent_encode(stack))).unwrap_or_default(),
-            )),
+            Some(stack) => Ok((registry, format!("?stack={}", percent_encode(stack)))),
+            None => Ok((registry, String::new())),
         }
     }
 }
@@ -80,12 +80,8 @@ pub(crate) async fn run(command: RegistryCommand, invocation: &Invocation, cli: 
     match command {
         RegistryCommand::Login(args) => {
             let (registry, query) = args.scope.read(invocation)?;
-            cli.api
-                .post_and_warn(
-                    &(paths::store_registry_login(&registry) + &query),
-                    &read_login(args)?,
-                )
-                .await?;
+            let path = paths::store_registry_login(&registry) + &query;
+            cli.api.post_and_warn(&path, &read_login(args)?).await?;
             print_line(&registry)
         }
         RegistryCommand::Logout(scope) => {
@@ -116,6 +112,7 @@ fn read_login(
         }
         _ => return Err("a login needs either --username and a password, or --helper".into()),
     };
+
     Ok(RegistryLoginRequest {
         username,
         password: password.trim_end_matches(['\r', '\n']).to_owned(),
@@ -142,11 +139,7 @@ fn print_logins(logins: Vec<RegistryLoginStatus>, format: Option<&str>) -> CliRe
             .column("UpdatedAt", ago(login.updated_at, now))
             .column("Error", login.error)
     };
-    print_rows(
-        &FORMATS,
-        choose_format(format, "", false),
-        false,
-        &header,
-        logins.into_iter().map(to_row),
-    )
+
+    let rows = logins.into_iter().map(to_row);
+    print_rows(&FORMATS, choose_format(format, "", false), false, &header, rows)
 }

@@ -34,6 +34,7 @@ pub(crate) async fn history(
         paths::list_service_revisions(name)
     };
     let revisions: Vec<Revision> = cli.api.get(&path).await?;
+
     let now = Timestamp::from_system(SystemTime::now());
     let header = Header::new([
         ("Revision", "REVISION"),
@@ -66,10 +67,11 @@ pub(crate) async fn diff(
     invocation: &Invocation,
     cli: &Cli,
 ) -> CliResult {
-    let Some((name, numbers)) = args.args.split_first().filter(|(_, numbers)| numbers.len() <= 2)
-    else {
-        return Err(invocation.wrong_args("requires at least 1 and at most 3 arguments"));
+    let (name, numbers) = match args.args.as_slice() {
+        [name, numbers @ ..] if numbers.len() <= 2 => (name, numbers),
+        _ => return Err(invocation.wrong_args("requires at least 1 and at most 3 arguments")),
     };
+
     let mut query = Vec::new();
     for (parameter, text) in ["from", "to"].into_iter().zip(numbers) {
         let invalid = |_| {
@@ -79,6 +81,7 @@ pub(crate) async fn diff(
         };
         query.push(format!("{parameter}={}", text.parse::<u64>().map_err(invalid)?));
     }
+
     let path = if kind == "stack" {
         paths::diff_stack_revisions(name)
     } else {
@@ -97,10 +100,8 @@ pub(crate) fn print_changes(changes: &[ObjectChange]) -> CliResult {
     changes.iter().flat_map(format_change).try_for_each(|(style, line)| {
         // A value with a line end must not pass for further changes.
         let line = escape_control(&line).replace('\n', "\\n");
-        print_raw(&format!(
-            "{}\n",
-            color::paint(if has_colors { style } else { Style::new() }, &line)
-        ))
+        let style = if has_colors { style } else { Style::new() };
+        print_raw(&format!("{}\n", color::paint(style, &line)))
     })
 }
 
@@ -112,6 +113,7 @@ fn format_change(
         ObjectAction::Update => (color::WARNING, '~'),
         ObjectAction::Remove => (color::ERROR, '-'),
     };
+
     let separator = if effect.is_empty() { "" } else { ": " };
     std::iter::once((style.bold(), format!("{mark} {kind} {name}{separator}{effect}")))
         .chain(fields.iter().map(format_field))
@@ -124,6 +126,7 @@ fn format_field(FieldChange { path, old, new }: &FieldChange) -> (Style, String)
         .strip_prefix("ContainerSpec.")
         .filter(|rest| !rest.starts_with("Labels"))
         .unwrap_or(path);
+
     match (old, new) {
         (Some(old), Some(new)) => (Style::new(), format!("    ~ {path}: {old} -> {new}")),
         (None, Some(new)) => (color::GOOD, format!("    + {path}: {new}")),

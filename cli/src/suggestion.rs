@@ -17,28 +17,26 @@ pub(crate) fn did_you_mean<'a>(
         ranked.filter_map(|candidate| Some((distance(typed, candidate)?, candidate))).collect();
     ranked.sort_unstable();
     ranked.dedup();
+
     let Some(&(shortest, _)) = ranked.first() else { return String::new() };
     let closest = ranked.iter().filter(|(distance, _)| *distance == shortest).take(SUGGESTIONS_MAX);
-    format!(
-        "\nDid you mean {}?",
-        closest
-            .map(|(_, candidate)| format!("'{prefix}{candidate}'"))
-            .collect::<Vec<_>>()
-            .join(" or ")
-    )
+    let quoted: Vec<_> = closest.map(|(_, candidate)| format!("'{prefix}{candidate}'")).collect();
+    format!("\nDid you mean {}?", quoted.join(" or "))
 }
 
 /// Returns `None` if the words are not similar.
 fn distance(typed: &str, candidate: &str) -> Option<usize> {
     let typed = typed.to_lowercase();
     let candidate = candidate.to_lowercase();
+
     let typos = strsim::osa_distance(&typed, &candidate);
     let is_swapped_pair = typos == 1 && typed.chars().rev().eq(candidate.chars());
     let is_misspelled =
         typos * CHARACTERS_PER_TYPO <= typed.len().max(candidate.len()) || is_swapped_pair;
     // Examples are `env` for `env-add`, and `web` for the service `shop_web` of a stack.
-    let is_incomplete = typed.len() >= CHARACTERS_PER_TYPO && candidate.starts_with(&typed)
-        || candidate.ends_with(&format!("_{typed}"));
+    let is_prefix = typed.len() >= CHARACTERS_PER_TYPO && candidate.starts_with(&typed);
+    let is_incomplete = is_prefix || candidate.ends_with(&format!("_{typed}"));
+
     if is_incomplete { Some(typos.min(2)) } else { is_misspelled.then_some(typos) }
 }
 

@@ -14,6 +14,7 @@ pub(crate) fn rfc_3339(flag: &str, text: &str, now: Timestamp) -> CliResult<Stri
     let seconds = unix_seconds(flag, text, now)?;
     let nanos = duration::parse(&format!("{seconds}s"))
         .map_err(|_| CliError::new(format!("invalid value for {flag:?}: {text:?}")))?;
+
     // The zero time would mean no limit.
     Ok(Timestamp::from_nanos(nanos.max(1)).to_string())
 }
@@ -30,6 +31,7 @@ fn time(text: &str, now: Timestamp) -> Result<String, String> {
     if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return Ok(text.to_owned());
     }
+
     let nanos = match duration::parse(text) {
         Ok(span) => now.as_nanos().saturating_sub(span),
         Err(_) => i64::try_from(date(text)?.as_nanosecond()).map_err(|error| error.to_string())?,
@@ -41,6 +43,7 @@ fn date(text: &str) -> Result<jiff::Timestamp, String> {
     if let Ok(time) = text.parse() {
         return Ok(time);
     }
+
     // `2026-01-02`, `2026-01-02T15` and `2026-01-02T15:04` are also valid.
     let padded = match text.len() {
         13 => format!("{text}:00:00"),
@@ -50,6 +53,7 @@ fn date(text: &str) -> Result<jiff::Timestamp, String> {
     let local: jiff::civil::DateTime = padded
         .parse()
         .map_err(|_| format!("failed to parse value as time or duration: {text:?}"))?;
+
     local
         .to_zoned(jiff::tz::TimeZone::system())
         .map(|zoned| zoned.timestamp())

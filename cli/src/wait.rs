@@ -30,12 +30,8 @@ pub(crate) async fn poll<T>(
     limit: Duration,
     attempt: impl AsyncFnMut() -> CliResult<T>,
 ) -> CliResult<T> {
-    repeat(
-        limit,
-        Pace { attempt_timeout: REQUEST_TIMEOUT, interval_max: Duration::from_millis(200) },
-        attempt,
-    )
-    .await
+    let pace = Pace { attempt_timeout: REQUEST_TIMEOUT, interval_max: Duration::from_millis(200) };
+    repeat(limit, pace, attempt).await
 }
 
 /// For a step that may fail during an election. `action` follows "could not".
@@ -43,12 +39,8 @@ pub(crate) async fn retry<T>(
     action: &str,
     attempt: impl AsyncFnMut() -> CliResult<T>,
 ) -> CliResult<T> {
-    let result = repeat(
-        STEP_TIMEOUT,
-        Pace { attempt_timeout: STEP_TIMEOUT, interval_max: Duration::from_millis(500) },
-        attempt,
-    )
-    .await;
+    let pace = Pace { attempt_timeout: STEP_TIMEOUT, interval_max: Duration::from_millis(500) };
+    let result = repeat(STEP_TIMEOUT, pace, attempt).await;
     result.map_err(|error| {
         error.context(&format!("could not {action} within {} s", STEP_TIMEOUT.as_secs()))
     })
@@ -60,12 +52,8 @@ pub(crate) async fn wait_for<T>(
     limit: Duration,
     attempt: impl AsyncFnMut() -> CliResult<T>,
 ) -> CliResult<T> {
-    let result = repeat(
-        limit,
-        Pace { attempt_timeout: REQUEST_TIMEOUT * 2, interval_max: Duration::from_secs(3) },
-        attempt,
-    )
-    .await;
+    let pace = Pace { attempt_timeout: REQUEST_TIMEOUT * 2, interval_max: Duration::from_secs(3) };
+    let result = repeat(limit, pace, attempt).await;
     result.map_err(|error| error.context(&format!("timed out waiting for {subject}")))
 }
 
@@ -75,12 +63,9 @@ pub(crate) async fn outlast_outage<T>(mut read: impl AsyncFnMut() -> CliResult<T
         Err(error) if OUTAGES.iter().any(|text| error.to_string().contains(text)) => Err(error),
         result => Ok(result),
     };
-    repeat(
-        OUTAGE_MAX,
-        Pace { attempt_timeout: Duration::MAX, interval_max: Duration::from_secs(1) },
-        attempt,
-    )
-    .await?
+
+    let pace = Pace { attempt_timeout: Duration::MAX, interval_max: Duration::from_secs(1) };
+    repeat(OUTAGE_MAX, pace, attempt).await?
 }
 
 /// Returns the first success, or the first error after `limit`.
@@ -91,11 +76,13 @@ async fn repeat<T>(
 ) -> CliResult<T> {
     let started_at = Instant::now();
     let mut reported_at = started_at;
+
     loop {
         let error = match within(pace.attempt_timeout, attempt()).await {
             Err(error) if started_at.elapsed() < limit => error,
             result => return result,
         };
+
         if reported_at.elapsed() >= REPORT_INTERVAL {
             warn(&format!("Still waiting: {error}"));
             reported_at = Instant::now();

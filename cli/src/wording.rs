@@ -15,6 +15,7 @@ pub(crate) fn reword_error(message: &str) -> String {
     {
         text = format!("{before}{description}");
     }
+
     match text.split_once(DIAL_ERROR) {
         Some((before, cause)) => {
             format!("{before}could not reach the manager: {}", cause.trim_end_matches('"'))
@@ -32,11 +33,10 @@ pub(crate) fn task_in_update_message(message: &str) -> Option<TaskId> {
 /// Removes the task id from the message of an update, if a reason follows it.
 pub(crate) fn reword_update_message(message: &str) -> String {
     match task_in_update_message(message).filter(|id| !message.ends_with(id.as_str())) {
-        Some(id) => message.replacen(&format!("task {id}"), "a task", 1).replacen(
-            "task: task: ",
-            "task: ",
-            1,
-        ),
+        Some(id) => {
+            let without_id = message.replacen(&format!("task {id}"), "a task", 1);
+            without_id.replacen("task: task: ", "task: ", 1)
+        }
         None => message.to_owned(),
     }
 }

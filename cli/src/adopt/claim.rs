@@ -13,11 +13,10 @@ const HOSTNAME_LABEL: &str = "swarm.adopt.hostname";
 /// Fails if an adoption has begun of which this host has no journal.
 pub(super) async fn require_unclaimed() -> CliResult {
     // On a host that is no manager, the caller has a better error. `ensure` precedes each change.
-    find_labels(swarm_hosts::Host::local().engine())
-        .await
-        .ok()
-        .flatten()
-        .map_or(Ok(()), |labels| refuse(&labels))
+    match find_labels(swarm_hosts::Host::local().engine()).await {
+        Ok(Some(labels)) => refuse(&labels),
+        Ok(None) | Err(_) => Ok(()),
+    }
 }
 
 pub(super) async fn ensure(local: &SwarmHost) -> CliResult {
@@ -25,14 +24,14 @@ pub(super) async fn ensure(local: &SwarmHost) -> CliResult {
         Some(labels) if labels[NODE_LABEL] == local.record.docker_node_id.as_str() => Ok(()),
         Some(labels) => refuse(&labels),
         None => {
-            let labels = json!({HELPER_LABEL: "claim", NODE_LABEL: local.record.docker_node_id, HOSTNAME_LABEL: local.name()});
+            let labels = json!({
+                HELPER_LABEL: "claim",
+                NODE_LABEL: local.record.docker_node_id,
+                HOSTNAME_LABEL: local.name(),
+            });
             // Docker refuses an empty config. This one holds a line end.
-            Ok(local
-                .docker
-                .post("/configs/create")
-                .json(&json!({"Name": NAME, "Labels": labels, "Data": "Cg=="}))
-                .finish()
-                .await?)
+            let config = json!({"Name": NAME, "Labels": labels, "Data": "Cg=="});
+            Ok(local.docker.post("/configs/create").json(&config).finish().await?)
         }
     }
 }
@@ -50,8 +49,15 @@ async fn find_labels(docker: &swarm_client::Client) -> CliResult<Option<Value>> 
 }
 
 fn refuse(labels: &Value) -> CliResult {
-    Err(match labels[HOSTNAME_LABEL].as_str() {
-        None => format!("the adoption needs the name {NAME} for a config: remove Docker's config with this name").into(),
-        Some(host) => format!("the adoption of this swarm has begun on {host}: run the command there, with the journal of that run").into(),
-    })
+    let problem = match labels[HOSTNAME_LABEL].as_str() {
+        None => format!(
+            "the adoption needs the name {NAME} for a config: remove Docker's config with this \
+             name"
+        ),
+        Some(host) => format!(
+            "the adoption of this swarm has begun on {host}: run the command there, with the \
+             journal of that run"
+        ),
+    };
+    Err(problem.into())
 }

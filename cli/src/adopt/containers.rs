@@ -41,7 +41,11 @@ impl ListedContainer {
     /// Returns the node if this is the container of a task. The labels alone prove nothing, because
     /// a committed image passes them on.
     pub(super) fn task_node(&self) -> Option<NodeId> {
-        self.labels.get("com.docker.swarm.task.id").filter(|task| self.name().ends_with(*task))?;
+        let task_id = self.labels.get("com.docker.swarm.task.id")?;
+        if !self.name().ends_with(task_id) {
+            return None;
+        }
+
         NodeId::parse(self.labels.get("com.docker.swarm.node.id")?).ok()
     }
 

@@ -20,11 +20,13 @@ use swarm_types::{
 pub(super) async fn copy_objects(hosts: &SwarmHosts, plan: &Plan) -> CliResult<IdMap> {
     let local = hosts.local();
     local.run_step(copy_networks(local, &plan.networks)).await?;
+
     for config in missing_payloads(local, "config", &plan.configs).await? {
         let original: Config =
             read(&local.docker, &format!("/configs/{}", config.docker_id)).await?;
         create_payload(local, "config", config, original.spec.data).await?;
     }
+
     let mut unread = Vec::new();
     for secret in missing_payloads(local, "secret", &plan.secrets).await? {
         match &secret.file {
@@ -34,9 +36,11 @@ pub(super) async fn copy_objects(hosts: &SwarmHosts, plan: &Plan) -> CliResult<I
             None => unread.push(secret),
         }
     }
-    for (secret, value) in unread.iter().zip(secrets::read_values(hosts, plan, &unread).await?) {
+    let values = secrets::read_values(hosts, plan, &unread).await?;
+    for (secret, value) in unread.iter().zip(values) {
         create_payload(local, "secret", secret, value).await?;
     }
+
     Ok(IdMap {
         nodes: cluster::node_ids(hosts).await?,
         secrets: read_ids(local, "/secrets").await?,
@@ -46,21 +50,22 @@ pub(super) async fn copy_objects(hosts: &SwarmHosts, plan: &Plan) -> CliResult<I
 
 /// Returns the operator's login, as `--with-registry-auth` does.
 pub(super) fn registry_auth(cli: &Cli, spec: &ServiceSpec) -> CliResult<Option<RegistryAuth>> {
-    spec.task_template
-        .container_spec
-        .as_ref()
-        .map_or(Ok(None), |container| credentials::for_image(&container.image, cli))
+    let Some(container) = &spec.task_template.container_spec else { return Ok(None) };
+    credentials::for_image(&container.image, cli)
 }
 
 async fn copy_networks(local: &SwarmHost, planned: &[NetworkCreate]) -> CliResult {
     let mut present: Vec<Network> = read(&local.agent, "/networks").await?;
     present.retain(|network| network.scope == SCOPE_SWARM);
+
+    // An unsuitable ingress network is deleted only while our cluster has no service.
     if let Some(index) =
         present.iter().position(|network| network.ingress && !suits_as_ingress(network, planned))
         && read::<Vec<Value>>(&local.agent, "/services").await?.is_empty()
     {
         local.agent.delete(&format!("/networks/{}", present.remove(index).id)).finish().await?;
     }
+
     for network in planned {
         match present.iter().find(|copy| copy.name == network.name) {
             Some(copy) => require(
@@ -83,17 +88,21 @@ fn suits_as_ingress(ours: &Network, planned: &[NetworkCreate]) -> bool {
         .filter(|network| !network.ingress)
         .flat_map(|network| &network.ipam)
         .flat_map(subnets);
-    planned.iter().any(|network| {
+
+    let is_planned = planned.iter().any(|network| {
         network.ingress
             && is_copy_of(ours, network)
             && has_options(network)
             && network.labels == ours.labels
-    }) && !taken.any(|subnet| subnets(&ours.ipam).iter().any(|own| overlap(own, &subnet)))
+    });
+    is_planned && !taken.any(|subnet| subnets(&ours.ipam).iter().any(|own| overlap(own, &subnet)))
 }
 
 fn is_copy_of(ours: &Network, planned: &NetworkCreate) -> bool {
-    (&ours.name, &ours.driver, ours.internal, ours.attachable)
-        == (&planned.name, &planned.driver, planned.internal, planned.attachable)
+    ours.name == planned.name
+        && ours.driver == planned.driver
+        && ours.internal == planned.internal
+        && ours.attachable == planned.attachable
         && planned.ipam.iter().all(|ipam| subnets(ipam).is_subset(&subnets(&ours.ipam)))
 }
 
@@ -114,18 +123,19 @@ async fn missing_payloads<'a>(
     let copies: Vec<PayloadObject<String>> = read(&local.agent, &format!("/{kind}s")).await?;
     let copied_at: BTreeMap<_, _> =
         copies.into_iter().map(|copy| (copy.spec.name, copy.created_at)).collect();
+
     for PayloadPlan { spec, created_at, .. } in planned {
-        require(
-            copied_at.get(&spec.name).is_none_or(|copied_at| copied_at >= created_at),
-            outdated(kind, &spec.name),
-        )?;
+        let is_current = copied_at.get(&spec.name).is_none_or(|copied_at| copied_at >= created_at);
+        require(is_current, outdated(kind, &spec.name))?;
     }
+
     Ok(planned.iter().filter(|payload| !copied_at.contains_key(&payload.spec.name)).collect())
 }
 
 fn outdated(kind: &str, name: &str) -> String {
     format!(
-        "Docker's {kind} {name} has changed since it was copied; run `swarm {kind} rm {name}`, or `swarm adopt undo`"
+        "Docker's {kind} {name} has changed since it was copied; run `swarm {kind} rm {name}`, or \
+         `swarm adopt undo`"
     )
 }
 
@@ -135,14 +145,8 @@ async fn create_payload(
     payload: &PayloadPlan,
     data: Payload,
 ) -> CliResult {
-    local
-        .run_step(create(
-            local,
-            kind,
-            &payload.spec.name,
-            &PayloadSpec { data, driver: None, ..payload.spec.clone() },
-        ))
-        .await
+    let spec = PayloadSpec { data, driver: None, ..payload.spec.clone() };
+    local.run_step(create(local, kind, &payload.spec.name, &spec)).await
 }
 
 async fn create(local: &SwarmHost, kind: &str, name: &str, body: &impl Serialize) -> CliResult {
@@ -152,9 +156,6 @@ async fn create(local: &SwarmHost, kind: &str, name: &str, body: &impl Serialize
 }
 
 async fn read_ids(local: &SwarmHost, path: &str) -> CliResult<BTreeMap<String, String>> {
-    Ok(read::<Vec<PayloadObject<String>>>(&local.agent, path)
-        .await?
-        .into_iter()
-        .map(|object| (object.spec.name, object.id))
-        .collect())
+    let objects: Vec<PayloadObject<String>> = read(&local.agent, path).await?;
+    Ok(objects.into_iter().map(|object| (object.spec.name, object.id)).collect())
 }

@@ -25,10 +25,12 @@ pub(super) async fn prepare_data(
         service.has_same_data(&tasks),
         "a task has changed its node or its volume since the plan; run the command again",
     )?;
+
     let with_tasks = hosts
         .iter()
         .filter(|host| tasks.iter().any(|task| task.node_id == Some(host.record.docker_node_id)));
     on_each(with_tasks, async |host| hold_anonymous_volumes(host, service).await).await?;
+
     for SlotVolume { volume, slot, node } in &service.volumes {
         let node = ids.node(*node).map_err(|error| error.to_string())?;
         let request = local.agent.post(&paths::adopt_volume(volume));
@@ -47,25 +49,23 @@ async fn hold_anonymous_volumes(host: &SwarmHost, service: &ServicePlan) -> CliR
         Filters::from_flags(&[format!("label=com.docker.swarm.service.id={}", service.docker_id)]);
     let containers: Vec<EngineContainer> =
         read(&host.docker, &filters.url("/containers/json", &[("all", "1")])).await?;
-    for mount in containers
-        .iter()
-        .flat_map(|container| &container.mounts)
-        .filter(|mount| mount.has_generated_name())
-    {
+
+    let mounts = containers.iter().flat_map(|container| &container.mounts);
+    for mount in mounts.filter(|mount| mount.has_generated_name()) {
         let holder = json!({
             "Image": ensure_image(host).await?,
             "Cmd": ["none"],
             "Labels": {HELPER_LABEL: "volume"},
-            "HostConfig": {"NetworkMode": "none", "Binds": [format!("{}:/volume:ro,nocopy", mount.name)]},
+            "HostConfig": {
+                "NetworkMode": "none",
+                "Binds": [format!("{}:/volume:ro,nocopy", mount.name)],
+            },
         });
-        match host
-            .docker
-            .post("/containers/create")
-            .query("name", format!("swarm-adopt-volume-{}", mount.name))
-            .json(&holder)
-            .finish()
-            .await
-        {
+
+        let name = format!("swarm-adopt-volume-{}", mount.name);
+        let request = host.docker.post("/containers/create").query("name", name).json(&holder);
+        match request.finish().await {
+            // The volume already has its holder.
             Err(error) if error.status().is_some_and(|status| status == CONFLICT) => {}
             created => created?,
         }

@@ -21,10 +21,10 @@ pub(super) async fn ensure_image(host: &SwarmHost) -> CliResult<String> {
             host.docker.post("/images/create").queries([("fromSrc", "-"), ("repo", IMAGE)]);
         import.body("application/x-tar", EMPTY_TAR).finish().await?;
     }
-    Ok(read::<Value>(&host.docker, &path).await?["Id"]
-        .as_str()
-        .ok_or("the engine reports an image without an id")?
-        .to_owned())
+
+    let image: Value = read(&host.docker, &path).await?;
+    let id = image["Id"].as_str().ok_or("the engine reports an image without an id")?;
+    Ok(id.to_owned())
 }
 
 /// Returns what a helper must mount to run a program of its host.
@@ -50,6 +50,7 @@ pub(super) async fn remove_helpers(hosts: &SwarmHosts) -> CliResult {
     if hosts.local().docker_info().await?.swarm.control_available {
         remove_secret_reader(hosts.local()).await?;
     }
+
     on_each(hosts.iter(), async |host| {
         retry("remove the helper containers", async || remove_from(host).await).await
     })
@@ -62,11 +63,10 @@ pub(super) async fn remove_from(host: &SwarmHost) -> CliResult {
         if container.labels.contains_key(HELPER_LABEL)
             && container.name().starts_with("swarm-adopt-")
         {
-            ensure_deleted(
-                host.docker.delete(&format!("/containers/{}", container.id)).query("force", "1"),
-            )
-            .await?;
+            let path = format!("/containers/{}", container.id);
+            ensure_deleted(host.docker.delete(&path).query("force", "1")).await?;
         }
     }
+
     ensure_deleted(host.docker.delete(&format!("/images/{IMAGE}"))).await
 }

@@ -70,6 +70,7 @@ impl SwarmHosts {
             CliError::new(error.to_string().replace("swarm-agent", "docker"))
                 .context("`swarm adopt` needs the dockerd of this host")
         })?;
+
         if info.swarm.local_node_state == LocalNodeState::Locked {
             return Err("Docker's manager on this host is locked; run `docker swarm unlock`".into());
         }
@@ -78,24 +79,27 @@ impl SwarmHosts {
                 "this host is not a manager of a Docker swarm; run `swarm adopt` on one".into()
             );
         }
+
         let mut nodes: Vec<Node> = read(local.engine(), "/nodes").await?;
         nodes.sort_by_key(|node| {
-            (
-                node.id.as_str() != info.swarm.node_id,
-                node.spec.role == Role::Worker,
-                node.description.hostname.clone(),
-            )
+            let is_remote = node.id.as_str() != info.swarm.node_id;
+            let is_worker = node.spec.role == Role::Worker;
+            (is_remote, is_worker, node.description.hostname.clone())
         });
-        Self::reconnect(flags, &collect(nodes.iter().map(|node| describe_node(node, known)))?).await
+
+        let records = collect(nodes.iter().map(|node| describe_node(node, known)))?;
+        Self::reconnect(flags, &records).await
     }
 
     /// Connects to the hosts of [`SwarmHosts::records`], which may have left Docker's swarm.
     pub(super) async fn reconnect(flags: &SshFlags, records: &[HostRecord]) -> CliResult<Self> {
         let mut records = records.to_vec();
         let destinations = flags.choose_destinations(&mut records)?;
+
         let (_, remote) = destinations.split_first().ok_or("Docker's swarm has no nodes")?;
         let remote = collect(Host::connect_all(remote).await.into_iter().map(|host| Ok(host?)));
         let remote = remote.map_err(|error| format!("{error}\n{}", ssh_advice()))?;
+
         let hosts = std::iter::once(Host::local()).chain(remote).zip(records);
         collect(for_each_host(hosts, |(host, record)| SwarmHost::verify(host, record)).await)
             .map(Self)
@@ -128,7 +132,9 @@ impl SwarmHost {
         let host = host.with_name(&record.hostname);
         let info: EngineInfo =
             read(host.engine(), "/info").await.map_err(|error| error.context(&record.hostname))?;
+
         let id = record.docker_node_id;
+        // A host that has left Docker's swarm has no node id, so its engine id identifies it.
         let has_left =
             info.swarm.node_id.is_empty() && !info.id.is_empty() && info.id == record.engine_id;
         if info.swarm.node_id != id.as_str() && !has_left {
@@ -138,6 +144,7 @@ impl SwarmHost {
             );
             return Err(host.error(problem).into());
         }
+
         record.engine_id = info.id;
         Ok(Self { docker: host.engine().clone(), agent: host.agent().clone(), host, record })
     }
@@ -158,8 +165,8 @@ impl SwarmHost {
     /// Reads a JSON file below dockerd's data directory, for the few facts that its API omits.
     pub(super) async fn read_engine_file<T: DeserializeOwned>(&self, path: &str) -> CliResult<T> {
         let path = format!("{}/{path}", self.docker_info().await?.docker_root_dir);
-        decode(self.host.run(&format!("cat -- {}", swarm_hosts::quote(&path))).await?.as_bytes())
-            .map_err(|error| error.context(&path))
+        let json = self.host.run(&format!("cat -- {}", swarm_hosts::quote(&path))).await?;
+        decode(json.as_bytes()).map_err(|error| error.context(&path))
     }
 
     /// Bounds a step, and names this host in its error.
@@ -170,6 +177,7 @@ impl SwarmHost {
         let result = timeout(STEP_TIMEOUT, step)
             .await
             .unwrap_or_else(|_| Err("the host does not respond".into()));
+
         result.map_err(|error| {
             if error.to_string().starts_with(&format!("{}: ", self.name())) {
                 error
@@ -196,10 +204,14 @@ pub(super) async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Cl
 
 fn collect<T>(results: impl IntoIterator<Item = CliResult<T>>) -> CliResult<Vec<T>> {
     let mut errors = Vec::new();
-    let values = results
-        .into_iter()
-        .filter_map(|result| result.map_err(|error| errors.push(error)).ok())
-        .collect();
+    let mut values = Vec::new();
+    for result in results {
+        match result {
+            Ok(value) => values.push(value),
+            Err(error) => errors.push(error),
+        }
+    }
+
     CliError::join(errors).map(|()| values)
 }
 
@@ -214,6 +226,7 @@ fn describe_node(node: &Node, known: &[HostRecord]) -> CliResult<HostRecord> {
         )
         .into());
     }
+
     // The status of a manager often has the address 0.0.0.0.
     let manager_host = node.manager_status.as_ref().and_then(|status| status.addr.rsplit_once(':'));
     let address = match (manager_host, node.status.addr.parse()) {
@@ -222,11 +235,11 @@ fn describe_node(node: &Node, known: &[HostRecord]) -> CliResult<HostRecord> {
         (None, Ok(IpAddr::V6(ip))) => format!("[{ip}]"),
         (None, Err(_)) => String::new(),
     };
-    let destination = known
-        .iter()
-        .find(|record| record.docker_node_id == id)
-        .map_or(&address, |record| &record.destination)
-        .clone();
+
+    let destination = match known.iter().find(|record| record.docker_node_id == id) {
+        Some(earlier) => earlier.destination.clone(),
+        None => address.clone(),
+    };
     Ok(HostRecord {
         docker_node_id: id,
         hostname,
@@ -246,16 +259,20 @@ impl SshFlags {
             }
             _ => host.to_owned(),
         };
-        for record in records.iter_mut().filter(|_| self.ssh_user.is_some()) {
-            if record.destination.rsplit('@').next() == Some(&record.address) {
+
+        for record in records.iter_mut() {
+            let uses_node_address = record.destination.rsplit('@').next() == Some(&record.address);
+            if self.ssh_user.is_some() && uses_node_address {
                 record.destination = with_user(&record.address);
             }
         }
+
         for flag in &self.ssh {
             let invalid =
                 |problem: &str| CliError::flags(format!("invalid --ssh {flag:?}: {problem}"));
             let (node, destination) =
                 flag.split_once('=').ok_or_else(|| invalid("expected NODE=DESTINATION"))?;
+
             let mut named = records
                 .iter_mut()
                 .filter(|record| record.hostname == node || record.docker_node_id.as_str() == node);
@@ -267,6 +284,7 @@ impl SshFlags {
                 _ => return Err(invalid("several nodes have this name; use the id")),
             }
         }
+
         collect(records.iter().map(|HostRecord { hostname, destination, .. }| {
             destination
                 .parse()
@@ -276,11 +294,12 @@ impl SshFlags {
 }
 
 fn ssh_advice() -> String {
-    let flags = "Choose the user with --ssh-user, and the destination of a node with --ssh NODE=DESTINATION.";
+    let flags = "Choose the user with --ssh-user, and the destination of a node with \
+                 --ssh NODE=DESTINATION.";
     match std::env::var("SUDO_USER") {
         Ok(user) if std::env::var_os("SSH_AUTH_SOCK").is_none() => format!(
-            "{flags}\nUnder sudo, ssh has the keys of root. To use your ssh agent, run `sudo --preserve-env=SSH_AUTH_SOCK swarm adopt` \
-             with `--ssh-user {user}`."
+            "{flags}\nUnder sudo, ssh has the keys of root. To use your ssh agent, run \
+             `sudo --preserve-env=SSH_AUTH_SOCK swarm adopt` with `--ssh-user {user}`."
         ),
         _ => flags.to_owned(),
     }

@@ -38,9 +38,12 @@ pub(crate) struct ChoiceFlags {
 }
 
 fn parse_pair(text: &str) -> Result<(String, String), String> {
-    let pair = text.split_once('=').filter(|(name, value)| !name.is_empty() && !value.is_empty());
-    pair.map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .ok_or_else(|| "expected two names with = between them".to_owned())
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() && !value.is_empty() => {
+            Ok((name.to_owned(), value.to_owned()))
+        }
+        _ => Err("expected two names with = between them".to_owned()),
+    }
 }
 
 /// The services that have moved cause no blocker, and neither do the nodes that the adoption has
@@ -60,9 +63,12 @@ pub(super) async fn read_plan(
         volume_nodes: flags.volume_node.iter().cloned().collect(),
         renew_anonymous_volumes: flags.renew_anonymous_volumes.iter().cloned().collect(),
     };
+
+    // An unusable file fails the plan, before the adoption needs its value.
     for file in choices.secret_files.values() {
         secrets::read_file(file)?;
     }
+
     let mut inventory = hosts.local().run_step(read_manager(hosts.local())).await?;
     for node in
         inventory.nodes.iter_mut().filter(|node| node.spec.availability == Availability::Pause)
@@ -71,6 +77,7 @@ pub(super) async fn read_plan(
             adoption.pauses.get(&Side::Docker).and_then(|pause| pause.availabilities.get(&node.id));
         node.spec.availability = earlier.copied().unwrap_or(Availability::Pause);
     }
+
     let images: BTreeSet<&str> = inventory
         .services
         .iter()
@@ -80,10 +87,14 @@ pub(super) async fn read_plan(
         Ok((host.record.docker_node_id, read_engine(&host.docker, &images).await?))
     })
     .await?;
+
     let mut logins = BTreeMap::new();
     for image in images {
-        logins.extend(credentials::for_image(image, cli)?.map(|login| (image.to_owned(), login)));
+        if let Some(login) = credentials::for_image(image, cli)? {
+            logins.insert(image.to_owned(), login);
+        }
     }
+
     inventory.engines.extend(engines);
     inventory.registry_digests = read_digests(hosts, &inventory, &logins).await?;
     inventory.images_with_login.extend(logins.into_keys());
@@ -93,11 +104,13 @@ pub(super) async fn read_plan(
 async fn read_manager(local: &SwarmHost) -> CliResult<Inventory> {
     let docker = &local.docker;
     let swarm: Swarm = read(docker, "/swarm").await?;
+
     // The engine omits the fields that are newer than the version of a request.
     let mut services: Vec<Value> = docker.get("/services").unversioned().fetch().await?;
     services.retain(|service| service["Spec"]["Labels"][HELPER_LABEL].is_null());
     let mut configs: Vec<Config> = read(docker, "/configs").await?;
     configs.retain(|config| !config.spec.labels.contains_key(HELPER_LABEL));
+
     Ok(Inventory {
         cluster: swarm.id,
         has_external_ca: !swarm.spec.ca_config.external_cas.is_empty(),
@@ -117,21 +130,18 @@ async fn read_manager(local: &SwarmHost) -> CliResult<Inventory> {
 async fn read_networks(docker: &Client, services: &[Value]) -> CliResult<Vec<Network>> {
     let mut networks: Vec<Network> = read(docker, "/networks").await?;
     networks.retain(|network| network.scope == SCOPE_SWARM);
+
     // The list lacks the ids that the swarm has for `host` and `bridge`.
     let lists = services.iter().flat_map(|service| {
         [&service["Spec"]["Networks"], &service["Spec"]["TaskTemplate"]["Networks"]]
     });
-    for id in lists
-        .filter_map(Value::as_array)
-        .flatten()
-        .filter_map(|attachment| attachment["Target"].as_str())
-    {
-        if !networks.iter().any(|network| network.id == id) {
-            networks.extend(
-                find(docker, &format!("/networks/{id}"))
-                    .await?
-                    .map(|network| Network { id: id.to_owned(), ..network }),
-            );
+    let attachments = lists.filter_map(Value::as_array).flatten();
+    for id in attachments.filter_map(|attachment| attachment["Target"].as_str()) {
+        let is_listed = networks.iter().any(|network| network.id == id);
+        if !is_listed
+            && let Some(network) = find::<Network>(docker, &format!("/networks/{id}")).await?
+        {
+            networks.push(Network { id: id.to_owned(), ..network });
         }
     }
     Ok(networks)
@@ -157,14 +167,15 @@ async fn read_engine(docker: &Client, images: &BTreeSet<&str>) -> CliResult<Engi
     if !warnings.is_empty() {
         return Err(format!("the list of volumes is incomplete: {}", warnings.join("; ")).into());
     }
+
     let mut image_ids = BTreeMap::new();
     for name in images.iter().filter(|name| is_unpinned(name)) {
-        image_ids.extend(
-            find::<InspectedImage>(docker, &format!("/images/{name}/json"))
-                .await?
-                .map(|image| ((*name).to_owned(), image.id)),
-        );
+        let path = format!("/images/{name}/json");
+        if let Some(image) = find::<InspectedImage>(docker, &path).await? {
+            image_ids.insert((*name).to_owned(), image.id);
+        }
     }
+
     Ok(EngineInventory {
         containers,
         volumes: volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect(),
@@ -183,10 +194,8 @@ async fn read_digests(
     logins: &BTreeMap<String, RegistryAuth>,
 ) -> CliResult<BTreeMap<(String, String), String>> {
     let locate = |task: &DockerTask| {
-        Some((
-            (task.image().to_owned(), inventory.container_of(task)?.image_id.clone()),
-            task.node_id?,
-        ))
+        let image_id = inventory.container_of(task)?.image_id.clone();
+        Some(((task.image().to_owned(), image_id), task.node_id?))
     };
     let running: BTreeMap<_, _> = inventory
         .tasks
@@ -194,27 +203,17 @@ async fn read_digests(
         .filter(|task| task.is_running() && is_unpinned(task.image()))
         .filter_map(locate)
         .collect();
+
     let queries = stream::iter(running).map(async |((name, id), node)| {
         let host = hosts.get(node)?;
-        let image = host
-            .run_step(find(&host.docker, &format!("/images/{}/json", crate::query::escape(&id))))
-            .await?;
-        let digest = confirm_digest(
-            &hosts.local().docker,
-            &name,
-            image.unwrap_or_default(),
-            logins.get(&name),
-        )
-        .await;
+        let path = format!("/images/{}/json", crate::query::escape(&id));
+        let image = host.run_step(find(&host.docker, &path)).await?.unwrap_or_default();
+        let digest = confirm_digest(&hosts.local().docker, &name, image, logins.get(&name)).await;
         Ok(digest.map(|digest| ((name, id), digest)))
     });
-    queries
-        .buffered(CONCURRENT_QUERIES_MAX)
-        .collect::<Vec<CliResult<_>>>()
-        .await
-        .into_iter()
-        .filter_map(Result::transpose)
-        .collect()
+
+    let results = queries.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<CliResult<_>>>().await;
+    results.into_iter().filter_map(Result::transpose).collect()
 }
 
 /// Asks the registry, because the containerd store also reports a digest for a local build.
@@ -228,17 +227,23 @@ async fn confirm_digest(
     let mut pulled = image.repo_digests.iter().filter_map(|text| ImageReference::parse(text).ok());
     let digest =
         pulled.find(|other| other.domain == named.domain && other.path == named.path)?.digest?;
+
     let request = docker
         .get(&format!("/distribution/{name}@{digest}/json"))
         .header("X-Registry-Auth", login.map_or("", RegistryAuth::header));
     let is_confirmed =
         matches!(tokio::time::timeout(REGISTRY_TIMEOUT, request.finish()).await, Ok(Ok(())));
-    if !is_confirmed && digest != image.id {
+    if is_confirmed {
+        return Some(digest);
+    }
+
+    if digest != image.id {
         warn(&format!(
-            "WARNING: the registry does not confirm the digest of {name}, so the new tasks may pull a newer image."
+            "WARNING: the registry does not confirm the digest of {name}, so the new tasks may \
+             pull a newer image."
         ));
     }
-    is_confirmed.then_some(digest)
+    None
 }
 
 async fn find<T: DeserializeOwned>(docker: &Client, path: &str) -> CliResult<Option<T>> {

@@ -94,17 +94,13 @@ impl Adoption {
 
     /// Accepts that the operator has removed the other hosts from Docker's swarm.
     pub(super) fn set_hosts(&mut self, hosts: Vec<HostRecord>) {
-        for lost in self
-            .hosts
-            .iter()
-            .map(|host| host.docker_node_id)
-            .filter(|id| hosts.iter().all(|host| host.docker_node_id != *id))
-        {
-            self.groups
-                .iter_mut()
-                .flat_map(|group| &mut group.services)
-                .for_each(|service| service.lose_node(lost));
+        let known = self.hosts.iter().map(|host| host.docker_node_id);
+        for lost in known.filter(|id| hosts.iter().all(|host| host.docker_node_id != *id)) {
+            for service in self.groups.iter_mut().flat_map(|group| &mut group.services) {
+                service.lose_node(lost);
+            }
         }
+
         self.hosts = hosts;
     }
 
@@ -131,16 +127,21 @@ impl Journal {
         let lock = Directory::ensure(directory, LinkPolicy::Protected, 0o700)
             .and_then(|opened| opened.open_handle())
             .map_err(failed)?;
+
         let metadata = lock.metadata().map_err(failed)?;
-        if metadata.uid() != rustix::process::geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
+        let has_other_owner = metadata.uid() != rustix::process::geteuid().as_raw();
+        let is_writable_by_others = metadata.mode() & 0o022 != 0;
+        if has_other_owner || is_writable_by_others {
             return Err(describe(directory, "another user can write to this directory"));
         }
+
         flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
             rustix::io::Errno::WOULDBLOCK => {
                 "another `swarm adopt` runs on this host: wait until it has ended".into()
             }
             error => describe(directory, error),
         })?;
+
         let path = directory.join(FILE_NAME);
         Ok(Self { adoption: read(&path)?, path, _lock: lock })
     }

@@ -18,6 +18,7 @@ pub(super) fn print_plan(plan: &Plan, node_actions: &BTreeMap<NodeId, String>) -
     let containers = moving.chain(
         plan.untouched_containers.iter().map(|container| container_row(plan, None, container)),
     );
+
     let sections = [
         table(
             ["NODE", "AVAILABILITY", "LABELS", "ACTION"],
@@ -62,18 +63,16 @@ fn node_row(node: &Node, action: Option<&String>) -> [String; 4] {
 fn network_row(network: &NetworkCreate) -> [String; 3] {
     let subnets =
         join(network.ipam.iter().flat_map(|ipam| &ipam.config).map(|config| config.subnet.clone()));
-    [
-        network.name.clone(),
-        network.driver.clone(),
-        if subnets.is_empty() { "copy".into() } else { format!("copy with {subnets}") },
-    ]
+    let action = if subnets.is_empty() { "copy".into() } else { format!("copy with {subnets}") };
+    [network.name.clone(), network.driver.clone(), action]
 }
 
 fn payload_row(payload: &PayloadPlan) -> [String; 2] {
-    [
-        payload.spec.name.clone(),
-        payload.file.as_ref().map_or("copy".into(), |file| format!("read from {}", file.display())),
-    ]
+    let action = match &payload.file {
+        Some(file) => format!("read from {}", file.display()),
+        None => "copy".into(),
+    };
+    [payload.spec.name.clone(), action]
 }
 
 fn volume_row(plan: &Plan, volume: &VolumePlan) -> [String; 3] {
@@ -90,6 +89,7 @@ fn service_row(plan: &Plan, group: usize, service: &ServicePlan) -> [String; 5] 
     if plan.moved.contains(&service.docker_id) {
         return [name, group.to_string(), "-".into(), "none, has moved".into(), "none".into()];
     }
+
     let hosts = join(service.data_nodes.iter().map(|node| plan.hostname(*node)));
     let start = if hosts.is_empty() { "start".into() } else { format!("start on {hosts}") };
     let (action, interruption) = match &service.handover {
@@ -103,10 +103,13 @@ fn service_row(plan: &Plan, group: usize, service: &ServicePlan) -> [String; 5] 
 }
 
 fn container_row(plan: &Plan, group: Option<usize>, container: &ContainerPlan) -> [String; 5] {
-    let action =
-        group.map_or("keep".into(), |_| format!("reconnect to {}", container.networks.join(", ")));
+    let action = match group {
+        Some(_) => format!("reconnect to {}", container.networks.join(", ")),
+        None => "keep".into(),
+    };
     let interruption =
         if group.is_some() && container.is_running { "open connections end" } else { "none" };
+
     [
         container.name.clone(),
         group.map_or("-".into(), |number| number.to_string()),

@@ -52,6 +52,7 @@ pub(super) async fn read_values(
     if secrets.is_empty() {
         return Ok(Vec::new());
     }
+
     if let Some(secret) = secrets
         .iter()
         .find(|secret| secret.spec.templating.is_some() || secret.spec.driver.is_some())
@@ -62,14 +63,14 @@ pub(super) async fn read_values(
         )
         .into());
     }
+
     let manager = plan.nodes.iter().find(|node| {
         node.manager_status.is_some() && node.spec.availability == Availability::Active
     });
-    let host = hosts.get(
-        manager
-            .ok_or("no manager of Docker accepts the task that reads the secrets; activate one")?
-            .id,
-    )?;
+    let manager = manager
+        .ok_or("no manager of Docker accepts the task that reads the secrets; activate one")?;
+    let host = hosts.get(manager.id)?;
+
     let values = host.run_step(async {
         let container = start_reader(&local.docker, host, secrets).await?;
         let reads = stream::iter(secrets).map(async |secret| {
@@ -80,6 +81,8 @@ pub(super) async fn read_values(
         reads.buffered(CONCURRENT_READS_MAX).try_collect().await
     });
     let values = values.await;
+
+    // The task must also end after a failed read.
     let removed = remove_secret_reader(local).await;
     values.and_then(|values| removed.map(|()| values))
 }
@@ -91,13 +94,18 @@ async fn start_reader(
     secrets: &[&PayloadPlan],
 ) -> CliResult<String> {
     let references = secrets.iter().map(|PayloadPlan { docker_id, spec, .. }| {
-        json!({"SecretID": docker_id, "SecretName": spec.name, "File": {"Name": docker_id, "UID": "0", "GID": "0", "Mode": 0o400}})
+        json!({
+            "SecretID": docker_id,
+            "SecretName": spec.name,
+            "File": {"Name": docker_id, "UID": "0", "GID": "0", "Mode": 0o400},
+        })
     });
     let directories = program_directories(host).await?;
     let mounts = directories
         .iter()
         .map(|path| json!({"Type": "bind", "Source": path, "Target": path, "ReadOnly": true}));
     let labels = json!({HELPER_LABEL: "secrets", "traefik.enable": "false"});
+
     let spec = json!({
         "Name": SECRET_READER,
         "Labels": labels,
@@ -118,9 +126,9 @@ async fn start_reader(
         },
     });
     let created: Value = manager.post("/services/create").json(&spec).fetch().await?;
-    let tasks =
-        Filters::from_flags(&[format!("service={}", created["ID"].as_str().unwrap_or_default())])
-            .url("/tasks", &[]);
+
+    let service_id = created["ID"].as_str().unwrap_or_default();
+    let tasks = Filters::from_flags(&[format!("service={service_id}")]).url("/tasks", &[]);
     let task = retry("start the task that reads the secrets", async || {
         let task = read::<Vec<DockerTask>>(manager, &tasks)
             .await?
@@ -133,6 +141,7 @@ async fn start_reader(
         Ok(task)
     })
     .await?;
+
     match &task.status.container_status {
         Some(container) if task.is_running() => Ok(container.container_id.clone()),
         _ => Err(format!(
@@ -148,6 +157,7 @@ async fn read_value(docker: &Client, container: &str, secret: &PayloadPlan) -> C
     let file = format!("/run/secrets/{}", secret.docker_id);
     let value = run_command(docker, container, &["cat", &file]).await?;
     let size = run_command(docker, container, &["stat", "-c", "%s", &file]).await?;
+
     require(
         size.trim_ascii() == value.len().to_string().as_bytes(),
         "the value arrived incomplete; run the command again",
@@ -161,20 +171,23 @@ async fn run_command(docker: &Client, container: &str, command: &[&str]) -> CliR
     let created: Value =
         docker.post(&format!("/containers/{container}/exec")).json(&config).fetch().await?;
     let exec = format!("/exec/{}", created["Id"].as_str().unwrap_or_default());
+
     let connection = docker.post(&format!("{exec}/start")).json(&json!({})).upgrade("tcp").await?;
     let mut frames = Vec::new();
     connection.take(STREAM_BYTES_MAX).read_to_end(&mut frames).await?;
+
     let code = retry("read an exit code", async || {
         let state: Value = read(docker, &format!("{exec}/json")).await?;
-        state["ExitCode"]
-            .as_i64()
-            .filter(|_| state["Running"] == false)
-            .ok_or_else(|| CliError::new("the command still runs"))
+        match state["ExitCode"].as_i64() {
+            Some(code) if state["Running"] == false => Ok(code),
+            _ => Err(CliError::new("the command still runs")),
+        }
     })
     .await?;
     require(
         code == 0,
         format!("`{}` exited with {code}; supply the value with --secret-file", command.join(" ")),
     )?;
+
     FrameDecoder::decode_all(&frames)
 }

@@ -89,6 +89,7 @@ async fn add(args: AddArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [name, url] = &args.args[..] else {
         return Err(invocation.wrong_args("requires exactly 2 arguments"));
     };
+
     let url = if url == "-" { read_url()? } else { url.clone() };
     let stacks = args.stack.into_iter().collect();
     let request = AlertChannelCreate {
@@ -97,6 +98,7 @@ async fn add(args: AddArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
         after: args.after,
         heartbeat: args.heartbeat.unwrap_or_default(),
     };
+
     cli.api.post_empty(&paths::add_alert_channel(name), Some(&request)).await?;
     print_line(name)
 }
@@ -115,14 +117,17 @@ async fn silence(args: &SilenceArgs, invocation: &Invocation, cli: &Cli) -> CliR
     if args.args.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
+
     let duration = args.duration.ok_or_else(|| {
         invocation.flag_error("specify --for DURATION, because a silence always ends")
     })?;
+
     let request = SilenceRequest { subject: args.args.concat(), duration };
     let silence: Silence = cli.api.post(paths::SILENCE_ALERTS, &request).await?;
-    print_line(&if duration == 0 {
-        "The silence has ended.".to_owned()
+
+    if duration == 0 {
+        print_line("The silence has ended.")
     } else {
-        show::describe_silence(&silence)
-    })
+        print_line(&show::describe_silence(&silence))
+    }
 }

@@ -23,20 +23,17 @@ pub(super) fn print_status(status: &AlertStatus, format: Option<&str>) -> CliRes
         ("After", "AFTER"),
         ("Error", "ERROR"),
     ]);
-    print_rows(
-        &FORMATS,
-        choose_format(format, "", false),
-        false,
-        &header,
-        status.channels.iter().map(to_row),
-    )?;
+    let format = choose_format(format, "", false);
+    print_rows(&FORMATS, format, false, &header, status.channels.iter().map(to_row))?;
+
     status.silences.iter().for_each(|silence| warn(&describe_silence(silence)));
     Ok(())
 }
 
 pub(super) fn describe_silence(Silence { subject, until }: &Silence) -> String {
-    let until =
-        swarm_types::Timestamp::from_nanos(until.as_nanos() - until.as_nanos() % 1_000_000_000);
+    let fraction_nanos = until.as_nanos() % 1_000_000_000;
+    let until = swarm_types::Timestamp::from_nanos(until.as_nanos() - fraction_nanos);
+
     if subject.is_empty() {
         format!("All alerts are silent until {until}.")
     } else {
@@ -50,6 +47,7 @@ fn to_row(ChannelStatus { channel, failure }: &ChannelStatus) -> Row {
     } else {
         Vec::from_iter(channel.stacks.iter().cloned()).join(",")
     };
+
     Row::new("formatter.alertContext")
         .column("Name", channel.name.as_str())
         .column("Kind", channel.kind.as_str())

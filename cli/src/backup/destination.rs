@@ -69,9 +69,9 @@ impl OpenDestination<'_> {
     /// Creates a temporary file with mode 0600, and removes those of killed runs. A lock marks the
     /// file as in use.
     pub(super) fn create_partial_file(&self) -> io::Result<PartialFile> {
-        for name in self
-            .list_files(|name| name.starts_with(PARTIAL_PREFIX) && name.ends_with(PARTIAL_SUFFIX))?
-        {
+        let is_partial =
+            |name: &str| name.starts_with(PARTIAL_PREFIX) && name.ends_with(PARTIAL_SUFFIX);
+        for name in self.list_files(is_partial)? {
             // The file may belong to another user, which must not prevent this backup.
             let _ = self.remove_if_unlocked(&name);
         }
@@ -97,8 +97,8 @@ impl OpenDestination<'_> {
         let name = match &self.destination.file_name {
             Some(name) => name.clone(),
             None => {
-                format!("swarm-{cluster}-{}.backup", jiff::Timestamp::now().strftime(TIME_FORMAT))
-                    .into()
+                let time = jiff::Timestamp::now().strftime(TIME_FORMAT);
+                format!("swarm-{cluster}-{time}.backup").into()
             }
         };
 

@@ -23,9 +23,11 @@ pub(super) struct InspectArgs {
 pub(super) fn run(args: &InspectArgs, invocation: &Invocation) -> CliResult {
     let path = invocation.one_arg(&args.args)?;
     let format = InspectFormat::parse(args.format.as_deref().unwrap_or("pretty"))?;
+
     let header = verify_file(path, &args.decryption).map_err(|error| error.context(path))?;
     let header_json = serde_json::to_string(&header).map_err(|error| error.to_string())?;
-    print_line(&match format {
+
+    let text = match format {
         InspectFormat::Pretty => render_summary(&header),
         InspectFormat::Compact | InspectFormat::Indented => header_json,
         InspectFormat::Template(template) => {
@@ -35,7 +37,8 @@ pub(super) fn run(args: &InspectArgs, invocation: &Invocation) -> CliResult {
                 .render(&value)
                 .map_err(|error| format!("template parsing error: {error}"))?
         }
-    })
+    };
+    print_line(&text)
 }
 
 fn render_summary(header: &BackupHeader) -> String {

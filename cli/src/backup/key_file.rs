@@ -35,6 +35,7 @@ pub(super) fn ensure_key_file(path: &str) -> CliResult<bool> {
 fn write_random_key(file: &mut File, directory: &Directory) -> io::Result<()> {
     let mut random = [0; 32];
     open_input("/dev/urandom")?.read_exact(&mut random)?;
+
     writeln!(file, "{}", BackupKey::from_random(random).as_str())?;
     file.sync_all()?;
     directory.sync()

@@ -17,7 +17,8 @@ use swarm_types::backup_status::{
 use swarm_types::schedule::format_duration;
 
 const SOURCE_FORMATS: Formats = Formats {
-    table: "table {{.Name}}\t{{.Kind}}\t{{.Node}}\t{{.LastBackup}}\t{{.Size}}\t{{.Snapshots}}\t{{.Status}}",
+    table: "table {{.Name}}\t{{.Kind}}\t{{.Node}}\t{{.LastBackup}}\t{{.Size}}\t{{.Snapshots}}\t\
+            {{.Status}}",
     raw: None,
     raw_quiet: None,
     quiet: "{{.Name}}",
@@ -38,10 +39,12 @@ pub(super) async fn run(
     if args.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
+
     let format = choose_format(format.as_deref(), "", false);
     let name = args.concat();
     let BackupListing { settings, sources } =
         cli.api.get(&format!("{}?name={}", paths::LIST_BACKUPS, escape(&name))).await?;
+
     let header = Header::new([
         ("ID", "ID"),
         ("Name", "NAME"),
@@ -57,12 +60,14 @@ pub(super) async fn run(
         ("Repository", "REPOSITORY"),
         ("Status", "STATUS"),
     ]);
+
     if !name.is_empty() {
         let rows = sources.iter().flat_map(|status| {
             status.snapshots.iter().map(move |snapshot| to_snapshot_row(status, snapshot))
         });
         return print_rows(&SNAPSHOT_FORMATS, format, false, &header, rows);
     }
+
     print_rows(&SOURCE_FORMATS, format, false, &header, sources.iter().map(to_source_row))?;
     if format == "table" {
         warn(&describe_settings(settings));
@@ -75,6 +80,7 @@ fn describe_settings(settings: Option<BackupSettingsStatus>) -> String {
     else {
         return "The swarm takes no backups. See 'swarm backup enable --help'.".to_owned();
     };
+
     let target = if url.is_empty() { url } else { format!(" to {url}") };
     let floor = match min_age {
         None | Some(0) => String::new(),
@@ -82,30 +88,23 @@ fn describe_settings(settings: Option<BackupSettingsStatus>) -> String {
             format!(" No snapshot expires within {}.", format_duration(Duration::from_nanos(nanos)))
         }
     };
+
     format!("The next backup{target} starts at {}, and keeps {keep}.{floor}", to_seconds_text(next))
 }
 
 fn to_source_row(status: &BackupSourceStatus) -> Row {
     let BackupSourceStatus { condition, reason, .. } = status;
     let format_age = |time| ago(time, Timestamp::from_system(SystemTime::now()));
-    to_common_row(status, status.snapshots.first())
-        .column(
-            "LastBackup",
-            status
-                .snapshots
-                .first()
-                .map_or_else(|| "never".to_owned(), |newest| format_age(newest.time)),
-        )
+    let newest = status.snapshots.first();
+    let last_backup = newest.map_or_else(|| "never".to_owned(), |newest| format_age(newest.time));
+    let status_text =
+        if reason.is_empty() { condition.to_string() } else { format!("{condition}: {reason}") };
+
+    to_common_row(status, newest)
+        .column("LastBackup", last_backup)
         .column("Snapshots", status.snapshot_count.to_string())
         .column("Verified", status.verified_at.map(format_age).unwrap_or_default())
-        .column(
-            "Status",
-            if reason.is_empty() {
-                condition.to_string()
-            } else {
-                format!("{condition}: {reason}")
-            },
-        )
+        .column("Status", status_text)
 }
 
 /// The time keeps its fraction, because `--at` with a rounded time would select the snapshot
@@ -121,16 +120,16 @@ fn to_common_row(
     BackupSourceStatus { source, repository, .. }: &BackupSourceStatus,
     snapshot: Option<&BackupSnapshotStatus>,
 ) -> Row {
+    let size = snapshot.map(|snapshot| format_size(snapshot.bytes));
+    let added = snapshot.map(|snapshot| format_size(snapshot.added_bytes));
+
     Row::new("formatter.backupContext")
         .column("Name", source.name.as_str())
         .column("Kind", source.kind.as_str())
         .column("Node", source.node.as_str())
         .column("Repository", repository.as_str())
-        .column("Size", snapshot.map(|snapshot| format_size(snapshot.bytes)).unwrap_or_default())
-        .column(
-            "Added",
-            snapshot.map(|snapshot| format_size(snapshot.added_bytes)).unwrap_or_default(),
-        )
+        .column("Size", size.unwrap_or_default())
+        .column("Added", added.unwrap_or_default())
 }
 
 pub(super) fn format_size(bytes: u64) -> String {

@@ -42,21 +42,20 @@ pub(super) async fn start(path: &str, args: &RunArgs, cli: &Cli) -> CliResult {
     if args.detach.unwrap_or_default() {
         return print_line(id.as_str());
     }
+
     let run = follow_run(id, args.quiet.unwrap_or_default(), cli).await?;
     run.warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
+
     let (noun, success) = if run.is_verification {
         ("verification", "The backups are intact.")
     } else {
         ("backup", "The backup is complete.")
     };
     let failed = run.steps.iter().filter(|step| step.state != BackupStepState::Succeeded);
-    CliError::join(
-        failed
-            .map(|step| {
-                CliError::new(format!("the {noun} of {} failed: {}", step.source, step.error))
-            })
-            .collect(),
-    )?;
+    let failures = failed
+        .map(|step| CliError::new(format!("the {noun} of {} failed: {}", step.source, step.error)));
+    CliError::join(failures.collect())?;
+
     print_line(success)
 }
 
@@ -65,27 +64,28 @@ async fn follow_run(id: BackupRunId, is_quiet: bool, cli: &Cli) -> CliResult<Bac
     let mut drawn = Vec::new();
     loop {
         let run = fetch_run(id, cli).await?;
+
         // The line of an unchanged step may have scrolled off the screen.
         let changed = run.steps.iter().filter(|step| !is_quiet && !drawn.contains(*step));
         for message in changed.filter_map(|step| describe_step(step, run.is_verification)) {
             print_raw(&screen.draw(&message))?;
         }
+
         if run.ended_at.is_some() {
             return Ok(run);
         }
+
         drawn = run.steps;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn fetch_run(id: BackupRunId, cli: &Cli) -> CliResult<BackupRunStatus> {
+    let path = format!("{}?id={id}", paths::LIST_BACKUP_RUNS);
     let started = Instant::now();
+
     loop {
-        match cli
-            .api
-            .get::<Vec<BackupRunStatus>>(&format!("{}?id={id}", paths::LIST_BACKUP_RUNS))
-            .await
-        {
+        match cli.api.get::<Vec<BackupRunStatus>>(&path).await {
             Ok(mut runs) => {
                 return runs.pop().ok_or_else(|| {
                     "the swarm no longer lists the run: see `swarm backup ls`".into()
@@ -101,9 +101,11 @@ async fn fetch_run(id: BackupRunId, cli: &Cli) -> CliResult<BackupRunStatus> {
 }
 
 fn describe_step(step: &BackupStepStatus, is_verification: bool) -> Option<ProgressMessage> {
-    let [done, total, added] =
-        [step.done_bytes, step.total_bytes, step.added_bytes].map(format_size);
+    let done = format_size(step.done_bytes);
+    let total = format_size(step.total_bytes);
+    let added = format_size(step.added_bytes);
     let verb = if is_verification { "reading" } else { "saving" };
+
     let text = match step.state {
         BackupStepState::Waiting => return None,
         BackupStepState::Running if step.total_bytes > 0 => format!("{verb} {done:>7} of {total}"),
@@ -113,15 +115,13 @@ fn describe_step(step: &BackupStepStatus, is_verification: bool) -> Option<Progr
         BackupStepState::Succeeded => format!("saved {total} ({added} new)"),
         BackupStepState::Failed => "failed".to_owned(),
     };
+
     let id = if step.source.node_id.is_some() {
         step.source.to_string()
     } else {
         step.source.name.clone()
     };
-    Some(ProgressMessage::Line {
-        id,
-        text,
-        bar: (step.state == BackupStepState::Running)
-            .then_some((step.done_bytes, step.total_bytes)),
-    })
+    let is_running = step.state == BackupStepState::Running;
+    let bar = is_running.then_some((step.done_bytes, step.total_bytes));
+    Some(ProgressMessage::Line { id, text, bar })
 }

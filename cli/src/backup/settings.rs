@@ -41,11 +41,13 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
         invocation.flag_error("specify --key-file FILE, which receives or holds the key")
     })?;
     let force = args.force.unwrap_or_default();
+
     let BackupListing { sources, .. } = cli.api.get(paths::LIST_BACKUPS).await?;
     // A new file would look like the key of the existing backups.
     let needs_old_key = !force && sources.iter().any(|source| source.snapshot_count > 0);
     let is_new_key = !needs_old_key && ensure_key_file(path)?;
     let key = read_key(path)?;
+
     let request = BackupEnableRequest {
         target,
         key,
@@ -59,23 +61,32 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
         cli.api.post(paths::ENABLE_BACKUPS, &request).await;
     if is_new_key && response.is_err() {
         warn(&format!(
-            "WARNING: {path} has a new key, which opens no earlier backup. The next attempt with this file uses it."
+            "WARNING: {path} has a new key, which opens no earlier backup. The next attempt with \
+             this file uses it."
         ));
     }
     let BackupSettingsStatus { url, next_run_at, min_age, .. } = response?;
+
     if is_new_key {
         print_line(&format!(
-            "Wrote the key to {path}. Keep a copy outside the cluster: nothing can be restored without it."
+            "Wrote the key to {path}. Keep a copy outside the cluster: nothing can be restored \
+             without it."
         ))?;
     }
     if !request.target.session_token.is_empty() {
         warn(
-            "WARNING: the AWS credentials are temporary, and the backups fail once they expire. Repeat the command with lasting ones.",
+            "WARNING: the AWS credentials are temporary, and the backups fail once they expire. \
+             Repeat the command with lasting ones.",
         );
     }
     if request.min_age.is_some() && min_age.is_none() {
-        return Err("the backups are enabled, but the leader does not know --min-age: upgrade all managers, and repeat the command".into());
+        return Err(
+            "the backups are enabled, but the leader does not know --min-age: upgrade all \
+             managers, and repeat the command"
+                .into(),
+        );
     }
+
     let next =
         next_run_at.map(|time| format!(" The next one starts at {}.", to_seconds_text(time)));
     print_line(&format!("Backups to {url} are enabled.{}", next.unwrap_or_default()))

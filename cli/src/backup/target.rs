@@ -26,9 +26,11 @@ pub(crate) fn resolve_target(url: &str) -> CliResult<BackupTarget> {
         if url.starts_with("s3://") { read_aws_settings()? } else { BackupTarget::default() };
     let target = BackupTarget { url: url.trim_end_matches('/').to_owned(), ..access };
     target.location().map_err(|error| error.to_string())?;
+
     if url.starts_with("s3://") && target.access_key_id.is_empty() {
         warn(
-            "WARNING: neither AWS_ACCESS_KEY_ID nor ~/.aws has credentials, so the manager uses the role of its EC2 instance.",
+            "WARNING: neither AWS_ACCESS_KEY_ID nor ~/.aws has credentials, so the manager uses \
+             the role of its EC2 instance.",
         );
     }
     Ok(target)
@@ -40,6 +42,7 @@ fn read_aws_settings() -> CliResult<BackupTarget> {
         let stored = names.iter().find_map(|name| profile.get(*name));
         variables.iter().copied().find_map(variable).or_else(|| stored.cloned()).unwrap_or_default()
     };
+
     let ca_bundle = match setting(&["AWS_CA_BUNDLE"], &["ca_bundle"]).as_str() {
         "" => String::new(),
         path => read_input_text(path)
@@ -50,6 +53,7 @@ fn read_aws_settings() -> CliResult<BackupTarget> {
     let region = setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], &["region"]);
     let [access_key_id, secret_access_key, session_token] =
         choose_credentials(&profile)?.map(Option::unwrap_or_default);
+
     Ok(BackupTarget {
         endpoint,
         region,
@@ -65,12 +69,15 @@ fn read_aws_settings() -> CliResult<BackupTarget> {
 fn choose_credentials(profile: &Section) -> CliResult<[Option<String>; 3]> {
     const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
     let of_environment = NAMES.map(variable);
-    if of_environment[..2].iter().any(Option::is_some) {
+    let [access_key_id, secret_access_key, _] = &of_environment;
+    if access_key_id.is_some() || secret_access_key.is_some() {
         return Ok(of_environment);
     }
+
     match INDIRECT_CREDENTIALS.iter().find(|name| profile.contains_key(**name)) {
         Some(name) => Err(CliError::new(format!(
-            "the AWS profile uses {name}, and the managers cannot renew such credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            "the AWS profile uses {name}, and the managers cannot renew such credentials: set \
+             AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         ))),
         None => Ok(NAMES.map(|name| profile.get(&name.to_lowercase()).cloned())),
     }
@@ -80,31 +87,35 @@ fn read_profile() -> CliResult<Section> {
     let name = variable("AWS_PROFILE")
         .or_else(|| variable("AWS_DEFAULT_PROFILE"))
         .unwrap_or_else(|| "default".to_owned());
+
     let mut config = read_sections("AWS_CONFIG_FILE", "config")?;
-    let settings = config
-        .remove(&format!("profile {name}"))
-        .or_else(|| config.remove("default").filter(|_| name == "default"));
+    let mut settings = config.remove(&format!("profile {name}"));
+    if settings.is_none() && name == "default" {
+        settings = config.remove("default");
+    }
     let credentials = read_sections("AWS_SHARED_CREDENTIALS_FILE", "credentials")?.remove(&name);
     if settings.is_none() && credentials.is_none() && name != "default" {
         return Err(CliError::new(format!("the AWS profile {name} does not exist")));
     }
+
     let services = match settings.as_ref().and_then(|settings| settings.get("services")) {
-        Some(name) => Some(
-            config
-                .remove(&format!("services {name}"))
-                .ok_or(format!("the AWS configuration lacks [services {name}]"))?,
-        ),
+        Some(name) => {
+            let section = config.remove(&format!("services {name}"));
+            Some(section.ok_or(format!("the AWS configuration lacks [services {name}]"))?)
+        }
         None => None,
     };
+
+    // A later section overrides an earlier one.
     Ok([settings, services, credentials].into_iter().flatten().flatten().collect())
 }
 
 fn read_sections(path_variable: &str, name: &str) -> CliResult<BTreeMap<String, Section>> {
-    let Some(path) =
-        variable(path_variable).or_else(|| Some(format!("{}/.aws/{name}", variable("HOME")?)))
-    else {
+    let default_path = || variable("HOME").map(|home| format!("{home}/.aws/{name}"));
+    let Some(path) = variable(path_variable).or_else(default_path) else {
         return Ok(BTreeMap::new());
     };
+
     match read_input_text(&path) {
         Ok(text) => parse_sections(&text).map_err(|number| {
             CliError::new(format!("{path}:{number}: expected [SECTION] or NAME = VALUE"))
@@ -119,17 +130,17 @@ fn read_sections(path_variable: &str, name: &str) -> CliResult<BTreeMap<String, 
 fn parse_sections(text: &str) -> Result<BTreeMap<String, Section>, usize> {
     let mut sections = Vec::<(String, Section)>::new();
     let mut parent: Option<(usize, String)> = None;
+
     for (line, number) in text.lines().zip(1_usize..) {
         let content = line.trim_start();
         if let Some((title, _)) = content.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            sections.push((
-                Vec::from_iter(title.split_whitespace()).join(" ").replace(['"', '\''], ""),
-                Section::new(),
-            ));
+            let title = Vec::from_iter(title.split_whitespace()).join(" ").replace(['"', '\''], "");
+            sections.push((title, Section::new()));
             parent = None;
         } else if !content.is_empty() && !content.starts_with(['#', ';']) {
-            let ((name, value), (_, section)) =
-                content.split_once(['=', ':']).zip(sections.last_mut()).ok_or(number)?;
+            let (name, value) = content.split_once(['=', ':']).ok_or(number)?;
+            let (_, section) = sections.last_mut().ok_or(number)?;
+
             let mut name = name.trim().to_lowercase();
             let indent = line.len() - content.len();
             match &parent {
@@ -141,6 +152,7 @@ fn parse_sections(text: &str) -> Result<BTreeMap<String, Section>, usize> {
             section.insert(name, value.trim().to_owned());
         }
     }
+
     Ok(sections.into_iter().collect())
 }
 

@@ -3,6 +3,7 @@
 
 pub(crate) fn fields(line: &str) -> Result<Vec<String>, String> {
     let line = line.split(['\n', '\r']).find(|line| !line.is_empty()).ok_or("EOF")?;
+
     let mut fields = Vec::new();
     let mut rest = line;
     loop {
@@ -18,6 +19,7 @@ pub(crate) fn fields(line: &str) -> Result<Vec<String>, String> {
             }
         };
         fields.push(field);
+
         match after.strip_prefix(',') {
             Some(next) => rest = next,
             None => return Ok(fields),
@@ -36,6 +38,7 @@ fn quoted_field<'a>(line: &str, text: &'a str) -> Result<(String, &'a str), Stri
         };
         field.push_str(&rest[..quote]);
         rest = &rest[quote + 1..];
+
         if let Some(next) = rest.strip_prefix('"') {
             field.push('"');
             rest = next;

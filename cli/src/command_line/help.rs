@@ -11,8 +11,9 @@ const SLOP: usize = 5;
 
 /// Renders the help of the command at `path`, wrapped to `width` columns.
 pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
+    let is_root = !path.contains(' ');
     let usage = match is_group(command) {
-        true if path.contains(' ') => format!("{path} COMMAND"),
+        true if !is_root => format!("{path} COMMAND"),
         true => format!("{path} [OPTIONS] COMMAND"),
         false => super::usage_line(path, command),
     };
@@ -20,6 +21,7 @@ pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
     if let Some(about) = command.get_about() {
         let _ = write!(text, "\n\n{about}");
     }
+
     let aliases: Vec<&str> = command.get_all_aliases().collect();
     if !aliases.is_empty() {
         let group = path.rsplit_once(' ').map_or("", |(group, _)| group);
@@ -28,17 +30,20 @@ pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
             let _ = write!(text, ", {group} {alias}");
         }
     }
+
     if let Some(examples) = command.get_after_help() {
         let _ = write!(text, "\n\nExamples:\n  {}", examples.to_string().replace('\n', "\n  "));
     }
+
     let flags = flags(command, width.saturating_sub(1));
-    if path.contains(' ') && !flags.is_empty() {
+    if !is_root && !flags.is_empty() {
         let _ = write!(text, "\n\nOptions:\n{flags}");
     }
     text.push_str(&commands(path, command));
-    if !path.contains(' ') && !flags.is_empty() {
+    if is_root && !flags.is_empty() {
         let _ = write!(text, "\n\nGlobal Options:\n{flags}");
     }
+
     if command.has_subcommands() {
         let _ = write!(text, "\n\nRun '{path} COMMAND --help' for more information on a command.");
     }
@@ -51,6 +56,7 @@ fn commands(path: &str, command: &Command) -> String {
         command.get_subcommands().filter(|sub| !sub.is_hide_set()).collect();
     visible.sort_by_key(|sub| sub.get_name());
     let widest = visible.iter().map(|sub| sub.get_name().len()).max().unwrap_or(0).max(11);
+
     let section = |title: &str, groups: bool| {
         let mut text = String::new();
         for sub in visible.iter().filter(|sub| is_group(sub) == groups) {
@@ -59,6 +65,7 @@ fn commands(path: &str, command: &Command) -> String {
         }
         if text.is_empty() { text } else { format!("\n\n{title}:{text}") }
     };
+
     let groups = if path.contains(' ') { "Commands" } else { "Management Commands" };
     format!("{}{}", section(groups, true), section("Commands", false))
 }
@@ -69,8 +76,10 @@ fn flags(command: &Command, width: usize) -> String {
         .filter(|arg| !arg.is_hide_set() && arg.get_long().is_some())
         .collect();
     visible.sort_by_key(|arg| arg.get_long());
+
     let names: Vec<String> = visible.iter().map(|arg| name(arg)).collect();
     let widest = names.iter().map(String::len).max().unwrap_or(0);
+
     let mut lines = Vec::new();
     for (arg, name) in visible.iter().zip(&names) {
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
@@ -85,6 +94,7 @@ fn name(arg: &Arg) -> String {
         Some(letter) => format!("  -{letter}, --{long}"),
         None => format!("      --{long}"),
     };
+
     // A flag with an optional value is a boolean, and help omits its type.
     if arg.get_action().takes_values() && !arg.is_require_equals_set() {
         for kind in arg.get_value_names().unwrap_or_default() {
@@ -102,10 +112,12 @@ fn wrap(text: &str, indent: usize, width: usize) -> String {
     };
     let available = width.saturating_sub(indent).max(DESCRIPTION_WIDTH_MIN) - SLOP;
     let next_line = format!("\n{}", " ".repeat(indent));
+
     for (number, paragraph) in text.split('\n').enumerate() {
         if number > 0 {
             wrapped.push_str(&next_line);
         }
+
         let mut rest = paragraph;
         while rest.len() >= available + SLOP {
             let mut limit = available;
@@ -115,6 +127,7 @@ fn wrap(text: &str, indent: usize, width: usize) -> String {
             let Some(cut) = rest[..limit].rfind([' ', '\t']).filter(|cut| *cut > 0) else {
                 break;
             };
+
             wrapped.push_str(&rest[..cut]);
             wrapped.push_str(&next_line);
             rest = &rest[cut + 1..];

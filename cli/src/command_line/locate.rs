@@ -21,15 +21,17 @@ pub(crate) fn locate<'a>(root: &'a Command, words: &[String]) -> CommandMatch<'a
         start: 0,
         first_argument: None,
     };
+
     let mut index = 0;
     while let Some(word) = words.get(index) {
         if word == "--" {
             break;
         }
         if word.len() > 1 && word.starts_with('-') {
-            index += 1 + usize::from(takes_next_word(found.command, word));
+            index += if takes_next_word(found.command, word) { 2 } else { 1 };
             continue;
         }
+
         match found.command.find_subcommand(word) {
             Some(command) => {
                 found.path = format!("{} {}", found.path, command.get_name());
@@ -43,6 +45,7 @@ pub(crate) fn locate<'a>(root: &'a Command, words: &[String]) -> CommandMatch<'a
         }
         index += 1;
     }
+
     found
 }
 
@@ -57,7 +60,7 @@ pub(crate) fn is_group(command: &Command) -> bool {
 pub(crate) fn stop_flags_at_first_argument(root: &Command, words: &mut Vec<String>) {
     let found = locate(root, words);
     let takes_rest = found.command.get_positionals().any(Arg::is_trailing_var_arg_set);
-    if let (true, Some(index)) = (takes_rest, found.first_argument) {
+    if takes_rest && let Some(index) = found.first_argument {
         words.insert(index, "--".to_owned());
     }
 }
@@ -68,6 +71,8 @@ fn takes_next_word(command: &Command, word: &str) -> bool {
     if let Some(long) = word.strip_prefix("--") {
         return command.get_arguments().any(|arg| arg.get_long() == Some(long) && separate(arg));
     }
+
+    // In a run of short flags, the letters after a flag with a value are that value.
     let mut letters = word.chars().skip(1).peekable();
     while let Some(letter) = letters.next() {
         let arg = command.get_arguments().find(|arg| arg.get_short() == Some(letter));

@@ -79,11 +79,9 @@ impl Invocation {
 pub(crate) fn usage_line(path: &str, command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     let rest = usage.strip_prefix("Usage:").unwrap_or(&usage).trim();
-    if is_group(command) && path.contains(' ') || rest.is_empty() {
-        path.to_owned()
-    } else {
-        format!("{path} {rest}")
-    }
+
+    let is_nested_group = is_group(command) && path.contains(' ');
+    if is_nested_group || rest.is_empty() { path.to_owned() } else { format!("{path} {rest}") }
 }
 
 /// Translates a clap error into Docker's message.
@@ -97,6 +95,7 @@ pub(crate) fn translate_error(root: &Command, words: &[String], error: &clap::Er
     };
     let arg = given(ContextKind::InvalidArg);
     let value = given(ContextKind::InvalidValue);
+
     match error.kind() {
         ErrorKind::InvalidSubcommand => {
             unknown_command(&invocation, found.command, &given(ContextKind::InvalidSubcommand))
@@ -133,16 +132,15 @@ pub(crate) fn translate_error(root: &Command, words: &[String], error: &clap::Er
 
 fn unknown_command(group: &Invocation, command: &Command, word: &str) -> CliError {
     let visible = command.get_subcommands().filter(|sub| !sub.is_hide_set());
-    let suggestion = did_you_mean(
-        &format!("{} ", group.path),
-        word,
-        visible.flat_map(|sub| sub.get_all_aliases().chain([sub.get_name()])),
-    );
+    let names = visible.flat_map(|sub| sub.get_all_aliases().chain([sub.get_name()]));
+    let suggestion = did_you_mean(&format!("{} ", group.path), word, names);
+
     let program = group.path.split(' ').next().unwrap_or_default();
     let usage =
         if group.path == program { String::new() } else { format!("Usage:  {}\n\n", group.usage) };
     CliError::new(format!(
-        "{program}: unknown command: {path} {word}{suggestion}\n\n{usage}Run '{path} --help' for more information",
+        "{program}: unknown command: {path} {word}{suggestion}\n\n{usage}Run '{path} --help' for \
+         more information",
         path = group.path
     ))
 }
@@ -150,11 +148,11 @@ fn unknown_command(group: &Invocation, command: &Command, word: &str) -> CliErro
 fn unknown_flag(command: &Command, arg: &str, words: &[String]) -> String {
     if let Some(long) = arg.strip_prefix("--") {
         let name = long.split('=').next().unwrap_or(long);
-        return format!(
-            "unknown flag: --{name}{}",
-            did_you_mean("--", name, command.get_arguments().filter_map(Arg::get_long))
-        );
+        let suggestion =
+            did_you_mean("--", name, command.get_arguments().filter_map(Arg::get_long));
+        return format!("unknown flag: --{name}{suggestion}");
     }
+
     let letter = arg.chars().nth(1).unwrap_or('-');
     // clap reports only the letter. Docker also prints the rest of the word.
     let short =
@@ -169,6 +167,7 @@ fn unknown_flag(command: &Command, arg: &str, words: &[String]) -> String {
 fn missing_value(flag: Option<&Arg>, shown: &str, words: &[String]) -> String {
     let long = flag.and_then(Arg::get_long).map(|long| format!("--{long}"));
     let by_letter = words.last().filter(|word| !word.starts_with("--"));
+
     match (flag.and_then(Arg::get_short), by_letter, long) {
         (Some(letter), Some(word), _) => format!("flag needs an argument: {letter:?} in {word}"),
         (_, _, Some(long)) => format!("flag needs an argument: {long}"),

@@ -29,6 +29,7 @@ pub(crate) fn int(text: &str) -> Result<i64, String> {
         Some(b'+') => (false, &text[1..]),
         _ => (false, text),
     };
+
     let number = digits(rest).map(i128::from).map(|n| if negative { -n } else { n });
     number
         .and_then(|n| i64::try_from(n).map_err(|_| OUT_OF_RANGE))
@@ -99,11 +100,13 @@ fn digits(text: &str) -> Result<u64, &'static str> {
         [b'0', _, ..] => (8, &lower[1..]),
         _ => (10, &lower[..]),
     };
+
     let separated = base != 10 && !rest.ends_with('_') && !rest.contains("__");
     let plain = if separated { rest.replace('_', "") } else { rest.to_owned() };
     if plain.is_empty() || !plain.chars().all(|c| c.is_digit(base)) {
         return Err(SYNTAX);
     }
+
     u64::from_str_radix(&plain, base).map_err(|_| OUT_OF_RANGE)
 }
 

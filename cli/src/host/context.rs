@@ -43,6 +43,7 @@ pub(super) fn read_context(name: &str, cli: &Cli) -> CliResult<Option<StoredCont
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(CliError::new(format!("{}: {error}", path.display()))),
         };
+
     let destination = metadata["Endpoints"]["docker"]["Host"]
         .as_str()
         .and_then(|url| url.strip_suffix(DEFAULT_SOCKET)?.parse().ok());
@@ -51,11 +52,8 @@ pub(super) fn read_context(name: &str, cli: &Cli) -> CliResult<Option<StoredCont
     } else {
         ContextState::Established
     };
-    Ok(Some(StoredContext {
-        destination,
-        state,
-        is_ours: metadata["Metadata"]["Description"] == DESCRIPTION,
-    }))
+    let is_ours = metadata["Metadata"]["Description"] == DESCRIPTION;
+    Ok(Some(StoredContext { destination, state, is_ours }))
 }
 
 pub(super) fn write_context(
@@ -64,11 +62,13 @@ pub(super) fn write_context(
     state: ContextState,
     cli: &Cli,
 ) -> CliResult {
+    let url = format!("ssh://{destination}{DEFAULT_SOCKET}");
     let metadata = json!({
         "Name": name,
         "Metadata": {"Description": DESCRIPTION, "Pending": state == ContextState::Pending},
-        "Endpoints": {"docker": {"Host": format!("ssh://{destination}{DEFAULT_SOCKET}"), "SkipTLSVerify": false}},
+        "Endpoints": {"docker": {"Host": url, "SkipTLSVerify": false}},
     });
+
     let path = context_metadata_path(&cli.config_dir, name);
     let directory = path.parent().expect("the file of a context is in a directory");
     let write = || -> io::Result<()> {
@@ -88,13 +88,15 @@ pub(super) async fn grant_socket_access(host: &Host) -> CliResult {
 /// Points the current context at another manager, if `host add` created it.
 pub(super) async fn repoint_context(successor: &Host, cli: &Cli) -> CliResult {
     let is_ours = read_context(&cli.context, cli)?.is_some_and(|context| context.is_ours);
-    let Some(destination) = successor.destination().filter(|_| is_ours) else {
+    let destination = if is_ours { successor.destination() } else { None };
+    let Some(destination) = destination else {
         warn(&format!(
             "WARNING: this client uses a host that leaves the swarm. Point it at {} afterwards.",
             successor.name()
         ));
         return Ok(());
     };
+
     grant_socket_access(successor).await?;
     write_context(&cli.context, destination, ContextState::Established, cli)?;
     print_line(&format!("The context {:?} now uses {destination}.", cli.context))

@@ -13,9 +13,9 @@ impl Progress {
         let names: Vec<_> = names.into_iter().collect();
         // The cursor cannot return to a line that has left the screen.
         let fits = terminal_size().is_some_and(|size| names.len() < size.rows);
-        let progress = Self {
-            screen: RefCell::new(if fits { Screen::for_stdout() } else { Screen::plain() }),
-        };
+        let screen = if fits { Screen::for_stdout() } else { Screen::plain() };
+
+        let progress = Self { screen: RefCell::new(screen) };
         names.iter().for_each(|name| progress.set(name.as_ref(), ""));
         progress
     }

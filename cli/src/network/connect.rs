@@ -67,6 +67,7 @@ pub(super) async fn connect(args: &ConnectArgs, invocation: &Invocation, cli: &C
     let [network, container] = &args.args[..] else {
         return Err(invocation.wrong_args("requires 2 arguments"));
     };
+
     let body = json!({"Container": container, "EndpointConfig": endpoint(args)});
     cli.api.post_empty(&format!("/networks/{}/connect", escape(network)), Some(&body)).await
 }
@@ -79,6 +80,7 @@ pub(super) async fn disconnect(
     let [network, container] = &args.args[..] else {
         return Err(invocation.wrong_args("requires 2 arguments"));
     };
+
     let body = json!({"Container": container, "Force": args.force.unwrap_or_default()});
     cli.api.post_empty(&format!("/networks/{}/disconnect", escape(network)), Some(&body)).await
 }
@@ -87,18 +89,20 @@ pub(super) async fn disconnect(
 /// assign addresses themselves.
 fn endpoint(args: &ConnectArgs) -> Value {
     let mut addresses = Map::new();
-    let texts = [("IPv4Address", &args.ip), ("IPv6Address", &args.ip6)];
-    addresses.extend(
-        texts
-            .into_iter()
-            .filter_map(|(key, ip)| Some((key.to_owned(), ip.as_ref()?.as_str().into()))),
-    );
+    for (key, ip) in [("IPv4Address", &args.ip), ("IPv6Address", &args.ip6)] {
+        if let Some(ip) = ip {
+            addresses.insert(key.to_owned(), ip.as_str().into());
+        }
+    }
     if !args.link_local_ip.is_empty() {
         addresses.insert("LinkLocalIPs".to_owned(), json!(args.link_local_ip));
     }
+
     let mut endpoint = Map::new();
     let mut set = |key: &str, is_set: bool, value: Value| {
-        drop(is_set.then(|| endpoint.insert(key.to_owned(), value)))
+        if is_set {
+            endpoint.insert(key.to_owned(), value);
+        }
     };
     set("IPAMConfig", !addresses.is_empty(), Value::Object(addresses));
     set("Links", !args.link.is_empty(), json!(args.link));

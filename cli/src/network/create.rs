@@ -69,6 +69,7 @@ pub(crate) struct CreateArgs {
 pub(super) async fn create(args: &CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.args)?;
     let body = request(name, args)?;
+
     let created: NetworkCreated = cli.api.post("/networks/create", &body).await?;
     if !created.warning.is_empty() {
         warn(&format!("WARNING: {}", created.warning));
@@ -108,18 +109,20 @@ fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
     if args.subnet.len() < args.ip_range.len() || args.subnet.len() < args.gateway.len() {
         return Err("every ip-range or gateway must have a corresponding subnet".into());
     }
+
     let mut subnets: Vec<(IpNet, IpamConfig)> = Vec::new();
     for text in &args.subnet {
         let net: IpNet =
             text.parse().map_err(|_| format!("invalid subnet: invalid CIDR address: {text}"))?;
-        if subnets
+        let overlaps = subnets
             .iter()
-            .any(|(other, _)| other.contains(&net.network()) || net.contains(&other.network()))
-        {
+            .any(|(other, _)| other.contains(&net.network()) || net.contains(&other.network()));
+        if overlaps {
             return Err("multiple overlapping subnet configuration is not supported".into());
         }
         subnets.push((net, IpamConfig { subnet: text.clone(), ..IpamConfig::default() }));
     }
+
     for text in &args.ip_range {
         let config = containing_subnet(&mut subnets, text)
             .ok_or_else(|| format!("no matching subnet for range {text}"))?;
@@ -131,6 +134,7 @@ fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
         }
         config.ip_range.clone_from(text);
     }
+
     for text in &args.gateway {
         let config = containing_subnet(&mut subnets, text)
             .ok_or_else(|| format!("no matching subnet for gateway {text}"))?;
@@ -142,13 +146,14 @@ fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
         }
         config.gateway.clone_from(text);
     }
-    for (name, text) in
-        args.aux_address.iter().map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-    {
+
+    for pair in &args.aux_address {
+        let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
         let config = containing_subnet(&mut subnets, text)
             .ok_or_else(|| format!("no matching subnet for aux-address {text}"))?;
         config.auxiliary_addresses.insert(name.to_owned(), text.to_owned());
     }
+
     Ok(subnets.into_iter().map(|(_, config)| config).collect())
 }
 

@@ -11,7 +11,9 @@ use swarm_template::{Formats, Header, Row};
 use swarm_types::{NetworkDiagnosis, NodeDiagnosis};
 
 const FORMATS: Formats = Formats {
-    table: "table {{.Node}}\t{{.Network}}\t{{.Status}}\t{{.Devices}}\t{{.Addresses}}\t{{.Routes}}\t{{.Forwarding}}\t{{.Neighbours}}\t{{.Marks}}\t{{.Nftables}}\t{{.Names}}\t{{.Repaired}}",
+    table: "table {{.Node}}\t{{.Network}}\t{{.Status}}\t{{.Devices}}\t{{.Addresses}}\t\
+            {{.Routes}}\t{{.Forwarding}}\t{{.Neighbours}}\t{{.Marks}}\t{{.Nftables}}\t\
+            {{.Names}}\t{{.Repaired}}",
     raw: None,
     raw_quiet: None,
     quiet: "{{.Node}}",
@@ -47,6 +49,7 @@ pub(super) async fn diagnose(args: &DiagnoseArgs, invocation: &Invocation, cli: 
     };
     let nodes: Vec<NodeDiagnosis> =
         cli.api.get(&format!("{}{query}", paths::DIAGNOSE_NETWORKS)).await?;
+
     match choose_format(args.format.as_deref(), "", false) {
         "json" => nodes.iter().try_for_each(|node| {
             print_line(&serde_json::to_string(node).expect("a diagnosis is plain JSON"))
@@ -74,16 +77,15 @@ fn rows(node: &NodeDiagnosis) -> Vec<Row> {
             .column("Network", network.name.as_str())
             .column("Status", status);
         let row = KINDS.iter().fold(row, |row, (kind, column, _)| {
-            let entries = network.entries.get(*kind);
-            row.column(
-                column,
-                entries.map_or_else(String::new, |entries| {
-                    format!("{}/{}", entries.actual, entries.desired)
-                }),
-            )
+            let counts = match network.entries.get(*kind) {
+                Some(entries) => format!("{}/{}", entries.actual, entries.desired),
+                None => String::new(),
+            };
+            row.column(column, counts)
         });
         row.column("Repaired", repaired.as_str())
     };
+
     if node.networks.is_empty() {
         let status = if node.error.is_empty() { "no networks" } else { "unknown" };
         return vec![row(&NetworkDiagnosis::default(), status.to_owned())];
@@ -102,25 +104,27 @@ fn status(network: &NetworkDiagnosis) -> String {
 fn problem_lines(nodes: &[NodeDiagnosis]) -> String {
     let mut lines = Vec::new();
     for node in nodes {
-        let node_problems =
-            [&node.error].into_iter().filter(|error| !error.is_empty()).chain(&node.problems);
-        lines.extend(node_problems.map(|problem| format!("{}: {problem}", node.hostname)));
+        if !node.error.is_empty() {
+            lines.push(format!("{}: {}", node.hostname, node.error));
+        }
+        lines.extend(node.problems.iter().map(|problem| format!("{}: {problem}", node.hostname)));
+
         for network in &node.networks {
             let location = format!("{}, network {}", node.hostname, network.name);
             if !network.error.is_empty() {
                 lines.push(format!("{location}: {}", network.error));
             }
             for (kind, entries) in &network.entries {
-                let sides = [("missing", &entries.missing), ("unexpected", &entries.unexpected)];
-                let named = sides
-                    .into_iter()
-                    .flat_map(|(side, texts)| texts.iter().map(move |text| (side, text)));
-                lines.extend(
-                    named.map(|(side, text)| format!("{location}: {side} in {kind}: {text}")),
-                );
+                for text in &entries.missing {
+                    lines.push(format!("{location}: missing in {kind}: {text}"));
+                }
+                for text in &entries.unexpected {
+                    lines.push(format!("{location}: unexpected in {kind}: {text}"));
+                }
             }
         }
     }
+
     if lines.is_empty() { String::new() } else { format!("\n{}\n", lines.join("\n")) }
 }
 

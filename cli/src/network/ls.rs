@@ -31,19 +31,16 @@ pub(crate) struct LsArgs {
 
 pub(super) async fn ls(args: &LsArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
+
     let flags = &args.list;
     let mut networks: Vec<Network> =
         cli.api.get(&Filters::from_flags(&flags.filter).url("/networks", &[])).await?;
     networks.sort_by(|a, b| natural::compare(&a.name, &b.name));
+
     let full = args.no_trunc.unwrap_or_default();
     let format = flags.format(&cli.config.networks_format);
-    print_rows(
-        &FORMATS,
-        format,
-        flags.is_quiet(),
-        &header(),
-        networks.iter().map(|network| row(network, full)),
-    )
+    let rows = networks.iter().map(|network| row(network, full));
+    print_rows(&FORMATS, format, flags.is_quiet(), &header(), rows)
 }
 
 fn header() -> Header {
@@ -66,6 +63,7 @@ fn row(network: &Network, full: bool) -> Row {
     let created = created
         .strip_suffix('Z')
         .map_or_else(|| created.clone(), |time| format!("{time} +0000 UTC"));
+
     Row::new("network.networkContext")
         .column("ID", id.as_str())
         .column("Name", network.name.as_str())

@@ -80,13 +80,12 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
     if matches!(form, InspectFormat::Pretty) {
         return Err("networks have no pretty format".into());
     }
+
     let verbose = if args.verbose.unwrap_or_default() { "?verbose=true" } else { "" };
     let mut output = InspectOutput::new(form);
     for name_or_id in &args.networks {
-        output.add(
-            ObjectKind::Network,
-            cli.api.get_text(&format!("/networks/{}{verbose}", escape(name_or_id))).await,
-        );
+        let path = format!("/networks/{}{verbose}", escape(name_or_id));
+        output.add(ObjectKind::Network, cli.api.get_text(&path).await);
     }
     output.finish()
 }

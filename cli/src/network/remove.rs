@@ -10,7 +10,8 @@ use crate::query::escape;
 use swarm_engine_api::decode_response;
 use swarm_types::Network;
 
-const INGRESS_WARNING: &str = "WARNING! Without the routing-mesh network no service can publish ports on all nodes.\nAre you sure you want to continue?";
+const INGRESS_WARNING: &str = "WARNING! Without the routing-mesh network no service can publish \
+    ports on all nodes.\nAre you sure you want to continue?";
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
@@ -24,6 +25,7 @@ pub(crate) struct RmArgs {
 /// Removes networks. Removing the ingress network requires confirmation.
 pub(super) async fn rm(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.networks)?;
+
     let mut failures = Vec::new();
     for name_or_id in &args.networks {
         match remove(name_or_id, args.force.unwrap_or_default(), cli).await {
@@ -50,6 +52,7 @@ async fn remove(name_or_id: &str, force: bool, cli: &Cli) -> CliResult<bool> {
         // The DELETE below returns the daemon's own error message.
         None => {}
     }
+
     cli.api.delete(&path).await?;
     Ok(true)
 }

@@ -35,16 +35,19 @@ pub(crate) struct DrainArgs {
 pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.nodes)?;
     let id = read_node(name, cli).await?.id;
+
     if args.move_volumes.unwrap_or_default() {
         move_volumes(id, cli)
             .await
             .inspect_err(|_| warn(&format!("The availability of node {name} is unchanged.")))?;
     }
     warn_of_volumes(id, cli).await?;
+
     let mut node = read_node(id.as_str(), cli).await?;
     node.spec.insert("Availability".to_owned(), Availability::Drain.as_str().into());
     let slots = read_slots(id, cli).await?;
     write_node(&node, cli).await?;
+
     wait_until_moved(id, name, &slots, cli).await
 }
 
@@ -52,6 +55,8 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
 pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
     let mut tasks: Vec<Task> = outlast_outage(async || Ok(cli.api.get("/tasks").await?)).await?;
     tasks.retain(|task| task.slot > 0 && task.node_id.is_some() && task.job_iteration.is_none());
+
+    // The map keeps the last task of each slot: one that should run, or else the newest.
     tasks.sort_by_key(|task| (task.desired_state <= TaskState::Running, task.created_at));
     let newest: BTreeMap<_, _> =
         tasks.iter().map(|task| ((task.service_id, task.slot), task)).collect();
@@ -60,6 +65,7 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
             && (!task.status.state.is_terminal() || task.status.state == TaskState::Shutdown)
     };
     let moved = Vec::from_iter(newest.into_values().filter(is_moved));
+
     let services: Vec<Service> =
         outlast_outage(async || Ok(cli.api.get("/services").await?)).await?;
     let slots_of = |service: &Service| {
@@ -71,6 +77,7 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
     };
     let mut slots: Slots =
         services.iter().map(|service| (service.spec.name.clone(), slots_of(service))).collect();
+
     let path = format!("{}?node={node}&limit=0", paths::read_summary("drain"));
     let text = outlast_outage(async || cli.api.find_permitted_text(&path).await).await?;
     let DrainPreview { moved_slots } =
@@ -78,6 +85,7 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
     for (service, numbers) in moved_slots {
         slots.entry(service).or_default().extend(numbers);
     }
+
     slots.retain(|_, numbers| !numbers.is_empty());
     Ok(slots)
 }
@@ -110,7 +118,7 @@ pub(crate) async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
     while let Some(next) = read_volume_uses(node, cli)
         .await?
         .into_iter()
-        .find(|it| !is_bind_path(&it.volume) && !moved.contains(&it.volume))
+        .find(|used| !is_bind_path(&used.volume) && !moved.contains(&used.volume))
     {
         let started = start_move(&next.volume, node.as_str(), "", cli).await?;
         moved.extend(started.status.volumes.iter().cloned());
@@ -120,15 +128,11 @@ pub(crate) async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
 }
 
 pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
-    let text = cli
-        .api
-        .find_permitted_text(&format!(
-            "{}?node={node}&limit=0&containers=1",
-            paths::read_summary("drain")
-        ))
-        .await?;
+    let path = format!("{}?node={node}&limit=0&containers=1", paths::read_summary("drain"));
+    let text = cli.api.find_permitted_text(&path).await?;
     let preview: serde_json::Value =
         crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
+
     let warnings: Vec<_> = match preview["Warnings"].as_array() {
         Some(warnings) => warnings
             .iter()
@@ -144,11 +148,10 @@ pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
 
 /// Replaces the warnings that the preview of 0.1 lacks.
 pub(crate) async fn describe_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<DrainWarning>> {
-    Ok(read_volume_uses(node, cli)
-        .await?
-        .iter()
-        .map(|used| used.describe_drain(vec![used.slot_name()], Some(!used.sticky)))
-        .collect())
+    let uses = read_volume_uses(node, cli).await?;
+    let warnings =
+        uses.iter().map(|used| used.describe_drain(vec![used.slot_name()], Some(!used.sticky)));
+    Ok(warnings.collect())
 }
 
 /// Docker lacks the endpoint.
@@ -170,13 +173,12 @@ pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliRe
             .filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
         let (waiting, stopping): (Vec<&Task>, Vec<&Task>) =
             remaining.partition(|task| task.desired_state < TaskState::Shutdown);
+
         let text =
             format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());
-        print_raw(&screen.draw(&ProgressMessage::Line {
-            id: "tasks".to_owned(),
-            text,
-            bar: None,
-        }))?;
+        let line = ProgressMessage::Line { id: "tasks".to_owned(), text, bar: None };
+        print_raw(&screen.draw(&line))?;
+
         let node: Node =
             outlast_outage(async || Ok(cli.api.get(&format!("/nodes/{id}")).await?)).await?;
         if node.spec.availability != Availability::Drain {
@@ -193,6 +195,7 @@ pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliRe
                 "node {name} is down and cannot confirm that its tasks have stopped"
             )));
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

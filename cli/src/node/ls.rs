@@ -12,9 +12,11 @@ use swarm_types::{Node, NodeState, SwarmInfo, TlsInfo};
 const WARNINGS_MAX: usize = 10;
 
 const FORMATS: Formats = Formats {
-    table: "table {{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}",
+    table: "table {{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Hostname}}\t{{.Status}}\t\
+            {{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}",
     raw: Some(
-        "node_id: {{.ID}}\\nhostname: {{.Hostname}}\\nstatus: {{.Status}}\\navailability: {{.Availability}}\\nmanager_status: {{.ManagerStatus}}\\n",
+        "node_id: {{.ID}}\\nhostname: {{.Hostname}}\\nstatus: {{.Status}}\\n\
+         availability: {{.Availability}}\\nmanager_status: {{.ManagerStatus}}\\n",
     ),
     raw_quiet: Some("node_id: {{.ID}}"),
     quiet: "{{.ID}}",
@@ -29,15 +31,12 @@ pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
     } else {
         cli.api.swarm_info().await?
     };
+
     nodes.sort_by(|a, b| natural::compare(&a.description.hostname, &b.description.hostname));
     let format = flags.format(&cli.config.nodes_format);
-    print_rows(
-        &FORMATS,
-        format,
-        flags.is_quiet(),
-        &header(),
-        nodes.iter().map(|node| row(node, &info)),
-    )?;
+    let rows = nodes.iter().map(|node| row(node, &info));
+    print_rows(&FORMATS, format, flags.is_quiet(), &header(), rows)?;
+
     if format.starts_with("table") && !flags.is_quiet() {
         warn_of_problems(&nodes);
     }
@@ -50,6 +49,7 @@ fn warn_of_problems(nodes: &[Node]) {
         .iter()
         .filter(|node| node.status.state == NodeState::Ready && !node.status.message.is_empty())
         .collect();
+
     for node in degraded.iter().take(WARNINGS_MAX) {
         warn(&format!("WARNING: {}: {}", node.description.hostname, node.status.message));
     }
@@ -81,6 +81,7 @@ fn row(node: &Node, info: &SwarmInfo) -> Row {
         Some(status) => status.reachability.as_str(),
         None => "",
     };
+
     Row::new("node.nodeContext")
         .column("ID", node.id.as_str())
         .column("Self", node.id.as_str() == info.node_id)

@@ -90,21 +90,21 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
         args.inspect.format.as_deref().unwrap_or_default()
     };
     let form = InspectFormat::parse(format)?;
+
     if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
         for name_or_id in &args.args {
             let reference = cli.api.resolve_self(name_or_id).await?;
             let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
             text.push_str(&pretty::pretty(&node));
-            let devices: Vec<_> = cli
-                .api
-                .find(&paths::list_node_devices(node.id.as_str()))
-                .await?
-                .unwrap_or_default();
+
+            let path = paths::list_node_devices(node.id.as_str());
+            let devices: Vec<_> = cli.api.find(&path).await?.unwrap_or_default();
             text.push_str(&pretty::describe_devices(&devices));
         }
         return print(&text);
     }
+
     let mut output = InspectOutput::new(form);
     for name_or_id in &args.args {
         let json = match cli.api.resolve_self(name_or_id).await {
@@ -119,6 +119,7 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
 async fn ps(args: &PsArgs, cli: &Cli) -> CliResult {
     let me = ["self".to_owned()];
     let nodes = if args.args.is_empty() { &me[..] } else { &args.args };
+
     let mut tasks: Vec<Task> = Vec::new();
     let mut failures = Vec::new();
     for name_or_id in nodes {
@@ -127,6 +128,7 @@ async fn ps(args: &PsArgs, cli: &Cli) -> CliResult {
             Err(failure) => failures.push(failure),
         }
     }
+
     if failures.is_empty() || !tasks.is_empty() {
         failures.extend(print_tasks(&args.tasks, tasks, cli).await.err());
     }
@@ -136,6 +138,7 @@ async fn ps(args: &PsArgs, cli: &Cli) -> CliResult {
 async fn node_tasks(name_or_id: &str, args: &PsArgs, cli: &Cli) -> CliResult<Vec<Task>> {
     let reference = cli.api.resolve_self(name_or_id).await?;
     let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
+
     let mut filters = Filters::from_flags(&args.tasks.filter);
     filters.add("node", node.id.as_str());
     cli.api.get(&filters.url("/tasks", &[])).await

@@ -13,17 +13,20 @@ pub(super) fn pretty(node: &Node) -> String {
     out.pairs("Labels:", " - ", "=", &node.spec.labels);
     out.line(&format!("Hostname:              \t{}", node.description.hostname));
     out.line(&format!("Joined at:             \t{}", go_time(node.created_at)));
+
     out.line("Status:");
     out.line(&format!(" State:\t\t\t{}", capitalized(node.status.state.as_str())));
     out.non_empty(" Message:              \t", &capitalized(&node.status.message));
     out.line(&format!(" Availability:         \t{}", capitalized(node.spec.availability.as_str())));
     out.non_empty(" Address:\t\t", &node.status.addr);
+
     if let Some(manager) = &node.manager_status {
         out.line("Manager Status:");
         out.line(&format!(" Address:\t\t{}", manager.addr));
         out.line(&format!(" Raft Status:\t\t{}", capitalized(manager.reachability.as_str())));
         out.line(&format!(" Leader:\t\t{}", if manager.leader { "Yes" } else { "No" }));
     }
+
     description(&mut out, node);
     out.0 + "\n"
 }
@@ -33,6 +36,7 @@ pub(super) fn describe_devices(devices: &[DeviceStatus]) -> String {
         let usage = if task.is_empty() { "free".to_owned() } else { format!("used by {task}") };
         format!(" {}:\t{}{usage}\n", names.join(", "), if *missing { "missing, " } else { "" })
     };
+
     if devices.is_empty() {
         String::new()
     } else {
@@ -45,9 +49,11 @@ fn description(out: &mut LineWriter, node: &Node) {
     out.line("Platform:");
     out.line(&format!(" Operating System:\t{}", description.platform.os));
     out.line(&format!(" Architecture:\t\t{}", description.platform.architecture));
+
     out.line("Resources:");
     out.line(&format!(" CPUs:\t\t\t{}", description.resources.nano_cpus / NANO));
     out.line(&format!(" Memory:\t\t{}", memory(description.resources.memory_bytes)));
+
     if !description.engine.plugins.is_empty() {
         let mut plugins: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for plugin in &description.engine.plugins {
@@ -58,8 +64,10 @@ fn description(out: &mut LineWriter, node: &Node) {
             out.line(&format!(" {kind}:\t\t{}", names.join(", ")));
         }
     }
+
     out.line(&format!("Engine Version:\t\t{}", description.engine.engine_version));
     out.pairs("Engine Labels:", " - ", "=", &description.engine.labels);
+
     if description.tls_info != TlsInfo::default() {
         out.line("TLS Info:");
         out.line(" TrustRoot:");

@@ -45,6 +45,7 @@ pub(super) async fn rebalance(
 ) -> CliResult {
     invocation.no_args(&args.args)?;
     let last: Rebalance = cli.api.get(paths::INSPECT_REBALANCE).await?;
+
     if args.cancel.unwrap_or_default() {
         if !last.is_running() {
             return print_line("No rebalance is running.");
@@ -52,6 +53,7 @@ pub(super) async fn rebalance(
         cli.api.delete(paths::CANCEL_REBALANCE).await?;
         return print_line("The rebalance is cancelled. The moves that have begun continue.");
     }
+
     let is_dry_run = args.dry_run.unwrap_or_default();
     let plan = if last.is_running() {
         print_line("A rebalance is already running.")?;
@@ -61,6 +63,7 @@ pub(super) async fn rebalance(
     } else {
         cli.api.post(paths::START_REBALANCE, &serde_json::json!({})).await?
     };
+
     print_plan(&plan)?;
     if plan.moves.is_empty() {
         print_line("No move improves the spread.")
@@ -76,11 +79,12 @@ pub(super) async fn rebalance(
 fn print_plan(plan: &Rebalance) -> CliResult {
     if !plan.skipped.is_empty() {
         print_line("Left alone:")?;
-        plan.skipped.iter().try_for_each(|skipped| {
-            print_line(&format!("  {}: {}", skipped.service, skipped.reason))
-        })?;
+        for skipped in &plan.skipped {
+            print_line(&format!("  {}: {}", skipped.service, skipped.reason))?;
+        }
         print_line("")?;
     }
+
     if !plan.moves.is_empty() {
         let rows = plan.moves.iter().map(|TaskMove { service, slot, from, to, .. }| {
             Row::new("formatter.moveContext")
@@ -88,15 +92,11 @@ fn print_plan(plan: &Rebalance) -> CliResult {
                 .column("From", from.as_str())
                 .column("To", to.as_str())
         });
-        print_rows(
-            &FORMATS,
-            "table",
-            false,
-            &Header::new([("Task", "TASK"), ("From", "FROM"), ("To", "TO")]),
-            rows,
-        )?;
+        let header = Header::new([("Task", "TASK"), ("From", "FROM"), ("To", "TO")]);
+        print_rows(&FORMATS, "table", false, &header, rows)?;
         print_line("")?;
     }
+
     if plan.truncated {
         warn("WARNING: the plan has reached its size limit; another rebalance may move more tasks");
     }
@@ -107,13 +107,15 @@ async fn follow(planned: &[TaskMove], cli: &Cli) -> CliResult {
     let key = |entry: &TaskMove| (entry.service_id, entry.slot, entry.to.clone());
     let mut unfinished: BTreeSet<_> = planned.iter().map(key).collect();
     let mut moved = 0;
+
     loop {
         let status = fetch_status(cli).await?;
-        for entry in status
-            .moves
-            .iter()
-            .filter(|entry| entry.state.is_final() && unfinished.remove(&key(entry)))
-        {
+        for entry in &status.moves {
+            let has_just_ended = entry.state.is_final() && unfinished.remove(&key(entry));
+            if !has_just_ended {
+                continue;
+            }
+
             let TaskMove { service, slot, to, state, error, .. } = entry;
             if *state == TaskMoveState::Moved {
                 moved += 1;
@@ -122,6 +124,7 @@ async fn follow(planned: &[TaskMove], cli: &Cli) -> CliResult {
                 print_line(&format!("{service}.{slot} did not move: {error}"))?;
             }
         }
+
         if unfinished.is_empty() || !status.is_running() {
             let summary = format!("{moved} of {} tasks moved", planned.len());
             return if moved == planned.len() {
@@ -138,12 +141,8 @@ async fn follow(planned: &[TaskMove], cli: &Cli) -> CliResult {
 async fn fetch_status(cli: &Cli) -> CliResult<Rebalance> {
     let start = Instant::now();
     loop {
-        let failure = match tokio::time::timeout(
-            OUTAGE_MAX,
-            cli.api.client().get(paths::INSPECT_REBALANCE).unversioned().fetch(),
-        )
-        .await
-        {
+        let request = cli.api.client().get(paths::INSPECT_REBALANCE).unversioned();
+        let failure = match tokio::time::timeout(OUTAGE_MAX, request.fetch()).await {
             Ok(Ok(status)) => return Ok(status),
             Ok(Err(error))
                 if error
@@ -155,6 +154,7 @@ async fn fetch_status(cli: &Cli) -> CliResult<Rebalance> {
             Ok(Err(error)) => CliError::from(error),
             Err(_) => CliError::new("the manager does not respond"),
         };
+
         if start.elapsed() >= OUTAGE_MAX {
             return Err(CliError::new(format!("{failure}\n{FOLLOW_HINT}")));
         }

@@ -14,15 +14,18 @@ pub(super) async fn set_role(nodes: &[String], role: Role, cli: &Cli) -> CliResu
             print_line(&format!("Node {} is already a {role}.", node.id))?;
             continue;
         }
+
         node.spec.insert("Role".to_owned(), role.as_str().into());
         write_node(&node, cli).await?;
+
         print_line(&match role {
             Role::Manager => format!("Node {name} promoted to a manager in the swarm."),
             Role::Worker => format!("Manager {name} demoted in the swarm."),
         })?;
         if role == Role::Manager && node.status.state == NodeState::Down {
             warn(&format!(
-                "Node {name} is down and becomes a manager when it returns. `swarm info` on that host names the cause, such as a wrong clock."
+                "Node {name} is down and becomes a manager when it returns. `swarm info` on that \
+                 host names the cause, such as a wrong clock."
             ));
         }
     }

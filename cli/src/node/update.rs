@@ -59,22 +59,21 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     let name = invocation.one_arg(&args.nodes)?;
     let mut node = read_node(name, cli).await?;
     merge(args, &mut node.spec)?;
+
     let wait = args.wait.unwrap_or_default();
-    if wait
-        && !node
-            .spec
-            .get("Availability")
-            .and_then(Value::as_str)
-            .is_some_and(|word| word.eq_ignore_ascii_case("drain"))
-    {
+    let availability = node.spec.get("Availability").and_then(Value::as_str);
+    let is_drained = availability.is_some_and(|word| word.eq_ignore_ascii_case("drain"));
+    if wait && !is_drained {
         return Err("--wait requires --availability drain".into());
     }
     if args.availability.as_ref().is_some_and(|word| word.eq_ignore_ascii_case("drain")) {
         super::drain::warn_of_volumes(node.id, cli).await?;
     }
+
     let slots = if wait { Some(super::drain::read_slots(node.id, cli).await?) } else { None };
     write_node(&node, cli).await?;
     print_line(name)?;
+
     let Some(slots) = slots else { return Ok(()) };
     super::drain::wait_until_moved(node.id, name, &slots, cli).await
 }
@@ -86,11 +85,13 @@ fn merge(args: &UpdateArgs, spec: &mut Map<String, Value>) -> CliResult {
             spec.insert(key.to_owned(), word.as_str().into());
         }
     }
+
     let labels = spec.entry("Labels").or_insert_with(|| Map::new().into());
     if labels.is_null() {
         *labels = Map::new().into();
     }
     let labels = labels.as_object_mut().ok_or("the node's labels are not a JSON object")?;
+
     for label in &args.label_add {
         let (key, value) = label.split_once('=').unwrap_or((label, ""));
         labels.insert(key.to_owned(), value.into());

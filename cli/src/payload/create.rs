@@ -53,6 +53,7 @@ pub(super) async fn secret(
         [name, file] => (name, file.as_str()),
         _ => return Err(invocation.wrong_args("requires at least 1 and at most 2 arguments")),
     };
+
     let driver = args.driver.as_deref().filter(|driver| !driver.is_empty());
     let data = match (driver, file) {
         (Some(_), "") => Vec::new(),
@@ -60,6 +61,7 @@ pub(super) async fn secret(
         (None, "") => return Err("secret file is required".into()),
         (None, file) => read_data(PayloadKind::Secret, file)?,
     };
+
     let spec = PayloadSpec {
         name: name.clone(),
         labels: parse::pairs(&args.label),
@@ -86,6 +88,7 @@ pub(super) async fn config(
     let data = read(file, CONFIG_BYTES_MAX).map_err(|reason| {
         CliError::new(format!("error reading content from {file:?}: {reason}"))
     })?;
+
     let spec = PayloadSpec {
         name: name.clone(),
         labels: parse::pairs(&args.label),
@@ -106,6 +109,7 @@ async fn post(kind: PayloadKind, spec: &PayloadSpec, cli: &Cli) -> CliResult {
         #[serde(rename = "ID")]
         id: String,
     }
+
     let created: CreateResponse = cli.api.post(&format!("{}/create", kind.path()), spec).await?;
     print_line(&created.id)
 }
@@ -117,8 +121,9 @@ fn driver_named(name: &str) -> Driver {
 /// Rejects an empty file.
 pub(super) fn read_data(kind: PayloadKind, file: &str) -> CliResult<Vec<u8>> {
     let shown = if file == "-" { "STDIN" } else { file };
-    match read(file, if kind == PayloadKind::Secret { SECRET_BYTES_MAX } else { CONFIG_BYTES_MAX })
-    {
+    let bytes_max = if kind == PayloadKind::Secret { SECRET_BYTES_MAX } else { CONFIG_BYTES_MAX };
+
+    match read(file, bytes_max) {
         Ok(bytes) if bytes.is_empty() => {
             Err(CliError::new(format!("error reading from {shown}: data is empty")))
         }

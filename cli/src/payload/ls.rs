@@ -24,11 +24,10 @@ const CONFIG_FORMATS: Formats = Formats {
 };
 
 pub(super) async fn secrets(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let mut secrets: Vec<Secret> = cli
-        .api
-        .get(&Filters::from_flags(&flags.filter).url(PayloadKind::Secret.path(), &[]))
-        .await?;
+    let path = Filters::from_flags(&flags.filter).url(PayloadKind::Secret.path(), &[]);
+    let mut secrets: Vec<Secret> = cli.api.get(&path).await?;
     secrets.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
+
     let format = flags.format(&cli.config.secret_format);
     let now = Timestamp::from_system(SystemTime::now());
     let rows = secrets.iter().map(|secret| (secret.id.as_str(), secret_row(secret, now))).collect();
@@ -36,11 +35,10 @@ pub(super) async fn secrets(flags: &ListFlags, cli: &Cli) -> CliResult {
 }
 
 pub(super) async fn configs(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let mut configs: Vec<Config> = cli
-        .api
-        .get(&Filters::from_flags(&flags.filter).url(PayloadKind::Config.path(), &[]))
-        .await?;
+    let path = Filters::from_flags(&flags.filter).url(PayloadKind::Config.path(), &[]);
+    let mut configs: Vec<Config> = cli.api.get(&path).await?;
     configs.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
+
     let format = flags.format(&cli.config.config_format);
     let now = Timestamp::from_system(SystemTime::now());
     let rows = configs.iter().map(|config| (config.id.as_str(), config_row(config, now))).collect();
@@ -58,9 +56,11 @@ async fn print_with_versions(
 ) -> CliResult {
     let formats = if kind == PayloadKind::Secret { &SECRET_FORMATS } else { &CONFIG_FORMATS };
     let is_default = format == "table" && !quiet;
-    if !is_default && !format.contains(".Version") && !format.contains(".Services") {
+    let names_versions = format.contains(".Version") || format.contains(".Services");
+    if !is_default && !names_versions {
         return print_rows(formats, format, quiet, &header(), rows.into_iter().map(|(_, row)| row));
     }
+
     let versions = VersionList::fetch(kind, cli).await?;
     let extended = [formats.table, "{{.Version}}", "{{.Services}}"].join("\t");
     let format = if is_default && rows.iter().any(|(id, _)| versions.has_changed(id)) {
@@ -68,6 +68,7 @@ async fn print_with_versions(
     } else {
         format
     };
+
     let rows = rows.into_iter().map(|(id, row)| {
         row.column("Version", versions.current(id).to_string())
             .column("Services", versions.services(id))

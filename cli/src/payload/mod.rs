@@ -113,6 +113,7 @@ async fn inspect(
     };
     let form = InspectFormat::parse(format)?;
     let path = |name_or_id: &String| format!("{}/{}", kind.path(), escape(name_or_id));
+
     if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
         let versions = VersionList::fetch(kind, cli).await?;
@@ -130,6 +131,7 @@ async fn inspect(
         }
         return print(&text);
     }
+
     let object_kind =
         if kind == PayloadKind::Secret { ObjectKind::Secret } else { ObjectKind::Config };
     let mut output = InspectOutput::new(form);

@@ -9,7 +9,8 @@ pub(super) fn secret(secret: &Secret, versions: &VersionList) -> String {
     let spec = &secret.spec;
     let driver = spec.driver.as_ref().map_or("", |driver| driver.name.as_str());
     format!(
-        "ID:              {}\nName:              {}{}\nDriver:            {driver}\nCreated at:        {}\nUpdated at:        {}\n",
+        "ID:              {}\nName:              {}{}\nDriver:            {driver}\nCreated \
+         at:        {}\nUpdated at:        {}\n",
         secret.id,
         spec.name,
         labels(&spec.labels) + &versions.pretty(secret.id.as_str()),
@@ -21,7 +22,8 @@ pub(super) fn secret(secret: &Secret, versions: &VersionList) -> String {
 pub(super) fn config(config: &Config, versions: &VersionList) -> String {
     let spec = &config.spec;
     format!(
-        "ID:\t\t\t{}\nName:\t\t\t{}{}\nCreated at:            \t{}\nUpdated at:            \t{}\nData:\n{}\n",
+        "ID:\t\t\t{}\nName:\t\t\t{}{}\nCreated at:            \t{}\nUpdated at:            \t{}\n\
+         Data:\n{}\n",
         config.id,
         spec.name,
         labels(&spec.labels) + &versions.pretty(config.id.as_str()),

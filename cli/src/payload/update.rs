@@ -35,25 +35,21 @@ pub(super) async fn run(
         return Err(invocation.wrong_args("requires 2 arguments"));
     };
     let data = read_data(kind, file)?.into();
+
     let PayloadObject::<String> { id, version, spec, .. } =
         cli.api.get(&format!("{}/{}", kind.path(), escape(name))).await?;
     let before = VersionList::fetch(kind, cli).await?.current(&id);
     let spec = PayloadSpec { data, ..spec };
-    cli.api
-        .post_empty(
-            &format!("{}/{id}/update?version={}&follow=true", kind.path(), version.index),
-            Some(&spec),
-        )
-        .await?;
+    let path = format!("{}/{id}/update?version={}&follow=true", kind.path(), version.index);
+    cli.api.post_empty(&path, Some(&spec)).await?;
+
     let after = VersionList::fetch(kind, cli).await?.current(&id);
-    print_line(&format!(
-        "{} is {} at version {after}",
-        spec.name,
-        if after == before { "unchanged" } else { "now" }
-    ))?;
+    let change = if after == before { "unchanged" } else { "now" };
+    print_line(&format!("{} is {change} at version {after}", spec.name))?;
     if args.wait.detach.detach.unwrap_or_default() {
         return Ok(());
     }
+
     let is_follower = |service: &Service| {
         let spec = &service.spec;
         !spec.mode.is_job()
@@ -63,14 +59,15 @@ pub(super) async fn run(
     let mut followers = Vec::new();
     for service in cli.api.get::<Vec<Service>>("/services").await?.into_iter().filter(is_follower) {
         let name = &service.spec.name;
-        if read_canary(&service, cli).await?.is_some()
-            && !VersionList::fetch(kind, cli).await?.has_reached(&id, name, after)
-        {
+        let waits_for_canary = read_canary(&service, cli).await?.is_some()
+            && !VersionList::fetch(kind, cli).await?.has_reached(&id, name, after);
+        if waits_for_canary {
             warn(&format!("WARNING: service {name} gets the version after its canary"));
         } else {
             followers.push(service.spec.name);
         }
     }
+
     let quiet = args.wait.quiet.unwrap_or_default();
     let stored: PayloadObject<String> = cli.api.get(&format!("{}/{id}", kind.path())).await?;
     poll(FOLLOW_TIMEOUT, async || {
@@ -90,9 +87,11 @@ pub(super) async fn run(
         Ok(())
     })
     .await?;
+
     if after != before {
         return wait_for_all(WaitGoal::Verdict, &followers, quiet, cli).await;
     }
+
     // The last rollback of a service may concern another change, so only the versions decide.
     require_accepted(&followers, &id, cli).await?;
     wait_for_all(WaitGoal::Convergence, &followers, quiet, cli).await?;
@@ -105,7 +104,8 @@ async fn require_accepted(services: &[String], id: &str, cli: &Cli) -> CliResult
         if outlast_outage(async || has_rejected(name, id, cli).await).await? == Some(true) {
             failures.push(CliError::new(format!(
                 "service {name} keeps an older version, because a rollback has rejected this one. \
-                 To try it again, run `swarm service update --pin old {name}` and then `swarm service update --pin '' {name}`."
+                 To try it again, run `swarm service update --pin old {name}` and then \
+                 `swarm service update --pin '' {name}`."
             )));
         }
     }
@@ -113,20 +113,17 @@ async fn require_accepted(services: &[String], id: &str, cli: &Cli) -> CliResult
 }
 
 async fn has_rejected(service: &str, id: &str, cli: &Cli) -> CliResult<Option<bool>> {
-    Ok(read_obstacles(service, cli)
-        .await?
-        .map(|obstacles| obstacles.rejected_payloads.iter().any(|rejected| rejected == id)))
+    let Some(obstacles) = read_obstacles(service, cli).await? else { return Ok(None) };
+    Ok(Some(obstacles.rejected_payloads.iter().any(|rejected| rejected == id)))
 }
 
 /// A service may have tried the version and left it between two polls.
 fn is_rolled_back_since(service: &Service, since: Timestamp) -> bool {
-    service.update_status.as_ref().is_some_and(|status| {
-        status.started_at >= Some(since)
-            && matches!(
-                status.state,
-                UpdateState::RollbackStarted
-                    | UpdateState::RollbackPaused
-                    | UpdateState::RollbackCompleted
-            )
-    })
+    let Some(status) = &service.update_status else { return false };
+
+    let is_rollback = matches!(
+        status.state,
+        UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted
+    );
+    is_rollback && status.started_at >= Some(since)
 }

@@ -22,6 +22,7 @@ impl VersionList {
         let Some(text) = cli.api.find_permitted_text(path).await? else {
             return Ok(Self::default());
         };
+
         let list: Vec<PayloadUsage> = decode(text.as_bytes())?;
         Ok(Self(list.into_iter().map(|usage| (usage.id.clone(), usage)).collect()))
     }
@@ -55,6 +56,7 @@ impl VersionList {
         if !self.has_changed(id) {
             return String::new();
         }
+
         let heading = format!("\nVersion:           {}\nServices:", self.current(id));
         self.service_entries(id).fold(heading, |text, entry| format!("{text}\n - {entry}"))
     }
@@ -62,10 +64,8 @@ impl VersionList {
     fn service_entries(&self, id: &str) -> impl Iterator<Item = String> {
         let services = self.0.get(id).into_iter().flat_map(|usage| &usage.services);
         services.map(|(name, numbers)| {
-            format!(
-                "{name} ({})",
-                Vec::from_iter(numbers.iter().map(|number| format!("v{number}"))).join(", ")
-            )
+            let versions = Vec::from_iter(numbers.iter().map(|number| format!("v{number}")));
+            format!("{name} ({})", versions.join(", "))
         })
     }
 }

@@ -15,23 +15,22 @@ pub(crate) async fn read_canary(service: &Service, cli: &Cli) -> CliResult<Optio
     if !is_updating || CanaryPolicy::of(&service.spec).count == 0 {
         return Ok(None);
     }
+
     Ok(cli.api.find(&paths::inspect_canary(service.id.as_str())).await?.flatten())
 }
 
 /// Returns the section of `service inspect --pretty`.
 pub(crate) fn describe_canary(status: &CanaryStatus) -> String {
     let describe = |group: &CanaryGroup| {
-        let requests = status
-            .share_percent
-            .map(|_| format!(", {} of {} requests failed", group.failed_requests, group.requests));
-        format!(
-            "{}/{} tasks of {}{}",
-            group.running,
-            group.desired,
-            image::display_name(&group.image),
-            requests.unwrap_or_default()
-        )
+        let requests = if status.share_percent.is_some() {
+            format!(", {} of {} requests failed", group.failed_requests, group.requests)
+        } else {
+            String::new()
+        };
+        let image = image::display_name(&group.image);
+        format!("{}/{} tasks of {image}{requests}", group.running, group.desired)
     };
+
     let share = status
         .share_percent
         .map(|percent| format!(" Share:\t\t{percent}% of the requests\n"))

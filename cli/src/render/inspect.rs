@@ -56,12 +56,13 @@ pub(crate) async fn print_objects<T: serde::de::DeserializeOwned>(
     pretty: fn(&T) -> String,
     cli: &Cli,
 ) -> CliResult {
-    let form = match (flags.format.as_deref().unwrap_or_default(), flags.pretty.unwrap_or_default())
-    {
+    let format = flags.format.as_deref().unwrap_or_default();
+    let form = match (format, flags.pretty.unwrap_or_default()) {
         ("", true) => InspectFormat::Pretty,
         (_, true) => return Err("--format is incompatible with human friendly format".into()),
         (format, false) => InspectFormat::parse(format)?,
     };
+
     if matches!(form, InspectFormat::Pretty) {
         let mut texts = Vec::new();
         for path in paths {
@@ -69,6 +70,7 @@ pub(crate) async fn print_objects<T: serde::de::DeserializeOwned>(
         }
         return print(&texts.join("\n"));
     }
+
     let mut output = InspectOutput::new(form);
     for path in paths {
         output.add(None, cli.api.get_text(&path).await);
@@ -82,6 +84,7 @@ fn render(template: &Template, kind: ObjectKind, json: &str) -> CliResult<String
     if let Some(Ok(text)) = typed {
         return Ok(text);
     }
+
     let raw = json::parse(json).map_err(|e| CliError::new(e.to_string()))?;
     let plain = template.clone().missing_key(MissingKey::Error).render(&raw);
     // If both attempts fail, the first error is more useful because it names documented types.
@@ -98,11 +101,13 @@ fn render_untyped(template: &Template, text: &str) -> CliResult<String> {
     if let Ok(rendered) = template.clone().missing_key(MissingKey::Error).render(&raw) {
         return Ok(rendered);
     }
+
     let mut fields: serde_json::Map<String, serde_json::Value> =
         serde_json::from_str(text).map_err(|e| CliError::new(e.to_string()))?;
     if let Some(id) = fields.get("Id").cloned() {
         fields.insert("ID".to_owned(), id);
     }
+
     let object = swarm_template::Value::from(&serde_json::Value::Object(fields));
     template
         .render(&object)
@@ -140,6 +145,7 @@ impl InspectOutput {
                 self.objects.push(json);
                 return Ok(());
             };
+
             self.rendered.push_str(&match kind.into() {
                 Some(kind) => render(template, kind, &json)?,
                 None => render_untyped(template, &json)?,
@@ -159,6 +165,7 @@ impl InspectOutput {
             (None, true) => swarm_template::json_array_compact(&self.objects),
             (None, false) => swarm_template::json_array(&self.objects),
         };
+
         print(&text.map_err(|e| CliError::new(e.to_string()))?)?;
         CliError::join(self.failures)
     }

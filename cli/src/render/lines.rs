@@ -30,6 +30,7 @@ impl LineWriter {
         if pairs.is_empty() {
             return;
         }
+
         self.line(title);
         for (key, value) in pairs {
             self.line(&format!("{indent}{key}"));

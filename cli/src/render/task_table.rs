@@ -41,9 +41,12 @@ pub(crate) struct PsArgs {
 }
 
 const FORMATS: Formats = Formats {
-    table: "table {{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
+    table: "table {{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t\
+            {{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
     raw: Some(
-        "id: {{.ID}}\\nname: {{.Name}}\\nimage: {{.Image}}\\nnode: {{.Node}}\\ndesired_state: {{.DesiredState}}\\ncurrent_state: {{.CurrentState}}\\nerror: {{.Error}}\\nports: {{.Ports}}\\n",
+        "id: {{.ID}}\\nname: {{.Name}}\\nimage: {{.Image}}\\nnode: {{.Node}}\\n\
+         desired_state: {{.DesiredState}}\\ncurrent_state: {{.CurrentState}}\\n\
+         error: {{.Error}}\\nports: {{.Ports}}\\n",
     ),
     raw_quiet: Some("id: {{.ID}}"),
     quiet: "{{.ID}}",
@@ -67,6 +70,7 @@ pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) 
     } else {
         resolve(&tasks, cli).await?
     };
+
     let format = choose_format(flags.format.as_deref(), &cli.config.tasks_format, quiet);
     let truncate = !flags.no_trunc.unwrap_or_default();
     let now = Timestamp::from_system(std::time::SystemTime::now());
@@ -80,6 +84,7 @@ pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) 
         ("Error", "ERROR"),
         ("Ports", "PORTS"),
     ]);
+
     let is_table = format.starts_with("table");
     let notes = if is_table && !quiet { explanations(&tasks, &names) } else { Vec::new() };
     print_rows(&FORMATS, format, quiet, &header, rows(tasks, &names, truncate, is_table, now))?;
@@ -92,8 +97,10 @@ pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) 
 fn explanations(tasks: &[Task], names: &Names) -> Vec<String> {
     let mut explained = Vec::from_iter(tasks.iter().filter(|task| !task.explanation.is_empty()));
     explained.sort_by_key(|task| std::cmp::Reverse(task.created_at));
+
     let mut listed = BTreeSet::new();
     explained.retain(|task| listed.insert((task.service_id, task.explanation.clone())));
+
     explained
         .into_iter()
         .map(|task| format!("{} ({}): {}", name(task, names), task.id.short(), task.explanation))
@@ -111,28 +118,21 @@ async fn resolve(tasks: &[Task], cli: &Cli) -> CliResult<Names> {
         fetch_objects::<Node>("/nodes", &nodes, cli),
     )
     .await;
+
     let mut canaries = BTreeSet::new();
     for service in &services {
-        canaries
-            .extend(read_canary(service, cli).await?.into_iter().flat_map(|status| status.tasks));
+        if let Some(status) = read_canary(service, cli).await? {
+            canaries.extend(status.tasks);
+        }
     }
-    Ok(Names {
-        canaries,
-        services: services
-            .into_iter()
-            .map(|service| (service.id.to_string(), service.spec.name))
-            .collect(),
-        nodes: nodes
-            .into_iter()
-            .map(|node| {
-                let names = [node.spec.name, node.description.hostname, node.id.to_string()];
-                (
-                    node.id.to_string(),
-                    names.into_iter().find(|name| !name.is_empty()).unwrap_or_default(),
-                )
-            })
-            .collect(),
-    })
+
+    let services = services.into_iter().map(|service| (service.id.to_string(), service.spec.name));
+    let nodes = nodes.into_iter().map(|node| {
+        let names = [node.spec.name, node.description.hostname, node.id.to_string()];
+        let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
+        (node.id.to_string(), name)
+    });
+    Ok(Names { canaries, services: services.collect(), nodes: nodes.collect() })
 }
 
 // Errors are ignored because the object may have been removed. The table then shows its id.
@@ -157,6 +157,7 @@ fn rows(tasks: Vec<Task>, names: &Names, truncate: bool, indent: bool, now: Time
     named.sort_by(|(a_name, a), (b_name, b)| {
         natural::compare(a_name, b_name).then_with(|| b.created_at.cmp(&a.created_at))
     });
+
     let mut previous = String::new();
     named
         .into_iter()
@@ -201,16 +202,15 @@ fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -
         .map(|port| format!("*:{}->{}/{}", port.published_port, port.target_port, port.protocol))
         .collect();
     let state = capitalized(task.status.state.as_str());
+    let age = ago(task.status.timestamp, now).to_lowercase();
+
     Row::new("task.taskContext")
         .column("ID", if truncate { task.id.short() } else { task.id.as_str() })
         .column("Name", name)
         .column("Image", if truncate { image::display_name(&image) } else { image })
         .column("Node", names.nodes.get(&node).cloned().unwrap_or(node))
         .column("DesiredState", capitalized(task.desired_state.as_str()))
-        .column(
-            "CurrentState",
-            format!("{state} {}", ago(task.status.timestamp, now).to_lowercase()),
-        )
+        .column("CurrentState", format!("{state} {age}"))
         .column("Error", if error.is_empty() { error } else { format!("\"{error}\"") })
         .column("Ports", ports.join(","))
 }

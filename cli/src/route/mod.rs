@@ -69,6 +69,7 @@ fn print_routes(list: &RouteList, format: Option<&str>) -> CliResult {
     if !list.enabled {
         warn(PROXY_IS_OFF);
     }
+
     let header = Header::new([
         ("Name", "NAME"),
         ("Host", "HOST"),
@@ -78,13 +79,8 @@ fn print_routes(list: &RouteList, format: Option<&str>) -> CliResult {
         ("Expires", "EXPIRES"),
         ("Error", "ERROR"),
     ]);
-    print_rows(
-        &FORMATS,
-        choose_format(format, "", false),
-        false,
-        &header,
-        list.routes.iter().map(to_row),
-    )
+    let rows = list.routes.iter().map(to_row);
+    print_rows(&FORMATS, choose_format(format, "", false), false, &header, rows)
 }
 
 fn to_row(route: &RouteStatus) -> Row {
@@ -103,6 +99,7 @@ fn to_row(route: &RouteStatus) -> Row {
     let problems: Vec<_> = route.problems.iter().map(|problem| problem.message.as_str()).collect();
     // A rule from a Compose file may span several lines.
     let one_line = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+
     Row::new("formatter.routeContext")
         .column("Name", route.name.as_str())
         .column("Host", one_line(&route.host))

@@ -17,7 +17,8 @@ const FORMATS: Formats = Formats {
     raw_quiet: None,
     quiet: "{{.Zone}}",
 };
-const SET_EXAMPLES: &str = "CF_DNS_API_TOKEN_FILE=token.txt swarm route zone set --provider cloudflare --domain '*.example.com' example.com";
+const SET_EXAMPLES: &str = "CF_DNS_API_TOKEN_FILE=token.txt swarm route zone set --provider \
+    cloudflare --domain '*.example.com' example.com";
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum ZoneCommand {
@@ -66,6 +67,7 @@ pub(super) async fn run(command: ZoneCommand, invocation: &Invocation, cli: &Cli
             let provider = provider
                 .and_then(|word| word.parse().ok())
                 .ok_or(format!("--provider must be one of {known}"))?;
+
             let variables = read_variables(provider)?;
             let spec = DnsZoneSpec {
                 provider,
@@ -79,6 +81,7 @@ pub(super) async fn run(command: ZoneCommand, invocation: &Invocation, cli: &Cli
         ZoneCommand::Ls(ListFormatArgs { format, args }) => {
             invocation.no_args(&args)?;
             let list: RouteList = cli.api.get(paths::LIST_ROUTES).await?;
+
             let header = Header::new([
                 ("Zone", "ZONE"),
                 ("Provider", "PROVIDER"),
@@ -86,23 +89,13 @@ pub(super) async fn run(command: ZoneCommand, invocation: &Invocation, cli: &Cli
                 ("Resolvers", "RESOLVERS"),
                 ("Error", "ERROR"),
             ]);
-            print_rows(
-                &FORMATS,
-                choose_format(format.as_deref(), "", false),
-                false,
-                &header,
-                list.dns_zones.into_iter().map(to_row),
-            )
+            let rows = list.dns_zones.into_iter().map(to_row);
+            print_rows(&FORMATS, choose_format(format.as_deref(), "", false), false, &header, rows)
         }
         ZoneCommand::Rm(RemoveArgs { force, args }) => {
             let zone = invocation.one_arg(&args)?;
-            cli.api
-                .delete(&format!(
-                    "{}?force={}",
-                    paths::remove_dns_zone(zone),
-                    force.unwrap_or_default()
-                ))
-                .await?;
+            let force = force.unwrap_or_default();
+            cli.api.delete(&format!("{}?force={force}", paths::remove_dns_zone(zone))).await?;
             print_line(zone)
         }
     }
@@ -133,16 +126,13 @@ fn parse_resolver(text: &str) -> Result<SocketAddr, String> {
 }
 
 fn to_row(zone: DnsZoneStatus) -> Row {
+    let resolvers = Vec::from_iter(zone.resolvers.iter().map(SocketAddr::to_string));
+    let problems = Vec::from_iter(zone.problems.into_iter().map(|problem| problem.message));
+
     Row::new("formatter.zoneContext")
         .column("Zone", zone.name)
         .column("Provider", zone.provider.as_str())
         .column("Domains", Vec::from_iter(zone.domains).join(", "))
-        .column(
-            "Resolvers",
-            Vec::from_iter(zone.resolvers.iter().map(SocketAddr::to_string)).join(", "),
-        )
-        .column(
-            "Error",
-            Vec::from_iter(zone.problems.into_iter().map(|problem| problem.message)).join("; "),
-        )
+        .column("Resolvers", resolvers.join(", "))
+        .column("Error", problems.join("; "))
 }

@@ -22,14 +22,17 @@ pub(super) struct TaskContainer {
 /// the task with this id or full name. A task counts as running only while it is healthy. The list
 /// is never empty.
 pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskContainer>> {
-    let (service_name, slot) =
-        target.split_once('.').map_or((target, None), |(service, slot)| (service, Some(slot)));
+    let (service_name, slot) = match target.split_once('.') {
+        Some((service, slot)) => (service, Some(slot)),
+        None => (target, None),
+    };
     let is_full_name = slot.is_some_and(|slot| slot.contains('.'));
     let service: Option<Service> = if is_full_name {
         None
     } else {
         cli.api.find(&format!("/services/{}", escape(service_name))).await?
     };
+
     let (service, mut tasks) = match service {
         Some(service) => {
             let mut filters = Filters::default();
@@ -45,29 +48,28 @@ pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskConta
             let task: Option<Task> = cli.api.find(&format!("/tasks/{}", escape(target))).await?;
             let Some((service_id, task)) = task.and_then(|task| Some((task.service_id?, task)))
             else {
-                return Err(format!(
-                    "no such task or service: {target}{}",
-                    cli.api.suggest_name(&["/services"], service_name).await
-                )
-                .into());
+                let suggestion = cli.api.suggest_name(&["/services"], service_name).await;
+                return Err(format!("no such task or service: {target}{suggestion}").into());
             };
             (cli.api.get(&format!("/services/{service_id}")).await?, vec![task])
         }
     };
+
     let nodes: Vec<Node> = cli.api.get("/nodes").await?;
     let node_of = |task: &Task| nodes.iter().find(|node| Some(node.id) == task.node_id);
     let is_ready =
         |task: &Task| node_of(task).is_some_and(|node| node.status.state == NodeState::Ready);
+
     // The replaced task of a node that is down keeps its last state.
     tasks.retain(|task| is_ready(task) || task.desired_state <= TaskState::Running);
     tasks.sort_by_key(|task| (task.slot, task.node_id));
+
     let container_of = |task: &Task| {
-        let id = &task
-            .status
-            .container_status
-            .as_ref()
-            .filter(|status| !status.container_id.is_empty())?
-            .container_id;
+        let id = &task.status.container_status.as_ref()?.container_id;
+        if id.is_empty() {
+            return None;
+        }
+
         Some(TaskContainer {
             name: format!("{}.{}", service.spec.name, slot_of(task)),
             hostname: node_of(task)?.description.hostname.clone(),
@@ -76,6 +78,7 @@ pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskConta
         })
     };
     let containers: Vec<_> = tasks.iter().filter_map(container_of).collect();
+
     if containers.is_empty() {
         Err(format!("{target} has no running task").into())
     } else {
@@ -86,15 +89,15 @@ pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskConta
 /// Picks the lowest slot, so that consecutive commands reach the same task. Prefers a task that is
 /// not about to stop.
 pub(super) async fn find_one(target: &str, cli: &Cli) -> CliResult<TaskContainer> {
-    Ok(find_all(target, cli)
-        .await?
-        .into_iter()
-        .min_by_key(|container| !container.is_stable)
-        .expect("the list is never empty"))
+    let containers = find_all(target, cli).await?;
+    let preferred = containers.into_iter().min_by_key(|container| !container.is_stable);
+    Ok(preferred.expect("the list is never empty"))
 }
 
 fn slot_of(task: &Task) -> String {
-    task.node_id
-        .filter(|_| task.slot == 0)
-        .map_or_else(|| task.slot.to_string(), |node| node.to_string())
+    match task.node_id {
+        // The task of a global service has no slot.
+        Some(node) if task.slot == 0 => node.to_string(),
+        _ => task.slot.to_string(),
+    }
 }

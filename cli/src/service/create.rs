@@ -21,6 +21,7 @@ pub(crate) struct CreateResponse {
 pub(super) async fn create(flags: &CreateFlags, command: &[String], cli: &Cli) -> CliResult {
     let (image, args) = command.split_first().ok_or("no image specified")?;
     let mut spec = spec::build(flags, image, args, &process_variable)?;
+
     for network in &mut spec.task_template.networks {
         network.target = spec::network_id(&network.target, cli).await?;
     }
@@ -28,6 +29,7 @@ pub(super) async fn create(flags: &CreateFlags, command: &[String], cli: &Cli) -
     payloads::secrets(ReferenceChanges { add: &flags.secret, remove: &[] }, container, cli).await?;
     payloads::configs(ReferenceChanges { add: &flags.config, remove: &[] }, container, cli).await?;
     payloads::credential(flags.container.credential_spec.as_ref(), container, cli).await?;
+
     let auth = match flags.service.with_registry_auth {
         Some(true) => credentials::for_image(image, cli)?,
         _ => None,
@@ -38,11 +40,13 @@ pub(super) async fn create(flags: &CreateFlags, command: &[String], cli: &Cli) -
         stack: swarm_types::access::stack_of(&spec.labels),
     };
     let warning = pin::pin(&mut spec.task_template, resolve, access, cli).await;
+
     let created: CreateResponse =
         cli.api.post_with_auth("/services/create", &spec, auth.as_ref()).await?;
     for warning in created.warnings.into_iter().flatten().chain(warning) {
         warn(&warning);
     }
     print_line(&created.id)?;
+
     progress::wait(&created.id, flags.service.wait, cli).await
 }

@@ -13,6 +13,7 @@ use swarm_types::{RegistryAuth, server_address, validate::ImageReference};
 pub(crate) fn for_image(image: &str, cli: &Cli) -> CliResult<Option<RegistryAuth>> {
     // The daemon rejects invalid image references.
     let Ok(image) = ImageReference::parse(image) else { return Ok(None) };
+
     let server = server_address(&image.domain);
     Ok(for_server(server, &cli.config.other)?.map(|json| RegistryAuth::of_json(&json)))
 }
@@ -26,6 +27,7 @@ pub(crate) fn for_build(
     let sections = ["auths", "credHelpers"]
         .into_iter()
         .filter_map(|section| cli.config.other.get(section)?.as_object());
+
     let mut logins = BTreeMap::new();
     for server in BTreeSet::from_iter(sections.flat_map(serde_json::Map::keys)) {
         let host = server
@@ -33,22 +35,16 @@ pub(crate) fn for_build(
             .next()
             .and_then(|rest| rest.split('/').next())
             .filter(|host| is_named(host));
-        let Some(domain) = (server == server_address("docker.io")).then_some("docker.io").or(host)
-        else {
-            continue;
-        };
+        let domain = if server == server_address("docker.io") { Some("docker.io") } else { host };
+        let Some(domain) = domain else { continue };
+
         match for_server(server, &cli.config.other) {
             Ok(Some(login)) => {
                 let text = |key: &str| login[key].as_str().map(str::to_owned);
-                let secret = text("identitytoken")
-                    .or(text("password"))
-                    .unwrap_or_default()
-                    .into_bytes()
-                    .into();
-                logins.insert(
-                    domain.to_owned(),
-                    BuildLogin { username: text("username").unwrap_or_default(), secret },
-                );
+                let username = text("username").unwrap_or_default();
+                let secret = text("identitytoken").or(text("password")).unwrap_or_default();
+                let secret = secret.into_bytes().into();
+                logins.insert(domain.to_owned(), BuildLogin { username, secret });
             }
             Ok(None) => {}
             Err(error) => warn(&format!("Building without the credentials for {domain}: {error}")),
@@ -60,6 +56,7 @@ pub(crate) fn for_build(
 /// Returns the credentials as the Engine API's JSON.
 fn for_server(server: &str, config: &impl serde::Serialize) -> CliResult<Option<Value>> {
     let config = serde_json::to_vec(config).map_err(|error| CliError::new(error.to_string()))?;
+
     // `docker login` stores bare host names. Older versions and other tools stored URLs.
     for key in [server.to_owned(), format!("https://{server}"), format!("http://{server}")] {
         match docker_credential::get_credential_from_reader(config.as_slice(), &key) {

@@ -37,9 +37,7 @@ pub(crate) fn collect(
     let mut kept: Vec<String> = Vec::with_capacity(all.len());
     for variable in all {
         let key = key(&variable).to_owned();
-        kept.retain(|earlier| {
-            earlier.contains('=').then(|| self::key(earlier)) != Some(key.as_str())
-        });
+        kept.retain(|earlier| !earlier.contains('=') || self::key(earlier) != key);
         kept.push(variable);
     }
     Ok(kept)

@@ -52,12 +52,16 @@ pub(super) async fn exec(
         if flags.tty && flags.interactive && !std::io::stdin().is_terminal() {
             return Err("the input device is not a TTY".into());
         }
-        let code = run(flags, &find_one(target, cli).await?, command, String::new(), cli).await?;
+
+        let container = find_one(target, cli).await?;
+        let code = run(flags, &container, command, String::new(), cli).await?;
         return if code == 0 { Ok(()) } else { Err(CliError::silent(code)) };
     }
+
     if flags.interactive || flags.tty {
         return Err(CliError::flags("--all cannot be combined with --interactive or --tty"));
     }
+
     let run_in = async |container: TaskContainer| {
         let name = format!("{}@{}", container.name, container.hostname);
         match run(flags, &container, command, format!("{name} | "), cli).await {
@@ -84,10 +88,12 @@ async fn run(
 ) -> CliResult<u8> {
     let config = json!({
         "Cmd": command, "Env": flags.env, "User": flags.user, "WorkingDir": flags.workdir,
-        "Tty": flags.tty, "AttachStdin": flags.interactive, "AttachStdout": true, "AttachStderr": true,
+        "Tty": flags.tty, "AttachStdin": flags.interactive,
+        "AttachStdout": true, "AttachStderr": true,
     });
     let created: Value = cli.api.post(&format!("{}/exec", container.path), &config).await?;
     let path = format!("/exec/{}", escape(created["Id"].as_str().unwrap_or_default()));
+
     let connection = cli
         .api
         .client()
@@ -96,7 +102,8 @@ async fn run(
         .upgrade("tcp")
         .await?;
     let (from_daemon, mut to_daemon) = tokio::io::split(connection);
-    let raw_mode = (flags.tty && flags.interactive).then(RawMode::enter).transpose()?;
+    let raw_mode = if flags.tty && flags.interactive { Some(RawMode::enter()?) } else { None };
+
     let input = async {
         // The command may exit without reading its input. The exec's state below reports a broken
         // connection.
@@ -114,11 +121,12 @@ async fn run(
         Err(error) = follow_window_size(&path, cli), if flags.tty => Err(error),
     };
     drop(raw_mode);
+
     let state: Value = cli.api.get(&format!("{path}/json")).await?;
     printed?;
-    match state["ExitCode"].as_i64().filter(|_| state["Running"] != true) {
-        Some(code) => Ok(u8::try_from(code).unwrap_or(u8::MAX)),
-        None => Err("the session ended, and the command still runs".into()),
+    match state["ExitCode"].as_i64() {
+        Some(code) if state["Running"] != true => Ok(u8::try_from(code).unwrap_or(u8::MAX)),
+        _ => Err("the session ended, and the command still runs".into()),
     }
 }
 
@@ -131,6 +139,7 @@ async fn print_output(
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut decoder = FrameDecoder::default();
     let mut lines = [Vec::new(), Vec::new()];
+
     loop {
         let length = from_daemon.read(&mut buffer).await?;
         if length == 0 {
@@ -140,6 +149,7 @@ async fn print_output(
             write_bytes(false, &buffer[..length])?;
             continue;
         }
+
         decoder.extend(&buffer[..length]);
         while let Some(Frame { stream, text }) = decoder.next()? {
             let is_stderr = stream == Frame::STDERR;
@@ -147,6 +157,7 @@ async fn print_output(
                 write_bytes(is_stderr, text)?;
                 continue;
             }
+
             let line = &mut lines[usize::from(is_stderr)];
             for part in text.split_inclusive(|byte| *byte == b'\n') {
                 line.extend(part);
@@ -156,6 +167,8 @@ async fn print_output(
             }
         }
     }
+
+    // The last line of a stream may lack its newline.
     for (line, is_stderr) in lines.iter().zip([false, true]).filter(|(line, _)| !line.is_empty()) {
         write_line(is_stderr, prefix, line)?;
     }
@@ -163,24 +176,17 @@ async fn print_output(
 }
 
 fn write_line(is_stderr: bool, prefix: &str, line: &[u8]) -> CliResult {
-    write_bytes(
-        is_stderr,
-        &[prefix.as_bytes(), line.strip_suffix(b"\n").unwrap_or(line), b"\n"].concat(),
-    )
+    let text = line.strip_suffix(b"\n").unwrap_or(line);
+    write_bytes(is_stderr, &[prefix.as_bytes(), text, b"\n"].concat())
 }
 
 /// Gives the terminal of the exec the size of this one, now and after each change.
 async fn follow_window_size(path: &str, cli: &Cli) -> CliResult {
     let mut changes = signal(SignalKind::window_change())?;
     while let Ok(size) = tcgetwinsize(stdout()) {
+        let resize = format!("{path}/resize?h={}&w={}", size.ws_row, size.ws_col);
         // The request fails if the command has just exited. The output continues in any case.
-        drop(
-            cli.api
-                .client()
-                .post(&format!("{path}/resize?h={}&w={}", size.ws_row, size.ws_col))
-                .finish()
-                .await,
-        );
+        drop(cli.api.client().post(&resize).finish().await);
         changes.recv().await;
     }
     Ok(())

@@ -21,6 +21,7 @@ pub(super) async fn inspect(flags: &InspectFlags, services: &[String], cli: &Cli
         None => &cli.config.service_inspect_format,
     };
     let form = InspectFormat::parse(format)?;
+
     if matches!(form, InspectFormat::Pretty) {
         let now = Timestamp::from_system(std::time::SystemTime::now());
         let mut text = String::new();
@@ -29,12 +30,14 @@ pub(super) async fn inspect(flags: &InspectFlags, services: &[String], cli: &Cli
             let mut service: Service =
                 decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
             resolve_network_names(&mut service, cli).await?;
+
             text.push_str(&pretty::pretty(&service, now));
             text.push_str(&extensions::describe(&service, cli).await?);
             text.push('\n');
         }
         return print(&text);
     }
+
     let mut output = InspectOutput::new(form);
     for name_or_id in services {
         output.add(ObjectKind::Service, read(name_or_id, cli).await);
@@ -48,6 +51,7 @@ async fn resolve_network_names(service: &mut Service, cli: &Cli) -> CliResult {
     if used.is_empty() {
         return Ok(());
     }
+
     let all: Vec<Network> = cli.api.get("/networks").await?;
     for attachment in used {
         if let Some(network) = all.iter().find(|network| network.id == attachment.target) {
@@ -61,9 +65,9 @@ async fn read(name_or_id: &str, cli: &Cli) -> CliResult<String> {
     let path = format!("/services/{}?insertDefaults=true", escape(name_or_id));
     match cli.api.find_text(&path).await? {
         Some(json) => Ok(json),
-        None => Err(CliError::new(format!(
-            "no such service: {name_or_id}{}",
-            cli.api.suggest_name(&["/services"], name_or_id).await
-        ))),
+        None => {
+            let suggestion = cli.api.suggest_name(&["/services"], name_or_id).await;
+            Err(CliError::new(format!("no such service: {name_or_id}{suggestion}")))
+        }
     }
 }

@@ -11,7 +11,8 @@ use swarm_types::{PortConfig, PortProtocol, PublishMode, Service};
 const FORMATS: Formats = Formats {
     table: "table {{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}",
     raw: Some(
-        "id: {{.ID}}\\nname: {{.Name}}\\nmode: {{.Mode}}\\nreplicas: {{.Replicas}}\\nimage: {{.Image}}\\nports: {{.Ports}}\\n",
+        "id: {{.ID}}\\nname: {{.Name}}\\nmode: {{.Mode}}\\nreplicas: {{.Replicas}}\\nimage: \
+         {{.Image}}\\nports: {{.Ports}}\\n",
     ),
     raw_quiet: Some("id: {{.ID}}"),
     quiet: "{{.ID}}",
@@ -53,15 +54,14 @@ fn header() -> Header {
 
 fn row(service: &Service) -> Row {
     let container = service.spec.task_template.container_spec.as_ref();
+    let image = container.map(|container| image::display_name(&container.image));
+
     Row::new("service.serviceContext")
         .column("ID", service.id.short())
         .column("Name", service.spec.name.as_str())
         .column("Mode", mode(service))
         .column("Replicas", replicas(service))
-        .column(
-            "Image",
-            container.map(|container| image::display_name(&container.image)).unwrap_or_default(),
-        )
+        .column("Image", image.unwrap_or_default())
         .column("Ports", ports(&service.endpoint.ports))
 }
 
@@ -84,6 +84,7 @@ fn replicas(service: &Service) -> String {
     let status = service.service_status.unwrap_or_default();
     let counts = format!("{}/{}", status.running_tasks, status.desired_tasks);
     let mode = &service.spec.mode;
+
     if swarm_types::schedule::is_scheduled(&service.spec) {
         return format!("{counts} (scheduled)");
     }
@@ -96,6 +97,7 @@ fn replicas(service: &Service) -> String {
         let total = status.desired_tasks + status.completed_tasks;
         return format!("{counts} ({}/{total} completed)", status.completed_tasks);
     }
+
     let max =
         service.spec.task_template.placement.as_ref().map_or(0, |placement| placement.max_replicas);
     if mode.replicated.is_some() && max > 0 {
@@ -127,10 +129,12 @@ impl PortRange {
     fn try_extend(&mut self, port: &PortConfig) -> bool {
         let follows = |port: u32, end: u32| port.checked_sub(end).is_some_and(|step| step <= 1);
         let many_targets = self.target.0 != self.target.1;
+        let repeats_target = many_targets && port.target_port <= self.target.1;
         let fits = port.protocol == self.protocol
             && follows(port.published_port, self.published.1)
             && follows(port.target_port, self.target.1)
-            && !(many_targets && port.target_port <= self.target.1);
+            && !repeats_target;
+
         if fits {
             self.published.1 = port.published_port;
             self.target.1 = port.target_port;
@@ -153,12 +157,14 @@ fn ports(ports: &[PortConfig]) -> String {
         .filter(|port| port.publish_mode == PublishMode::Ingress && port.published_port > 0)
         .collect();
     ports.sort_by_key(|port| (port.protocol.as_str(), port.published_port));
+
     let mut ranges: Vec<PortRange> = Vec::new();
     for port in ports {
         if !ranges.last_mut().is_some_and(|range| range.try_extend(port)) {
             ranges.push(PortRange::new(port));
         }
     }
+
     ranges.iter().map(PortRange::text).collect::<Vec<_>>().join(", ")
 }
 

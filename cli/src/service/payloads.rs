@@ -36,6 +36,7 @@ pub(super) async fn secrets(
     cli: &Cli,
 ) -> CliResult {
     container.secrets.retain(|secret| !change.remove.contains(&secret.secret_name));
+
     let ids = resolve_ids("secret", change.add, cli).await?;
     for FileFlag { source, file } in change.add.iter().cloned() {
         container.secrets.push(SecretReference {
@@ -54,6 +55,7 @@ pub(super) async fn configs(
     cli: &Cli,
 ) -> CliResult {
     container.configs.retain(|config| !change.remove.contains(&config.config_name));
+
     let ids = resolve_ids("config", change.add, cli).await?;
     for FileFlag { source, file } in change.add.iter().cloned() {
         container.configs.push(ConfigReference {
@@ -73,6 +75,7 @@ pub(super) async fn credential(
     cli: &Cli,
 ) -> CliResult {
     let Some(flag) = flag else { return Ok(()) };
+
     let ids = ids_by_name("config", flag.config().into_iter(), cli).await?;
     let id = match flag.config() {
         Some(name) => ids
@@ -81,6 +84,7 @@ pub(super) async fn credential(
             .ok_or_else(|| CliError::new(format!("config not found: {name}")))?,
         None => "",
     };
+
     flag.apply(container, id);
     Ok(())
 }
@@ -98,6 +102,7 @@ async fn resolve_ids(
             duplicate.source
         )));
     }
+
     let ids = ids_by_name(kind, given.iter().map(|flag| flag.source.as_str()), cli).await?;
     match given.iter().find(|flag| !ids.contains_key(&flag.source)) {
         Some(missing) => Err(CliError::new(format!("{kind} not found: {}", missing.source))),
@@ -117,6 +122,7 @@ async fn ids_by_name(
     if names.peek().is_none() {
         return Ok(BTreeMap::new());
     }
+
     names.for_each(|name| filters.add("name", name));
     let stored: Vec<PayloadSummary> = cli.api.get(&filters.url(&format!("/{kind}s"), &[])).await?;
     Ok(stored.into_iter().map(|stored| (stored.spec.name, stored.id)).collect())

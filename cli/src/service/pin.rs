@@ -38,9 +38,11 @@ pub(crate) async fn pin(
     if !resolve {
         return None;
     }
+
     let Some(distribution) = query_distribution::<Distribution>(&image, access, cli).await else {
         return Some(unpinned_warning(&container.image));
     };
+
     let platforms = distribution.platforms();
     image.digest.get_or_insert(distribution.descriptor.digest);
     container.image = image.familiar();
@@ -63,6 +65,7 @@ pub(crate) async fn query_distribution<T: DeserializeOwned>(
         .map(|stack| format!("?stack={}", swarm_engine_api::percent_encode(stack)))
         .unwrap_or_default();
     let path = format!("/distribution/{name}/json{query}");
+
     let has_registry = name.starts_with(&format!("{}/", image.domain));
     let time_limit =
         if has_registry || image.digest.is_some() { REGISTRY_TIMEOUT } else { CLUSTER_TIMEOUT };

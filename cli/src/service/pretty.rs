@@ -17,25 +17,30 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     let spec = &service.spec;
     let task = &spec.task_template;
     let container = task.container_spec.clone().unwrap_or_default();
+
     let mut out = LineWriter(String::new());
     out.line(&format!("ID:\t\t{}", service.id));
     out.line(&format!("Name:\t\t{}", spec.name));
     out.non_empty("Updated By:\t", &service.updated_by);
     out.pairs("Labels:", " ", "=", &spec.labels);
+
     mode(&mut out, service);
     if let Some(status) = &service.update_status {
         update_status(&mut out, status, now);
     }
     placement(&mut out, task);
+
     if let Some(config) = &spec.update_config {
         update_config(&mut out, "UpdateConfig:", "Update order:      ", config);
     }
     if let Some(config) = &spec.rollback_config {
         update_config(&mut out, "RollbackConfig:", "Rollback order:    ", config);
     }
+
     container_part(&mut out, &container);
     log_driver(&mut out, task);
     resources(&mut out, task);
+
     if !task.networks.is_empty() {
         let names: Vec<String> =
             task.networks.iter().map(|network| format!(" {}", network.target)).collect();
@@ -48,9 +53,11 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
         out.line("Routes:");
         route_entries(&spec.labels).for_each(|route| out.line(&format!(" {route}")));
     }
+
     if let Some(health) = &container.healthcheck {
         healthcheck(&mut out, health);
     }
+
     out.0.push('\n');
     out.0
 }
@@ -75,7 +82,8 @@ fn update_status(out: &mut LineWriter, status: &UpdateStatus, now: Timestamp) {
     if let Some(started) = status.started_at {
         out.line(&format!(" Started:\t{}", ago(started, now)));
     }
-    if let Some(completed) = status.completed_at.filter(|_| status.state == UpdateState::Completed)
+    if let Some(completed) = status.completed_at
+        && status.state == UpdateState::Completed
     {
         out.line(&format!(" Completed:\t{}", ago(completed, now)));
     }
@@ -87,9 +95,11 @@ fn placement(out: &mut LineWriter, task: &TaskSpec) {
     let Some(placement) = &task.placement else {
         return;
     };
+
     if !placement.constraints.is_empty() {
         out.line(&format!(" Constraints:\t[{}]", placement.constraints.join(" ")));
     }
+
     let preferences: Vec<String> = placement
         .preferences
         .iter()
@@ -99,6 +109,7 @@ fn placement(out: &mut LineWriter, task: &TaskSpec) {
     if !preferences.is_empty() {
         out.line(&format!(" Preferences:   [{}]", preferences.join(" ")));
     }
+
     if placement.max_replicas > 0 {
         out.line(&format!(" Max Replicas Per Node:   {}", placement.max_replicas));
     }
@@ -123,6 +134,7 @@ fn update_config(out: &mut LineWriter, title: &str, order: &str, config: &Update
 
 fn container_part(out: &mut LineWriter, container: &ContainerSpec) {
     let words = |words: &[String]| words.iter().map(|word| format!("{word} ")).collect::<String>();
+
     out.line("ContainerSpec:");
     out.line(&format!(" Image:\t\t{}", container.image));
     out.non_empty(" Args:\t\t", &words(&container.args));
@@ -132,18 +144,21 @@ fn container_part(out: &mut LineWriter, container: &ContainerSpec) {
         out.line(&format!(" Init:\t\t{init}"));
     }
     out.non_empty(" User: ", &container.user);
+
     if !container.capability_add.is_empty() || !container.capability_drop.is_empty() {
         out.line("Capabilities:");
         out.non_empty(" Add: ", &container.capability_add.join(", "));
         out.non_empty(" Drop: ", &container.capability_drop.join(", "));
     }
+
     out.pairs("SysCtls:", " ", ": ", &container.sysctls);
     let ulimits = container
         .ulimits
         .iter()
-        .map(|u| (u.name.clone(), format!("{}:{}", u.soft, u.hard)))
+        .map(|limit| (limit.name.clone(), format!("{}:{}", limit.soft, limit.hard)))
         .collect();
     out.pairs("Ulimits:", " ", ": ", &ulimits);
+
     mounts(out, &container.mounts);
     let configs =
         container.configs.iter().map(|config| (config.file.as_ref(), &config.config_name));
@@ -157,6 +172,7 @@ fn mounts(out: &mut LineWriter, mounts: &[Mount]) {
     if mounts.is_empty() {
         return;
     }
+
     out.line("Mounts:");
     for mount in mounts {
         out.line(&format!(" Target:\t{}", mount.target));
@@ -174,6 +190,7 @@ fn files(
     if files.is_empty() {
         return;
     }
+
     out.line(title);
     for (file, source) in files {
         out.line(&format!(" Target:\t{}", file.map_or("", |file| &file.name)));
@@ -185,6 +202,7 @@ fn log_driver(out: &mut LineWriter, task: &TaskSpec) {
     let Some(driver) = &task.log_driver else {
         return;
     };
+
     out.line("Log Driver:");
     out.non_empty(" Name:\t\t", &driver.name);
     out.pairs(" LogOpts:", "  ", ":       ", &driver.options);
@@ -195,6 +213,7 @@ fn resources(out: &mut LineWriter, task: &TaskSpec) {
     let Some(resources) = &task.resources else {
         return;
     };
+
     out.line("Resources:");
     if let Some(Resources { nano_cpus, memory_bytes, .. }) = resources.reservations {
         amounts(out, " Reservations:", nano_cpus, memory_bytes, 0);
@@ -209,6 +228,7 @@ fn amounts(out: &mut LineWriter, title: &str, nano_cpus: i64, memory_bytes: i64,
     if nano_cpus <= 0 && memory_bytes <= 0 && pids <= 0 {
         return;
     }
+
     out.line(title);
     if nano_cpus > 0 {
         out.line(&format!("  CPU:\t\t{}", nano_cpus as f64 / NANO));
@@ -225,6 +245,7 @@ fn ports(out: &mut LineWriter, service: &Service) {
     if service.endpoint.ports.is_empty() {
         return;
     }
+
     out.line("Ports:");
     for port in &service.endpoint.ports {
         out.line(&format!(" PublishedPort = {}", port.published_port));
@@ -241,6 +262,7 @@ fn healthcheck(out: &mut LineWriter, health: &HealthConfig) {
     out.line(&format!("  Retries = {}", health.retries));
     out.line(&format!("  StartPeriod =\t{}", duration::format(health.start_period)));
     out.line(&format!("  Timeout =\t{}", duration::format(health.timeout)));
+
     if health.test.is_empty() {
         return;
     }

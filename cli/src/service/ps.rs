@@ -14,6 +14,7 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
         by_id.add("id", service);
         by_name.add("name", service);
     }
+
     let by_id = by_id.url("/services", &[]);
     let by_name = by_name.url("/services", &[]);
     let (by_id, by_name) = futures_util::future::try_join(
@@ -21,6 +22,7 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
         cli.api.get::<Vec<Service>>(&by_name),
     )
     .await?;
+
     let mut filters = Filters::from_flags(&flags.filter);
     let mut missing = Vec::new();
     let mut found = false;
@@ -36,11 +38,13 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
             }
         }
     }
+
     if found {
         for name_or_id in filters.remove("node") {
             filters.add("node", &cli.api.resolve_self(&name_or_id).await?);
         }
         let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
+
         // Docker prints full ids here, but truncated ids in `node ps` and `stack ps`.
         let mut flags = flags.clone();
         if flags.quiet == Some(true) {
@@ -48,6 +52,7 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
         }
         print_tasks(&flags, tasks, cli).await?;
     }
+
     CliError::join(missing)
 }
 
@@ -58,6 +63,7 @@ fn find(name_or_id: &str, by_id: &[Service], by_name: &[Service]) -> CliResult<O
     if let Some(service) = exact.or_else(named) {
         return Ok(Some(service.id.to_string()));
     }
+
     let mut starting = by_id.iter().filter(|service| service.id.as_str().starts_with(name_or_id));
     match (starting.next(), starting.next()) {
         (Some(_), Some(_)) => Err(CliError::new(format!(

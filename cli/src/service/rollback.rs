@@ -11,9 +11,11 @@ use swarm_client::paths;
 /// Restores the previous spec, which the cluster stores, and waits for convergence unless detached.
 /// A second rollback undoes the first, unless that has rejected a canary.
 pub(super) async fn rollback(wait: WaitFlags, service: &str, cli: &Cli) -> CliResult {
-    for warning in StoredService::read(service, cli).await?.roll_back(cli).await? {
+    let stored = StoredService::read(service, cli).await?;
+    for warning in stored.roll_back(cli).await? {
         warn(&warning);
     }
+
     print_line(service)?;
     progress::wait(service, wait, cli).await
 }
@@ -24,9 +26,9 @@ pub(super) async fn restore_revision(
     revision: u64,
     cli: &Cli,
 ) -> CliResult {
-    cli.api
-        .post_and_warn(&format!("{}?to={revision}", paths::roll_back_service(service)), &())
-        .await?;
+    let path = format!("{}?to={revision}", paths::roll_back_service(service));
+    cli.api.post_and_warn(&path, &()).await?;
+
     print_line(service)?;
     progress::wait(service, wait, cli).await
 }

@@ -23,7 +23,8 @@ use swarm_types::schedule::{
 use swarm_types::{Service, Task, TaskState, Timestamp};
 
 const FORMATS: Formats = Formats {
-    table: "table {{.Run}}\t{{.Scheduled}}\t{{.Started}}\t{{.Duration}}\t{{.State}}\t{{.ExitCodes}}\t{{.Message}}",
+    table: "table {{.Run}}\t{{.Scheduled}}\t{{.Started}}\t{{.Duration}}\t{{.State}}\t\
+            {{.ExitCodes}}\t{{.Message}}",
     raw: None,
     raw_quiet: None,
     quiet: "{{.Run}}",
@@ -60,6 +61,7 @@ pub(super) async fn switch(
     cli: &Cli,
 ) -> CliResult {
     invocation.at_least_one_arg(&args.args)?;
+
     let mut failures = Vec::new();
     for name in &args.args {
         match cli.api.post_empty(&path_of(name), None::<&()>).await {
@@ -72,25 +74,29 @@ pub(super) async fn switch(
 
 /// Prints the number of the new run. A failed run ends the command with the exit code of its task.
 pub(super) async fn run(args: &RunArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let service: Service =
-        cli.api.get(&format!("/services/{}", escape(invocation.one_arg(&args.services)?))).await?;
+    let name_or_id = invocation.one_arg(&args.services)?;
+    let service: Service = cli.api.get(&format!("/services/{}", escape(name_or_id))).await?;
     let name = &service.spec.name;
+
     let StartedRun { number } = cli.api.post(&paths::start_run(service.id.as_str()), &()).await?;
     print_line(&number.to_string())?;
     if args.detach == Some(true) {
         return Ok(());
     }
+
     let RunStatus { run, tasks } = wait_for_end(&service, number, cli).await?;
     if run.state == RunState::Succeeded {
         return print_line(&format!("Run {number} of {name} succeeded."));
     }
+
     let mut text = format!("run {number} of {name} did not succeed: {}", run.message);
-    let failed = last_error(&tasks).filter(|_| run.state == RunState::Failed);
+    let failed = if run.state == RunState::Failed { last_error(&tasks) } else { None };
     if let Some(failed) = failed
         && let Some(task) = cli.api.find::<Task>(&format!("/tasks/{}", failed.id)).await?
     {
         text = format!("{text}\n{}", fetch_failure_report(name, &task, cli).await.trim_end());
     }
+
     let code = failed.and_then(|task| u8::try_from(task.exit_code?).ok());
     Err(CliError::with_code(text, code.unwrap_or(1).max(1)))
 }
@@ -99,6 +105,7 @@ async fn wait_for_end(service: &Service, number: u64, cli: &Cli) -> CliResult<Ru
     let start = Instant::now();
     let mut answered_at = start;
     let mut reported = String::new();
+
     loop {
         match cli.api.find::<ScheduleStatus>(&paths::list_runs(service.id.as_str())).await {
             Ok(None) => {
@@ -113,8 +120,10 @@ async fn wait_for_end(service: &Service, number: u64, cli: &Cli) -> CliResult<Ru
                 if entry.run.state != RunState::Running {
                     return Ok(entry);
                 }
+
                 if let Some(task) = last_error(&entry.tasks)
-                    .filter(|task| task.state == TaskState::Pending && task.error != reported)
+                    && task.state == TaskState::Pending
+                    && task.error != reported
                 {
                     warn(&format!("run {number} waits: {}", task.error));
                     reported.clone_from(&task.error);
@@ -127,7 +136,9 @@ async fn wait_for_end(service: &Service, number: u64, cli: &Cli) -> CliResult<Ru
                 );
             }
         }
-        tokio::time::sleep((start.elapsed() / 10).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)).await;
+
+        let interval = (start.elapsed() / 10).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
+        tokio::time::sleep(interval).await;
     }
 }
 
@@ -150,9 +161,11 @@ pub(super) async fn runs(args: &RunsArgs, invocation: &Invocation, cli: &Cli) ->
     if let Some(number) = args.logs {
         return print_logs(&find_run(status, name, number)?.tasks, cli).await;
     }
+
     if status.suspended {
         warn(&format!("the schedule of {name} is suspended"));
     }
+
     let now = Timestamp::from_system(SystemTime::now());
     let header = Header::new([
         ("Run", "RUN"),
@@ -163,13 +176,9 @@ pub(super) async fn runs(args: &RunsArgs, invocation: &Invocation, cli: &Cli) ->
         ("ExitCodes", "EXIT CODES"),
         ("Message", "MESSAGE"),
     ]);
-    print_rows(
-        &FORMATS,
-        choose_format(args.format.as_deref(), "", false),
-        false,
-        &header,
-        status.runs.iter().map(|entry| row(entry, now)),
-    )
+    let format = choose_format(args.format.as_deref(), "", false);
+    let rows = status.runs.iter().map(|entry| row(entry, now));
+    print_rows(&FORMATS, format, false, &header, rows)
 }
 
 /// Prints one task after the other. A node that is down does not hide the logs on the others.
@@ -187,32 +196,31 @@ async fn print_logs(tasks: &[RunTask], cli: &Cli) -> CliResult {
 fn row(RunStatus { run, tasks }: &RunStatus, now: Timestamp) -> Row {
     let seconds = run.ended_at.unwrap_or(now).since(run.started_at).as_secs();
     let duration = format_duration(Duration::from_secs(seconds));
-    let [number, started, duration] = run
-        .number
-        .map(|number| [number.to_string(), to_seconds_text(run.started_at), duration])
-        .unwrap_or_default();
+    let (number, started, duration) = match run.number {
+        Some(number) => (number.to_string(), to_seconds_text(run.started_at), duration),
+        None => (String::new(), String::new(), String::new()),
+    };
+    let state = with_count(capitalized(&run.state.as_str().replace('-', " ")), run.skipped);
+
     let codes: Vec<i64> = tasks.iter().filter_map(|task| task.exit_code).collect();
     let codes: Vec<String> = codes
         .chunk_by(i64::eq)
         .map(|same| with_count(same[0].to_string(), same.len() as u64))
         .collect();
+
     let error = last_error(tasks)
         .filter(|task| run.state != RunState::Succeeded && task.exit_code.is_none());
     let messages = [run.message.as_str(), error.map_or("", |task| &task.error)];
+    let messages: Vec<_> = messages.into_iter().filter(|text| !text.is_empty()).collect();
+
     Row::new("formatter.runContext")
         .column("Run", number)
         .column("Scheduled", run.scheduled_at.map_or_else(|| "by hand".to_owned(), to_seconds_text))
         .column("Started", started)
         .column("Duration", duration)
-        .column(
-            "State",
-            with_count(capitalized(&run.state.as_str().replace('-', " ")), run.skipped),
-        )
+        .column("State", state)
         .column("ExitCodes", codes.join(", "))
-        .column(
-            "Message",
-            messages.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": "),
-        )
+        .column("Message", messages.join(": "))
 }
 
 fn with_count(text: String, count: u64) -> String {

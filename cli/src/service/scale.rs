@@ -16,6 +16,7 @@ pub(super) async fn scale(
     cli: &Cli,
 ) -> CliResult {
     let pairs = args.iter().map(|arg| specifier(arg, invocation)).collect::<CliResult<Vec<_>>>()?;
+
     let mut failures = Vec::new();
     let mut scaled = Vec::new();
     for (service, replicas) in pairs {
@@ -27,6 +28,7 @@ pub(super) async fn scale(
             Err(failure) => failures.push(failure.context(service)),
         }
     }
+
     if !detach
         && let Err(failure) =
             progress::wait_for_all(progress::WaitGoal::Convergence, &scaled, false, cli).await
@@ -37,15 +39,23 @@ pub(super) async fn scale(
 }
 
 fn specifier<'a>(arg: &'a str, invocation: &Invocation) -> CliResult<(&'a str, &'a str)> {
-    arg.split_once('=').filter(|(service, replicas)| !service.is_empty() && !replicas.is_empty()).ok_or_else(|| {
-        let Invocation { path, usage, about, .. } = invocation;
-        CliError::new(format!("invalid scale specifier '{arg}'.\nSee '{path} --help'.\n\nUsage:  {usage}\n\n{about}"))
-    })
+    if let Some((service, replicas)) = arg.split_once('=')
+        && !service.is_empty()
+        && !replicas.is_empty()
+    {
+        return Ok((service, replicas));
+    }
+
+    let Invocation { path, usage, about, .. } = invocation;
+    Err(CliError::new(format!(
+        "invalid scale specifier '{arg}'.\nSee '{path} --help'.\n\nUsage:  {usage}\n\n{about}"
+    )))
 }
 
 async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
     let mut replicas = values::decimal(replicas)
         .map_err(|reason| CliError::new(format!("invalid replicas value {replicas}: {reason}")))?;
+
     let stored = StoredService::read(service, cli).await?;
     let before = stored.spec()?;
     if let Some(primary) = swarm_types::sidecar::primary_name(&before.labels) {
@@ -53,10 +63,17 @@ async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
             "a sidecar has one task for each task of its primary; scale {primary} instead"
         )));
     }
+
     let mut after = before.clone();
     if let Some(replicated) = &mut after.mode.replicated {
-        if let Some(policy) = AutoscalePolicy::of(&before).filter(|_| replicas > 0) {
-            if let Some(count) = replicated.replicas.filter(|count| ![0, replicas].contains(count))
+        // The operator can stop an autoscaled service and start it again, but cannot change the
+        // count while it runs.
+        if let Some(policy) = AutoscalePolicy::of(&before)
+            && replicas > 0
+        {
+            if let Some(count) = replicated.replicas
+                && count != 0
+                && count != replicas
             {
                 return Err(explain_ignored_count(count).into());
             }
@@ -68,6 +85,7 @@ async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
     } else {
         return Err("scale can only be used with replicated or replicated-job mode".into());
     }
+
     for warning in stored.store(&before, &after, None, cli).await? {
         warn(&warning);
     }

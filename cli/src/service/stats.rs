@@ -17,7 +17,8 @@ use swarm_template::{Formats, Header, Row};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 const FORMATS: Formats = Formats {
-    table: "table {{.Name}}\t{{.Node}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.MemPerc}}\t{{.NetIO}}\t{{.BlockIO}}\t{{.PIDs}}",
+    table: "table {{.Name}}\t{{.Node}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.MemPerc}}\t{{.NetIO}}\t\
+            {{.BlockIO}}\t{{.PIDs}}",
     raw: None,
     raw_quiet: None,
     quiet: "{{.Name}}",
@@ -48,8 +49,10 @@ pub(super) async fn stats(flags: &StatsFlags, targets: &[String], cli: &Cli) -> 
     let mut refresh = tokio::time::interval(REFRESH_INTERVAL);
     let mut is_first = true;
     refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         refresh.tick().await;
+
         let mut containers = Vec::new();
         let mut rows = Vec::new();
         let mut failures = Vec::new();
@@ -62,31 +65,26 @@ pub(super) async fn stats(flags: &StatsFlags, targets: &[String], cli: &Cli) -> 
         if std::mem::take(&mut is_first) && containers.is_empty() {
             return CliError::join(failures);
         }
+
         let sample = async |container: TaskContainer| {
             (cli.api.get(&format!("{}/stats?stream=false", container.path)).await, container)
         };
-        for (sample, container) in stream::iter(containers)
-            .map(sample)
-            .buffered(CONCURRENT_TASKS_MAX)
-            .collect::<Vec<_>>()
-            .await
-        {
+        let samples: Vec<_> =
+            stream::iter(containers).map(sample).buffered(CONCURRENT_TASKS_MAX).collect().await;
+        for (sample, container) in samples {
             match sample {
                 Ok(sample) => rows.push(row(&container, &sample)),
                 Err(error) => failures.push(error.context(&container.name)),
             }
         }
+
         let is_stream = flags.no_stream != Some(true);
         if is_stream && terminal_width().is_some() {
             print_raw(CLEAR_SCREEN)?;
         }
-        print_rows(
-            &FORMATS,
-            choose_format(flags.format.as_deref(), "", false),
-            false,
-            &Header::new(COLUMNS),
-            rows,
-        )?;
+        let format = choose_format(flags.format.as_deref(), "", false);
+        print_rows(&FORMATS, format, false, &Header::new(COLUMNS), rows)?;
+
         if !is_stream {
             return CliError::join(failures);
         }
@@ -113,38 +111,31 @@ fn usage_cells(sample: &Value) -> [String; 6] {
     let percent = |part: f64, whole: f64| {
         format!("{:.2}%", if whole > 0.0 { part / whole * 100.0 } else { 0.0 })
     };
+
     // The first field exists only with cgroup v1, and includes the second.
     let cache = number("/memory_stats/stats/total_inactive_file")
         .max(number("/memory_stats/stats/inactive_file"));
     let memory = (number("/memory_stats/usage") - cache).max(0.0);
     let limit = number("/memory_stats/limit");
+
     let total = |values: Vec<&Value>| {
         decimal_bytes(
             values.into_iter().filter_map(Value::as_f64).fold(0.0, |sum, value| sum + value),
         )
     };
     let network = |field: &str| {
-        total(
-            sample["networks"]
-                .as_object()
-                .into_iter()
-                .flatten()
-                .map(|(_, counters)| &counters[field])
-                .collect(),
-        )
+        let interfaces = sample["networks"].as_object().into_iter().flatten();
+        total(interfaces.map(|(_, counters)| &counters[field]).collect())
     };
     let block = |operation: &str| {
         let entries =
             sample["blkio_stats"]["io_service_bytes_recursive"].as_array().into_iter().flatten();
-        total(
-            entries
-                .filter(|entry| {
-                    entry["op"].as_str().is_some_and(|op| op.eq_ignore_ascii_case(operation))
-                })
-                .map(|entry| &entry["value"])
-                .collect(),
-        )
+        let matching = entries.filter(|entry| {
+            entry["op"].as_str().is_some_and(|op| op.eq_ignore_ascii_case(operation))
+        });
+        total(matching.map(|entry| &entry["value"]).collect())
     };
+
     [
         percent(
             growth("cpu_usage/total_usage") * number("/cpu_stats/online_cpus"),

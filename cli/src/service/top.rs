@@ -24,6 +24,7 @@ pub(super) async fn top(target: &str, ps_options: &[String], cli: &Cli) -> CliRe
     let tables = stream::iter(paths)
         .map(async |path| cli.api.get::<ProcessTable>(&path).await)
         .buffered(CONCURRENT_TASKS_MAX);
+
     let mut lines = Vec::new();
     let mut failures = Vec::new();
     for (container, table) in containers.iter().zip(tables.collect::<Vec<_>>().await) {
@@ -39,14 +40,14 @@ pub(super) async fn top(target: &str, ps_options: &[String], cli: &Cli) -> CliRe
             Err(error) => failures.push(error.context(&container.name)),
         }
     }
+
     if let Some((titles, lines)) = lines.split_first() {
         let rows = lines
             .iter()
             .map(|line| Row::new("formatter.topContext").column("Cells", line.as_str()));
-        print(
-            &render_rows("table {{.Cells}}", &Header::new([("Cells", titles.as_str())]), rows)
-                .map_err(|e| e.to_string())?,
-        )?;
+        let header = Header::new([("Cells", titles.as_str())]);
+        let table = render_rows("table {{.Cells}}", &header, rows).map_err(|e| e.to_string())?;
+        print(&table)?;
     }
     CliError::join(failures)
 }

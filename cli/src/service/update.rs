@@ -58,7 +58,8 @@ impl StoredService {
         auth: Option<&RegistryAuth>,
         cli: &Cli,
     ) -> CliResult<Vec<String>> {
-        self.replace(&json_patch::apply_changes(self.raw.clone(), before, after)?, auth, cli).await
+        let patched = json_patch::apply_changes(self.raw.clone(), before, after)?;
+        self.replace(&patched, auth, cli).await
     }
 
     /// Replaces the whole spec. Returns the daemon's warnings.
@@ -94,25 +95,20 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
         }
         return rollback::rollback(flags.service.wait, service, cli).await;
     }
+
     let stored = StoredService::read(service, cli).await?;
     let before = stored.spec()?;
     let mut after = before.clone();
     spec::merge(flags, &mut after, &process_variable)?;
     spec::merge_networks(flags, &mut after, cli).await?;
+
     let container = after.task_template.container_spec.get_or_insert_default();
-    payloads::secrets(
-        ReferenceChanges { add: &flags.secret_add, remove: &flags.secret_rm },
-        container,
-        cli,
-    )
-    .await?;
-    payloads::configs(
-        ReferenceChanges { add: &flags.config_add, remove: &flags.config_rm },
-        container,
-        cli,
-    )
-    .await?;
+    let secrets = ReferenceChanges { add: &flags.secret_add, remove: &flags.secret_rm };
+    let configs = ReferenceChanges { add: &flags.config_add, remove: &flags.config_rm };
+    payloads::secrets(secrets, container, cli).await?;
+    payloads::configs(configs, container, cli).await?;
     payloads::credential(flags.container.credential_spec.as_ref(), container, cli).await?;
+
     let auth = match flags.service.with_registry_auth {
         Some(true) => credentials::for_image(&container.image, cli)?,
         _ => None,
@@ -127,12 +123,13 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
     } else {
         None
     };
-    for warning in
-        stored.store(&before, &after, auth.as_ref(), cli).await?.into_iter().chain(warning)
-    {
+
+    let daemon_warnings = stored.store(&before, &after, auth.as_ref(), cli).await?;
+    for warning in daemon_warnings.into_iter().chain(warning) {
         warn(&warning);
     }
     print_line(service)?;
+
     progress::wait_for(WaitGoal::Verdict, service, flags.service.wait, cli).await
 }
 

@@ -23,6 +23,7 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
     let status: Option<StackStatus> = cli.api.find(&paths::inspect_stack(name)).await?;
     let grants =
         status.and_then(|status| status.policy).map(|policy| policy.grants).unwrap_or_default();
+
     // The manager would refuse to ask a registry without a grant.
     let is_refused = |spec: &ServiceSpec| {
         violations
@@ -42,10 +43,11 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
             spec.task_template.container_spec.as_ref().map(|container| container.image.clone()),
         )
     });
+
     let images = stream::iter(specs).map(|spec| check_image(spec, name, &grants, cli));
-    violations.extend(
-        images.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.into_iter().flatten(),
-    );
+    let image_violations: Vec<_> = images.buffered(CONCURRENT_QUERIES_MAX).collect().await;
+    violations.extend(image_violations.into_iter().flatten());
+
     if violations.is_empty() {
         return print_line(&format!("Stack {name} needs no further grant."));
     }
@@ -63,19 +65,17 @@ fn to_request(stack: &Stack) -> StackCheck {
         |spec: &PayloadSpec| PayloadSpec { data: Default::default(), ..spec.clone() };
     let mut services: Vec<_> =
         stack.spec.services.iter().map(|service| service.spec.clone()).collect();
+
     // Without a grant, a relative bind of a project becomes configs or a volume.
-    let is_relative = |source: &str| {
-        stack
-            .spec
-            .project
-            .as_ref()
-            .is_some_and(|project| project.relative_binds.contains_key(source))
-    };
+    let project = stack.spec.project.as_ref();
+    let is_relative =
+        |source: &str| project.is_some_and(|project| project.relative_binds.contains_key(source));
     for container in
         services.iter_mut().filter_map(|spec| spec.task_template.container_spec.as_mut())
     {
         container.mounts.retain(|mount| !is_relative(&mount.source));
     }
+
     StackCheck {
         services,
         networks: stack.spec.networks.clone(),
@@ -92,34 +92,37 @@ async fn check_image(
     grants: &Grants,
     cli: &Cli,
 ) -> Option<Violation> {
-    let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image)
-        .ok()?
-        .with_default_tag();
+    let container = spec.task_template.container_spec.as_ref()?;
+    let image = ImageReference::parse(&container.image).ok()?.with_default_tag();
     let repository = repository_of(image.clone());
+
     let mut granted =
         grants.values(GrantKind::Image).filter_map(|value| ImageReference::parse(value).ok());
-    if repository.split(['/', '_']).next() == Some(stack)
-        || granted.any(|granted| repository_of(granted) == repository)
-    {
+    let belongs_to_stack = repository.split(['/', '_']).next() == Some(stack);
+    if belongs_to_stack || granted.any(|granted| repository_of(granted) == repository) {
         return None;
     }
+
     let name = image.familiar();
     let grant = Grant::new(GrantKind::Image, repository);
+    let access = RegistryAccess { auth: None, stack: Some(stack) };
     // Only an admin learns which foreign images the nodes have.
-    let Some(distribution) = query_distribution::<serde_json::Value>(
-        &image,
-        RegistryAccess { auth: None, stack: Some(stack) },
-        cli,
-    )
-    .await
+    let Some(distribution) = query_distribution::<serde_json::Value>(&image, access, cli).await
     else {
         warn(&format!(
-            "WARNING: no registry offers image {name} without a login; if only nodes have it, the stack needs {grant}"
+            "WARNING: no registry offers image {name} without a login; if only nodes have it, the \
+             stack needs {grant}"
         ));
         return None;
     };
+
     // A registry describes a manifest, and a node the config of its image.
-    distribution["Descriptor"]["mediaType"].as_str()?.contains(".config.").then(|| Violation {
+    let is_from_node = distribution["Descriptor"]["mediaType"].as_str()?.contains(".config.");
+    if !is_from_node {
+        return None;
+    }
+
+    Some(Violation {
         object: format!("service {}", spec.name),
         field: "Image".to_owned(),
         message: format!("{name} exists only on nodes"),

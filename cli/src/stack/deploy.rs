@@ -57,12 +57,12 @@ fn parse_scope(text: &str) -> Result<RollbackScope, &'static str> {
     text.parse().map_err(|_| "expected service or stack")
 }
 
-/// Rounds a duration up to seconds.
 pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResult {
     let request = match &args.plan {
         Some(_) if args.request.conflicts_with_plan() => {
             return Err(CliError::flags(
-                "--plan cannot be combined with --build, --compose, --compose-file, --profile, --prune or --resolve-image",
+                "--plan cannot be combined with --build, --compose, --compose-file, --profile, \
+                 --prune or --resolve-image",
             ));
         }
         Some(path) => SavedPlan::read(path, name)?.into_request(&args.request, cli).await?,
@@ -73,19 +73,15 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
         timeout_seconds: args.timeout.unwrap_or_default(),
         ..request
     };
-    report(endpoint::post(&paths::deploy_stack(name), &request, cli).await?, &args.wait, name, cli)
-        .await
+
+    let started = endpoint::post(&paths::deploy_stack(name), &request, cli).await?;
+    report(started, &args.wait, name, cli).await
 }
 
 pub(super) async fn roll_back(args: &RollbackArgs, name: &str, cli: &Cli) -> CliResult {
     let query = args.to.map(|number| format!("?to={number}")).unwrap_or_default();
-    report(
-        endpoint::post(&(paths::roll_back_stack(name) + &query), &(), cli).await?,
-        &args.wait,
-        name,
-        cli,
-    )
-    .await
+    let started = endpoint::post(&(paths::roll_back_stack(name) + &query), &(), cli).await?;
+    report(started, &args.wait, name, cli).await
 }
 
 async fn report(
@@ -95,10 +91,12 @@ async fn report(
     cli: &Cli,
 ) -> CliResult {
     started.warnings.iter().for_each(|warning| warn(warning));
+
     // The leader prunes last, and only after a success.
     let (removals, others): (Vec<_>, Vec<_>) =
         started.changes.into_iter().partition(|change| change.action == ObjectAction::Remove);
     print_actions(&others)?;
+
     if !flags.detach.unwrap_or_default() {
         wait::wait(name, started.number, flags.quiet.unwrap_or_default(), cli).await?;
     }

@@ -45,13 +45,11 @@ impl FileFlags {
             ..load_options(Dialect::from_flag(self.compose.unwrap_or_default()))
         };
         let project = self.merge(&self.read_sources(&options)?, &options)?;
+
         let to_cli_error = |error: ComposeError| fail_with_warnings(&error, &project.warnings());
         let text = project.to_yaml(&options).map_err(to_cli_error)?;
-        project
-            .ignored_option_warnings(&options)
-            .map_err(to_cli_error)?
-            .iter()
-            .for_each(|warning| warn(warning));
+        let warnings = project.ignored_option_warnings(&options).map_err(to_cli_error)?;
+        warnings.iter().for_each(|warning| warn(warning));
         Ok(text)
     }
 
@@ -71,6 +69,7 @@ impl FileFlags {
                 cli.api.find(&paths::inspect_stack_host_access(name)).await?.unwrap_or_default(),
             );
         }
+
         let stack = project
             .stack(name, &load_options(dialect))
             .map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
@@ -81,11 +80,15 @@ impl FileFlags {
                 .map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
         }
         stack.warnings.iter().for_each(|warning| warn(warning));
-        let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !stack.has_inline_secret);
-        Ok((
-            stack,
-            single.map(|[Source { text, .. }]| StackSource { text, ..StackSource::default() }),
-        ))
+
+        // The editor shows one file, whose text must not reveal a secret.
+        let editor_source = match <[Source; 1]>::try_from(sources) {
+            Ok([Source { text, .. }]) if !stack.has_inline_secret => {
+                Some(StackSource { text, ..StackSource::default() })
+            }
+            _ => None,
+        };
+        Ok((stack, editor_source))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -96,11 +99,9 @@ impl FileFlags {
         if let Some(flag) = self.compose {
             return Ok(Dialect::from_flag(flag));
         }
-        let is_compose = cli
-            .api
-            .find::<StackStatus>(&paths::inspect_stack(name))
-            .await?
-            .is_some_and(|stack| stack.compose);
+
+        let deployed = cli.api.find::<StackStatus>(&paths::inspect_stack(name)).await?;
+        let is_compose = deployed.is_some_and(|stack| stack.compose);
         if is_compose {
             warn(&format!("Stack {name} uses --compose, until a deployment has --compose=false."));
         }
@@ -114,21 +115,27 @@ impl FileFlags {
         if files.iter().all(|file| file.is_empty()) {
             return Err("specify a Compose file (with --compose-file)".into());
         }
+
         files.iter().enumerate().map(|(at, file)| source(file, at == 0)).collect()
     }
 
     /// Later files override earlier ones.
     fn merge(&self, sources: &[Source], options: &LoadOptions<'_>) -> CliResult<Project> {
         let profiles = self.profiles(options.dialect);
-        let working_dir = self.compose_file.is_empty().then(std::env::current_dir).transpose()?;
+        let working_dir =
+            if self.compose_file.is_empty() { Some(std::env::current_dir()?) } else { None };
+
         load_from(working_dir.as_deref(), sources, &LoadOptions { profiles: &profiles, ..*options })
             .map_err(|failure| fail_with_warnings(&failure.error, &failure.warnings))
     }
 
     /// For Compose the flag replaces the variable, which the loader reads.
     fn profiles(&self, dialect: Dialect) -> Vec<String> {
-        let of_environment =
-            process_variable(PROFILES).filter(|_| dialect == Dialect::Stack).unwrap_or_default();
+        if dialect != Dialect::Stack {
+            return self.profile.clone();
+        }
+
+        let of_environment = process_variable(PROFILES).unwrap_or_default();
         let named =
             of_environment.split(',').filter(|profile| !profile.is_empty()).map(str::to_owned);
         self.profile.iter().cloned().chain(named).collect()
@@ -142,8 +149,11 @@ fn find_project_files(options: &LoadOptions<'_>) -> CliResult<Vec<String>> {
         find_files(&std::env::current_dir()?, options).map_err(|error| error.to_string())?;
     let files = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
     if files.is_empty() {
-        return Err("found no compose.yaml or docker-compose.yml in this folder or above it; name a file with --compose-file".into());
+        return Err("found no compose.yaml or docker-compose.yml in this folder or above it; \
+                    name a file with --compose-file"
+            .into());
     }
+
     warn(&format!("Reading {}", files.join(", ")));
     Ok(files)
 }
@@ -199,6 +209,7 @@ fn source(file: &str, first: bool) -> CliResult<Source> {
             .map_err(|error| CliError::new(format!("failed to parse stdin: {error}")))?;
         return Ok(Source { name: "stdin".into(), dir: here, text });
     }
+
     let bytes = read_input(file).map_err(|error| CliError::new(open_error(file, &error)))?;
     let text = decode_text(bytes)
         .map_err(|error| CliError::new(format!("failed to parse {file}: {error}")))?;

@@ -77,13 +77,8 @@ impl clap::FromArgMatches for GrantFlags {
         let Self(Grants(grants)) = self;
         for &kind in GrantKind::ALL {
             if kind.has_value() {
-                grants.extend(
-                    matches
-                        .get_many::<String>(kind.as_str())
-                        .into_iter()
-                        .flatten()
-                        .map(|value| Grant::new(kind, value)),
-                );
+                let values = matches.get_many::<String>(kind.as_str()).into_iter().flatten();
+                grants.extend(values.map(|value| Grant::new(kind, value)));
             } else if matches.get_flag(kind.as_str()) {
                 grants.insert(Grant::new(kind, ""));
             }

@@ -44,11 +44,10 @@ impl Credentials {
         for image in specs.clone().map(image_of).collect::<BTreeSet<_>>() {
             by_image.insert(image, credentials::for_image(image, cli)?);
         }
-        Ok(Self(
-            specs
-                .filter_map(|spec| Some((spec.name.clone(), by_image[image_of(spec)].clone()?)))
-                .collect(),
-        ))
+
+        let by_service =
+            specs.filter_map(|spec| Some((spec.name.clone(), by_image[image_of(spec)].clone()?)));
+        Ok(Self(by_service.collect()))
     }
 
     pub(super) fn into_headers(self) -> BTreeMap<String, String> {
@@ -70,16 +69,17 @@ pub(super) async fn pin_all(
     } else {
         read_deployed(stack, cli).await?
     };
+
     let mut by_image: BTreeMap<String, Vec<&mut ServiceSpec>> = BTreeMap::new();
     for spec in specs {
-        match deployed
-            .get(&spec.name)
-            .filter(|before| before.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL))
-        {
-            Some(before) => copy_image(&before.task_template, &mut spec.task_template),
-            None => by_image.entry(image_of(spec).to_owned()).or_default().push(spec),
+        match deployed.get(&spec.name) {
+            Some(before) if before.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL) => {
+                copy_image(&before.task_template, &mut spec.task_template)
+            }
+            _ => by_image.entry(image_of(spec).to_owned()).or_default().push(spec),
         }
     }
+
     let queries = stream::iter(by_image).map(async |(image, mut specs)| {
         let mut pinned = TaskSpec {
             container_spec: Some(ContainerSpec { image, ..ContainerSpec::default() }),
@@ -91,13 +91,9 @@ pub(super) async fn pin_all(
         specs.iter_mut().for_each(|spec| copy_image(&pinned, &mut spec.task_template));
         warning.map(|warning| (warning, specs))
     });
-    let failures: Vec<_> = queries
-        .buffered(CONCURRENT_QUERIES_MAX)
-        .collect::<Vec<_>>()
-        .await
-        .into_iter()
-        .flatten()
-        .collect();
+    let outcomes: Vec<_> = queries.buffered(CONCURRENT_QUERIES_MAX).collect().await;
+    let failures: Vec<_> = outcomes.into_iter().flatten().collect();
+
     let deployed = if mode == ResolveImage::Always && !failures.is_empty() {
         read_deployed(stack, cli).await?
     } else {

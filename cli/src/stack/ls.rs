@@ -31,6 +31,7 @@ pub(super) async fn ls(format: Option<&str>, all: bool, cli: &Cli) -> CliResult 
     };
     stacks.retain(|stack| all || stack.services > 0);
     stacks.sort_by(|one, other| natural::compare(&one.name, &other.name));
+
     let format = choose_format(format, "", false);
     let shows_quota =
         format.contains(".Quota") || stacks.iter().any(|stack| !format_quota(stack).is_empty());
@@ -49,12 +50,14 @@ async fn count_services(cli: &Cli) -> CliResult<Vec<StackStatus>> {
     let mut filters = Filters::default();
     filters.add("label", NAMESPACE_LABEL);
     let services: Vec<Service> = cli.api.get(&filters.url("/services", &[])).await?;
+
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for name in
         services.into_iter().filter_map(|mut service| service.spec.labels.remove(NAMESPACE_LABEL))
     {
         *counts.entry(name).or_default() += 1;
     }
+
     Ok(counts
         .into_iter()
         .map(|(name, services)| StackStatus {

@@ -189,43 +189,24 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
         }
         StackCommand::Check(args) => {
             let stack = one_stack(&args.stacks, invocation)?;
-            check::check(
-                &args.files.load_stack(stack, check::grantable_options, cli).await?.0,
-                stack,
-                cli,
-            )
-            .await
+            let (loaded, _) = args.files.load_stack(stack, check::grantable_options, cli).await?;
+            check::check(&loaded, stack, cli).await
         }
         StackCommand::Grant(args) => {
-            update_policy(
-                &args.stacks,
-                StackPolicyUpdate { grant: args.flags.0, ..Default::default() },
-                invocation,
-                cli,
-            )
-            .await
+            let update = StackPolicyUpdate { grant: args.flags.0, ..Default::default() };
+            update_policy(&args.stacks, update, invocation, cli).await
         }
         StackCommand::Revoke(args) => {
-            update_policy(
-                &args.stacks,
-                StackPolicyUpdate { revoke: args.flags.0, ..Default::default() },
-                invocation,
-                cli,
-            )
-            .await
+            let update = StackPolicyUpdate { revoke: args.flags.0, ..Default::default() };
+            update_policy(&args.stacks, update, invocation, cli).await
         }
         StackCommand::Quota(args) => {
             update_policy(&args.stacks, args.to_update(), invocation, cli).await
         }
         StackCommand::Inspect(args) => {
             invocation.at_least_one_arg(&args.args)?;
-            print_objects(
-                &args.inspect,
-                args.args.iter().map(|stack| paths::inspect_stack(stack)),
-                pretty::pretty,
-                cli,
-            )
-            .await
+            let stack_paths = args.args.iter().map(|stack| paths::inspect_stack(stack));
+            print_objects(&args.inspect, stack_paths, pretty::pretty, cli).await
         }
         StackCommand::Reset(PositionalArgs { args }) => {
             invocation.at_least_one_arg(&args)?;
@@ -246,6 +227,7 @@ async fn update_policy(
             "specify a flag; 'swarm stack inspect --pretty {stack}' shows the current values"
         )));
     }
+
     cli.api.post_and_warn(&paths::update_stack(stack), &update).await?;
     print_line(stack)
 }
@@ -267,6 +249,7 @@ async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {
     for name_or_id in filters.remove("node") {
         filters.add("node", &cli.api.resolve_self(&name_or_id).await?);
     }
+
     let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
     if tasks.is_empty() {
         return Err(CliError::new(format!("nothing found in stack: {stack}")));
@@ -275,16 +258,13 @@ async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {
 }
 
 async fn services(flags: &crate::render::list::ListFlags, stack: &str, cli: &Cli) -> CliResult {
-    let services = service::ls::fetch_services(
-        flags,
-        &with_stack_filter(Filters::from_flags(&flags.filter), stack),
-        cli,
-    )
-    .await?;
+    let filters = with_stack_filter(Filters::from_flags(&flags.filter), stack);
+    let services = service::ls::fetch_services(flags, &filters, cli).await?;
     if services.is_empty() {
         warn(&nothing_found(stack));
         return Ok(());
     }
+
     service::ls::print_services(flags, &services, cli)
 }
 

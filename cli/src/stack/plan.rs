@@ -45,6 +45,7 @@ fn parse_format(text: &str) -> Result<PlanFormat, &'static str> {
 pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
     let prepared = args.request.prepare(name, false, cli).await?;
     let plan: StackPlan = endpoint::post(&paths::plan_stack(name), &prepared.request, cli).await?;
+
     match args.format.unwrap_or(PlanFormat::Text) {
         PlanFormat::Text => print_text(&plan, name)?,
         PlanFormat::Json => {
@@ -53,11 +54,13 @@ pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
     }
     plan.warnings.iter().for_each(|warning| warn(warning));
     CliError::join(plan.errors.iter().map(CliError::new).collect())?;
+
     if let Some(path) = &args.out {
         SavedPlan::new(name, prepared, &plan)?
             .write(path)
             .map_err(|error| format!("could not write {}: {error}", path.display()))?;
     }
+
     if plan.changes.is_empty() { Ok(()) } else { Err(CliError::silent(HAS_CHANGES)) }
 }
 
@@ -69,12 +72,11 @@ fn print_text(plan: &StackPlan, name: &str) -> CliResult {
             Ok(())
         };
     }
+
     print_changes(&plan.changes)?;
     let counts = [ObjectAction::Create, ObjectAction::Update, ObjectAction::Remove].map(|action| {
-        format!(
-            "{} to {action}",
-            plan.changes.iter().filter(|change| change.action == action).count()
-        )
+        let count = plan.changes.iter().filter(|change| change.action == action).count();
+        format!("{count} to {action}")
     });
     print_line(&format!("\nPlan: {}.", counts.join(", ")))
 }

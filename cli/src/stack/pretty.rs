@@ -7,19 +7,19 @@ use swarm_types::access::{QuotaResource, StackStatus};
 pub(super) fn pretty(stack: &StackStatus) -> String {
     let mut out = LineWriter(format!("Name:           {}", stack.name));
     out.line(&format!("Services:       {}", stack.services));
-    out.line(&format!(
-        "Restricted:     {}",
-        stack.policy.as_ref().is_some_and(|policy| policy.restricted)
-    ));
+    let is_restricted = stack.policy.as_ref().is_some_and(|policy| policy.restricted);
+    out.line(&format!("Restricted:     {is_restricted}"));
     if stack.compose {
         out.line("Compose:        true");
     }
+
     let resources =
         if stack.backups.is_some() { QuotaResource::ALL } else { QuotaResource::OF_SPECS };
     let usage = resources
         .iter()
         .map(|resource| format_field(resource.as_str(), &format_usage(stack, *resource)));
     add_section(&mut out, "Use/Limit:", usage);
+
     let Some(policy) = &stack.policy else { return out.0 };
     let limits = policy.default_limits;
     let defaults = [
@@ -31,6 +31,7 @@ pub(super) fn pretty(stack: &StackStatus) -> String {
             .map(|amount| format_field("memory", &format_amount(QuotaResource::Memory, amount))),
         limits.pids.map(|amount| format_field("pids", &amount.to_string())),
     ];
+
     add_section(&mut out, "Default Limits:", defaults.into_iter().flatten());
     add_section(&mut out, "Constraints:", policy.constraints.iter());
     add_section(&mut out, "Grants:", policy.grants.0.iter());

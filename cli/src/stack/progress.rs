@@ -33,6 +33,7 @@ impl DeploymentScreen {
             let text = ellipsis(&text, terminal.map_or(usize::MAX, |size| size.columns));
             color::paint(if self.has_colors { style } else { Style::new() }, &text) + "\n"
         }));
+
         let before = std::mem::replace(&mut self.lines, lines);
         if before == self.lines {
             String::new()
@@ -50,6 +51,7 @@ fn layout(deployment: &Deployment, rows_max: usize) -> Vec<(Style, String)> {
     notes.truncate(rows_max / 2);
     let mut services = Vec::from_iter(&deployment.services);
     let name_width = services.iter().map(|service| service.name.len()).max().unwrap_or_default();
+
     if services.len() > rows_max - notes.len() {
         services.sort_by_key(|service| rank_and_style(service.phase).0);
         let hidden = services.split_off((rows_max - notes.len()).saturating_sub(1));
@@ -59,17 +61,13 @@ fn layout(deployment: &Deployment, rows_max: usize) -> Vec<(Style, String)> {
             .count();
         notes.insert(0, format!("{} more services, {done} done", hidden.len()));
     }
-    let rows = services.into_iter().map(
-        |ServiceProgress { name, phase, ready, desired, message, .. }| {
-            (
-                rank_and_style(*phase).1,
-                format!(
-                    "{name:name_width$}   {:11}   {ready}/{desired}   {message}",
-                    phase.to_string()
-                ),
-            )
-        },
-    );
+
+    let rows = services.into_iter().map(|service| {
+        let ServiceProgress { name, phase, ready, desired, message, .. } = service;
+        let (_, style) = rank_and_style(*phase);
+        let phase = phase.to_string();
+        (style, format!("{name:name_width$}   {phase:11}   {ready}/{desired}   {message}"))
+    });
     rows.chain(notes.into_iter().map(|note| (Style::new(), note))).collect()
 }
 
@@ -78,8 +76,11 @@ fn notes(deployment: &Deployment) -> Vec<String> {
     if deployment.outcome.is_final() {
         return Vec::new();
     }
-    let mut notes =
-        Vec::from_iter((!deployment.message.is_empty()).then(|| deployment.message.clone()));
+
+    let mut notes = Vec::new();
+    if !deployment.message.is_empty() {
+        notes.push(deployment.message.clone());
+    }
     for ServiceProgress { name, .. } in
         deployment.services.iter().filter(|service| service.phase == ServicePhase::Canary)
     {

@@ -26,11 +26,13 @@ pub(super) fn read_project_files(project: &mut ComposeProject) -> CliResult {
     project.hostname = read_input_text("/proc/sys/kernel/hostname")
         .map(|name| name.trim().to_owned())
         .unwrap_or_default();
+
     let mut budget = FileBudget { entries: ENTRIES_MAX, bytes: BYTES_MAX };
     // A folder of data that stays on its node must not use up the budget of single files.
     let mut binds = Vec::from_iter(&mut project.relative_binds);
     binds
         .sort_by_cached_key(|(source, _)| input_status(source).is_ok_and(|status| status.is_dir()));
+
     for (source, bind) in binds {
         let mut reader = BindReader { root: Path::new(source), budget, files: Vec::new() };
         match reader.read_source() {
@@ -76,6 +78,7 @@ impl BindReader<'_> {
                 BYTES_MAX >> 20
             )
         };
+
         let relative = path.strip_prefix(self.root).ok().and_then(Path::to_str);
         let relative =
             relative.ok_or_else(|| format!("the name {} is not UTF-8", path.display()))?;

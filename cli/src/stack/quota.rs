@@ -62,6 +62,7 @@ impl QuotaArgs {
             (QuotaResource::ConfigBytes, self.config_bytes),
             (QuotaResource::BackupBytes, self.backup_bytes),
         ];
+
         StackPolicyUpdate {
             quota: limits
                 .into_iter()
@@ -91,7 +92,10 @@ struct Limit(Option<u64>);
 fn limit_of(
     parse_amount: fn(&str) -> Result<u64, String>,
 ) -> impl Fn(&str) -> Result<Limit, String> + Clone {
-    move |text| (text != "unlimited").then(|| parse_amount(text)).transpose().map(Limit)
+    move |text| match text {
+        "unlimited" => Ok(Limit(None)),
+        amount => Ok(Limit(Some(parse_amount(amount)?))),
+    }
 }
 
 fn parse_cpus(text: &str) -> Result<u64, String> {

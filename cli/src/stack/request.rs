@@ -43,12 +43,16 @@ impl RequestFlags {
         cli: &Cli,
     ) -> CliResult<PreparedRequest> {
         let (mut stack, source) = self.files.load_stack(name, |access| access.options, cli).await?;
-        stack.spec.project.as_mut().map_or(Ok(()), super::project_files::read_project_files)?;
+        if let Some(project) = &mut stack.spec.project {
+            super::project_files::read_project_files(project)?;
+        }
+
         if self.build.unwrap_or_default() {
             build::build_images(&mut stack, is_quiet, cli).await?;
         } else {
             build::keep_deployed_images(&mut stack, name, cli).await?;
         }
+
         let credentials = self.read_credentials(&stack.spec, cli)?;
         let specs = stack
             .spec
@@ -56,14 +60,9 @@ impl RequestFlags {
             .iter_mut()
             .map(|service| &mut service.spec)
             .filter(|spec| !spec.labels.contains_key(BUILT_LABEL));
-        images::pin_all(
-            specs,
-            name,
-            self.resolve_image.unwrap_or(ResolveImage::Always),
-            &credentials,
-            cli,
-        )
-        .await?;
+        let mode = self.resolve_image.unwrap_or(ResolveImage::Always);
+        images::pin_all(specs, name, mode, &credentials, cli).await?;
+
         let request = DeployRequest {
             stack: stack.spec,
             prune: self.prune.unwrap_or_default(),

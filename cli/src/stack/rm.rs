@@ -28,6 +28,7 @@ async fn remove(stack: &str, detach: bool, cli: &Cli) -> CliResult {
         warn(&nothing_found(stack));
         return Ok(());
     }
+
     print_actions(&removed)?;
     if detach { Ok(()) } else { wait_for_tasks(stack, cli).await }
 }

@@ -32,12 +32,19 @@ impl SavedPlan {
         for secret in &mut request.stack.secrets {
             let data = std::mem::take(&mut secret.data);
             if !data.is_empty() && !secret_sources.contains_key(&secret.name) {
-                return Err(format!("a saved plan cannot hold the content of secret {}: use `file` or `environment`", secret.name).into());
+                return Err(format!(
+                    "a saved plan cannot hold the content of secret {}: use `file` or \
+                     `environment`",
+                    secret.name
+                )
+                .into());
             }
         }
+
         let needs_registry_auth = !request.registry_auth.is_empty();
         request.registry_auth.clear();
         request.base = Some(plan.base.clone());
+
         Ok(Self {
             stack: stack.to_owned(),
             changes: plan.changes.clone(),
@@ -58,6 +65,7 @@ impl SavedPlan {
         let bytes = read_input(path).map_err(|error| open_error(path, &error))?;
         let saved: Self = serde_json::from_slice(&bytes)
             .map_err(|error| format!("{path} is not a file of 'stack plan --out': {error}"))?;
+
         if saved.stack != stack {
             return Err(
                 format!("{path} is a plan for stack {}, not for {stack}", saved.stack).into()
@@ -82,6 +90,7 @@ impl SavedPlan {
                     .into();
             }
         }
+
         request.registry_auth = flags.read_credentials(&request.stack, cli)?.into_headers();
         if needs_registry_auth && request.registry_auth.is_empty() {
             return Err(
@@ -89,6 +98,7 @@ impl SavedPlan {
                     .into(),
             );
         }
+
         let base = request.base.take();
         let current: StackPlan = endpoint::post(&paths::plan_stack(&stack), &request, cli).await?;
         if base != Some(current.base) {
@@ -98,6 +108,7 @@ impl SavedPlan {
             .into());
         }
         CliError::join(current.errors.into_iter().map(CliError::new).collect())?;
+
         if let Some(change) = find_unmatched(&current.changes, &changes)
             .or_else(|| find_unmatched(&changes, &current.changes))
         {
@@ -107,6 +118,7 @@ impl SavedPlan {
             )
             .into());
         }
+
         Ok(DeployRequest { base, ..request })
     }
 }

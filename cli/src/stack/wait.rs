@@ -25,7 +25,7 @@ const INTERRUPTED: u8 = 130;
 /// Fails unless the deployment succeeds.
 pub(super) async fn wait(stack: &str, number: u64, is_quiet: bool, cli: &Cli) -> CliResult {
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let screen = (!is_quiet).then(DeploymentScreen::for_stdout);
+    let screen = if is_quiet { None } else { Some(DeploymentScreen::for_stdout()) };
     let wait = DeploymentWait {
         stack,
         number,
@@ -34,6 +34,7 @@ pub(super) async fn wait(stack: &str, number: u64, is_quiet: bool, cli: &Cli) ->
         deployment: Deployment::default(),
         failure_reports: BTreeMap::new(),
     };
+
     tokio::select! {
         verdict = wait.run() => verdict,
         _ = interrupt.recv() => {
@@ -68,6 +69,7 @@ impl DeploymentWait<'_> {
             self.deployment = self.fetch_deployment().await?;
             self.draw()?;
             self.fetch_failure_reports().await;
+
             if self.deployment.outcome.is_final() {
                 return self.report_verdict();
             }
@@ -80,12 +82,8 @@ impl DeploymentWait<'_> {
         let path = format!("{}?number={}", paths::inspect_deployment(self.stack), self.number);
         let start = Instant::now();
         loop {
-            let failure = match tokio::time::timeout(
-                REQUEST_TIMEOUT,
-                self.cli.api.client().get(&path).unversioned().fetch(),
-            )
-            .await
-            {
+            let response = self.cli.api.client().get(&path).unversioned().fetch();
+            let failure = match tokio::time::timeout(REQUEST_TIMEOUT, response).await {
                 Ok(Ok(deployment)) => return Ok(deployment),
                 Ok(Err(error)) if error.is_not_found() => {
                     return Err(
@@ -102,6 +100,7 @@ impl DeploymentWait<'_> {
                 Ok(Err(error)) => CliError::from(error),
                 Err(_) => CliError::new("the manager does not respond"),
             };
+
             if start.elapsed() > OUTAGE_MAX {
                 return Err(format!(
                     "{failure}\nThe deployment continues when the cluster has a leader. {}",
@@ -109,6 +108,7 @@ impl DeploymentWait<'_> {
                 )
                 .into());
             }
+
             self.deployment.message = format!("waiting for the managers: {failure}");
             self.draw()?;
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -116,9 +116,8 @@ impl DeploymentWait<'_> {
     }
 
     fn draw(&mut self) -> CliResult {
-        self.screen
-            .as_mut()
-            .map_or(Ok(()), |screen| print_raw(&screen.draw(&self.deployment, terminal_size())))
+        let Some(screen) = &mut self.screen else { return Ok(()) };
+        print_raw(&screen.draw(&self.deployment, terminal_size()))
     }
 
     /// Reads each log as soon as its task has failed, because a rollback may remove the task.
@@ -132,14 +131,13 @@ impl DeploymentWait<'_> {
             if self.failure_reports.get(service).is_some_and(|report| report.task == id) {
                 continue;
             }
+
             // If the task history no longer has the task, the message of the deployment still gives
             // the reason.
-            if let Ok(Ok(task)) = tokio::time::timeout(
-                REQUEST_TIMEOUT,
-                self.cli.api.get::<Task>(&format!("/tasks/{id}")),
-            )
-            .await
-            {
+            let path = format!("/tasks/{id}");
+            let response =
+                tokio::time::timeout(REQUEST_TIMEOUT, self.cli.api.get::<Task>(&path)).await;
+            if let Ok(Ok(task)) = response {
                 let text = fetch_failure_report(service, &task, self.cli).await;
                 self.failure_reports.insert(service.clone(), FailureReport { task: id, text });
             }
@@ -153,6 +151,8 @@ impl DeploymentWait<'_> {
             mut failure_reports,
             ..
         } = self;
+
+        // The earlier failure of a service that has recovered is not reported.
         for service in services
             .iter()
             .filter(|service| service.phase == ServicePhase::Done && service.failed_task.is_none())
@@ -160,25 +160,23 @@ impl DeploymentWait<'_> {
             failure_reports.remove(&service.name);
         }
         let reports = failure_reports.into_values().map(|report| report.text);
+
         let verdict = match outcome {
             Outcome::Succeeded => {
                 // A dependency with `required: false` may have failed.
                 reports.for_each(|report| warn(&report));
-                return self.screen.map_or(Ok(()), |_| {
-                    print_line(&format!("Stack {stack} runs revision {revision}."))
-                });
+                if self.screen.is_some() {
+                    print_line(&format!("Stack {stack} runs revision {revision}."))?;
+                }
+                return Ok(());
             }
             Outcome::RolledBack => "was rolled back",
             Outcome::Superseded => "was superseded",
             Outcome::Failed | Outcome::Deploying | Outcome::RollingBack => "failed",
         };
+
         let reason = if message.is_empty() { message } else { format!(": {message}") };
-        CliError::join(
-            [format!("the deployment of stack {stack} {verdict}{reason}")]
-                .into_iter()
-                .chain(reports)
-                .map(CliError::new)
-                .collect(),
-        )
+        let summary = format!("the deployment of stack {stack} {verdict}{reason}");
+        CliError::join([summary].into_iter().chain(reports).map(CliError::new).collect())
     }
 }

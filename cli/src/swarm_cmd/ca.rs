@@ -60,9 +60,11 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> Cl
     if args.renew_expired {
         cli.api.post_empty(paths::RENEW_EXPIRED, None::<&()>).await?;
         return print_line(
-            "This manager renews the expired certificates of the swarm's nodes for one hour. They return by themselves.",
+            "This manager renews the expired certificates of the swarm's nodes for one hour. \
+             They return by themselves.",
         );
     }
+
     let swarm: Swarm = cli.api.get("/swarm").await?;
     if !args.rotate.unwrap_or_default() {
         let given = [
@@ -78,9 +80,11 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> Cl
         }
         return show(&swarm);
     }
+
     match (&args.ca_cert, &args.ca_key) {
         (Some(_), None) if args.external_ca.is_empty() => {
-            let message = "the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided as well";
+            let message = "the --ca-cert flag requires that a --ca-key flag and/or --external-ca \
+                flag be provided as well";
             return Err(CliError::new(message));
         }
         (None, Some(_)) => {
@@ -90,6 +94,7 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> Cl
         }
         _ => {}
     }
+
     let (version, raw) = stored_spec(cli).await?;
     let mut spec = swarm.spec.clone();
     let ca = &mut spec.ca_config;
@@ -105,11 +110,13 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> Cl
     if args.ca_cert.is_none() && args.ca_key.is_none() {
         ca.force_rotate += 1;
     }
+
     let spec = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
     if args.detach.unwrap_or_default() {
         return Ok(());
     }
+
     match until_rotated(args.quiet.unwrap_or_default(), cli).await? {
         Some(swarm) => show(&swarm),
         None => Ok(()),
@@ -129,6 +136,7 @@ fn show(swarm: &Swarm) -> CliResult {
 async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut screen = terminal_width().map_or_else(Screen::plain, Screen::terminal);
+
     loop {
         let swarm: Swarm = cli.api.get("/swarm").await?;
         let nodes: Vec<Node> = cli.api.get("/nodes").await?;
@@ -137,16 +145,21 @@ async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
                 progress(&swarm, &nodes).iter().map(|message| screen.draw(message)).collect();
             print_raw(&text)?;
         }
+
         if !swarm.root_rotation_in_progress
             && nodes.iter().all(|node| trusts(&swarm.tls_info, node))
         {
             return Ok(Some(swarm));
         }
+
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = interrupt.recv() => {
                 if !quiet {
-                    print("Operation continuing in background.\nUse `swarm node ls` to check progress.\n")?;
+                    print(
+                        "Operation continuing in background.\n\
+                         Use `swarm node ls` to check progress.\n",
+                    )?;
                 }
                 return Ok(None);
             }
@@ -173,6 +186,7 @@ fn progress(swarm: &Swarm, nodes: &[Node]) -> Vec<ProgressMessage> {
     };
     let line =
         |id: &str, text: String| ProgressMessage::Line { id: id.to_owned(), text, bar: None };
+
     let mut messages = vec![line(
         "  rotated TLS certificates",
         format!("{} out of {all} nodes", count(has_issuer)),

@@ -30,6 +30,7 @@ pub(crate) fn external_ca(text: &str) -> Result<ExternalCa, String> {
             }
         }
     }
+
     match (ca.protocol.is_empty(), ca.url.is_empty()) {
         (true, _) => Err("the external-ca option needs a protocol= parameter".into()),
         (false, true) => Err("the external-ca option needs a url= parameter".into()),

@@ -87,22 +87,25 @@ impl SpecFlags {
         let period = &mut spec.dispatcher.heartbeat_period;
         *period = self.dispatcher_heartbeat.unwrap_or(*period);
         spec.dispatcher.join_timeout = self.join_timeout.or(spec.dispatcher.join_timeout);
+
         spec.remote_access = self.remote_access.or(spec.remote_access);
         spec.host_access = self.host_access.or(spec.host_access);
         spec.encrypt_data_path = self.encrypt.or(spec.encrypt_data_path);
         spec.image_sharing = self.image_sharing.or(spec.image_sharing);
         spec.share_pulled_images = self.share_pulled_images.or(spec.share_pulled_images);
         spec.sticky_volumes = self.sticky_volumes.or(spec.sticky_volumes);
+
         spec.raft.keep_old_snapshots = self.max_snapshots.or(spec.raft.keep_old_snapshots);
         spec.raft.snapshot_interval = self.snapshot_interval.unwrap_or(spec.raft.snapshot_interval);
         spec.ca_config.node_cert_expiry =
             self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);
         spec.audit = self.audit.or(spec.audit);
-        if self.api.is_some()
+
+        let has_api_flag = self.api.is_some()
             || self.api_port.is_some()
             || !self.api_host.is_empty()
-            || self.ui_host.is_some()
-        {
+            || self.ui_host.is_some();
+        if has_api_flag {
             let api = spec.api.get_or_insert_default();
             api.enabled = self.api.unwrap_or(api.enabled);
             api.port = self.api_port.unwrap_or(api.port);
@@ -113,7 +116,9 @@ impl SpecFlags {
                 api.hosts = self.api_host.iter().filter(|host| !host.is_empty()).cloned().collect();
             }
         }
+
         self.proxy.merge(spec);
+
         if !self.external_ca.is_empty() {
             spec.ca_config.external_cas.clone_from(&self.external_ca);
             for ca in spec.ca_config.external_cas.iter_mut().filter(|ca| ca.ca_cert.is_empty()) {
@@ -184,6 +189,7 @@ pub(crate) fn listen_addr(text: &str) -> Result<String, String> {
     if address.contains("://") {
         return Err(format!("invalid proto, expected tcp: {text}"));
     }
+
     let invalid = || format!("invalid bind address format: {text}");
     let (host, port) = match address.strip_prefix('[') {
         Some(rest) => {
@@ -195,6 +201,7 @@ pub(crate) fn listen_addr(text: &str) -> Result<String, String> {
     if host.contains(':') && !address.starts_with('[') {
         return Err(invalid());
     }
+
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let port = if port.is_empty() { LISTEN_PORT } else { port };
     if port.parse::<u16>().is_err() {
@@ -204,6 +211,7 @@ pub(crate) fn listen_addr(text: &str) -> Result<String, String> {
             format!(":{port}")
         ));
     }
+
     Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
@@ -226,7 +234,12 @@ pub(crate) struct Pools(pub(crate) Vec<String>);
 fn cidr(text: &str) -> Option<String> {
     let (address, prefix) = text.split_once('/')?;
     let address: std::net::IpAddr = address.parse().ok()?;
-    let prefix: u8 = prefix.bytes().all(|b| b.is_ascii_digit()).then(|| prefix.parse().ok())??;
+    // `parse` alone would accept a plus sign.
+    if !prefix.bytes().all(|b| b.is_ascii_digit()) {
+        return None;
+    }
+
+    let prefix: u8 = prefix.parse().ok()?;
     Some(ipnet::IpNet::new(address, prefix).ok()?.trunc().to_string())
 }
 

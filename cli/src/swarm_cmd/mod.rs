@@ -29,7 +29,8 @@ use stored_spec::stored_spec;
 use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Role, Swarm, SwarmSpec};
 use unlock::{UnlockKeyArgs, print_unlock_instructions};
 
-const API_HINT: &str = "The API port is on. Run 'swarm ui' for the web UI, or 'swarm user create' to give a user access.";
+const API_HINT: &str = "The API port is on. Run 'swarm ui' for the web UI, or 'swarm user \
+    create' to give a user access.";
 const PROXY_HINT: &str =
     "The proxy is on. Run 'swarm route ls' to see its routes and certificates.";
 
@@ -151,6 +152,7 @@ fn token_for(role: Role, swarm: Swarm) -> String {
 fn init_request(args: &InitArgs) -> CliResult<InitRequest> {
     let mut spec = SwarmSpec::default();
     args.spec.merge(&mut spec, "");
+
     Ok(InitRequest {
         listen_addr: args.node.listen_addr(),
         advertise_addr: args.node.advertise_addr.clone().unwrap_or_default(),
@@ -172,20 +174,23 @@ fn init_request(args: &InitArgs) -> CliResult<InitRequest> {
 async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let request = init_request(args)?;
+
     let has_network_flags = args.data_path_port.is_some()
         || !args.default_addr_pool.is_empty()
         || args.default_addr_pool_mask_length.is_some();
-    if request.force_new_cluster
-        && (has_network_flags
-            || args.node.availability.is_some()
-            || request.spec != SwarmSpec::default())
-    {
+    let has_settings = has_network_flags
+        || args.node.availability.is_some()
+        || request.spec != SwarmSpec::default();
+    if request.force_new_cluster && has_settings {
         crate::output::warn(
-            "WARNING: --force-new-cluster keeps the settings of the swarm, and ignores all flags except the addresses of this node",
+            "WARNING: --force-new-cluster keeps the settings of the swarm, and ignores all flags \
+             except the addresses of this node",
         );
     }
+
     let node: NodeId =
         cli.api.post("/swarm/init", &request).await.map_err(suggest_advertise_addr)?;
+
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
     print_first_manager_instructions(cli, &node).await?;
     if !request.force_new_cluster {
@@ -194,6 +199,7 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
     if request.auto_lock_managers {
         print_unlock_instructions(cli).await?;
     }
+
     warn_of_setup_problems(cli).await;
     if request.force_new_cluster {
         restore::warn_of_lost_revocations(cli).await
@@ -205,21 +211,28 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
 /// An older manager ignores `--encrypt` and applies the other flags. Call this last, so that the
 /// operator still gets a new unlock key.
 async fn confirm_encryption(flags: &SpecFlags, cli: &Cli) -> CliResult {
-    if flags.encrypt == Some(true)
-        && cli.api.get::<Swarm>("/swarm").await?.spec.encrypt_data_path != Some(true)
-    {
-        return Err("encryption stays off; upgrade all nodes to release 0.2 or later, and run `swarm update --encrypt=on`".into());
+    if flags.encrypt != Some(true) {
+        return Ok(());
+    }
+
+    let swarm: Swarm = cli.api.get("/swarm").await?;
+    if swarm.spec.encrypt_data_path != Some(true) {
+        return Err("encryption stays off; upgrade all nodes to release 0.2 or later, and run \
+                    `swarm update --encrypt=on`"
+            .into());
     }
     Ok(())
 }
 
 /// Names the next step for each feature that the flags turn on.
 fn print_hints(flags: &SpecFlags) -> CliResult {
-    let hints = [
-        flags.proxy.enables_proxy().then_some(PROXY_HINT),
-        (flags.api == Some(true)).then_some(API_HINT),
-    ];
-    hints.into_iter().flatten().try_for_each(print_line)
+    if flags.proxy.enables_proxy() {
+        print_line(PROXY_HINT)?;
+    }
+    if flags.api == Some(true) {
+        print_line(API_HINT)?;
+    }
+    Ok(())
 }
 
 fn suggest_advertise_addr(error: CliError) -> CliError {
@@ -237,7 +250,8 @@ fn suggest_advertise_addr(error: CliError) -> CliError {
 async fn print_first_manager_instructions(cli: &Cli, node: &NodeId) -> CliResult {
     print_join_instructions(cli, node.as_str(), Role::Worker).await?;
     print_line(
-        "To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.",
+        "To add a manager to this swarm, run 'swarm join-token manager' and follow the \
+         instructions.",
     )
 }
 
@@ -252,6 +266,7 @@ async fn join(args: JoinArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
         availability: args.node.availability()?,
     };
     cli.api.post_empty("/swarm/join", Some(&request)).await?;
+
     let info = cli.api.swarm_info().await?;
     let role = if info.control_available { "manager" } else { "worker" };
     print_line(&format!("This node joined a swarm as a {role}."))?;
@@ -266,6 +281,7 @@ async fn join_token(args: &JoinTokenArgs, invocation: &Invocation, cli: &Cli) ->
         other => return Err(CliError::new(format!("unknown role {other}"))),
     };
     let quiet = args.quiet.unwrap_or_default();
+
     if args.rotate.unwrap_or_default() {
         let rotate = match role {
             Role::Worker => "rotateWorkerToken",
@@ -278,10 +294,12 @@ async fn join_token(args: &JoinTokenArgs, invocation: &Invocation, cli: &Cli) ->
             print(&format!("Successfully rotated {} join token.\n\n", role.as_str()))?;
         }
     }
+
     if quiet {
         let swarm: Swarm = cli.api.get("/swarm").await?;
         return print_line(&token_for(role, swarm));
     }
+
     let info = cli.api.swarm_info().await?;
     print_join_instructions(cli, &info.node_id, role).await
 }
@@ -298,7 +316,8 @@ async fn print_join_instructions(cli: &Cli, node: &str, role: Role) -> CliResult
 
 fn join_instructions(role: Role, token: &str, address: &str) -> String {
     format!(
-        "To add a {} to this swarm, run the following command:\n\n    swarm join --token {token} {address}\n\n",
+        "To add a {} to this swarm, run the following command:\n\n    swarm join --token {token} \
+         {address}\n\n",
         role.as_str()
     )
 }
@@ -315,36 +334,39 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     if !invocation.has_flags {
         return print(&invocation.help);
     }
+
     let swarm: Swarm = cli.api.get("/swarm").await?;
     let (version, raw) = stored_spec(cli).await?;
     let mut spec = swarm.spec.clone();
     args.spec.merge(&mut spec, &swarm.tls_info.trust_root);
     for name in &args.proxy_import_rm {
-        if !spec
+        let is_removed = spec
             .proxy
             .as_mut()
-            .is_some_and(|proxy| proxy.remove_definition(&name.to_ascii_lowercase()))
-        {
+            .is_some_and(|proxy| proxy.remove_definition(&name.to_ascii_lowercase()));
+        if !is_removed {
             return Err(format!(
                 "the proxy has not imported {name}; a name ends with @file or @swarm"
             )
             .into());
         }
     }
+
     let body = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&body)).await?;
+
+    // An older leader accepts the update and drops the entry points.
     let has_entry_points = |spec: &swarm_types::SwarmSpec| {
         spec.proxy.as_ref().is_some_and(|proxy| proxy.entry_points.is_some())
     };
-    if has_entry_points(&spec)
-        && !has_entry_points(&swarm.spec)
-        && !has_entry_points(&cli.api.get::<Swarm>("/swarm").await?.spec)
-    {
+    let adds_entry_points = has_entry_points(&spec) && !has_entry_points(&swarm.spec);
+    if adds_entry_points && !has_entry_points(&cli.api.get::<Swarm>("/swarm").await?.spec) {
         return Err(
             "the leader has ignored the settings of the entry points; upgrade all managers first"
                 .into(),
         );
     }
+
     print_line("Swarm updated.")?;
     print_hints(&args.spec)?;
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;

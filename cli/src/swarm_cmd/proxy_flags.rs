@@ -78,6 +78,7 @@ impl ProxyFlags {
         if *self == Self::default() {
             return;
         }
+
         let proxy = spec.proxy.get_or_insert_default();
         proxy.enabled = self.proxy.unwrap_or(proxy.enabled);
         proxy.http_port = self.proxy_http_port.unwrap_or(proxy.http_port);
@@ -90,6 +91,7 @@ impl ProxyFlags {
                 .cloned()
                 .collect();
         }
+
         if !self.proxy_trusted_ips.is_empty() {
             proxy.trusted_proxies =
                 self.proxy_trusted_ips.iter().flat_map(|subnets| &subnets.0).copied().collect();
@@ -99,7 +101,9 @@ impl ProxyFlags {
         proxy.max_connections = self.proxy_max_connections.unwrap_or(proxy.max_connections);
         proxy.max_connections_per_client =
             self.proxy_max_connections_per_client.unwrap_or(proxy.max_connections_per_client);
+
         self.merge_entry_points(proxy);
+
         for (setting, flag) in [
             (&mut proxy.acme.email, &self.acme_email),
             (&mut proxy.acme.directory, &self.acme_directory),
@@ -125,6 +129,7 @@ impl ProxyFlags {
                 *list = flag.iter().filter(|name| !name.is_empty()).cloned().collect();
             }
         }
+
         if settings != *proxy.entry_points() {
             proxy.entry_points = Some(settings);
         }

@@ -31,6 +31,7 @@ pub(crate) async fn reconnect(
     if args.args.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
+
     // The agent leaves an address unchanged if its field is empty.
     let request = JoinRequest {
         listen_addr: args.listen_addr.unwrap_or_default(),
@@ -42,6 +43,7 @@ pub(crate) async fn reconnect(
     if request == JoinRequest::default() {
         return Err(invocation.wrong_args("requires a manager or at least 1 address flag"));
     }
+
     cli.api.post_empty(paths::RECONNECT, Some(&request)).await?;
     print_line("This node is reconnecting to its swarm.")
 }

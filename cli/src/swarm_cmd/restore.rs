@@ -39,6 +39,7 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         ("DataPathAddr", args.node.data_path_addr.as_deref().unwrap_or_default()),
         ("Availability", args.node.availability()?.as_str()),
     ];
+
     let request = target_request(args, path)?;
     let node = match &request {
         Some(request) => cli.api.post_with_query(paths::RESTORE_FROM_TARGET, &query, request).await,
@@ -51,12 +52,14 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         }
     };
     let node: NodeId = node.map_err(suggest_advertise_addr)?;
+
     print(&format!("Swarm restored: current node ({node}) is now a manager.\n\n"))?;
     print_first_manager_instructions(cli, &node).await?;
     let swarm: Swarm = cli.api.get("/swarm").await?;
     if swarm.spec.encryption_config.auto_lock_managers {
         print_unlock_instructions(cli).await?;
     }
+
     if args.rehearsal {
         let stacks = if args.stack.is_empty() {
             "no stack, because --stack names none".to_owned()
@@ -64,9 +67,11 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
             args.stack.join(", ")
         };
         return print(&format!(
-            "This swarm is a rehearsal, and starts {stacks}. `swarm doctor` shows what waits or is left out.\n"
+            "This swarm is a rehearsal, and starts {stacks}. `swarm doctor` shows what waits or \
+             is left out.\n"
         ));
     }
+
     if request.is_some() {
         print_recovery_instructions(cli, node).await?;
     }
@@ -80,15 +85,15 @@ fn target_request(args: &RestoreArgs, source: &str) -> CliResult<Option<ClusterR
     }
     if !backup::is_target_url(source) {
         let needs_url = args.rehearsal || args.key_file.is_some();
-        return if needs_url {
-            Err("--key-file and --rehearsal need an s3:// or file:// URL".into())
-        } else {
-            Ok(None)
-        };
+        if needs_url {
+            return Err("--key-file and --rehearsal need an s3:// or file:// URL".into());
+        }
+        return Ok(None);
     }
-    let key =
-        backup::read_key(args.key_file.as_deref().ok_or("a restore from a URL needs --key-file")?)?;
-    let rehearsal = args.rehearsal.then(|| args.stack.iter().cloned().collect());
+
+    let key_file = args.key_file.as_deref().ok_or("a restore from a URL needs --key-file")?;
+    let key = backup::read_key(key_file)?;
+    let rehearsal = if args.rehearsal { Some(args.stack.iter().cloned().collect()) } else { None };
     Ok(Some(ClusterRestore { target: backup::resolve_target(source)?, key, rehearsal }))
 }
 
@@ -98,10 +103,12 @@ async fn print_recovery_instructions(cli: &Cli, own: NodeId) -> CliResult {
     let former =
         Vec::from_iter(nodes.iter().filter(|node| node.id != own).map(|node| node.id.as_str()))
             .join(" ");
+
     print(&format!(
         "The former nodes have at least two minutes to return with their data.\n\
          The other volumes then come from the backup, and their tasks start.\n\
-         If all former nodes are lost, join the new hosts and skip the wait:\n\n    swarm node rm --force {former}\n\n"
+         If all former nodes are lost, join the new hosts and skip the wait:\n\n    \
+         swarm node rm --force {former}\n\n"
     ))
 }
 
@@ -110,14 +117,17 @@ async fn print_recovery_instructions(cli: &Cli, own: NodeId) -> CliResult {
 pub(super) async fn warn_of_lost_revocations(cli: &Cli) -> CliResult {
     let Some(users) = cli.api.find::<Vec<User>>(paths::LIST_USERS).await? else { return Ok(()) };
     warn(
-        "WARNING: this state may lack later revocations. Repeat each `swarm join-token --rotate`, `node rm` and `stack revoke` since.",
+        "WARNING: this state may lack later revocations. Repeat each `swarm join-token \
+         --rotate`, `node rm` and `stack revoke` since.",
     );
+
     let suspended =
         users.iter().filter(|user| user.credentials.iter().any(|credential| credential.suspended));
     let names: Vec<_> = suspended.map(|user| user.name.as_str()).collect();
     if !names.is_empty() {
         warn(
-            "WARNING: the credentials of all users are suspended. Repeat each `swarm user rm`, `rotate` and `update` since, and then run:",
+            "WARNING: the credentials of all users are suspended. Repeat each `swarm user rm`, \
+             `rotate` and `update` since, and then run:",
         );
         warn(&format!("    swarm user resume {}", names.join(" ")));
     }

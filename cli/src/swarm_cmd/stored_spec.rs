@@ -12,6 +12,7 @@ pub(super) async fn stored_spec(cli: &Cli) -> CliResult<(Version, serde_json::Va
         version: Version,
         spec: serde_json::Value,
     }
+
     let stored: StoredSwarm = cli.api.get("/swarm").await?;
     Ok((stored.version, stored.spec))
 }

@@ -40,6 +40,7 @@ pub(super) async fn unlock(args: &PositionalArgs, invocation: &Invocation, cli: 
             return Err(CliError::new("error: swarm is not locked"));
         }
     }
+
     let key = UnlockKeyBody { unlock_key: read_key()? };
     cli.api.post_empty("/swarm/unlock", Some(&key)).await
 }
@@ -62,11 +63,13 @@ pub(super) async fn unlock_key(
 ) -> CliResult {
     invocation.no_args(&args.args)?;
     let quiet = args.quiet.unwrap_or_default();
+
     if args.rotate.unwrap_or_default() {
         let swarm: Swarm = cli.api.get("/swarm").await?;
         if !swarm.spec.encryption_config.auto_lock_managers {
             return Err(CliError::new("cannot rotate because autolock is not turned on"));
         }
+
         let (version, spec) = stored_spec(cli).await?;
         let path = format!("/swarm/update?version={}&rotateManagerUnlockKey=true", version.index);
         cli.api.post_empty(&path, Some(&spec)).await?;
@@ -74,6 +77,7 @@ pub(super) async fn unlock_key(
             print("Successfully rotated manager unlock key.\n\n")?;
         }
     }
+
     let UnlockKeyBody { unlock_key } = cli.api.get("/swarm/unlockkey").await?;
     if unlock_key.is_empty() {
         return Err(CliError::new("no unlock key is set"));
@@ -89,7 +93,9 @@ pub(super) async fn print_unlock_instructions(cli: &Cli) -> CliResult {
 
 fn unlock_instructions(key: &str) -> String {
     format!(
-        "To unlock a swarm manager after it restarts, run the `swarm unlock`\ncommand and provide the following key:\n\n    {key}\n\n\
-         Please remember to store this key in a password manager, since without it you\nwill not be able to restart the manager.\n"
+        "To unlock a swarm manager after it restarts, run the `swarm unlock`\n\
+         command and provide the following key:\n\n    {key}\n\n\
+         Please remember to store this key in a password manager, since without it you\n\
+         will not be able to restart the manager.\n"
     )
 }

@@ -41,6 +41,7 @@ pub(super) async fn df(args: &DfArgs, invocation: &Invocation, cli: &Cli) -> Cli
     invocation.no_args(&args.args)?;
     let usage: Value = cli.api.get("/system/df").await?;
     let verbose = args.verbose.unwrap_or_default();
+
     let mut rows = Vec::new();
     for (title, field) in [
         ("Images", "Images"),
@@ -54,17 +55,16 @@ pub(super) async fn df(args: &DfArgs, invocation: &Invocation, cli: &Cli) -> Cli
             .flatten()
             .map(|json| read_object(field, json))
             .collect();
+
         let row = Row::new("system.diskUsageContext").column("Type", title);
         if verbose {
             rows.extend(objects.iter().map(|object| add_details(row.clone(), object)));
         } else {
-            rows.push(add_summary(
-                row,
-                &objects,
-                usage["LayersSize"].as_f64().filter(|_| field == "Images"),
-            ));
+            let total_bytes = if field == "Images" { usage["LayersSize"].as_f64() } else { None };
+            rows.push(add_summary(row, &objects, total_bytes));
         }
     }
+
     let header = Header::new([
         ("Type", "TYPE"),
         ("Name", "NAME"),
@@ -74,13 +74,8 @@ pub(super) async fn df(args: &DfArgs, invocation: &Invocation, cli: &Cli) -> Cli
         ("SharedSize", "SHARED SIZE"),
         ("Reclaimable", "RECLAIMABLE"),
     ]);
-    print_rows(
-        if verbose { &DETAILS } else { &SUMMARY },
-        choose_format(args.format.as_deref(), "", false),
-        false,
-        &header,
-        rows,
-    )
+    let formats = if verbose { &DETAILS } else { &SUMMARY };
+    print_rows(formats, choose_format(args.format.as_deref(), "", false), false, &header, rows)
 }
 
 fn read_object<'a>(field: &str, json: &'a Value) -> ObjectUsage<'a> {
@@ -101,6 +96,7 @@ fn read_object<'a>(field: &str, json: &'a Value) -> ObjectUsage<'a> {
             if json["Shared"] == true { number("/Size") } else { 0.0 },
         ),
     };
+
     let mut names = ["/RepoTags/0", "/Names/0", "/Name", "/Id", "/ID"]
         .into_iter()
         .filter_map(|pointer| json.pointer(pointer)?.as_str());
@@ -123,6 +119,7 @@ fn add_summary(row: Row, objects: &[ObjectUsage<'_>], total_bytes: Option<f64>) 
     let active = || objects.iter().filter(|object| object.is_active);
     let total = total_bytes.unwrap_or_else(|| objects.iter().fold(0.0, add_own_bytes));
     let reclaimable = (total - active().fold(0.0, add_own_bytes)).max(0.0);
+
     let percent = if total > 0.0 {
         format!(" ({}%)", (reclaimable * 100.0 / total).floor())
     } else {

@@ -11,10 +11,12 @@ pub(super) async fn dial_stdio(cli: &Cli) -> CliResult {
     let connection = cli.api.client().dial().await;
     let connection = connection
         .map_err(|e| CliError::new(format!("failed to open the raw stream connection: {e}")))?;
+
     let (from_daemon, to_daemon) = split(connection);
     let sending = forward(stdin(), to_daemon, "stdin to stream");
     let receiving = forward(from_daemon, stdout(), "stream to stdout");
     tokio::pin!(sending, receiving);
+
     tokio::select! {
         end = &mut sending => {
             end?;

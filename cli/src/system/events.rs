@@ -31,6 +31,7 @@ pub(crate) struct EventsArgs {
 pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let form = EventFormat::parse(args.format.as_deref().unwrap_or_default())?;
+
     let now = Timestamp::from_system(std::time::SystemTime::now());
     let mut bounds = Vec::new();
     for (name, given) in [("since", &args.since), ("until", &args.until)] {
@@ -40,11 +41,9 @@ pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, cli: &Cli
     }
     let bounds: Vec<(&str, &str)> =
         bounds.iter().map(|(name, text)| (*name, text.as_str())).collect();
-    cli.api
-        .for_each_line(&Filters::from_flags(&args.filter).url("/events", &bounds), |line| {
-            print_line(&form.render(line)?)
-        })
-        .await
+
+    let path = Filters::from_flags(&args.filter).url("/events", &bounds);
+    cli.api.for_each_line(&path, |line| print_line(&form.render(line)?)).await
 }
 
 enum EventFormat {
@@ -115,6 +114,7 @@ fn line(event: &Event) -> String {
     let time = time.to_zoned(jiff::tz::TimeZone::system());
     let zone =
         if time.offset().is_zero() { "Z".to_owned() } else { time.strftime("%:z").to_string() };
+
     let attributes: Vec<String> = event
         .actor
         .attributes
@@ -124,6 +124,7 @@ fn line(event: &Event) -> String {
         .collect();
     let attributes =
         if attributes.is_empty() { String::new() } else { format!(" ({})", attributes.join(", ")) };
+
     format!(
         "{}{zone} {} {} {}{attributes}",
         time.strftime("%Y-%m-%dT%H:%M:%S.%9f"),

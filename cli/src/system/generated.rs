@@ -55,19 +55,18 @@ fn write_pages(command: &Command, directory: &Directory) -> io::Result<()> {
 
 /// Adds the possible values that a flag's help lists, such as `("active", "pause", "drain")`.
 fn with_possible_values(command: Command) -> Command {
-    let words = |help: &str| -> Vec<String> {
-        let listed = help
-            .split_once("(\"")
-            .and_then(|(_, rest)| rest.split_once("\")"))
-            .map(|(listed, _)| listed);
-        listed.into_iter().flat_map(|listed| listed.split("\", \"")).map(str::to_owned).collect()
-    };
-    let with_possible_values = |arg: Arg| match arg.get_help().map(|help| words(&help.to_string()))
-    {
-        Some(words) if words.len() > 1 => arg.value_parser(PossibleValuesParser::new(words)),
-        _ => arg,
-    };
+    let with_possible_values =
+        |arg: Arg| match arg.get_help().map(|help| listed_values(&help.to_string())) {
+            Some(words) if words.len() > 1 => arg.value_parser(PossibleValuesParser::new(words)),
+            _ => arg,
+        };
     command.mut_args(with_possible_values).mut_subcommands(self::with_possible_values)
+}
+
+fn listed_values(help: &str) -> Vec<String> {
+    let Some((_, rest)) = help.split_once("(\"") else { return Vec::new() };
+    let Some((listed, _)) = rest.split_once("\")") else { return Vec::new() };
+    listed.split("\", \"").map(str::to_owned).collect()
 }
 
 /// Prefixes each usage line with the command's path, as the help renderer does.
@@ -76,6 +75,7 @@ fn with_full_usage(command: Command, path: &str) -> Command {
     if usage == path && command.has_subcommands() {
         usage.push_str(" COMMAND");
     }
+
     command.override_usage(usage).mut_subcommands(|sub| {
         let path = format!("{path} {}", sub.get_name());
         with_full_usage(sub, &path)
@@ -85,8 +85,8 @@ fn with_full_usage(command: Command, path: &str) -> Command {
 /// Gives a command the flags of its subcommands. For fish, `clap_complete` 4.6 omits the flags of
 /// the third level.
 fn with_nested_flags(mut command: Command) -> Command {
-    for flag in Vec::from_iter(command.get_subcommands().flat_map(Command::get_arguments).cloned())
-    {
+    let flags = Vec::from_iter(command.get_subcommands().flat_map(Command::get_arguments).cloned());
+    for flag in flags {
         let is_present = command
             .get_arguments()
             .any(|own| own.get_id() == flag.get_id() || own.get_long() == flag.get_long());
@@ -103,6 +103,7 @@ fn script(shell: Shell, tree: &mut Command) -> String {
     if shell == Shell::Fish {
         tree = tree.mut_subcommands(|group| group.mut_subcommands(with_nested_flags));
     }
+
     clap_complete::generate(shell, &mut tree, "swarm", &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }

@@ -14,12 +14,14 @@ use swarm_types::{LocalNodeState, ProxySpec, Swarm, SwarmInfo};
 
 pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
+
     match args.format.as_deref().filter(|format| !format.is_empty()) {
         None => {
             print(&format!(
                 "Client:\n Version:    {VERSION}\n Context:    {}\n Debug Mode: false\n\nServer:\n",
                 cli.context
             ))?;
+
             let json = cli.api.get_text("/info").await?;
             let info = Info::parse(&json)?;
             print(&info.pretty())?;
@@ -30,6 +32,7 @@ pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, cli: &Cli) 
             let format = if format == "json" { "{{json .}}" } else { format };
             let inspector = Inspector::parse(format)
                 .map_err(|e| CliError::template(format!("template parsing error: {e}")))?;
+
             let json = cli.api.get_text("/info").await?;
             let typed = Info::parse(&json)?.typed(cli);
             let text =
@@ -65,6 +68,7 @@ impl Info {
                 _ => info.field(key, Value::from(member)),
             };
         }
+
         let client = Struct::pointer("system.clientInfo")
             .field("Debug", false)
             .field("Version", VERSION)
@@ -81,6 +85,7 @@ impl Info {
 
     fn pretty(&self) -> String {
         let mut out = LineWriter { json: &self.json, text: String::new() };
+
         // The API port describes the cluster, and not the engine.
         if self.json.get("Containers").is_none() && self.swarm.control_available {
             out.non_empty(" Server Version", "ServerVersion");
@@ -89,6 +94,7 @@ impl Info {
             out.non_empty(" Name", "Name");
             return out.text;
         }
+
         for (label, key) in [
             (" Containers", "Containers"),
             ("  Running", "ContainersRunning"),
@@ -98,6 +104,7 @@ impl Info {
         ] {
             out.field(label, key);
         }
+
         out.non_empty(" Server Version", "ServerVersion");
         out.non_empty(" Storage Driver", "Driver");
         for pair in self.json.get("DriverStatus").and_then(Json::as_array).into_iter().flatten() {
@@ -107,9 +114,11 @@ impl Info {
         out.non_empty(" Cgroup Driver", "CgroupDriver");
         out.non_empty(" Cgroup Version", "CgroupVersion");
         self.plugins(&mut out);
+
         out.line(&format!(" Swarm: {}", self.swarm.local_node_state));
         swarm(&mut out.text, &self.swarm);
         self.runtimes(&mut out);
+
         for (label, key) in [
             (" Kernel Version", "KernelVersion"),
             (" Operating System", "OperatingSystem"),
@@ -121,6 +130,7 @@ impl Info {
         }
         let memory = self.json.get("MemTotal").and_then(Json::as_f64).unwrap_or_default();
         out.line(&format!(" Total Memory: {}", human::bytes(memory)));
+
         out.non_empty(" Name", "Name");
         out.non_empty(" ID", "ID");
         out.field(" Docker Root Dir", "DockerRootDir");
@@ -132,6 +142,7 @@ impl Info {
         out.field(" Experimental", "ExperimentalBuild");
         self.registries(&mut out);
         out.field(" Live Restore Enabled", "LiveRestoreEnabled");
+
         out.text.push('\n');
         out.text
     }
@@ -141,6 +152,7 @@ impl Info {
             let names = self.json.pointer(&format!("/Plugins/{key}")).and_then(Json::as_array);
             names.into_iter().flatten().map(json_text).collect::<Vec<_>>().join(" ")
         };
+
         out.line(" Plugins:");
         out.line(&format!("  Volume: {}", words("Volume")));
         out.line(&format!("  Network: {}", words("Network")));
@@ -159,6 +171,7 @@ impl Info {
             out.line(&format!(" Runtimes: {}", names.join(" ")));
             out.field(" Default Runtime", "DefaultRuntime");
         }
+
         if self.json.get("OSType").and_then(Json::as_str) != Some("linux") {
             return;
         }
@@ -171,6 +184,7 @@ impl Info {
             let text = self.json.pointer(pointer).map(json_text).unwrap_or_default();
             out.line(format!("{label}: {text}").trim_end());
         }
+
         let options = self
             .json
             .get("SecurityOptions")
@@ -202,10 +216,9 @@ impl Info {
             .flatten()
             .map(json_text);
         out.items(" Insecure Registries:", insecure.chain(networks).collect());
-        out.items(
-            " Registry Mirrors:",
-            part("Mirrors").and_then(Json::as_array).into_iter().flatten().map(json_text).collect(),
-        );
+
+        let mirrors = part("Mirrors").and_then(Json::as_array).into_iter().flatten();
+        out.items(" Registry Mirrors:", mirrors.map(json_text).collect());
     }
 }
 
@@ -234,16 +247,9 @@ impl LineWriter<'_> {
     }
 
     fn list(&mut self, title: &str, key: &str) {
-        self.items(
-            title,
-            self.json
-                .get(key)
-                .and_then(Json::as_array)
-                .into_iter()
-                .flatten()
-                .map(json_text)
-                .collect(),
-        );
+        let values = self.json.get(key).and_then(Json::as_array).into_iter().flatten();
+        let items = values.map(json_text).collect();
+        self.items(title, items);
     }
 
     fn items(&mut self, title: &str, items: Vec<String>) {
@@ -267,15 +273,17 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
     if matches!(info.local_node_state, LocalNodeState::Inactive | LocalNodeState::Locked) {
         return;
     }
+
     let _ = writeln!(out, "  NodeID: {}", info.node_id);
     if !info.error.is_empty() {
         let _ = writeln!(out, "  Error: {}", reword_error(&info.error));
     }
     let _ = writeln!(out, "  Is Manager: {}", info.control_available);
+
     let works = info.control_available
         && info.error.is_empty()
         && info.local_node_state != LocalNodeState::Error;
-    if let Some(cluster) = info.cluster.as_ref().filter(|_| works) {
+    if works && let Some(cluster) = &info.cluster {
         cluster_part(out, info, cluster);
         if let Some(proxy) = cluster.spec.proxy.as_ref().filter(|proxy| proxy.enabled) {
             proxy_part(out, proxy);
@@ -295,9 +303,11 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
             }
         }
     }
+
     if !info.node_addr.is_empty() || !works {
         let _ = writeln!(out, "  Node Address: {}", info.node_addr);
     }
+
     let mut managers: Vec<&str> =
         info.remote_managers.iter().flatten().map(|manager| manager.addr.as_str()).collect();
     managers.sort_unstable();
@@ -349,6 +359,7 @@ fn cluster_part(out: &mut String, info: &SwarmInfo, cluster: &Swarm) {
         out.push_str(&text);
         out.push('\n');
     };
+
     line(format!("  ClusterID: {}", cluster.id));
     line(format!("  Managers: {}", info.managers));
     line(format!("  Nodes: {}", info.nodes));
@@ -361,9 +372,11 @@ fn cluster_part(out: &mut String, info: &SwarmInfo, cluster: &Swarm) {
     if cluster.data_path_port > 0 {
         line(format!("  Data Path Port: {}", cluster.data_path_port));
     }
+
     line("  Orchestration:".to_owned());
     let limit = spec.orchestration.task_history_retention_limit.unwrap_or_default();
     line(format!("   Task History Retention Limit: {limit}"));
+
     line("  Raft:".to_owned());
     line(format!("   Snapshot Interval: {}", spec.raft.snapshot_interval));
     if let Some(kept) = spec.raft.keep_old_snapshots {
@@ -371,8 +384,10 @@ fn cluster_part(out: &mut String, info: &SwarmInfo, cluster: &Swarm) {
     }
     line(format!("   Heartbeat Tick: {}", spec.raft.heartbeat_tick));
     line(format!("   Election Tick: {}", spec.raft.election_tick));
+
     line("  Dispatcher:".to_owned());
     line(format!("   Heartbeat Period: {}", human::duration(spec.dispatcher.heartbeat_period)));
+
     line("  CA Configuration:".to_owned());
     line(format!("   Expiry Duration: {}", human::duration(spec.ca_config.node_cert_expiry)));
     line(format!("   Force Rotate: {}", spec.ca_config.force_rotate));
@@ -381,11 +396,11 @@ fn cluster_part(out: &mut String, info: &SwarmInfo, cluster: &Swarm) {
     }
     if !spec.ca_config.external_cas.is_empty() {
         line("   External CAs:".to_owned());
-        spec.ca_config
-            .external_cas
-            .iter()
-            .for_each(|ca| line(format!("     {}: {}", ca.protocol, ca.url)));
+        for ca in &spec.ca_config.external_cas {
+            line(format!("     {}: {}", ca.protocol, ca.url));
+        }
     }
+
     line(format!("  Autolock Managers: {}", spec.encryption_config.auto_lock_managers));
     line(format!("  Root Rotation In Progress: {}", cluster.root_rotation_in_progress));
 }

@@ -29,19 +29,18 @@ pub(super) async fn prune(args: &PruneArgs, invocation: &Invocation, cli: &Cli) 
         if !Filters::from_flags(&args.flags.filter).remove("until").is_empty() {
             return Err("the \"until\" filter is not supported with --volumes".into());
         }
-        targets
-            .push((PruneTarget::select_volumes(false, cli).await?, "all unused anonymous volumes"));
+        let volumes = PruneTarget::select_volumes(false, cli).await?;
+        targets.push((volumes, "all unused anonymous volumes"));
     }
-    targets.push((
-        PruneTarget::Images { all },
-        if all { "all images without a container" } else { "all dangling images" },
-    ));
-    targets.push((
-        PruneTarget::BuildCache { all },
-        if all { "the whole build cache" } else { "the unused build cache" },
-    ));
+
+    let images = if all { "all images without a container" } else { "all dangling images" };
+    targets.push((PruneTarget::Images { all }, images));
+    let cache = if all { "the whole build cache" } else { "the unused build cache" };
+    targets.push((PruneTarget::BuildCache { all }, cache));
+
     let list: Vec<&str> = targets.iter().map(|(_, description)| *description).collect();
     args.flags.confirm(&format!("from this host:\n  - {}\n", list.join("\n  - ")), invocation)?;
+
     let mut reclaimed = 0.0;
     for (target, _) in targets {
         reclaimed += prune_objects(target, &args.flags, cli).await?;

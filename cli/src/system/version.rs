@@ -19,8 +19,10 @@ pub(crate) async fn version(args: &FormatArgs, invocation: &Invocation, cli: &Cl
         .map(|text| Template::parse_named("version", text, &functions))
         .transpose()
         .map_err(|e| CliError::template(format!("template parsing error: {e}")))?;
+
     let api_version = cli.api.version().await.to_string();
     let server = cli.api.get::<Json>("/version").await.map(with_readable_times);
+
     let text = match template {
         None => pretty(&cli.context, &api_version, server.as_ref().ok()),
         Some(template) => {
@@ -82,18 +84,15 @@ fn server(json: &Json) -> Value {
             typed.unwrap_or_else(|| Value::from(component))
         })
         .collect();
+
     let mut server = Struct::pointer(SERVER)
         .optional_field("Platform", any("Platform"))
         .optional_field("Components", List::new("[]types.ComponentVersion", components));
     for (name, member) in SERVER_TEXTS {
         server = server.optional_field(name, text(json, member)).json_name(member);
     }
-    server
-        .optional_field(
-            "Experimental",
-            json.get("Experimental").and_then(Json::as_bool).unwrap_or_default(),
-        )
-        .into()
+    let is_experimental = json.get("Experimental").and_then(Json::as_bool).unwrap_or_default();
+    server.optional_field("Experimental", is_experimental).into()
 }
 
 /// Reformats build times like the docker CLI.
@@ -126,9 +125,11 @@ fn pretty(context: &str, api_version: &str, server: Option<&Json>) -> String {
     row(&mut out, 1, "API version", api_version);
     row(&mut out, 1, "OS/Arch", &format!("{os}/{arch}"));
     row(&mut out, 1, "Context", context);
+
     let Some(server) = server else { return out };
     let platform = server.get("Platform").map_or("", |platform| text(platform, "Name"));
     let _ = writeln!(out, "\nServer:{}{platform}", if platform.is_empty() { "" } else { " " });
+
     let mut has_engine = false;
     for component in server.get("Components").and_then(Json::as_array).into_iter().flatten() {
         let name = text(component, "Name");
@@ -144,6 +145,7 @@ fn pretty(context: &str, api_version: &str, server: Option<&Json>) -> String {
             }
         }
     }
+
     if !has_engine {
         let _ = writeln!(out, " Engine:");
         row(&mut out, 2, "Version", text(server, "Version"));
@@ -163,6 +165,7 @@ fn engine(out: &mut String, details: &Json) {
     row(out, 2, "Git commit", text(details, "GitCommit"));
     row(out, 2, "Built", text(details, "BuildTime"));
     row(out, 2, "OS/Arch", &format!("{}/{}", text(details, "Os"), text(details, "Arch")));
+
     let experimental = match details.get("Experimental") {
         Some(Json::String(word)) => word.clone(),
         Some(Json::Bool(on)) => on.to_string(),

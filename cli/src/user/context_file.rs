@@ -60,6 +60,7 @@ fn build_archive(issued: &IssuedCredential, address: &str) -> io::Result<Vec<u8>
         ("tls/docker/cert.pem", &issued.certificate),
         ("tls/docker/key.pem", &issued.key),
     ];
+
     let mut archive = tar::Builder::new(Vec::new());
     for (name, text) in files.into_iter().filter(|(_, text)| !text.is_empty()) {
         let mut header = tar::Header::new_ustar();

@@ -62,23 +62,30 @@ impl CredentialFlags {
                     .map_err(|e| format!("cannot write {target}: {}", go_reason(&e)))?,
             ),
         };
+
         let issued: IssuedCredential = cli.api.post(path, request).await?;
         let name = &issued.user.name;
         self.deliver(&issued, file).map_err(|error| {
-            format!("the new credential of user {name} is lost: {error}\nIssue another with 'swarm user rotate {name}'.")
+            format!(
+                "the new credential of user {name} is lost: {error}\nIssue another with 'swarm \
+                 user rotate {name}'."
+            )
         })?;
+
         issued.warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
         Ok(())
     }
 
     fn deliver(&self, issued: &IssuedCredential, file: Option<ContextFile>) -> CliResult {
         let address = self.choose_address(&issued.addresses)?;
+
         if let Some(file) = file {
             file.write(issued, &address).map_err(|error| CliError::new(go_reason(&error)))?;
         }
         if self.is_token() {
             print_line(&issued.token)?;
         }
+
         print_to_stderr(anstyle::Style::new(), &self.instructions(issued, &address));
         Ok(())
     }
@@ -91,10 +98,12 @@ impl CredentialFlags {
         let Some(ManagerAddress { host, port }) = &self.host else {
             return Ok(format!("{first_host}:{api_port}"));
         };
+
         let address = format!("{host}:{api_port}");
         if !offered.contains(&address) {
             warn(&format!(
-                "WARNING: the certificates of the managers may lack the name {host}; add it to 'swarm update --api-host'"
+                "WARNING: the certificates of the managers may lack the name {host}; add it to \
+                 'swarm update --api-host'"
             ));
         }
         Ok(port.map_or(address, |port| format!("{host}:{port}")))
@@ -107,14 +116,17 @@ impl CredentialFlags {
             issued.user.name,
             to_seconds_text(issued.expires_at)
         );
+
         let context = match self.output.as_deref() {
             Some("-") => return summary,
             Some(file) => format!("docker context import prod {file}"),
             None => format!(
-                "echo '{}' >ca.pem\n    docker context create prod --docker host=tcp://{address},ca=ca.pem",
+                "echo '{}' >ca.pem\n    docker context create prod --docker \
+                 host=tcp://{address},ca=ca.pem",
                 issued.ca_certificate.trim_end()
             ),
         };
+
         let (notice, variable) = match self.is_token() {
             true => {
                 ("It is shown only once", "DOCKER_CUSTOM_HEADERS=\"Authorization=Bearer $TOKEN\" ")
@@ -122,7 +134,8 @@ impl CredentialFlags {
             false => ("Keep the file secret", ""),
         };
         format!(
-            "{summary} {notice}.\nTo connect to {address}, run:\n\n    {context}\n    {variable}docker --context prod stack ls\n"
+            "{summary} {notice}.\nTo connect to {address}, run:\n\n    {context}\n    \
+             {variable}docker --context prod stack ls\n"
         )
     }
 }
@@ -147,14 +160,17 @@ fn parse_address(text: &str) -> Result<ManagerAddress, &'static str> {
     let ipv6 = |host: &str| {
         host.trim_matches(['[', ']']).parse::<Ipv6Addr>().ok().map(|address| format!("[{address}]"))
     };
-    let (host, port) = match text.rsplit_once(':').filter(|_| ipv6(text).is_none()) {
-        Some((host, port)) => (host, Some(port.parse().map_err(|_| EXPECTED)?)),
-        None => (text, None),
+
+    // The last colon of a bare IPv6 address does not start a port.
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if ipv6(text).is_none() => {
+            (host, Some(port.parse().map_err(|_| EXPECTED)?))
+        }
+        _ => (text, None),
     };
+
     let is_name =
         !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-    Ok(ManagerAddress {
-        host: if is_name { host.to_ascii_lowercase() } else { ipv6(host).ok_or(EXPECTED)? },
-        port,
-    })
+    let host = if is_name { host.to_ascii_lowercase() } else { ipv6(host).ok_or(EXPECTED)? };
+    Ok(ManagerAddress { host, port })
 }

@@ -144,13 +144,8 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
         UserCommand::Create(args) => create(args, invocation, cli).await,
         UserCommand::Inspect(args) => {
             invocation.at_least_one_arg(&args.args)?;
-            print_objects(
-                &args.inspect,
-                args.args.iter().map(|name| paths::inspect_user(name)),
-                show::pretty,
-                cli,
-            )
-            .await
+            let user_paths = args.args.iter().map(|name| paths::inspect_user(name));
+            print_objects(&args.inspect, user_paths, show::pretty, cli).await
         }
         UserCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
@@ -159,15 +154,13 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
         }
         UserCommand::Resume(PositionalArgs { args }) => {
             invocation.at_least_one_arg(&args)?;
+
             let mut failures = Vec::new();
             for name in &args {
-                failures.extend(
-                    cli.api
-                        .post_empty(&paths::resume_user(name), None::<&()>)
-                        .await
-                        .and_then(|()| print_line(name))
-                        .err(),
-                );
+                let resumed = cli.api.post_empty(&paths::resume_user(name), None::<&()>).await;
+                if let Err(failure) = resumed.and_then(|()| print_line(name)) {
+                    failures.push(failure);
+                }
             }
             CliError::join(failures)
         }
@@ -196,6 +189,7 @@ async fn create(args: CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResu
     if cluster != args.stack.is_empty() {
         return Err(invocation.flag_error("specify either --stack or --cluster"));
     }
+
     let rights = Rights {
         role,
         cluster,
@@ -203,14 +197,8 @@ async fn create(args: CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResu
         allow: args.allow.into_iter().collect(),
     };
     let request = UserCreate { name, rights, credential: args.credential.to_request() };
-    args.credential
-        .issue(
-            &format!("{}?force={}", paths::CREATE_USER, args.force.unwrap_or_default()),
-            &request,
-            invocation,
-            cli,
-        )
-        .await
+    let path = format!("{}?force={}", paths::CREATE_USER, args.force.unwrap_or_default());
+    args.credential.issue(&path, &request, invocation, cli).await
 }
 
 async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -218,9 +206,11 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     if !invocation.has_flags {
         return print(&invocation.help);
     }
+
     let user: User = cli.api.get(&paths::inspect_user(name)).await?;
     let rights =
         merge_rights(user.rights, args).map_err(|error| error.context(&format!("user {name}")))?;
+
     let path = format!(
         "{}?version={}&force={}",
         paths::update_user(user.id.as_str()),
@@ -237,12 +227,13 @@ async fn remove(names: &[String], cli: &Cli) -> CliResult {
     let (removed, kept): (Vec<_>, Vec<_>) = users
         .into_iter()
         .partition(|user| names.contains(&user.name) || names.contains(&user.id.to_string()));
-    for warning in removed
-        .iter()
-        .filter_map(|user| user.describe_dependents(&kept, "end with its removal", now))
-    {
-        warn(&format!("WARNING: {warning}"));
+
+    for user in &removed {
+        if let Some(warning) = user.describe_dependents(&kept, "end with its removal", now) {
+            warn(&format!("WARNING: {warning}"));
+        }
     }
+
     cli.api.delete_each(names, paths::remove_user).await
 }
 
@@ -252,10 +243,13 @@ fn merge_rights(mut rights: Rights, args: &UpdateArgs) -> CliResult<Rights> {
     rights.cluster = args.cluster.unwrap_or(rights.cluster);
     if rights.cluster {
         if !args.stack_add.is_empty() || !args.stack_rm.is_empty() {
-            return Err("the role applies to the whole cluster; limit it with --cluster=false --stack-add STACK".into());
+            return Err("the role applies to the whole cluster; limit it with --cluster=false \
+                        --stack-add STACK"
+                .into());
         }
         rights.stacks.clear();
     }
+
     if let Some(stack) = args.stack_rm.iter().find(|stack| !rights.stacks.contains(*stack)) {
         return Err(format!("the role does not apply to stack {stack}").into());
     }
@@ -266,6 +260,7 @@ fn merge_rights(mut rights: Rights, args: &UpdateArgs) -> CliResult<Rights> {
         )
         .into());
     }
+
     rights.stacks.extend(args.stack_add.iter().cloned());
     rights.stacks.retain(|stack| !args.stack_rm.contains(stack));
     rights.allow.extend(&args.allow_add);

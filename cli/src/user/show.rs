@@ -33,6 +33,7 @@ fn to_row(user: &User) -> Row {
     let kinds: BTreeSet<_> = user.credentials.iter().map(|credential| credential.kind).collect();
     let last_expiry = user.credentials.iter().map(|credential| credential.expires_at).max();
     let is_suspended = user.credentials.iter().any(|credential| credential.suspended);
+
     Row::new("formatter.userContext")
         .column("ID", user.id.as_str())
         .column("Name", user.name.as_str())
@@ -48,12 +49,11 @@ pub(super) fn pretty(user: &User) -> String {
     out.line(&format!("Name:\t\t{}", user.name));
     out.line(&format!("Role:\t\t{}", user.rights.role));
     out.line(&format!("Stacks:\t\t{}", describe_scope(&user.rights)));
-    out.line(&format!(
-        "Rights:\t\t{}",
-        join(Right::ALL.iter().filter(|right| user.rights.has(**right)))
-    ));
+    let rights = Right::ALL.iter().filter(|right| user.rights.has(**right));
+    out.line(&format!("Rights:\t\t{}", join(rights)));
     out.line(&format!("Created at:\t{}", to_seconds_text(user.created_at)));
     out.line(&format!("Updated at:\t{}", to_seconds_text(user.updated_at)));
+
     out.line("Credentials:");
     for credential in &user.credentials {
         let start = to_seconds_text(credential.created_at);
@@ -62,10 +62,17 @@ pub(super) fn pretty(user: &User) -> String {
             credential.kind,
             describe_expiry(credential.expires_at)
         )];
+
         let known = credential.origin.issuers.iter().map(|issuer| issuer.name.as_str());
-        let issuers = join(known.chain((!credential.origin.complete).then_some("(unknown)")));
-        parts.extend((!issuers.is_empty()).then(|| format!("issued by {issuers}")));
-        parts.extend(credential.suspended.then(|| "suspended".to_owned()));
+        let unknown = if credential.origin.complete { None } else { Some("(unknown)") };
+        let issuers = join(known.chain(unknown));
+        if !issuers.is_empty() {
+            parts.push(format!("issued by {issuers}"));
+        }
+        if credential.suspended {
+            parts.push("suspended".to_owned());
+        }
+
         out.line(&parts.join("; "));
     }
     out.0

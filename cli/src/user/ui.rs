@@ -32,25 +32,30 @@ fn parse_user(text: &str) -> Result<String, &'static str> {
 pub(crate) async fn run(args: &UiArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let user = args.user.clone().unwrap_or_default();
+
     if args.logout.unwrap_or_default() {
         cli.api.delete(&Filters::default().url(paths::REMOVE_SESSIONS, &[("user", &user)])).await?;
-        let owner = args
-            .user
-            .as_ref()
-            .map_or("your browsers".to_owned(), |name| format!("browsers of {name}"));
+        let owner = match &args.user {
+            Some(name) => format!("browsers of {name}"),
+            None => "your browsers".to_owned(),
+        };
         return print_line(&format!("Logged out all {owner}."));
     }
+
     let link: LoginLink =
         cli.api.post(paths::CREATE_LOGIN_LINK, &LoginLinkRequest { user }).await?;
     let url = link.urls.first().ok_or(
         "the manager knows no address of the API port; set one with `swarm update --api-host`",
     )?;
+
     match (&cli.tls_address, url.rsplit_once("/ui/")) {
+        // This client reaches the API port at this address, so the link uses it too.
         (Some(address), Some((_, rest))) if !link.uses_proxy && is_api_port(cli).await? => {
             print_line(&format!("https://{address}/ui/{rest}"))?
         }
         _ => print_line(url)?,
     }
+
     print_to_stderr(
         Style::new(),
         &format!("The link logs one browser in as {}. It works once, within 5 minutes.", link.user),

@@ -54,12 +54,14 @@ pub(super) async fn export(args: &ExportArgs, invocation: &Invocation, cli: &Cli
         return Err(invocation.wrong_args("requires 1 argument"));
     };
     let request = new_request(&paths::export_volume(volume), args.node.as_deref(), cli).await?;
+
     let Some(path) = args.output.as_deref().filter(|path| *path != "-") else {
         if io::stdout().is_terminal() {
             return Err("the archive is binary; use -o or redirect the output".into());
         }
         return download(request, |part| write_bytes(false, part)).await;
     };
+
     let failed =
         |error: io::Error| CliError::new(format!("could not write {}: {error}", path.display()));
     let output = OutputFile::create(path).map_err(failed)?;
@@ -71,14 +73,17 @@ async fn download(request: RequestBuilder, mut write: impl FnMut(&[u8]) -> CliRe
     let response = request.send().await?;
     if response.headers().get("swarm-volume-in-use").is_some_and(|value| value == "true") {
         warn(
-            "WARNING: a container runs with the volume, so the files in the archive may not be consistent",
+            "WARNING: a container runs with the volume, so the files in the archive may not be \
+             consistent",
         );
     }
+
     let mut parts = response.stream();
     while let Some(part) = parts.next().await {
-        write(&part.map_err(|error| {
+        let part = part.map_err(|error| {
             CliError::new(format!("the archive is incomplete: {error}; see the log of the manager"))
-        })?)?;
+        })?;
+        write(&part)?;
     }
     Ok(())
 }
@@ -87,6 +92,7 @@ pub(super) async fn import(args: &ImportArgs, invocation: &Invocation, cli: &Cli
     let [volume] = &args.volumes[..] else {
         return Err(invocation.wrong_args("requires 1 argument"));
     };
+
     let input: Box<dyn Read + Send> = match args.input.as_deref().filter(|path| *path != "-") {
         Some(path) if input_status(path).is_ok_and(|status| status.is_dir()) => {
             return Err(CliError::new(format!(
@@ -102,11 +108,13 @@ pub(super) async fn import(args: &ImportArgs, invocation: &Invocation, cli: &Cli
         }
         None => Box::new(io::stdin()),
     };
+
     let request = new_request(&paths::import_volume(volume), args.node.as_deref(), cli).await?;
     let request = request.query("labels", serde_json::json!(parse::pairs(&args.label)).to_string());
     let mut chunks_rx = read_in_background(input);
     let chunks = stream::poll_fn(move |context| chunks_rx.poll_recv(context));
     let response: ImportResponse = request.body_stream("application/x-tar", chunks).fetch().await?;
+
     response.warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
     print_line(&format!("Imported volume {volume} on node {}", response.node))
 }

@@ -57,24 +57,25 @@ pub(super) async fn ls(LsArgs { flags, local }: &LsArgs, cli: &Cli) -> CliResult
     let filters = Filters::from_flags(&flags.filter);
     let mut of_cluster = None;
     if *local != Some(true) && cli.api.is_manager().await? {
-        let path = filters.url(
-            paths::LIST_CLUSTER_VOLUMES,
-            &[("size", if flags.is_quiet() { "false" } else { "true" })],
-        );
+        let with_size = if flags.is_quiet() { "false" } else { "true" };
+        let path = filters.url(paths::LIST_CLUSTER_VOLUMES, &[("size", with_size)]);
         let add_hint =
             |error| CliError::new(format!("{error}\n--local lists the volumes of this host."));
         // A manager of Docker Swarm lacks the endpoint.
         of_cluster = cli.api.find::<VolumeList>(&path).await.map_err(add_hint)?;
     }
+
     let (list, formats) = match of_cluster {
         Some(list) => (list, &CLUSTER_FORMATS),
         None => (cli.api.get(&filters.url("/volumes", &[])).await?, &HOST_FORMATS),
     };
     list.warnings.iter().flatten().for_each(|warning| warn(&format!("WARNING: {warning}")));
+
     let mut volumes = list.volumes.unwrap_or_default();
     volumes.retain(|volume| !flags.is_quiet() || !is_bind_path(&volume.name));
     volumes.sort_by(|a, b| natural::compare(&a.name, &b.name));
     volumes.dedup_by(|a, b| flags.is_quiet() && a.name == b.name);
+
     let header = Header::new([
         ("Name", "VOLUME NAME"),
         ("Driver", "DRIVER"),
@@ -86,13 +87,8 @@ pub(super) async fn ls(LsArgs { flags, local }: &LsArgs, cli: &Cli) -> CliResult
         ("Services", "USED BY"),
         ("State", "STATE"),
     ]);
-    print_rows(
-        formats,
-        flags.format(&cli.config.volumes_format),
-        flags.is_quiet(),
-        &header,
-        volumes.into_iter().map(to_row),
-    )
+    let format = flags.format(&cli.config.volumes_format);
+    print_rows(formats, format, flags.is_quiet(), &header, volumes.into_iter().map(to_row))
 }
 
 fn to_row(volume: Volume) -> Row {

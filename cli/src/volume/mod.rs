@@ -112,22 +112,24 @@ pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &C
         VolumeCommand::Prune { all, flags } => {
             let all = all.unwrap_or_default();
             let target = PruneTarget::select_volumes(all, cli).await?;
-            flags.confirm(
-                &format!(
-                    "all unused {}anonymous volumes of this host.",
-                    if all { "named and " } else { "" }
-                ),
-                invocation,
-            )?;
+            let named = if all { "named and " } else { "" };
+            let objects = format!("all unused {named}anonymous volumes of this host.");
+            flags.confirm(&objects, invocation)?;
+
             print_reclaimed(prune_objects(target, &flags, cli).await?)
         }
         VolumeCommand::Rm { force, node, volumes } => {
             invocation.at_least_one_arg(&volumes)?;
-            if let Some((node, path)) =
-                node.as_ref().zip(volumes.iter().find(|name| is_bind_path(name)))
+            if let Some(node) = &node
+                && let Some(path) = volumes.iter().find(|name| is_bind_path(name))
             {
-                return Err(format!("{path} is a path of its host: drop its record with `swarm volume forget --node {node} {path}`").into());
+                return Err(format!(
+                    "{path} is a path of its host: drop its record with `swarm volume forget \
+                     --node {node} {path}`"
+                )
+                .into());
             }
+
             let (path_of, query): (fn(&str) -> String, _) = match node {
                 Some(node) => (
                     paths::remove_volume_copy,
@@ -147,9 +149,16 @@ async fn create(args: &CreateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     if args.names.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
+
     let labels = parse::pairs(&args.label);
     let options = parse::pairs(&args.opt);
-    let request = serde_json::json!({"Name": args.names.first(), "Driver": args.driver, "Labels": labels, "DriverOpts": options});
+    let request = serde_json::json!({
+        "Name": args.names.first(),
+        "Driver": args.driver,
+        "Labels": labels,
+        "DriverOpts": options,
+    });
+
     let volume: list::Volume = cli.api.post("/volumes/create", &request).await?;
     print_line(&volume.name)
 }

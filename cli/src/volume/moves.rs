@@ -41,6 +41,7 @@ pub(super) async fn run(args: &MoveArgs, invocation: &Invocation, cli: &Cli) -> 
             status.source
         ));
     }
+
     let [volume, node] = &args.names[..] else {
         return Err(invocation.wrong_args("requires 2 arguments"));
     };
@@ -57,6 +58,7 @@ pub(crate) async fn start_move(
 ) -> CliResult<StartedVolumeMove> {
     let path = format!("{}?from={}&to={}", paths::move_volume(volume), escape(from), escape(to));
     let started: StartedVolumeMove = cli.api.post(&path, &()).await?;
+
     let status = &started.status;
     print_line(&format!(
         "Moving {} from {} to {}",
@@ -83,6 +85,7 @@ pub(crate) async fn follow_move(
             bar: None,
         }))
     };
+
     let VolumeMoveStatus { phase, error, source, target, .. } =
         wait_for_end(status, draw, cli).await?;
     if phase == MovePhase::Failed {
@@ -90,13 +93,16 @@ pub(crate) async fn follow_move(
             "the move failed, and the data stays on {source}: {error}"
         )));
     }
+
     if let Err(error) = wait_for_tasks(uses, cli).await {
         return Err(CliError::new(format!(
             "the data of {volumes} has moved to {target}, but not all of its tasks run: {error}"
         )));
     }
+
     print_line(&format!(
-        "Moved {volumes} to {target}. The old copy stays on {source} until 'swarm volume rm --node {source}' removes it."
+        "Moved {volumes} to {target}. The old copy stays on {source} until 'swarm volume rm \
+         --node {source}' removes it."
     ))
 }
 
@@ -107,6 +113,7 @@ pub(super) async fn wait_for_tasks(uses: Vec<VolumeUse>, cli: &Cli) -> CliResult
     for used in uses.into_iter().filter(|used| used.slot > 0) {
         slots.entry(used.service).or_default().insert(used.slot);
     }
+
     wait_for_slots(&slots, PLACEMENT_TIMEOUT, cli).await
 }
 

@@ -27,11 +27,9 @@ pub(crate) struct AdoptArgs {
 
 pub(super) async fn forget(args: &ForgetArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let volume = invocation.one_arg(&args.names)?;
-    let path = format!(
-        "{}?node={}",
-        paths::forget_volume(volume),
-        escape(args.node.as_deref().unwrap_or_default())
-    );
+
+    let node = escape(args.node.as_deref().unwrap_or_default());
+    let path = format!("{}?node={node}", paths::forget_volume(volume));
     cli.api.post_empty(&path, None::<&()>).await?;
     print_line(volume)
 }
@@ -40,12 +38,10 @@ pub(super) async fn adopt(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) 
     let [volume, node] = &args.names[..] else {
         return Err(invocation.wrong_args("requires 2 arguments"));
     };
+
     let from = args.from.as_deref().unwrap_or_default();
-    cli.api
-        .post_empty(
-            &format!("{}?node={}&from={}", paths::adopt_volume(volume), escape(node), escape(from)),
-            None::<&()>,
-        )
-        .await?;
+    let path =
+        format!("{}?node={}&from={}", paths::adopt_volume(volume), escape(node), escape(from));
+    cli.api.post_empty(&path, None::<&()>).await?;
     print_line(volume)
 }

@@ -42,33 +42,33 @@ pub(crate) struct RestoreArgs {
 pub(super) async fn run(args: &RestoreArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let volume = invocation.one_arg(&args.names)?;
     if args.cancel.unwrap_or_default() {
-        let status = wait_for_end(
-            cli.api.post(&paths::cancel_volume_move(volume), &()).await?,
-            |_| Ok(()),
-            cli,
-        )
-        .await?;
+        let cancelled = cli.api.post(&paths::cancel_volume_move(volume), &()).await?;
+        let status = wait_for_end(cancelled, |_| Ok(()), cli).await?;
         return print_line(&format!(
             "The restore of {} has ended: {}",
             status.volumes.join(", "),
             status.error
         ));
     }
+
     // An unset variable in a script must not turn the command into one that replaces the volume, or
     // takes another backup.
-    if let Some((flag, _)) = [("--as", &args.beside), ("--at", &args.at)]
-        .into_iter()
-        .find(|(_, value)| value.as_deref() == Some(""))
-    {
-        return Err(CliError::new(format!("the value of {flag} is empty")));
+    for (flag, value) in [("--as", &args.beside), ("--at", &args.at)] {
+        if value.as_deref() == Some("") {
+            return Err(CliError::new(format!("the value of {flag} is empty")));
+        }
     }
+
     let now = Timestamp::from_system(SystemTime::now());
     let at = args.at.as_deref().map(|text| rfc_3339("at", text, now)).transpose()?;
-    let [node, from, at, beside] = [&args.node, &args.from, &at, &args.beside]
-        .map(|value| escape(value.as_deref().unwrap_or_default()));
+    let at = escape(at.as_deref().unwrap_or_default());
+    let node = escape(args.node.as_deref().unwrap_or_default());
+    let from = escape(args.from.as_deref().unwrap_or_default());
+    let beside = escape(args.beside.as_deref().unwrap_or_default());
     let path =
         format!("{}?node={node}&from={from}&at={at}&as={beside}", paths::restore_volume(volume));
     let StartedVolumeMove { status, uses, warnings } = cli.api.post(&path, &()).await?;
+
     let volumes = status.volumes.join(", ");
     let taken_at = status.restore.map(|restore| restore.taken_at).unwrap_or_default();
     let age = ago(taken_at, now).to_lowercase();
@@ -81,17 +81,20 @@ pub(super) async fn run(args: &RestoreArgs, invocation: &Invocation, cli: &Cli) 
     if args.detach.unwrap_or_default() {
         return Ok(());
     }
+
     let mut screen = Screen::for_stdout();
     let draw = |status: &VolumeMoveStatus| print_raw(&screen.draw(&describe(status)));
     let VolumeMoveStatus { phase, error, target, .. } = wait_for_end(status, draw, cli).await?;
     if phase == MovePhase::Failed {
         return Err(CliError::new(format!("the restore failed: {error}")));
     }
+
     if let Err(error) = wait_for_tasks(uses, cli).await {
         return Err(CliError::new(format!(
             "the data of {volumes} is back on {target}, but not all of its tasks run: {error}"
         )));
     }
+
     print_line(&format!("Restored {volumes} on {target}."))
 }
 
@@ -99,8 +102,10 @@ fn describe(status: &VolumeMoveStatus) -> ProgressMessage {
     let total_bytes = status.restore.map_or(0, |restore| restore.total_bytes);
     let copied_bytes = status.copied_bytes.min(total_bytes);
     #[expect(clippy::cast_precision_loss, reason = "the text has four digits")]
-    let [copied, total] =
-        [copied_bytes, total_bytes].map(|bytes| human::decimal_bytes(bytes as f64));
+    let format_size = |bytes: u64| human::decimal_bytes(bytes as f64);
+    let copied = format_size(copied_bytes);
+    let total = format_size(total_bytes);
+
     let text = match status.phase {
         MovePhase::Copying => format!("downloading {copied} of {total}"),
         MovePhase::Preparing | MovePhase::Stopping => "waiting for its tasks to end".to_owned(),
@@ -111,6 +116,7 @@ fn describe(status: &VolumeMoveStatus) -> ProgressMessage {
         }
         MovePhase::Failed => status.phase.to_string(),
     };
+
     let bar = (status.phase == MovePhase::Copying).then_some((copied_bytes, total_bytes));
     ProgressMessage::Line { id: status.volumes.join(", "), text, bar }
 }

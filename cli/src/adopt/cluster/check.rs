@@ -64,29 +64,26 @@ pub(super) async fn plan_nodes<'a>(
             )?;
             addresses = addresses.with_port(flags.manager_port);
         }
+
         let role = if host.record.is_manager { Role::Manager } else { Role::Worker };
         let facts = swarm_hosts::observe(&host.host).await?;
-        Ok((
-            Candidate { host: host.host.clone(), facts, role, address: addresses.advertise.ip() },
-            addresses,
-        ))
+        let address = addresses.advertise.ip();
+        Ok((Candidate { host: host.host.clone(), facts, role, address }, addresses))
     });
     let (candidates, addresses): (Vec<_>, Vec<_>) = observed.await?.into_iter().unzip();
-    let has_cluster = candidates[0]
-        .facts
-        .agent
-        .as_ref()
-        .is_some_and(|info| info.local_node_state == LocalNodeState::Active);
+
+    let local_agent = candidates[0].facts.agent.as_ref();
+    let has_cluster =
+        local_agent.is_some_and(|info| info.local_node_state == LocalNodeState::Active);
     let members = if has_cluster { read_members(hosts.local()).await? } else { Vec::new() };
     let memberships = hosts
         .iter()
         .zip(&candidates)
         .filter_map(|(host, candidate)| Some((host, candidate.facts.agent.as_ref()?)));
-    CliError::join(
-        memberships
-            .filter_map(|(host, info)| check_membership(host, info, &members).err())
-            .collect(),
-    )?;
+    let problems =
+        memberships.filter_map(|(host, info)| check_membership(host, info, &members).err());
+    CliError::join(problems.collect())?;
+
     let docker: Swarm = read(&hosts.local().docker, "/swarm").await?;
     let defaults = CheckOptions::default();
     let options = CheckOptions {
@@ -103,6 +100,7 @@ pub(super) async fn plan_nodes<'a>(
         beside_docker_swarm: true,
         ..defaults
     };
+
     let checked = check_hosts(candidates, &options).await?;
     Ok(hosts
         .iter()
@@ -132,11 +130,12 @@ fn check_membership(host: &SwarmHost, info: &SwarmInfo, members: &[Node]) -> Cli
 impl PlannedNode<'_> {
     fn describe(&self) -> (NodeId, String) {
         let candidate = &self.checked.candidate;
+        let has_joined =
+            candidate.facts.agent.as_ref().is_some_and(|info| !info.node_id.is_empty());
+
         let mut steps = self.checked.installation_steps();
         steps.push(match candidate.role {
-            _ if candidate.facts.agent.as_ref().is_some_and(|info| !info.node_id.is_empty()) => {
-                "has joined".to_owned()
-            }
+            _ if has_joined => "has joined".to_owned(),
             Role::Manager => format!("join as a manager at {}", self.addresses.advertise),
             Role::Worker => format!("join as a worker at {}", self.addresses.advertise.ip()),
         });

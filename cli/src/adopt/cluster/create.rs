@@ -24,15 +24,16 @@ pub(in crate::adopt) async fn ensure(hosts: &SwarmHosts, flags: &ClusterFlags) -
     let nodes = plan_nodes(hosts, flags).await?;
     let local = hosts.local();
     let progress = &Progress::new(hosts.iter().map(|host| host.name().to_owned()));
-    collect_all(
-        for_each_host(&nodes, |node| {
-            node.checked.ensure_installed(move |text| progress.set(node.host.name(), text))
-        })
-        .await,
-    )?;
+
+    let installations = for_each_host(&nodes, |node| {
+        node.checked.ensure_installed(move |text| progress.set(node.host.name(), text))
+    });
+    collect_all(installations.await)?;
+
     local.run_step(ensure_initialized(&nodes[0])).await?;
     // The tokens of another cluster must reach no host.
     retry("reach the new manager", async || read_members(local).await).await?;
+
     let (managers, workers): (Vec<_>, Vec<_>) =
         nodes[1..].iter().partition(|node| node.host.record.is_manager);
     for node in managers {
@@ -41,6 +42,7 @@ pub(in crate::adopt) async fn ensure(hosts: &SwarmHosts, flags: &ClusterFlags) -
     let joined =
         for_each_host(workers, |node| node.host.run_step(ensure_joined(local, node))).await;
     CliError::join(joined.into_iter().filter_map(Result::err).collect())?;
+
     let ids = node_ids(hosts).await?;
     on_each(hosts.iter(), async |host| {
         let NodeSpec { mut labels, role, .. } = read_docker_spec(local, host).await?;
@@ -50,6 +52,7 @@ pub(in crate::adopt) async fn ensure(hosts: &SwarmHosts, flags: &ClusterFlags) -
         Ok(())
     })
     .await?;
+
     show_unlock_key(local).await?;
     retry("connect all nodes", async || check_paths(local).await).await
 }
@@ -59,6 +62,7 @@ async fn ensure_initialized(node: &PlannedNode<'_>) -> CliResult {
     if is_member(local).await? {
         return Ok(());
     }
+
     let request = InitRequest {
         listen_addr: node.addresses.listen.to_string(),
         advertise_addr: node.addresses.advertise.to_string(),
@@ -66,14 +70,9 @@ async fn ensure_initialized(node: &PlannedNode<'_>) -> CliResult {
         availability: read_docker_spec(local, local).await?.availability,
         ..copy_settings(read(&local.docker, "/swarm").await?)
     };
-    Ok(local
-        .agent
-        .post("/swarm/init")
-        .query("adopt", "1")
-        .json(&request)
-        .unversioned()
-        .finish()
-        .await?)
+
+    let init = local.agent.post("/swarm/init").query("adopt", "1");
+    Ok(init.json(&request).unversioned().finish().await?)
 }
 
 /// Our cluster has a root certificate of its own, so only the expiry of Docker's CA applies.
@@ -82,6 +81,7 @@ fn copy_settings(docker: Swarm) -> InitRequest {
     spec.labels.insert(ADOPTED_LABEL.to_owned(), id.to_string());
     spec.ca_config =
         CaConfig { node_cert_expiry: spec.ca_config.node_cert_expiry, ..CaConfig::default() };
+
     let auto_lock_managers = spec.encryption_config.auto_lock_managers;
     InitRequest {
         data_path_port,
@@ -97,6 +97,7 @@ async fn ensure_joined(local: &SwarmHost, node: &PlannedNode<'_>) -> CliResult {
     if is_member(node.host).await? {
         return Ok(());
     }
+
     // The previous join of a manager may still be changing the membership.
     let (swarm, leader) = retry("reach the new managers", async || {
         let nodes: Vec<Node> = read(&local.agent, "/nodes").await?;
@@ -108,6 +109,7 @@ async fn ensure_joined(local: &SwarmHost, node: &PlannedNode<'_>) -> CliResult {
         Ok((read::<Swarm>(&local.agent, "/swarm").await?, leader.addr))
     })
     .await?;
+
     let tokens = swarm.join_tokens.ok_or("the manager sent no join tokens")?;
     let request = JoinRequest {
         listen_addr: node.addresses.listen.to_string(),
@@ -117,6 +119,7 @@ async fn ensure_joined(local: &SwarmHost, node: &PlannedNode<'_>) -> CliResult {
         join_token: if node.host.record.is_manager { tokens.manager } else { tokens.worker },
         availability: read_docker_spec(local, node.host).await?.availability,
     };
+
     match node.host.agent.post("/swarm/join").query("adopt", "1").json(&request).finish().await {
         // A slow join continues after its request has timed out.
         Err(error) if !is_member(node.host).await? => Err(error.into()),
@@ -147,18 +150,17 @@ async fn show_unlock_key(local: &SwarmHost) -> CliResult {
     else {
         return Ok(());
     };
+
     warn(
-        "WARNING: autolock is on, and Docker's key does not unlock the new managers. Store the key from `swarm unlock-key` now.",
+        "WARNING: autolock is on, and Docker's key does not unlock the new managers. Store the \
+         key from `swarm unlock-key` now.",
     );
     if std::io::stdout().is_terminal() { print(&format!("\n    {key}\n\n")) } else { Ok(()) }
 }
 
 async fn check_paths(local: &SwarmHost) -> CliResult {
-    for node in read::<Vec<Node>>(&local.agent, "/nodes")
-        .await?
-        .iter()
-        .filter(|node| node.spec.role == Role::Manager)
-    {
+    let nodes: Vec<Node> = read(&local.agent, "/nodes").await?;
+    for node in nodes.iter().filter(|node| node.spec.role == Role::Manager) {
         let is_reachable = node
             .manager_status
             .as_ref()
@@ -168,6 +170,7 @@ async fn check_paths(local: &SwarmHost) -> CliResult {
             format!("the manager on {} is unreachable", node.description.hostname),
         )?;
     }
+
     let networks: Vec<Network> = read(&local.docker, "/networks").await?;
     let needs_encryption =
         networks.iter().any(|network| network.options.contains_key(OPTION_ENCRYPTED));

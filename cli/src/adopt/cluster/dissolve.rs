@@ -18,6 +18,7 @@ pub(in crate::adopt) async fn dissolve(hosts: &SwarmHosts) -> CliResult {
     {
         return Ok(());
     }
+
     let nodes = retry("read the new cluster", async || read_members(local).await).await?;
     let services: Vec<Value> = read(&local.agent, "/services").await?;
     let names: Vec<_> =
@@ -29,15 +30,17 @@ pub(in crate::adopt) async fn dissolve(hosts: &SwarmHosts) -> CliResult {
             names.join(", ")
         ),
     )?;
+
     let mut members = Vec::new();
     for node in &nodes {
-        match hosts
+        let member = hosts
             .iter()
             .zip(&memberships)
-            .find(|(_, info)| info.as_ref().is_some_and(|info| info.node_id == node.id.as_str()))
-        {
+            .find(|(_, info)| info.as_ref().is_some_and(|info| info.node_id == node.id.as_str()));
+        match member {
             Some((host, _)) if std::ptr::eq(host, local) => {}
             Some((host, _)) => members.push((host, node.id)),
+            // No agent reports this node id, for example because its host left in an earlier run.
             None => {
                 let has_left = hosts
                     .iter()
@@ -49,12 +52,14 @@ pub(in crate::adopt) async fn dissolve(hosts: &SwarmHosts) -> CliResult {
                 require(
                     is_harmless,
                     format!(
-                        "node {name} of the new cluster was not reached; start its agent, or remove the node"
+                        "node {name} of the new cluster was not reached; start its agent, or \
+                         remove the node"
                     ),
                 )?;
             }
         }
     }
+
     for (host, id) in &members {
         host.run_step(ensure_worker(&local.agent, *id)).await?;
     }

@@ -18,12 +18,14 @@ pub(super) async fn read_members(local: &SwarmHost) -> CliResult<Vec<Node>> {
     let is_adopting =
         ours.spec.labels.get(ADOPTED_LABEL).is_some_and(|id| id == docker.id.as_str());
     require(is_adopting, describe_foreign_member(local))?;
+
     read(&local.agent, "/nodes").await
 }
 
 pub(super) fn describe_foreign_member(host: &SwarmHost) -> String {
     format!(
-        "{}: the host is in a cluster that this adoption has not created; it must leave that cluster first",
+        "{}: the host is in a cluster that this adoption has not created; it must leave that \
+         cluster first",
         host.name()
     )
 }
@@ -36,6 +38,7 @@ pub(in crate::adopt) async fn node_ids(hosts: &SwarmHosts) -> CliResult<BTreeMap
         Ok((host.record.docker_node_id, id))
     });
     let ids = BTreeMap::from_iter(pairs.await?);
+
     require(
         BTreeSet::from_iter(ids.values()).len() == ids.len(),
         "two hosts report the same node id; compare `swarm info` on all hosts",
@@ -49,6 +52,7 @@ pub(in crate::adopt) async fn ensure_worker(manager: &Client, id: NodeId) -> Cli
     retry("demote the manager", async || {
         let nodes: Vec<Node> = read(manager, "/nodes").await?;
         let Some(mut node) = nodes.into_iter().find(|node| node.id == id) else { return Ok(()) };
+
         if node.spec.role == Role::Manager {
             node.spec.role = Role::Worker;
             manager
@@ -58,6 +62,7 @@ pub(in crate::adopt) async fn ensure_worker(manager: &Client, id: NodeId) -> Cli
                 .finish()
                 .await?;
         }
+
         require(node.manager_status.is_none(), "it is still a member of the quorum")
     })
     .await

@@ -14,23 +14,24 @@ use swarm_types::access::StackStatus;
 /// Fails if Docker runs a service that has moved, as it does after a `docker stack deploy`.
 pub(super) async fn check_parked_services(hosts: &SwarmHosts, adoption: &Adoption) -> CliResult {
     let mut failures = Vec::new();
-    for service in adoption
-        .groups
-        .iter()
-        .filter(|group| group.state == GroupState::In(Side::Swarm))
-        .flat_map(|group| &group.services)
-    {
+    let moved = adoption.groups.iter().filter(|group| group.state == GroupState::In(Side::Swarm));
+    for service in moved.flat_map(|group| &group.services) {
         let name = &service.name;
         let Some(stored) = Orchestrator::new(hosts, Side::Docker).find(name).await? else {
             continue;
         };
+
         if service.concurrency != Concurrency::Idle && !parking::is_parked(&stored.spec) {
             let command = parking::park_command(&stored.spec);
-            failures
-                .push(format!("service {name} has moved, but was deployed in Docker again: run `{command}`, or `swarm adopt undo`").into());
+            let problem = format!(
+                "service {name} has moved, but was deployed in Docker again: run `{command}`, or \
+                 `swarm adopt undo`"
+            );
+            failures.push(problem.into());
         } else if !service.matches(&stored.spec, &service.docker_digest) {
             warn(&format!(
-                "WARNING: service {name} was changed in Docker after its move, and Swarm lacks that change"
+                "WARNING: service {name} was changed in Docker after its move, and Swarm lacks \
+                 that change"
             ));
         }
     }
@@ -51,26 +52,29 @@ pub(super) async fn list_swarm_changes(
         Orchestrator::new(hosts, Side::Swarm).get("/services").await?;
     let mut specs: BTreeMap<&str, &Value> =
         services.iter().map(|service| (service.name(), &service.spec)).collect();
-    for (group, service) in adoption
+
+    let recorded = adoption
         .groups
         .iter()
-        .flat_map(|group| group.services.iter().map(move |service| (group, service)))
-    {
+        .flat_map(|group| group.services.iter().map(move |service| (group, service)));
+    for (group, service) in recorded {
+        let spec = specs.remove(service.name.as_str());
+        if group.state == GroupState::In(Side::Docker) {
+            continue;
+        }
+
         let should_run =
             group.state == GroupState::In(Side::Swarm) && service.concurrency != Concurrency::Idle;
-        let change = match specs.remove(service.name.as_str()) {
-            _ if group.state == GroupState::In(Side::Docker) => continue,
+        let change = match spec {
             None => "removed",
-            Some(spec)
-                if !service.matches(spec, &service.swarm_digest)
-                    || should_run && parking::is_parked(spec) =>
-            {
-                "changed"
-            }
+            Some(spec) if !service.matches(spec, &service.swarm_digest) => "changed",
+            Some(spec) if should_run && parking::is_parked(spec) => "changed",
             Some(_) => continue,
         };
         lines.push(format!("service {}: {change}", service.name));
     }
+
+    // The journal knows none of the remaining services.
     lines.extend(specs.keys().map(|name| format!("service {name}: created")));
     Ok(SwarmChanges { lines, new_services: specs.into_keys().map(str::to_owned).collect() })
 }
@@ -89,6 +93,7 @@ pub(super) async fn digest_objects(
         ("config", "/configs", "/Spec/Name", &["ID", "UpdatedAt"]),
         ("user", paths::LIST_USERS, "/Name", &[]),
     ];
+
     let swarm = Orchestrator::new(hosts, Side::Swarm);
     let mut settings = swarm.get::<StoredObject>("/swarm").await?.spec;
     let labels = settings["Labels"].as_object().into_iter().flatten();
@@ -98,18 +103,18 @@ pub(super) async fn digest_objects(
         .collect();
     let mut digests =
         BTreeMap::from([("settings of the cluster".to_owned(), parking::digest(settings))]);
+
     for (kind, path, name, fields) in KINDS {
-        for object in swarm
-            .get::<Vec<Value>>(path)
-            .await?
-            .iter_mut()
-            .filter(|object| kind != "network" || object["Scope"] == "swarm")
-        {
+        let mut objects: Vec<Value> = swarm.get(path).await?;
+        objects.retain(|object| kind != "network" || object["Scope"] == "swarm");
+        for object in &mut objects {
+            // A pause by the adoption is no change by the operator.
             let mut paused = adoption.pauses.values().flat_map(|pause| &pause.availabilities);
             if let Some((_, availability)) = paused.find(|(node, _)| object["ID"] == node.as_str())
             {
                 object["Spec"]["Availability"] = availability.as_str().into();
             }
+
             let name = object.pointer(name).and_then(Value::as_str).unwrap_or_default();
             digests.insert(
                 format!("{kind} {name}"),
@@ -117,12 +122,9 @@ pub(super) async fn digest_objects(
             );
         }
     }
-    for stack in swarm
-        .get::<Vec<StackStatus>>(paths::LIST_STACKS)
-        .await?
-        .iter()
-        .filter(|stack| stack.policy.is_some())
-    {
+
+    let stacks: Vec<StackStatus> = swarm.get(paths::LIST_STACKS).await?;
+    for stack in stacks.iter().filter(|stack| stack.policy.is_some()) {
         digests.insert(
             format!("grants and quota of stack {}", stack.name),
             parking::digest(json!(stack.policy)),

@@ -39,14 +39,13 @@ impl MoveFlags {
 
     /// Reads on another thread, so that this one can handle signals.
     pub(super) async fn require_consent(&self, question: &'static str) -> CliResult {
-        if self.yes == Some(true)
-            || tokio::task::spawn_blocking(|| confirm(question))
-                .await
-                .expect("a prompt does not panic")?
-        {
+        if self.yes == Some(true) {
             return Ok(());
         }
-        Err(NOT_CONFIRMED.into())
+
+        let prompt = tokio::task::spawn_blocking(|| confirm(question));
+        let is_confirmed = prompt.await.expect("a prompt does not panic")?;
+        if is_confirmed { Ok(()) } else { Err(NOT_CONFIRMED.into()) }
     }
 }
 

@@ -22,12 +22,14 @@ pub(super) async fn adopt(flags: &PlanFlags, moves: &MoveFlags, cli: &Cli) -> Cl
     let mut journal = Journal::open()?;
     let hosts = connect(flags, &journal.adoption).await?;
     journal.adoption.set_hosts(hosts.records());
+
     let signals = SignalGuard::default();
     let mover = Mover { hosts: &hosts, signals: &signals, timeout: moves.timeout() };
     let work = async {
         continue_interrupted_run(mover, &mut journal).await?;
         let plan = review_plan(flags, &hosts, &journal.adoption, cli).await?;
         moves.require_consent("Adopt this swarm?").await?;
+
         begin(&hosts, &plan, &mut journal).await?;
         let ids = ensure_cluster(flags, &hosts, &plan, &mut journal).await?;
         for group in &plan.groups {
@@ -38,12 +40,15 @@ pub(super) async fn adopt(flags: &PlanFlags, moves: &MoveFlags, cli: &Cli) -> Cl
                 mover.move_or_return(&mut journal, index, Side::Swarm).await?;
             }
         }
+
         pause_docker(&hosts, &mut journal).await?;
         journal.commit(|adoption| adoption.phase = Phase::Moved)
     };
     signals.run(Box::pin(work)).await?;
+
     announce(
-        "Everything runs in Swarm. Check your services, and then run `swarm adopt finish` or `swarm adopt undo`.",
+        "Everything runs in Swarm. Check your services, and then run `swarm adopt finish` or \
+         `swarm adopt undo`.",
     );
     Ok(())
 }
@@ -54,6 +59,7 @@ async fn connect(flags: &PlanFlags, adoption: &Adoption) -> CliResult<SwarmHosts
         Phase::Finishing(_) => return Err(undo::FINISHING.into()),
         Phase::Moving | Phase::Moved | Phase::Dissolving => {}
     }
+
     SwarmHosts::connect(&flags.ssh, &adoption.hosts).await
 }
 
@@ -62,6 +68,7 @@ async fn continue_interrupted_run(mover: Mover<'_>, journal: &mut Journal) -> Cl
     if matches!(journal.adoption.phase, Phase::Dissolving) {
         return undo::dissolve(mover.hosts, journal).await;
     }
+
     for index in (0..journal.adoption.groups.len()).rev() {
         match journal.adoption.groups[index].state {
             GroupState::In(Side::Swarm) => {}
@@ -80,18 +87,22 @@ async fn review_plan(
     cli: &Cli,
 ) -> CliResult<Plan> {
     changes::check_parked_services(hosts, adoption).await?;
+
     let moved = adoption.moved_services();
     let mut plan = inventory::read_plan(cli, hosts, &flags.choices, adoption).await?;
     let checked = cluster::check(hosts, &flags.cluster).await?;
     plan.remarks.blockers.extend(checked.problems);
+
     for group in plan.groups.iter().filter(|group| has_moved(group, adoption)) {
         for service in group.services.iter().filter(|service| !moved.contains(&service.docker_id)) {
             plan.remarks.blockers.insert(format!(
-                "service {}: it is new in Docker, and belongs to services that have moved: remove it, or run `swarm adopt undo`",
+                "service {}: it is new in Docker, and belongs to services that have moved: remove \
+                 it, or run `swarm adopt undo`",
                 service.spec.name
             ));
         }
     }
+
     report::print_plan(&plan, &checked.actions)?;
     for group in
         adoption.groups.iter().filter(|group| matches!(group.state, GroupState::MovingTo(_)))
@@ -101,6 +112,7 @@ async fn review_plan(
             group.name
         ));
     }
+
     report::refuse_blockers(&plan)?;
     Ok(plan)
 }
@@ -115,6 +127,7 @@ async fn begin(hosts: &SwarmHosts, plan: &Plan, journal: &mut Journal) -> CliRes
         // Another manager may have begun while the question was open.
         claim::require_unclaimed().await?;
     }
+
     journal.commit(|adoption| {
         adoption.phase = Phase::Moving;
         adoption.file_changes.extend(plan.remarks.file_changes().map(str::to_owned));
@@ -135,9 +148,11 @@ async fn ensure_cluster(
     } else {
         changes::digest_objects(hosts, &journal.adoption).await?
     };
+
     cluster::ensure(hosts, &flags.cluster).await?;
     announce("Copying the networks, secrets and configs");
     let ids = copy::copy_objects(hosts, plan).await?;
+
     let mut created = changes::digest_objects(hosts, &journal.adoption).await?;
     created.retain(|object, digest| earlier.get(object) != Some(digest));
     journal.commit(|adoption| adoption.baseline.extend(created))?;

@@ -50,11 +50,8 @@ struct FinishArgs {
 }
 
 pub(crate) async fn run(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    if let Some(command) = args
-        .plan
-        .args
-        .first()
-        .filter(|word| <AdoptCommand as clap::Subcommand>::has_subcommand(word))
+    if let Some(command) = args.plan.args.first()
+        && <AdoptCommand as clap::Subcommand>::has_subcommand(command)
     {
         return Err(format!("put the options after `swarm adopt {command}`").into());
     }
@@ -64,9 +61,11 @@ pub(crate) async fn run(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) ->
         Some(AdoptCommand::Undo(flags)) => &flags.args,
         Some(AdoptCommand::Finish(flags)) => &flags.args,
     })?;
+
     if !rustix::process::geteuid().is_root() {
         return Err("run this command as root, on a manager of the Docker swarm".into());
     }
+
     match &args.command {
         None => Box::pin(forward::adopt(&args.plan, &args.moves, cli)).await,
         Some(AdoptCommand::Plan(flags)) => Box::pin(forward::plan(flags, cli)).await,
@@ -85,20 +84,19 @@ async fn run_finish(args: &FinishArgs) -> CliResult {
         Phase::Moving | Phase::Dissolving => {
             return Err("not everything has moved: run `swarm adopt` first".into());
         }
+        // An interrupted run continues, and some hosts may have left Docker's swarm.
         Phase::Finishing(record) => {
             (SwarmHosts::reconnect(&args.ssh, &journal.adoption.hosts).await?, record.clone())
         }
         Phase::Moved => {
             let hosts = SwarmHosts::connect(&args.ssh, &journal.adoption.hosts).await?;
             changes::check_parked_services(&hosts, &journal.adoption).await?;
-            let record = finish::check(
-                &hosts,
-                &journal.adoption.moved_services().iter().map(ToString::to_string).collect(),
-            )
-            .await?;
+            let moved = journal.adoption.moved_services().iter().map(ToString::to_string).collect();
+            let record = finish::check(&hosts, &moved).await?;
             if args.yes != Some(true) && !finish::confirm()? {
                 return Err(NOT_CONFIRMED.into());
             }
+
             journal.commit(|adoption| {
                 adoption.hosts = hosts.records();
                 adoption.phase = Phase::Finishing(record.clone());
@@ -106,8 +104,10 @@ async fn run_finish(args: &FinishArgs) -> CliResult {
             (hosts, record)
         }
     };
+
     finish::run(&hosts, &record).await?;
     crate::adopt::report::print_file_changes(&journal.adoption.file_changes)?;
     journal.delete()?;
+
     doctor::check_cluster(&Api::new(hosts.local().agent.clone())).await
 }

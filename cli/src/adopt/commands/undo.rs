@@ -40,21 +40,25 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
         Phase::Finishing(_) => return Err(FINISHING.into()),
         Phase::Moving | Phase::Moved | Phase::Dissolving => {}
     }
+
     let hosts = SwarmHosts::connect(&args.ssh, &journal.adoption.hosts).await?;
     journal.adoption.set_hosts(hosts.records());
     claim::ensure(hosts.local()).await?;
+
     let has_cluster = !journal.adoption.baseline.is_empty()
         && !matches!(journal.adoption.phase, Phase::Dissolving);
     let new_services = if has_cluster { review(args, &hosts, &journal).await? } else { Vec::new() };
     args.moves
         .require_consent("Return everything to Docker, and dissolve the cluster of Swarm?")
         .await?;
+
     let signals = SignalGuard::default();
     let mover = Mover { hosts: &hosts, signals: &signals, timeout: args.moves.timeout() };
     let work = async {
         // A new service may write to the volume of an adopted one.
         let swarm = Orchestrator::new(&hosts, Side::Swarm);
         try_join_all(new_services.iter().map(|name| swarm.remove(name))).await?;
+
         // A deploy in Docker may have left tasks of any group, which would start when the nodes
         // resume.
         for index in 0..journal.adoption.groups.len() {
@@ -63,6 +67,7 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
             }
         }
         recover(&hosts, &mut journal).await?;
+
         for index in (0..journal.adoption.groups.len()).rev() {
             match journal.adoption.groups[index].state {
                 GroupState::In(Side::Docker) => mover.discard(&mut journal, index).await?,
@@ -74,9 +79,11 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
                 }
             }
         }
+
         dissolve(&hosts, &mut journal).await
     };
     signals.run(Box::pin(work)).await?;
+
     announce("Everything runs in Docker.");
     Ok(())
 }
@@ -85,8 +92,10 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
 pub(super) async fn dissolve(hosts: &SwarmHosts, journal: &mut Journal) -> CliResult {
     claim::ensure(hosts.local()).await?;
     journal.commit(|adoption| adoption.phase = Phase::Dissolving)?;
+
     helpers::remove_helpers(hosts).await?;
     cluster::dissolve(hosts).await?;
+
     claim::release(hosts.local()).await?;
     journal.delete()
 }
@@ -102,6 +111,7 @@ async fn review(args: &UndoArgs, hosts: &SwarmHosts, journal: &Journal) -> CliRe
         )
         .into());
     }
+
     let changes = changes::list_swarm_changes(hosts, &journal.adoption).await?;
     if !changes.lines.is_empty() {
         let list = format!("Docker's swarm lacks these changes:\n  {}", changes.lines.join("\n  "));
@@ -113,13 +123,9 @@ async fn review(args: &UndoArgs, hosts: &SwarmHosts, journal: &Journal) -> CliRe
         }
         warn(&format!("WARNING: {list}"));
     }
-    for group in journal
-        .adoption
-        .groups
-        .iter()
-        .rev()
-        .filter(|group| group.state != GroupState::In(Side::Docker))
-    {
+
+    let last_first = journal.adoption.groups.iter().rev();
+    for group in last_first.filter(|group| group.state != GroupState::In(Side::Docker)) {
         for service in
             group.services.iter().filter(|service| service.concurrency != Concurrency::Idle)
         {
@@ -136,6 +142,7 @@ async fn review(args: &UndoArgs, hosts: &SwarmHosts, journal: &Journal) -> CliRe
                 ));
             }
         }
+
         let exclusive =
             group.services.iter().filter(|service| service.concurrency == Concurrency::Exclusive);
         let names = Vec::from_iter(exclusive.map(|service| service.name.as_str())).join(", ");
@@ -145,6 +152,7 @@ async fn review(args: &UndoArgs, hosts: &SwarmHosts, journal: &Journal) -> CliRe
             if names.is_empty() { "no service" } else { &names }
         ))?;
     }
+
     Ok(changes.new_services)
 }
 
@@ -156,18 +164,22 @@ async fn begin_return(hosts: &SwarmHosts, journal: &mut Journal, index: usize) -
         let running = Orchestrator::new(hosts, Side::Swarm).count_running(&service.name).await?;
         let spec = Orchestrator::new(hosts, Side::Docker).require(&service.name).await?.spec;
         service.docker_digest = parking::digest_spec(&spec, &service.anonymous_mounts);
+
+        // The service was deployed in Docker again after its move.
         if !parking::is_parked(&spec) {
             service.replicas = parking::replicas(&spec).unwrap_or(0);
-            restarted.extend(
-                (service.concurrency == Concurrency::Exclusive).then(|| service.name.clone()),
-            );
+            if service.concurrency == Concurrency::Exclusive {
+                restarted.push(service.name.clone());
+            }
         }
+
         if service.replicas > 0 {
             service.running_tasks = service.running_tasks.min(service.replicas);
         }
         service.running_tasks = service.running_tasks.min(running);
         service.returning_tasks = service.running_tasks;
     }
+
     journal.commit(|adoption| {
         adoption.phase = Phase::Moving;
         adoption.groups[index].services = services;

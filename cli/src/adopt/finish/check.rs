@@ -29,12 +29,14 @@ pub(in crate::adopt) async fn check(
 ) -> CliResult<FinishRecord> {
     let local = hosts.local();
     check_services(local, moved_services).await?;
+
     let ids = node_ids(hosts).await?;
     check_nodes(&read::<Vec<Node>>(&local.docker, "/nodes").await?)
         .map_err(|error| error.context("Docker's swarm"))?;
     let mut ours: Vec<Node> = read(&local.agent, "/nodes").await?;
     ours.retain(|node| node.manager_status.is_some() || ids.values().any(|id| *id == node.id));
     check_nodes(&ours).map_err(|error| error.context("the new cluster"))?;
+
     let networks: Vec<Network> = read(&local.docker, "/networks").await?;
     let networks = networks
         .into_iter()
@@ -42,15 +44,19 @@ pub(in crate::adopt) async fn check(
         .map(|network| (network.id, network.name))
         .collect();
     on_each(hosts.iter(), async |host| {
-        host.host.run("command -v ip || { echo the program ip is missing, install iproute2 >&2; exit 1; }").await?;
+        let script = "command -v ip || \
+                      { echo the program ip is missing, install iproute2 >&2; exit 1; }";
+        host.host.run(script).await?;
         check_containers(host, &networks).await
     })
     .await?;
+
     let managers = hosts.iter().filter(|host| host.record.is_manager);
     let managers = on_each(managers, async |host| {
         Ok((host.record.docker_node_id, NodeAddresses::observe(host).await?))
     })
     .await?;
+
     warn_of_losses(local).await?;
     Ok(FinishRecord {
         moved_services: moved_services.clone(),
@@ -61,7 +67,8 @@ pub(in crate::adopt) async fn check(
 
 pub(in crate::adopt) fn confirm() -> CliResult<bool> {
     crate::prompt::confirm(
-        "All hosts leave Docker's swarm, which deletes it. `swarm adopt undo` is then impossible. Continue?",
+        "All hosts leave Docker's swarm, which deletes it. `swarm adopt undo` is then impossible. \
+         Continue?",
     )
 }
 
@@ -69,6 +76,7 @@ pub(super) fn check_nodes(nodes: &[Node]) -> CliResult {
     nodes.iter().try_for_each(|node| {
         let name = &node.description.hostname;
         require(node.status.state == NodeState::Ready, format!("node {name} is not ready"))?;
+
         let is_reachable = node
             .manager_status
             .as_ref()
@@ -100,21 +108,24 @@ pub(super) async fn check_containers(
     let mut problems: Vec<_> = running
         .map(|task| format!("Docker still runs the task {}; stop its service first", task.name()))
         .collect();
+
     let present: Vec<Network> = read(&host.docker, "/networks").await?;
     let is_local = |key: &str| {
         present.iter().any(|network| network.name == key && network.scope != SCOPE_SWARM)
     };
     for container in others.iter().filter(|container| container.is_standalone()) {
         let attached = &container.network_settings.networks;
-        for (_, name) in networks.iter().filter(|(id, name)| {
+        let used = networks.iter().filter(|(id, name)| {
             attached.contains_key(*id) || (attached.contains_key(*name) && !is_local(name))
-        }) {
+        });
+        for (_, name) in used {
             problems.push(format!(
                 "container {} is still on Docker's network {name}; disconnect or remove it",
                 container.name()
             ));
         }
     }
+
     CliError::join(problems.into_iter().map(|problem| host.host.error(problem).into()).collect())
         .map(|()| tasks)
 }
@@ -123,17 +134,18 @@ async fn warn_of_losses(local: &SwarmHost) -> CliResult {
     for kind in ["service", "secret", "config"] {
         let path = format!("/{kind}s");
         let ours = BTreeSet::from_iter(read_names(&local.agent, &path).await?.into_values());
-        for name in
-            read_names(&local.docker, &path).await?.values().filter(|name| !ours.contains(*name))
-        {
+        let in_docker = read_names(&local.docker, &path).await?;
+        for name in in_docker.values().filter(|name| !ours.contains(*name)) {
             warn(&format!(
                 "WARNING: {kind} {name} exists only in Docker's swarm, and is deleted with it."
             ));
         }
     }
+
     if read_unlock_key(local).await?.is_some() {
         warn(
-            "WARNING: autolock is on, and the managers restart. Store the key from `swarm unlock-key` first.",
+            "WARNING: autolock is on, and the managers restart. Store the key from \
+             `swarm unlock-key` first.",
         );
     }
     Ok(())

@@ -21,16 +21,17 @@ pub(super) async fn leave_docker(hosts: &SwarmHosts, record: &FinishRecord) -> C
             .await?;
         check_services(local, &record.moved_services).await?;
     }
-    on_each(hosts.remote().filter(|host| !host.record.is_manager), async |host| {
-        leave(host, record).await
-    })
-    .await?;
+
+    let workers = hosts.remote().filter(|host| !host.record.is_manager);
+    on_each(workers, async |host| leave(host, record).await).await?;
+
     for host in hosts.remote().filter(|host| host.record.is_manager) {
         if has_manager {
             host.run_step(ensure_worker(&local.docker, host.record.docker_node_id)).await?;
         }
         host.run_step(leave(host, record)).await?;
     }
+
     local.run_step(leave(local, record)).await
 }
 
@@ -38,6 +39,7 @@ async fn leave(host: &SwarmHost, record: &FinishRecord) -> CliResult {
     let has_left = async || {
         CliResult::Ok(host.docker_info().await?.swarm.local_node_state == LocalNodeState::Inactive)
     };
+
     if !retry("reach dockerd", has_left).await? {
         // A leave kills the running tasks, and deletes the anonymous volumes of all tasks. This
         // request keeps the volumes.
@@ -49,6 +51,7 @@ async fn leave(host: &SwarmHost, record: &FinishRecord) -> CliResult {
             .await?;
         }
         retry("remove the helper containers", async || helpers::remove_from(host).await).await?;
+
         // dockerd can time out and stay a member.
         retry("leave Docker's swarm", async || {
             if !has_left().await? {
@@ -58,6 +61,7 @@ async fn leave(host: &SwarmHost, record: &FinishRecord) -> CliResult {
         })
         .await?;
     }
+
     ensure_placeholder_networks(host, &record.networks).await?;
     print_line(&format!("{}: has left Docker's swarm", host.name()))
 }

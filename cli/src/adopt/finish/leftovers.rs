@@ -23,40 +23,32 @@ pub(super) async fn remove_leftovers(
     retry("remove what Docker's swarm has left", async || {
         // The devices go first, because the rules keep their packets encrypted.
         remove_devices(host, networks).await?;
+
         for program in ["iptables", "ip6tables"] {
             // dockerd has written no rule with a program that does not work.
-            let saved = host
-                .host
-                .run(&format!("! {program} -w -S INPUT >/dev/null 2>&1 || {program}-save"))
-                .await?;
+            let save = format!("! {program} -w -S INPUT >/dev/null 2>&1 || {program}-save");
+            let saved = host.host.run(&save).await?;
             let changes = plan_rule_removal(&saved);
             if !changes.is_empty() {
-                host.host
-                    .run_with(
-                        &format!("{program}-restore -w --noflush"),
-                        changes.as_bytes(),
-                        RESTORE_TIMEOUT,
-                    )
-                    .await?;
+                let restore = format!("{program}-restore -w --noflush");
+                host.host.run_with(&restore, changes.as_bytes(), RESTORE_TIMEOUT).await?;
             }
         }
+
         remove_ipsec(host).await
     })
     .await
 }
 
 async fn remove_devices(host: &SwarmHost, networks: &BTreeMap<String, String>) -> CliResult {
-    for device in
-        host.host.run("ip -o -d link show type vxlan").await?.lines().filter_map(find_docker_device)
-    {
+    let links = host.host.run("ip -o -d link show type vxlan").await?;
+    for device in links.lines().filter_map(find_docker_device) {
         host.host.run(&format!("ip link delete dev {}", quote(device))).await?;
     }
+
     let mounts = host.host.run("grep '^nsfs ' /proc/mounts || [ $? = 1 ]").await?;
-    for path in mounts
-        .lines()
-        .filter_map(|line| line.split(' ').nth(1))
-        .filter(|path| is_overlay_namespace(path, networks))
-    {
+    let mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+    for path in mount_points.filter(|path| is_overlay_namespace(path, networks)) {
         // The kernel deletes the devices with their namespace.
         host.host.run(&format!("umount -l -- {0}; rm -f -- {0}", quote(path))).await?;
     }
@@ -67,20 +59,18 @@ async fn remove_devices(host: &SwarmHost, networks: &BTreeMap<String, String>) -
 fn find_docker_device(line: &str) -> Option<&str> {
     let name = line.split(": ").nth(1)?;
     let vni: u32 = line.split_once("vxlan id ")?.1.split(' ').next()?.parse().ok()?;
-    name.strip_prefix(&format!("vx-{vni:06x}-"))
-        .is_some_and(|network| network.len() == 5)
-        .then_some(name)
+    let network = name.strip_prefix(&format!("vx-{vni:06x}-"))?;
+    if network.len() == 5 { Some(name) } else { None }
 }
 
 /// dockerd names the namespace `NUMBER-NETWORK`, cut to 12 characters.
 fn is_overlay_namespace(path: &str, networks: &BTreeMap<String, String>) -> bool {
-    let parts = path
-        .rsplit_once("/netns/")
-        .filter(|(_, name)| name.len() == 12)
-        .and_then(|(_, name)| name.split_once('-'));
-    parts.is_some_and(|(number, prefix)| {
-        number.parse::<u16>().is_ok() && networks.keys().any(|id| id.starts_with(prefix))
-    })
+    let Some((_, name)) = path.rsplit_once("/netns/") else { return false };
+    let Some((number, prefix)) = name.split_once('-') else { return false };
+
+    name.len() == 12
+        && number.parse::<u16>().is_ok()
+        && networks.keys().any(|id| id.starts_with(prefix))
 }
 
 /// Returns the input for `iptables-restore`. The marking rules identify the others, so they go
@@ -93,6 +83,7 @@ fn plan_rule_removal(saved: &str) -> String {
     let marking = lines_of("*mangle")
         .filter_map(|line| line.strip_prefix("-A OUTPUT -p udp ")?.strip_suffix(&set_mark));
     let vni_matches: Vec<_> = marking.collect();
+
     let is_leftover = |rule: &&str| {
         let Some((condition, target)) = rule.rsplit_once(" -j ") else { return false };
         let is_for_vni = vni_matches.iter().any(|vni_match| condition.ends_with(vni_match));
@@ -100,6 +91,7 @@ fn plan_rule_removal(saved: &str) -> String {
             condition.split(' ').next() == Some("INPUT") && matches!(target, "ACCEPT" | "DROP");
         target == INGRESS_CHAIN || (is_for_vni && (is_filter || rule.ends_with(&set_mark)))
     };
+
     let mut input = String::new();
     for table in ["*filter", "*nat", "*mangle"] {
         let rules = lines_of(table).filter_map(|line| line.strip_prefix("-A "));
@@ -118,10 +110,14 @@ fn plan_rule_removal(saved: &str) -> String {
 async fn remove_ipsec(host: &SwarmHost) -> CliResult {
     // A kernel without IPsec fails the first command.
     let script = format!(
-        "ip xfrm state count >/dev/null 2>&1 || exit 0\nip xfrm state deleteall reqid {ENCRYPTION_MARK}\nip -o xfrm policy"
+        "ip xfrm state count >/dev/null 2>&1 || exit 0\n\
+         ip xfrm state deleteall reqid {ENCRYPTION_MARK}\n\
+         ip -o xfrm policy"
     );
+    let policies = host.host.run(&script).await?;
+
     let mark = format!("mark {ENCRYPTION_MARK}/0xffffffff");
-    for policy in host.host.run(&script).await?.lines().filter(|policy| policy.contains(&mark)) {
+    for policy in policies.lines().filter(|policy| policy.contains(&mark)) {
         let selector: Vec<_> =
             policy.split('\\').next().unwrap_or_default().split_whitespace().map(quote).collect();
         host.host

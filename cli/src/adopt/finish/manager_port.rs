@@ -28,6 +28,7 @@ pub(super) async fn move_managers(
         .iter()
         .filter_map(|host| Some((host, managers.get(&host.record.docker_node_id)?)))
         .collect();
+
     let saved_key =
         local.host.run(&format!("[ ! -e {UNLOCK_KEY_FILE} ] || cat {UNLOCK_KEY_FILE}")).await?;
     let key = retry("reach all managers", async || {
@@ -40,11 +41,10 @@ pub(super) async fn move_managers(
     })
     .await?;
     if key != saved_key {
-        local
-            .host
-            .run_with(&format!("umask 077; cat >{UNLOCK_KEY_FILE}"), key.as_bytes(), WRITE_TIMEOUT)
-            .await?;
+        let save_key = format!("umask 077; cat >{UNLOCK_KEY_FILE}");
+        local.host.run_with(&save_key, key.as_bytes(), WRITE_TIMEOUT).await?;
     }
+
     for (host, addresses) in managers {
         if host.run_step(move_manager(local, host, addresses, &key)).await? {
             let addr = addresses.advertise.to_string();
@@ -52,6 +52,7 @@ pub(super) async fn move_managers(
             print_line(&format!("{}: the manager listens at {addr}", host.name()))?;
         }
     }
+
     local.host.run(&format!("rm -f {UNLOCK_KEY_FILE}")).await?;
     Ok(())
 }
@@ -70,6 +71,7 @@ async fn move_manager(
         advertise_addr: addresses.advertise.to_string(),
         ..JoinRequest::default()
     };
+
     let observe_addr = async || {
         ensure_unlocked(host, key).await?;
         let id = host.membership().await?.node_id;
@@ -78,19 +80,19 @@ async fn move_manager(
             read_healthy_managers(local).await?.into_iter().find(|node| node.id.as_str() == id);
         CliResult::Ok(node.and_then(|node| node.manager_status).map(|status| status.addr))
     };
+
     let action = format!("move the manager to port {port}");
     let is_manager = retry(&action, async || {
         let addr = observe_addr().await?;
         if addr.as_ref() != Some(&request.advertise_addr) {
-            require(
-                host.host.run(&format!("ss -Hltn sport = :{port}")).await?.is_empty(),
-                "another program listens on the port",
-            )?;
+            let listeners = host.host.run(&format!("ss -Hltn sport = :{port}")).await?;
+            require(listeners.is_empty(), "another program listens on the port")?;
             host.agent.post(paths::RECONNECT).json(&request).finish().await?;
         }
         Ok(addr.is_some())
     })
     .await?;
+
     if is_manager {
         retry(&action, async || {
             require(
@@ -128,6 +130,7 @@ async fn ensure_manager_known(node: &SwarmHost, addr: &str) -> CliResult {
     if check().await.is_ok() {
         return Ok(());
     }
+
     let action = format!("reach the manager at {addr}");
     let request = JoinRequest { remote_addrs: vec![addr.to_owned()], ..JoinRequest::default() };
     retry(&action, async || Ok(node.agent.post(paths::RECONNECT).json(&request).finish().await?))

@@ -27,6 +27,7 @@ pub(super) async fn run(hosts: &SwarmHosts, record: &FinishRecord) -> CliResult 
     on_each(hosts.iter(), async |host| leftovers::remove_leftovers(host, &record.networks).await)
         .await?;
     super::helpers::remove_helpers(hosts).await?;
+
     manager_port::move_managers(hosts, &record.managers).await?;
     retry("remove the labels of the adoption", async || remove_labels(hosts.local()).await).await?;
     retry("reconnect all nodes", async || check_connections(hosts).await).await
@@ -37,6 +38,7 @@ pub(super) async fn run(hosts: &SwarmHosts, record: &FinishRecord) -> CliResult 
 async fn check_connections(hosts: &SwarmHosts) -> CliResult {
     let ids = node_ids(hosts).await?;
     let findings: Vec<Finding> = read(&hosts.local().agent, paths::DOCTOR).await?;
+
     let adopted = findings
         .iter()
         .filter(|finding| finding.node_id.is_none_or(|node| ids.values().any(|id| *id == node)));
@@ -53,6 +55,7 @@ async fn remove_labels(local: &SwarmHost) -> CliResult {
     let mut swarm: Value = read(&local.agent, "/swarm").await?;
     let Some(labels) = swarm["Spec"]["Labels"].as_object_mut() else { return Ok(()) };
     labels.retain(|key, _| !key.starts_with(LABEL_PREFIX));
+
     let request =
         local.agent.post("/swarm/update").query("version", swarm["Version"]["Index"].to_string());
     Ok(request.json(&swarm["Spec"]).unversioned().finish().await?)

@@ -24,50 +24,46 @@ pub(in crate::adopt) async fn reserve(
     all: &[ContainerRecord],
     direction: Direction,
 ) -> CliResult {
-    let reserved = on_each(hosts.iter(), async |host| {
-        let node = host.record.docker_node_id;
-        let records = all.iter().filter(|record| record.node == node);
-        if records.clone().next().is_some() {
-            let availability = read::<Node>(&hosts.local().docker, &format!("/nodes/{node}"))
-                .await?
-                .spec
-                .availability;
-            let problem = format!(
-                "Docker attaches containers only on an active node; run `docker node update --availability active {node}`"
-            );
-            require(availability == Availability::Active, problem)?;
+    on_each(hosts.iter(), async |host| reserve_on(host, hosts.local(), all, direction).await)
+        .await?;
+    Ok(())
+}
+
+async fn reserve_on(
+    host: &SwarmHost,
+    manager: &SwarmHost,
+    all: &[ContainerRecord],
+    direction: Direction,
+) -> CliResult {
+    let node = host.record.docker_node_id;
+    let records = all.iter().filter(|record| record.node == node);
+    if records.clone().next().is_some() {
+        let docker_node: Node = read(&manager.docker, &format!("/nodes/{node}")).await?;
+        let problem = format!(
+            "Docker attaches containers only on an active node; run \
+             `docker node update --availability active {node}`"
+        );
+        require(docker_node.spec.availability == Availability::Active, problem)?;
+    }
+
+    for network in records.flat_map(|record| record.endpoints.keys()).collect::<BTreeSet<_>>() {
+        let name = format!("swarm-adopt-network-{network}");
+        ensure_helper(host, &host.docker, &name, network, &Value::Null).await?;
+    }
+
+    for (record, network) in
+        list_reservations(all, direction).into_iter().filter(|(record, _)| record.node == node)
+    {
+        let Some(inspected) = inspect(host, &record.id).await? else { continue };
+        let has_moved = endpoints_of(&inspected)
+            .any(|endpoint| endpoint.network() == network && endpoint.is_at_target(direction));
+        if !has_moved {
+            let name = address_helper_name(record, network, direction);
+            let addresses = &record.endpoints[network]["IPAMConfig"];
+            ensure_helper(host, direction.target(host), &name, network, addresses).await?;
         }
-        for network in records.flat_map(|record| record.endpoints.keys()).collect::<BTreeSet<_>>() {
-            ensure_helper(
-                host,
-                &host.docker,
-                &format!("swarm-adopt-network-{network}"),
-                network,
-                &Value::Null,
-            )
-            .await?;
-        }
-        for (record, network) in
-            list_reservations(all, direction).into_iter().filter(|(record, _)| record.node == node)
-        {
-            let Some(inspected) = inspect(host, &record.id).await? else { continue };
-            if !endpoints_of(&inspected)
-                .any(|endpoint| endpoint.network() == network && endpoint.is_at_target(direction))
-            {
-                let name = address_helper_name(record, network, direction);
-                ensure_helper(
-                    host,
-                    direction.target(host),
-                    &name,
-                    network,
-                    &record.endpoints[network]["IPAMConfig"],
-                )
-                .await?;
-            }
-        }
-        Ok(())
-    });
-    reserved.await.map(drop)
+    }
+    Ok(())
 }
 
 /// Returns the endpoints with a fixed address. The address of a stopped container may belong to
@@ -78,6 +74,7 @@ fn list_reservations(
 ) -> Vec<(&ContainerRecord, &String)> {
     let stopped =
         records.iter().filter(|record| !record.was_running && direction == Direction::ToSwarm);
+
     let mut addresses = BTreeSet::new();
     let mut reservations = Vec::new();
     for record in records.iter().filter(|record| record.was_running).chain(stopped) {
@@ -121,13 +118,20 @@ pub(in crate::adopt) async fn ensure_placeholder_networks(
         .filter(|container| container.is_standalone())
         .map(|container| container.network_mode())
         .collect();
+
     for mode in modes.into_iter().filter(|mode| !mode.is_empty()) {
         let Some((id, _)) =
             docker_networks.iter().find(|(id, name)| *name == mode || id.starts_with(mode))
         else {
             continue;
         };
-        let body = json!({"Name": mode, "ConfigOnly": true, "CheckDuplicate": true, "Options": {"swarm.network": id}});
+
+        let body = json!({
+            "Name": mode,
+            "ConfigOnly": true,
+            "CheckDuplicate": true,
+            "Options": {"swarm.network": id},
+        });
         // dockerd may still be removing its own network.
         retry(&format!("replace Docker's network {mode}"), async || {
             let present: Vec<Value> = read(&host.docker, "/networks").await?;

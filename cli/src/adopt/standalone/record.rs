@@ -56,6 +56,7 @@ pub(in crate::adopt) async fn observe(
         let is_moved = |key: &str, is_ours: bool| {
             networks.iter().any(|name| name == key) && (is_ours || !is_local(key))
         };
+
         for container in
             list_containers(host).await?.iter().filter(|container| container.is_standalone())
         {
@@ -63,18 +64,18 @@ pub(in crate::adopt) async fn observe(
                 record.id == container.id && record.node == host.record.docker_node_id
             }) {
                 records.push(record.clone());
-            } else if container
-                .network_settings
-                .networks
-                .keys()
-                .any(|key| is_moved(cluster_name(key), true))
-            {
+                continue;
+            }
+
+            let attached = &container.network_settings.networks;
+            if attached.keys().any(|key| is_moved(cluster_name(key), true)) {
                 records.extend(observe_container(host, container, direction, is_moved).await?);
             }
         }
         Ok(records)
     });
     let records = by_host.await?.concat();
+
     let listed: Vec<Network> = read(&hosts.local().docker, "/networks").await?;
     // dockerd gives the subnet of a node-local network to one swarm at a time.
     for Network { name, driver, .. } in listed
@@ -100,12 +101,18 @@ async fn observe_container(
 ) -> CliResult<Option<ContainerRecord>> {
     let name = container.name().to_owned();
     if direction == Direction::ToDocker && container.labels.contains_key(RESOLVER_LABEL) {
-        return Err(format!("container {name} was created on a network of Swarm and cannot work on Docker's; remove it first").into());
+        return Err(format!(
+            "container {name} was created on a network of Swarm and cannot work on Docker's; \
+             remove it first"
+        )
+        .into());
     }
+
     let Some(inspected) = inspect(host, &container.id).await? else { return Ok(None) };
     // The API shows an assigned address like a fixed one.
     let stored: Value =
         host.read_engine_file(&format!("containers/{}/config.v2.json", container.id)).await?;
+
     let moved = endpoints_of(&inspected)
         .filter(|endpoint| is_moved(endpoint.network(), endpoint.is_ours()));
     let is_assigned =
@@ -113,9 +120,12 @@ async fn observe_container(
     let endpoints: BTreeMap<_, _> = moved
         .map(|endpoint| (endpoint.network().to_owned(), endpoint.config(is_assigned(endpoint.key))))
         .collect();
-    let node = host.record.docker_node_id;
-    Ok((!endpoints.is_empty()).then(|| ContainerRecord {
-        node,
+    if endpoints.is_empty() {
+        return Ok(None);
+    }
+
+    Ok(Some(ContainerRecord {
+        node: host.record.docker_node_id,
         id: container.id.clone(),
         name,
         was_running: container.is_running(),
@@ -162,13 +172,16 @@ impl Endpoint<'_> {
     fn config(&self, is_address_assigned: bool) -> Value {
         let mut config = json!({});
         for field in ["Aliases", "Links", "DriverOpts", "GwPriority", "IPAMConfig"] {
-            if !self.settings[field].is_null()
-                && (field != "IPAMConfig"
-                    || (!is_address_assigned && self.settings[field].is_object()))
-            {
-                config[field] = self.settings[field].clone();
+            let value = &self.settings[field];
+            let is_requested = match field {
+                "IPAMConfig" => !is_address_assigned && value.is_object(),
+                _ => !value.is_null(),
+            };
+            if is_requested {
+                config[field] = value.clone();
             }
         }
+
         let option = config
             .get_mut("DriverOpts")
             .and_then(|options| options.as_object_mut()?.remove(ATTACHMENT_OPTION));
@@ -179,9 +192,8 @@ impl Endpoint<'_> {
             for address in
                 attachment["addresses"].as_array().into_iter().flatten().filter_map(Value::as_str)
             {
-                config["IPAMConfig"]
-                    [if address.contains(':') { "IPv6Address" } else { "IPv4Address" }] =
-                    address.into();
+                let field = if address.contains(':') { "IPv6Address" } else { "IPv4Address" };
+                config["IPAMConfig"][field] = address.into();
             }
         }
         config

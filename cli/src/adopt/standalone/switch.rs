@@ -37,6 +37,7 @@ async fn switch_container(
         release_address(host, record, network).await?;
         let Some(inspected) = inspect(host, id).await? else { continue };
         let state = &inspected["State"];
+
         // A connect that fails can leave its entry behind.
         let is_complete = |endpoint: &Endpoint<'_>| {
             let is_attached = endpoint.settings["EndpointID"] != ""
@@ -47,10 +48,12 @@ async fn switch_container(
         let (complete, obsolete): (Vec<_>, Vec<_>) = endpoints_of(&inspected)
             .filter(|endpoint| endpoint.network() == network)
             .partition(is_complete);
+
         // dockerd changes no network of a container that waits for its restart.
         if state["Restarting"] == true && (complete.is_empty() || !obsolete.is_empty()) {
             host.docker.post(&format!("/containers/{id}/stop")).finish().await?;
         }
+
         // Both networks have the same subnet, so the old one goes first.
         for endpoint in obsolete.iter().filter(|endpoint| !endpoint.is_at_target(direction)) {
             host.docker
@@ -61,14 +64,11 @@ async fn switch_container(
         }
         if complete.is_empty() {
             let body = json!({"Container": id, "EndpointConfig": config});
-            direction
-                .target(host)
-                .post(&format!("/networks/{network}/connect"))
-                .json(&body)
-                .finish()
-                .await?;
+            let path = format!("/networks/{network}/connect");
+            direction.target(host).post(&path).json(&body).finish().await?;
         }
     }
+
     if record.was_running
         && inspect(host, id).await?.is_some_and(|inspected| should_restart(&inspected))
     {
@@ -80,10 +80,11 @@ async fn switch_container(
 /// dockerd abandons a restart policy after a stop, and after a start that fails for lack of a
 /// network.
 fn should_restart(inspected: &Value) -> bool {
-    inspected["State"]["Running"] == false
-        && match inspected["HostConfig"]["RestartPolicy"]["Name"].as_str() {
-            Some("always" | "unless-stopped") => true,
-            Some("on-failure") => inspected["State"]["ExitCode"] != 0,
-            _ => false,
-        }
+    let is_stopped = inspected["State"]["Running"] == false;
+    let policy_restarts = match inspected["HostConfig"]["RestartPolicy"]["Name"].as_str() {
+        Some("always" | "unless-stopped") => true,
+        Some("on-failure") => inspected["State"]["ExitCode"] != 0,
+        _ => false,
+    };
+    is_stopped && policy_restarts
 }

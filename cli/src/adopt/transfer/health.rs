@@ -30,22 +30,25 @@ pub(super) async fn await_start(
         .filter(|task| is_running(task))
         .map(|task| task.status.timestamp.since(task.created_at));
     let patience = (start_times.min().unwrap_or_default() * 2 + START_MARGIN).min(timeout / 2);
+
     let stored = target.require(&service.name).await?;
     let required = required_tasks(service, target.side);
     let mut started_at = None;
     poll(timeout, async || {
         let mut tasks = target.tasks(&stored).await?;
         tasks.retain(|task| is_desired(task) || task.created_at >= stored.updated_at);
+
         let has_enough = |state| {
-            tasks.iter().filter(|task| is_desired(task) && task.status.state >= state).count()
-                as u64
-                >= required
+            let reached =
+                tasks.iter().filter(|task| is_desired(task) && task.status.state >= state);
+            reached.count() as u64 >= required
         };
         let has_exited = tasks
             .iter()
             .any(|task| matches!(task.status.state, TaskState::Failed | TaskState::Complete));
         let is_overdue = has_enough(TaskState::Starting)
             && started_at.get_or_insert_with(Instant::now).elapsed() >= patience;
+
         if has_enough(TaskState::Running) || has_exited || is_overdue {
             Ok(())
         } else {
@@ -63,11 +66,11 @@ pub(super) async fn await_health(
     timeout: Duration,
 ) -> CliResult {
     poll(timeout + UPTIME_MIN, async || {
+        let reads = services.iter().map(|service| target.tasks_by_name(&service.name));
+        let task_lists = join_all(reads).await;
+
         let mut failures = Vec::new();
-        for (service, tasks) in services
-            .iter()
-            .zip(join_all(services.iter().map(|service| target.tasks_by_name(&service.name))).await)
-        {
+        for (service, tasks) in services.iter().zip(task_lists) {
             let tasks = tasks?;
             let running = tasks.iter().filter(|task| is_running(task));
             let stable = running.filter(|task| {
@@ -90,6 +93,7 @@ pub(super) async fn has_given_up(
     let tasks = poll(REQUEST_TIMEOUT, async || target.tasks_by_name(&service.name).await).await?;
     let remaining =
         tasks.iter().filter(|task| task.desired_state < TaskState::Shutdown).count() as u64;
+
     // A program that has completed must not run again.
     let has_failed = tasks
         .iter()
@@ -115,5 +119,6 @@ fn explain(service: &ServiceRecord, target: Side, tasks: &[DockerTask]) -> CliEr
         Some(status) => format!("a task is in the state {}", status.state),
         None => format!("it needs {} running tasks", required_tasks(service, target)),
     };
+
     format!("service {} did not become healthy in {target}: {reason}", service.name).into()
 }

@@ -33,19 +33,12 @@ async fn read_if_failing(swarm: Orchestrator<'_>, service: &ServiceRecord) -> Cl
     if swarm.count_running(&service.name).await? >= service.running_tasks {
         return Ok(String::new());
     }
+
     let stored = swarm.require(&service.name).await?;
-    let body = swarm
-        .client
-        .get(&format!("/services/{}/logs?stdout=1&stderr=1&tail={LINES_MAX}", stored.id))
-        .send()
-        .await?
-        .bytes()
-        .await?;
+    let path = format!("/services/{}/logs?stdout=1&stderr=1&tail={LINES_MAX}", stored.id);
+    let body = swarm.client.get(&path).send().await?.bytes().await?;
+
     let has_terminal = stored.spec["TaskTemplate"]["ContainerSpec"]["TTY"] == true;
-    Ok(String::from_utf8_lossy(&if has_terminal {
-        body.to_vec()
-    } else {
-        FrameDecoder::decode_all(&body)?
-    })
-    .into_owned())
+    let text = if has_terminal { body.to_vec() } else { FrameDecoder::decode_all(&body)? };
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }

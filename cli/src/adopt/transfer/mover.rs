@@ -47,15 +47,13 @@ impl Mover<'_> {
         let source = target.opposite();
         let mut group = GroupMove { mover: self, journal, index, switch: None };
         let Err(reason) = group.run(target).await else { return Ok(()) };
-        if group
-            .journal
-            .adoption
-            .groups
-            .get(index)
-            .is_none_or(|group| matches!(group.state, GroupState::In(_)))
-        {
+
+        // A failure before or after the move leaves the group in one swarm.
+        let record = group.journal.adoption.groups.get(index);
+        if record.is_none_or(|record| matches!(record.state, GroupState::In(_))) {
             return Err(reason);
         }
+
         announce(&format!("{name}: returning to {source}: {reason}"));
         match group.run(source).await {
             Ok(()) => Err(format!(
@@ -69,19 +67,19 @@ impl Mover<'_> {
     /// Removes our services of a group that is in Docker.
     pub(in crate::adopt) async fn discard(self, journal: &mut Journal, index: usize) -> CliResult {
         let swarm = Orchestrator::new(self.hosts, Side::Swarm);
-        try_join_all(
-            journal.adoption.groups[index]
-                .services
-                .iter()
-                .map(|service| swarm.remove(&service.name)),
-        )
-        .await?;
+        let services = &journal.adoption.groups[index].services;
+        try_join_all(services.iter().map(|service| swarm.remove(&service.name))).await?;
+
         journal.commit(|adoption| drop(adoption.groups.remove(index)))
     }
 }
 
 fn unfinished(group: &str, error: &CliError) -> CliError {
-    format!("{error}\nThe move of {group} is unfinished, and its services may be down. Run `swarm adopt` or `swarm adopt undo`.").into()
+    format!(
+        "{error}\nThe move of {group} is unfinished, and its services may be down. Run \
+         `swarm adopt` or `swarm adopt undo`."
+    )
+    .into()
 }
 
 struct GroupMove<'a> {
@@ -99,16 +97,19 @@ impl GroupMove<'_> {
         let target = Orchestrator::new(hosts, side);
         let group = &self.journal.adoption.groups[index];
         let name = group.name.clone();
+
         let earlier =
             if group.state == GroupState::In(Side::Swarm) { &[] } else { &group.containers[..] };
         let containers =
             standalone::observe(hosts, &group.networks, direction(side), earlier).await?;
         let steps = plan_steps(&group.services, !containers.is_empty(), side);
+
         self.journal.commit(|adoption| {
             adoption.groups[index].state = GroupState::MovingTo(side);
             adoption.groups[index].containers = containers;
         })?;
         announce(&format!("{name}: moving to {side}"));
+
         for step in steps {
             if let Err(error) = Box::pin(self.perform(&step, target)).await {
                 let recovered = placement::recover(hosts, self.journal).await;
@@ -117,6 +118,7 @@ impl GroupMove<'_> {
                 return CliError::join([error].into_iter().chain(failure).collect());
             }
         }
+
         let active = self.journal.adoption.groups[index]
             .services
             .iter()
@@ -124,6 +126,7 @@ impl GroupMove<'_> {
         complete_all(active.map(|service| target.forget_parking(&service.name))).await?;
         self.journal.commit(|adoption| adoption.groups[index].state = GroupState::In(side))?;
         announce(&format!("{name}: runs in {side}"));
+
         if side == Side::Docker { self.mover.discard(self.journal, index).await } else { Ok(()) }
     }
 
@@ -134,18 +137,17 @@ impl GroupMove<'_> {
         let group = &self.journal.adoption.groups[self.index];
         let services = group.services.clone();
         let select = |batch: &[usize]| Vec::from_iter(batch.iter().map(|index| &services[*index]));
+
         match step {
             Step::Recover => self.recover(target).await,
             Step::Start(batch) => {
                 placement::start_services(target, self.journal, &select(batch)).await
             }
             Step::AwaitStart(batch) => {
-                let started = complete_all(
-                    select(batch)
-                        .into_iter()
-                        .map(|service| health::await_start(target, service, timeout)),
-                )
-                .await;
+                let waits = select(batch)
+                    .into_iter()
+                    .map(|service| health::await_start(target, service, timeout));
+                let started = complete_all(waits).await;
                 self.review_wait(target, started).await
             }
             Step::BeginSwitch => {
@@ -195,6 +197,7 @@ impl GroupMove<'_> {
 
     async fn recover(&mut self, target: Orchestrator<'_>) -> CliResult {
         placement::recover(target.hosts, self.journal).await?;
+
         let group = &self.journal.adoption.groups[self.index];
         // An interrupted move in the other direction may have left a container in its grace period.
         for service in
@@ -205,6 +208,7 @@ impl GroupMove<'_> {
                 target.park(&service.name).await?;
             }
         }
+
         standalone::reserve(target.hosts, &group.containers, direction(target.side)).await
     }
 
@@ -220,18 +224,15 @@ impl GroupMove<'_> {
         );
         let mut running_since = BTreeMap::new();
         let started = Instant::now();
+
         loop {
             let remaining = self.mover.timeout.saturating_sub(started.elapsed());
-            let outcome = health::await_health(
-                target,
-                &active,
-                &mut running_since,
-                remaining.min(started.elapsed()),
-            )
-            .await;
+            let interval = remaining.min(started.elapsed());
+            let outcome = health::await_health(target, &active, &mut running_since, interval).await;
             if outcome.is_ok() || started.elapsed() >= self.mover.timeout {
                 return outcome;
             }
+
             for service in &active {
                 if health::has_given_up(target, service).await? {
                     target.park(&service.name).await?;
@@ -244,15 +245,18 @@ impl GroupMove<'_> {
     /// After a failed wait in Docker, the next return needs no more tasks than we run. A broken
     /// service would otherwise block each undo.
     async fn review_wait(&mut self, target: Orchestrator<'_>, outcome: CliResult) -> CliResult {
-        if outcome.is_err() && target.side == Side::Swarm {
+        if outcome.is_ok() {
+            return Ok(());
+        }
+
+        if target.side == Side::Swarm {
             super::logs::show_failures(target, &self.journal.adoption.groups[self.index].services)
                 .await;
-        } else if outcome.is_err() {
+        } else {
             let mut services = self.journal.adoption.groups[self.index].services.clone();
             for service in &mut services {
-                service.returning_tasks = service
-                    .returning_tasks
-                    .min(target.opposite().count_running(&service.name).await?);
+                let running = target.opposite().count_running(&service.name).await?;
+                service.returning_tasks = service.returning_tasks.min(running);
             }
             self.journal.commit(|adoption| adoption.groups[self.index].services = services)?;
         }

@@ -75,12 +75,8 @@ impl<'a> Orchestrator<'a> {
     }
 
     pub(in crate::adopt) async fn get<T: DeserializeOwned>(self, path: &str) -> CliResult<T> {
-        decode(
-            &within(REQUEST_TIMEOUT, async {
-                self.client.get(path).unversioned().send().await?.bytes().await
-            })
-            .await?,
-        )
+        let body = async { self.client.get(path).unversioned().send().await?.bytes().await };
+        decode(&within(REQUEST_TIMEOUT, body).await?)
     }
 
     pub(in crate::adopt) async fn find(self, name: &str) -> CliResult<Option<StoredObject>> {
@@ -136,13 +132,8 @@ impl<'a> Orchestrator<'a> {
     }
 
     async fn write(self, path: &str, version: Version, spec: &Value) -> CliResult {
-        Ok(self
-            .client
-            .post(&format!("{path}/update?version={}", version.index))
-            .unversioned()
-            .json(spec)
-            .finish()
-            .await?)
+        let request = self.client.post(&format!("{path}/update?version={}", version.index));
+        Ok(request.unversioned().json(spec).finish().await?)
     }
 
     /// Stores the spec once more if a move wrote the previous one, so that a `service rollback`
@@ -156,6 +147,7 @@ impl<'a> Orchestrator<'a> {
             if !service.previous_spec.as_ref().is_some_and(is_scaled) {
                 return Ok(());
             }
+
             self.write(&format!("/services/{}", service.id), service.version, &service.spec).await
         })
         .await
@@ -175,31 +167,37 @@ impl<'a> Orchestrator<'a> {
         let Some(service) = poll(REQUEST_TIMEOUT, async || self.find(name).await).await? else {
             return Ok(());
         };
+
         self.update_service(&service, |spec| {
             parking::park(spec);
-            if let (Side::Swarm, Some(Value::Object(labels))) = (self.side, spec.get_mut("Labels"))
+            if self.side == Side::Swarm
+                && let Some(Value::Object(labels)) = spec.get_mut("Labels")
             {
                 labels.retain(|key, _| !key.starts_with(AUTOSCALE_LABEL));
             }
         })
         .await?;
+
         self.await_stop(&service, stop).await
     }
 
     async fn await_stop(self, service: &StoredObject, stop: Stop) -> CliResult {
         let mut rewrite_interval = REWRITE_INTERVAL;
         let mut written_at = Instant::now();
+
         poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || {
             let tasks = self.tasks(service).await?;
+            let has_replaceable = tasks.iter().any(may_be_replaced);
             if self.side == Side::Docker
-                && tasks.iter().any(may_be_replaced)
+                && has_replaceable
                 && written_at.elapsed() > rewrite_interval
             {
                 rewrite_interval = rewrite_interval.saturating_mul(2);
                 written_at = Instant::now();
                 self.rewrite(service).await?;
             }
-            if stop == Stop::Ordered && !tasks.iter().any(may_be_replaced) {
+
+            if stop == Stop::Ordered && !has_replaceable {
                 return Ok(());
             }
             if let Some(DockerTask { id, status, desired_state, .. }) =
@@ -214,6 +212,7 @@ impl<'a> Orchestrator<'a> {
                 )
                 .into());
             }
+
             self.require_no_container(service).await
         })
         .await
@@ -227,6 +226,7 @@ impl<'a> Orchestrator<'a> {
             // exists.
             self.park(name).await?;
         }
+
         within(REQUEST_TIMEOUT, self.client.delete(&format!("/services/{}", service.id)).finish())
             .await?;
         poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || {
@@ -244,11 +244,13 @@ impl<'a> Orchestrator<'a> {
         if self.side == Side::Swarm || !is_limited || parking::replicas(&service.spec).is_none() {
             return Ok(());
         }
+
         poll(service.stop_grace() + REQUEST_TIMEOUT, async || {
             let tasks = self.tasks(service).await?;
             if tasks.iter().any(|task| task.desired_state != TaskState::Remove) {
                 self.rewrite(service).await?;
             }
+
             if tasks.is_empty() {
                 Ok(())
             } else {
@@ -270,12 +272,14 @@ impl<'a> Orchestrator<'a> {
     pub(super) async fn stop_containers(self, name: &str) -> CliResult {
         let service = self.require(name).await?;
         let grace = service.stop_grace();
+
         let stop = async |(host, container): (&SwarmHost, EngineContainer)| {
             let path = format!(
                 "/containers/{}/stop?t={}",
                 escape(&container.id),
                 grace.as_millis().div_ceil(1000)
             );
+            // The status 304 means that the container has stopped, and 404 that it is gone.
             match host.docker.post(&path).finish().await {
                 Err(error)
                     if !error
@@ -288,11 +292,10 @@ impl<'a> Orchestrator<'a> {
                 _ => Ok(()),
             }
         };
-        let stops = self
-            .running_containers(&service)
-            .await?
-            .into_iter()
-            .map(|running| within(grace + REQUEST_TIMEOUT, stop(running)));
+
+        let containers = self.running_containers(&service).await?;
+        let stops =
+            containers.into_iter().map(|running| within(grace + REQUEST_TIMEOUT, stop(running)));
         complete_all(stops).await
     }
 
@@ -320,13 +323,10 @@ impl<'a> Orchestrator<'a> {
         let list = async |host: &'a SwarmHost| {
             let containers =
                 Self { client: &host.docker, ..self }.get::<Vec<EngineContainer>>(&path).await;
-            CliResult::Ok(
-                containers
-                    .map_err(|error| error.context(host.name()))?
-                    .into_iter()
-                    .map(move |container| (host, container)),
-            )
+            let containers = containers.map_err(|error| error.context(host.name()))?;
+            CliResult::Ok(containers.into_iter().map(move |container| (host, container)))
         };
+
         Ok(try_join_all(self.hosts.iter().map(list)).await?.into_iter().flatten().collect())
     }
 }
@@ -334,7 +334,10 @@ impl<'a> Orchestrator<'a> {
 /// The container of a running task has started before, so its engine knows whether it has ended.
 fn may_start_container(task: &DockerTask, side: Side) -> bool {
     let is_starting = task.node_id.is_some() && task.status.state < TaskState::Running;
-    is_starting || if side == Side::Docker { may_be_replaced(task) } else { is_desired(task) }
+    match side {
+        Side::Docker => is_starting || may_be_replaced(task),
+        Side::Swarm => is_starting || is_desired(task),
+    }
 }
 
 /// Docker restarts a task that has ended until it has changed its desired state, even if the

@@ -29,25 +29,24 @@ pub(super) async fn pause_nodes(
         )
         .into());
     }
+
     nodes.retain(|node| {
-        (node.spec.availability == Availability::Active) != active.contains(&node.id)
+        let is_active = node.spec.availability == Availability::Active;
+        let should_be_active = active.contains(&node.id);
+        is_active != should_be_active
     });
     journal.commit(|adoption| {
         for node in &nodes {
-            adoption
-                .pauses
-                .entry(orchestrator.side)
-                .or_default()
-                .availabilities
-                .entry(node.id)
-                .or_insert(node.spec.availability);
+            // A second pause keeps the availability from before the first.
+            let pause = adoption.pauses.entry(orchestrator.side).or_default();
+            pause.availabilities.entry(node.id).or_insert(node.spec.availability);
         }
     })?;
+
     let changes = nodes.iter().map(|node| {
-        (
-            node.id,
-            if active.contains(&node.id) { Availability::Active } else { Availability::Pause },
-        )
+        let availability =
+            if active.contains(&node.id) { Availability::Active } else { Availability::Pause };
+        (node.id, availability)
     });
     set_availabilities(orchestrator, changes).await
 }
@@ -64,10 +63,12 @@ pub(in crate::adopt) async fn pause_docker(hosts: &SwarmHosts, journal: &mut Jou
             && containers.clone().any(|container| container.node == node.id)
     });
     pause_nodes(docker, journal, &Vec::from_iter(active.iter().map(|node| node.id))).await?;
+
     let exception =
         if active.is_empty() { "" } else { ", except those with standalone containers" };
     announce(&format!(
-        "Docker's nodes stay paused{exception}. Deploy nothing there: a second task could damage a volume."
+        "Docker's nodes stay paused{exception}. Deploy nothing there: a second task could damage \
+         a volume."
     ));
     Ok(())
 }
@@ -78,14 +79,14 @@ pub(super) async fn resume_nodes(
     journal: &mut Journal,
 ) -> CliResult {
     let Some(pause) = journal.adoption.pauses.get(&orchestrator.side) else { return Ok(()) };
+
     // The operator may have drained or removed a node since an interruption.
     let nodes: Vec<Node> = orchestrator.get("/nodes").await?;
     let undrained = nodes.iter().filter(|node| node.spec.availability != Availability::Drain);
-    set_availabilities(
-        orchestrator,
-        undrained.filter_map(|node| Some((node.id, *pause.availabilities.get(&node.id)?))),
-    )
-    .await?;
+    let earlier =
+        undrained.filter_map(|node| Some((node.id, *pause.availabilities.get(&node.id)?)));
+    set_availabilities(orchestrator, earlier).await?;
+
     journal.commit(|adoption| drop(adoption.pauses.remove(&orchestrator.side)))
 }
 
@@ -121,21 +122,23 @@ pub(super) async fn start_services(
     journal: &mut Journal,
     services: &[&ServiceRecord],
 ) -> CliResult {
+    let reads = services.iter().map(|service| orchestrator.require(&service.name));
+    let stored_services = try_join_all(reads).await?;
+
     let mut unbound = Vec::new();
-    for (service, stored) in services.iter().zip(
-        try_join_all(services.iter().map(|service| orchestrator.require(&service.name))).await?,
-    ) {
+    for (service, stored) in services.iter().zip(stored_services) {
         if !parking::is_parked(&stored.spec) {
             continue;
         }
         orchestrator.clear_slots(&stored).await?;
-        if service.replicas == 0
-            || service.data_nodes.is_empty()
-            || orchestrator.side == Side::Swarm && service.is_pinned
-        {
+
+        let has_slots_with_data = service.replicas > 0 && !service.data_nodes.is_empty();
+        let is_placed_by_cluster = orchestrator.side == Side::Swarm && service.is_pinned;
+        if !has_slots_with_data || is_placed_by_cluster {
             unbound.push((stored, service));
             continue;
         }
+
         journal.commit(|adoption| {
             adoption.mark_unsettled(orchestrator.side, [service.name.clone()])
         })?;
@@ -143,13 +146,12 @@ pub(super) async fn start_services(
             .await
             .map_err(|error| error.context(&format!("service {}", service.name)))?;
     }
+
     resume_nodes(orchestrator, journal).await?;
-    complete_all(
-        unbound
-            .iter()
-            .map(|(stored, service)| scale(orchestrator, stored, service, service.replicas)),
-    )
-    .await
+    let starts = unbound
+        .iter()
+        .map(|(stored, service)| scale(orchestrator, stored, service, service.replicas));
+    complete_all(starts).await
 }
 
 /// A new replica gets the lowest free slot.
@@ -166,11 +168,13 @@ async fn place_slots(
     } else {
         None
     };
+
     // A slot that had neither a task nor a volume takes a node whose data no other slot uses, or
     // else any node with data.
     let present = service.data_nodes.iter().filter(|node| orchestrator.hosts.get(**node).is_ok());
     let unused = present.clone().filter(|node| service.slots.values().all(|used| used != *node));
     let mut spare_nodes = unused.chain(present.cycle());
+
     for slot in 1..=service.replicas {
         let planned = service.slots.get(&slot);
         let Some(&node) = planned.or_else(|| spare_nodes.next()) else {
@@ -181,21 +185,24 @@ async fn place_slots(
             break;
         };
         let host = orchestrator.hosts.get(node)?.name();
-        let node = our_ids
-            .as_ref()
-            .map_or(Some(&node), |ids| ids.get(&node))
-            .copied()
-            .ok_or(format!("{host} has left the cluster"))?;
+        let node = match &our_ids {
+            Some(ids) => *ids.get(&node).ok_or(format!("{host} has left the cluster"))?,
+            None => node,
+        };
+
+        // With one active node, the scheduler has no other place for the new slot.
         pause_nodes(orchestrator, journal, &[node]).await?;
         scale(orchestrator, stored, service, slot).await?;
         poll(REQUEST_TIMEOUT, async || {
             let mut tasks = orchestrator.tasks(stored).await?;
             tasks.retain(|task| task.slot == slot && !old_tasks.contains(&task.id));
-            if tasks.iter().any(|task| {
-                task.node_id == Some(node) || planned.is_none() && !task.status.err.is_empty()
-            }) {
+            let is_assigned = tasks.iter().any(|task| task.node_id == Some(node));
+            let has_error = tasks.iter().any(|task| !task.status.err.is_empty());
+            // A slot without a planned node has no data, so it may start elsewhere later.
+            if is_assigned || (planned.is_none() && has_error) {
                 return Ok(());
             }
+
             let reason = tasks.first().map_or("it has no task", |task| &task.status.err);
             Err(format!(
                 "{} does not assign slot {slot} to {host}, which has its data: {reason}",

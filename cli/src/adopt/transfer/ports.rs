@@ -19,11 +19,8 @@ pub(super) async fn prepare_ports(
     let edit = |spec: &mut Value| {
         for service in services.iter().filter(|service| service.has_ingress_ports) {
             let overlaps = service.concurrency == Concurrency::Overlapping;
-            set_handover(
-                spec,
-                &service.name,
-                if overlaps { PortHandover::Standby } else { PortHandover::Override },
-            );
+            let handover = if overlaps { PortHandover::Standby } else { PortHandover::Override };
+            set_handover(spec, &service.name, handover);
         }
     };
     swarm.update("/swarm", edit).await
@@ -34,9 +31,10 @@ pub(super) async fn prepare_ports(
 pub(super) async fn pass_ports(target: Orchestrator<'_>, services: &[ServiceRecord]) -> CliResult {
     let swarm = Orchestrator::new(target.hosts, Side::Swarm);
     let mut names = Vec::new();
-    for ServiceRecord { name, .. } in services.iter().filter(|service| {
+    let overlapping = services.iter().filter(|service| {
         service.has_ingress_ports && service.concurrency == Concurrency::Overlapping
-    }) {
+    });
+    for ServiceRecord { name, .. } in overlapping {
         if target.side == Side::Swarm || target.count_running(name).await? > 0 {
             names.push(name);
         }
@@ -44,24 +42,20 @@ pub(super) async fn pass_ports(target: Orchestrator<'_>, services: &[ServiceReco
     if names.is_empty() {
         return Ok(());
     }
+
     let handover =
         if target.side == Side::Swarm { PortHandover::Override } else { PortHandover::Standby };
     swarm
         .update("/swarm", |spec| names.iter().for_each(|name| set_handover(spec, name, handover)))
         .await?;
+
     let networks: Vec<Value> = swarm.get("/networks").await?;
-    let Some(ingress) = networks
-        .iter()
-        .find(|network| network["Ingress"] == true)
-        .and_then(|network| network["Id"].as_str())
-    else {
-        return Ok(());
-    };
+    let ingress = networks.iter().find(|network| network["Ingress"] == true);
+    let Some(ingress) = ingress.and_then(|network| network["Id"].as_str()) else { return Ok(()) };
+
     poll(REQUEST_TIMEOUT, async || {
-        for node in swarm
-            .get::<Vec<NodeDiagnosis>>(&format!("{}?network={ingress}", paths::DIAGNOSE_NETWORKS))
-            .await?
-        {
+        let path = format!("{}?network={ingress}", paths::DIAGNOSE_NETWORKS);
+        for node in swarm.get::<Vec<NodeDiagnosis>>(&path).await? {
             // A node without a handover has no rule for the port, unless it did not respond.
             let applied = |name: &str| {
                 node.port_handovers.get(name).copied().unwrap_or(PortHandover::Standby)

@@ -29,6 +29,7 @@ pub(in crate::adopt) async fn prepare_group(
     announce(&format!("{}: preparing", group.name));
     let hosts = mover.hosts;
     let swarm = Orchestrator::new(hosts, Side::Swarm);
+
     let mut services = record_services(group);
     for service in &services {
         if swarm.find(&service.name).await?.is_some() {
@@ -39,6 +40,7 @@ pub(in crate::adopt) async fn prepare_group(
             .into());
         }
     }
+
     let record = GroupRecord {
         name: group.name.clone(),
         state: GroupState::In(Side::Docker),
@@ -49,17 +51,17 @@ pub(in crate::adopt) async fn prepare_group(
     };
     let index = journal.adoption.groups.len();
     journal.commit(|adoption| adoption.groups.push(record))?;
+
     standalone::reserve(hosts, &journal.adoption.groups[index].containers, Direction::ToSwarm)
         .await?;
     prepare_ports(swarm, &services).await?;
+
     for (service, record) in group.services.iter().zip(&mut services) {
         create_service(mover, service, ids, cli)
             .await
             .map_err(|error| error.context(&format!("service {}", record.name)))?;
-        record.swarm_digest = parking::digest_spec(
-            &swarm.require(&record.name).await?.spec,
-            &record.anonymous_mounts,
-        );
+        let created = swarm.require(&record.name).await?;
+        record.swarm_digest = parking::digest_spec(&created.spec, &record.anonymous_mounts);
     }
     journal.commit(|adoption| adoption.groups[index].services = services)?;
     Ok(index)
@@ -74,19 +76,19 @@ async fn create_service(
     let local = mover.hosts.local();
     let auth = copy::registry_auth(cli, &service.spec)?;
     let auth = auth.as_ref().map(swarm_types::RegistryAuth::header);
+
     if matches!(service.handover, Handover::StopFirst { .. }) && service.running_tasks > 0 {
         ensure_image(mover, service, auth).await?;
     }
     data::prepare_data(mover.hosts, ids, service).await?;
+
     let mut spec = json!(ids.translate(&service.spec).map_err(|error| error.to_string())?);
     if service.handover != Handover::Idle {
         parking::park(&mut spec);
     }
-    within(
-        REQUEST_TIMEOUT,
-        authorize(local.agent.post("/services/create"), auth).unversioned().json(&spec).finish(),
-    )
-    .await
+
+    let request = authorize(local.agent.post("/services/create"), auth).unversioned().json(&spec);
+    within(REQUEST_TIMEOUT, request.finish()).await
 }
 
 /// Pulls the image of a service that stops before it starts. A service without data needs it on one
@@ -102,11 +104,13 @@ async fn ensure_image(mover: Mover<'_>, service: &ServicePlan, auth: Option<&str
         pulled.map_err(|error| error.context(&format!("cannot pull {image} on {}", host.name())))
     }))
     .await;
+
     let can_start = service.data_nodes.is_empty() && results.iter().any(Result::is_ok);
     let failures = Vec::from_iter(results.into_iter().filter_map(Result::err));
     if !can_start {
         return CliError::join(failures);
     }
+
     failures.iter().for_each(|failure| warn(&format!("WARNING: {failure}")));
     Ok(())
 }
@@ -117,21 +121,23 @@ async fn pull_if_missing(host: &SwarmHost, image: &str, auth: Option<&str>) -> C
         Err(error) if error.is_not_found() => {}
         result => return Ok(result?),
     }
+
     // Without a tag the engine pulls all tags.
-    let tag = if image.rsplit('/').next().is_some_and(|name| name.contains(':')) {
-        ""
-    } else {
-        ":latest"
-    };
+    let has_tag = image.rsplit('/').next().is_some_and(|name| name.contains(':'));
+    let tag = if has_tag { "" } else { ":latest" };
     let mut progress = authorize(host.docker.post("/images/create"), auth)
         .query("fromImage", format!("{image}{tag}"))
         .send()
         .await?
         .stream();
     while progress.next().await.transpose()?.is_some() {}
+
     Ok(inspect().await?)
 }
 
 fn authorize(request: RequestBuilder, auth: Option<&str>) -> RequestBuilder {
-    auth.into_iter().fold(request, |request, auth| request.header("X-Registry-Auth", auth))
+    match auth {
+        Some(auth) => request.header("X-Registry-Auth", auth),
+        None => request,
+    }
 }

@@ -18,11 +18,13 @@ impl SignalGuard {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         let _hangup = signal(SignalKind::hangup())?;
+
         let interruption = async {
             let code = tokio::select! {
                 _ = interrupt.recv() => 130,
                 _ = terminate.recv() => 143,
             };
+
             if self.switch.try_lock().is_err() {
                 warn("Completing the switch first.");
             }
@@ -32,6 +34,7 @@ impl SignalGuard {
                 code,
             )
         };
+
         tokio::select! {
             result = work => result,
             error = interruption => Err(error),

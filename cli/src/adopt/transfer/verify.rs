@@ -24,12 +24,14 @@ pub(super) async fn verify_service(
             )
             .into());
         }
+
         match source.side {
             Side::Docker => verify_in_docker(source, &service).await,
             Side::Swarm if service.data_nodes.is_empty() || service.replicas == 0 => Ok(()),
             Side::Swarm => locate_in_swarm(source, &mut service).await,
         }
     };
+
     verified.await.map_err(|error| error.context(&format!("service {}", record.name)))?;
     Ok(service)
 }
@@ -44,15 +46,15 @@ async fn verify_in_docker(docker: Orchestrator<'_>, service: &ServiceRecord) -> 
     if service.data_nodes.is_empty() {
         return Ok(());
     }
+
     let tasks = docker.tasks(&stored).await?;
-    for (slot, node) in tasks
-        .iter()
-        .filter(|task| is_desired(task))
-        .filter_map(|task| Some((task.slot, task.node_id?)))
-    {
+    let desired = tasks.iter().filter(|task| is_desired(task));
+    for (slot, node) in desired.filter_map(|task| Some((task.slot, task.node_id?))) {
         // A slot above the number of replicas has another number in our cluster.
-        let planned = service.slots.get(&slot).filter(|_| (1..=service.replicas).contains(&slot));
-        if !service.data_nodes.contains(&node) || planned.is_some_and(|planned| *planned != node) {
+        let keeps_number = (1..=service.replicas).contains(&slot);
+        let has_left_planned_node =
+            keeps_number && service.slots.get(&slot).is_some_and(|planned| *planned != node);
+        if !service.data_nodes.contains(&node) || has_left_planned_node {
             return Err(format!(
                 "Docker has moved a task to {} after the plan",
                 docker.hosts.get(node)?.name()
@@ -60,12 +62,13 @@ async fn verify_in_docker(docker: Orchestrator<'_>, service: &ServiceRecord) -> 
             .into());
         }
     }
+
     for (host, container) in docker.running_containers(&stored).await? {
-        if !service
+        let has_planned_volumes = service
             .anonymous_mounts
             .iter()
-            .all(|planned| container.mounts.iter().any(|mount| mount.name == planned.source))
-        {
+            .all(|planned| container.mounts.iter().any(|mount| mount.name == planned.source));
+        if !has_planned_volumes {
             return Err(format!(
                 "Docker has restarted it with a new anonymous volume on {} after the plan",
                 host.name()
@@ -85,26 +88,31 @@ async fn locate_in_swarm(swarm: Orchestrator<'_>, service: &mut ServiceRecord) -
         .filter(|task| is_desired(task))
         .filter_map(|task| Some((task.slot, task.node_id?)))
         .collect();
+
     let nodes: Vec<Node> = swarm.get("/nodes").await?;
-    for used in swarm
-        .get::<Vec<VolumeUse>>(&format!("{}?service={}", paths::LIST_VOLUME_USES, stored.id))
-        .await?
-    {
-        let [node] =
-            Vec::from_iter(nodes.iter().filter(|node| node.description.hostname == used.node))[..]
-        else {
+    let path = format!("{}?service={}", paths::LIST_VOLUME_USES, stored.id);
+    for used in swarm.get::<Vec<VolumeUse>>(&path).await? {
+        let named =
+            Vec::from_iter(nodes.iter().filter(|node| node.description.hostname == used.node));
+        let [node] = named[..] else {
             return Err(format!(
-                "volume {0} is on {1}, and no single node has this name; if that node is lost, run `swarm volume forget {0}`",
+                "volume {0} is on {1}, and no single node has this name; if that node is lost, \
+                 run `swarm volume forget {0}`",
                 used.volume, used.node
             )
             .into());
         };
         slots.insert(used.slot, node.id);
     }
+
     let ids = cluster::node_ids(swarm.hosts).await?;
     for (slot, node) in slots {
         let Some((docker_node, _)) = ids.iter().find(|(_, ours)| **ours == node) else {
-            return Err(format!("its data is on node {node}, which is not in Docker's swarm: run `swarm volume move`").into());
+            return Err(format!(
+                "its data is on node {node}, which is not in Docker's swarm: run \
+                 `swarm volume move`"
+            )
+            .into());
         };
         service.slots.insert(slot, *docker_node);
         service.data_nodes.insert(*docker_node);

@@ -47,10 +47,11 @@ impl AddArgs {
     pub(super) fn destinations(&self) -> CliResult<Vec<Destination>> {
         let destinations: Vec<Destination> =
             collect_all(self.hosts.iter().map(|host| host.parse()).collect())?;
-        match self
+
+        let unknown = self
             .address_selectors()
-            .find(|(host, _)| !destinations.iter().any(|destination| is_named(destination, host)))
-        {
+            .find(|(host, _)| !destinations.iter().any(|destination| is_named(destination, host)));
+        match unknown {
             Some((host, _)) => Err(CliError::flags(format!(
                 "--advertise-addr names {host:?}, which is none of the hosts"
             ))),

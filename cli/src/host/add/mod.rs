@@ -22,18 +22,20 @@ use target::TargetSwarm;
 pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.hosts)?;
     let destinations = args.destinations()?;
+
     print_line("Checking the hosts.")?;
     let plan = build_plan(&destinations, args, cli)
         .await
         .map_err(|error| format!("{error}\nNo host was changed."))?;
     print(&escape_control(&plan.render()))?;
+
     let Plan { target, hosts, context, is_encrypted } = plan;
-    for Candidate { host, role, .. } in
-        hosts.iter().filter(|host| host.node.is_some()).map(|host| &host.checked.candidate)
-    {
+    for member in hosts.iter().filter(|host| host.node.is_some()) {
+        let Candidate { host, role, .. } = &member.checked.candidate;
         if args.role.is_some_and(|requested| requested != *role) {
             warn(&format!(
-                "WARNING: {} stays a {role}. `swarm node update --role` changes the role of a member.",
+                "WARNING: {} stays a {role}. `swarm node update --role` changes the role of a \
+                 member.",
                 host.name()
             ));
         }
@@ -41,17 +43,22 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
     if args.dry_run == Some(true) {
         return Ok(());
     }
+
     print_line("")?;
     // The context comes first. After an interruption it keeps a run with other hosts from creating
     // a second swarm.
-    if let Some(context) = context.as_ref().filter(|context| context.state.is_none()) {
+    if let Some(context) = &context
+        && context.state.is_none()
+    {
         write_context(&context.name, &context.destination, ContextState::Pending, cli)?;
     }
+
     let target = add_hosts(&hosts, target, is_encrypted, context.as_ref(), cli)
         .await
         .map_err(|error| format!("{error}\nRun the command again to continue."))?;
     // The hosts remove their copies of the package.
     drop(hosts);
+
     print_line("")?;
     let health = doctor::check_cluster(&target.api).await;
     if let Some(context) = context.filter(|context| context.name != cli.context) {
@@ -60,6 +67,7 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
             context.name
         ))?;
     }
+
     health.map_err(|error| {
         format!("{error}\nThe hosts are in the swarm, but `swarm doctor` fails.")
             .trim_start()
@@ -78,29 +86,39 @@ async fn add_hosts(
     let progress = &Progress::new(hosts.iter().map(|plan| plan.checked.candidate.host.name()));
     let record_failure =
         |plan: &HostPlan| progress.set(plan.checked.candidate.host.name(), "failed");
+
     let installed = for_each_host(hosts, async |plan| {
         install(plan, progress).await.inspect_err(|_| record_failure(plan)).map(|()| plan)
     });
     let mut installed = installed.await;
+
     let target = match target {
         Some(target) => target,
-        None => match async { create_swarm(installed.remove(0)?, is_encrypted, progress).await }
-            .await
-        {
-            Ok(target) => target,
-            Err(error) => {
-                record_failure(&hosts[0]);
-                let errors =
-                    [error].into_iter().chain(installed.into_iter().filter_map(Result::err));
-                return Err(CliError::join(errors.collect()).expect_err("the list has an error"));
+        None => {
+            let created = match installed.remove(0) {
+                Ok(first) => create_swarm(first, is_encrypted, progress).await,
+                Err(error) => Err(error),
+            };
+            match created {
+                Ok(target) => target,
+                Err(error) => {
+                    record_failure(&hosts[0]);
+                    let errors =
+                        [error].into_iter().chain(installed.into_iter().filter_map(Result::err));
+                    return Err(
+                        CliError::join(errors.collect()).expect_err("the list has an error")
+                    );
+                }
             }
-        },
+        }
     };
-    if let Some(context) =
-        context.filter(|context| context.state != Some(ContextState::Established))
+
+    if let Some(context) = context
+        && context.state != Some(ContextState::Established)
     {
         write_context(&context.name, &context.destination, ContextState::Established, cli)?;
     }
+
     let joined = for_each_host(installed, async |plan| {
         let plan = plan?;
         join(plan, &target, progress).await.inspect_err(|_| record_failure(plan))
@@ -128,10 +146,14 @@ async fn create_swarm(
     let node_id = init_swarm(host, *address, is_encrypted).await?;
     ensure_ready_with_labels(host.agent(), node_id, &plan.missing_labels).await?;
     progress.set(host.name(), "ready as a manager");
+
     let target = TargetSwarm::of_manager(host).await?;
     if is_encrypted && target.swarm.spec.encrypt_data_path != Some(true) {
         return Err(host
-            .error("its release has created the swarm without encryption; upgrade it, and run `swarm update --encrypt=on`")
+            .error(
+                "its release has created the swarm without encryption; upgrade it, and run \
+                 `swarm update --encrypt=on`",
+            )
             .into());
     }
     Ok(target)
@@ -151,6 +173,7 @@ async fn join(plan: &HostPlan, target: &TargetSwarm, progress: &Progress) -> Cli
         }
         id
     };
+
     let ready = ensure_ready_with_labels(target.api.client(), node_id, &plan.missing_labels).await;
     ready.map_err(|error| host.error(error))?;
     progress.set(host.name(), &format!("ready as a {role}"));

@@ -52,6 +52,7 @@ pub(super) async fn build_plan(
     });
     let hosts: Vec<_> =
         observed.await.into_iter().filter_map(|host| record_error(host, &mut errors)).collect();
+
     let current = if args.new == Some(true) {
         None
     } else {
@@ -65,15 +66,18 @@ pub(super) async fn build_plan(
         (None, Some((host, _))) => Some(TargetSwarm::of_manager(host).await?),
         (current, _) => current,
     };
-    let is_encrypted = target.as_ref().map_or(args.encrypt != Some(false), |target| {
-        target.swarm.spec.encrypt_data_path == Some(true)
-    });
+
+    let is_encrypted = match &target {
+        Some(target) => target.swarm.spec.encrypt_data_path == Some(true),
+        None => args.encrypt != Some(false),
+    };
     if args.encrypt.is_some_and(|requested| requested != is_encrypted) {
         errors.push(
             "--encrypt applies only to a new swarm; change this one with `swarm update --encrypt`"
                 .into(),
         );
     }
+
     let mut options = CheckOptions {
         is_encrypted,
         package: args.package.clone(),
@@ -85,11 +89,13 @@ pub(super) async fn build_plan(
         options.data_path_port =
             u16::try_from(target.swarm.data_path_port).unwrap_or(options.data_path_port);
     }
+
     let candidates = plan_candidates(&hosts, target.as_ref(), args);
     let candidates: Vec<_> = candidates
         .into_iter()
         .filter_map(|candidate| record_error(candidate, &mut errors))
         .collect();
+
     let mut context = None;
     // The context may belong to a host that has a problem.
     if errors.is_empty() && (!has_context || args.context_name.is_some()) {
@@ -97,8 +103,10 @@ pub(super) async fn build_plan(
         context =
             record_error(plan_context(name, &candidates, target.as_ref(), args, cli), &mut errors);
     }
+
     let checked = record_error(check_hosts(candidates, &options).await, &mut errors);
     CliError::join(errors)?;
+
     let hosts = checked
         .into_iter()
         .flatten()
@@ -111,6 +119,7 @@ pub(super) async fn build_plan(
             plan.checked.candidate.host.destination() != Some(&context.destination)
         });
     }
+
     Ok(Plan { target, hosts, context, is_encrypted })
 }
 
@@ -130,17 +139,18 @@ fn plan_candidates(
         hosts.iter().map(|(_, facts)| facts).filter(|facts| facts.membership().is_none()).collect();
     let manager_ips: Vec<IpAddr> =
         target.map(TargetSwarm::manager_addresses).iter().flatten().map(SocketAddr::ip).collect();
+
     let managers = target
         .iter()
         .flat_map(|target| &target.nodes)
         .filter(|node| node.spec.role == Role::Manager)
         .count();
-    let mut roles = std::iter::repeat_n(
-        Role::Manager,
-        count_new_managers(managers, new_hosts.len(), args.role),
-    );
+    let new_managers = count_new_managers(managers, new_hosts.len(), args.role);
+    let mut roles = std::iter::repeat_n(Role::Manager, new_managers);
+
     let mut plan = |host: &Host, facts: &HostFacts| -> Result<Candidate, String> {
         let (role, selector) = match find_node(facts, target)? {
+            // A member keeps its role and its address.
             Some(node) => {
                 let advertised = facts
                     .membership()
@@ -153,6 +163,7 @@ fn plan_candidates(
                 host.destination().and_then(|destination| args.address_selector(destination)),
             ),
         };
+
         Ok(Candidate {
             host: host.clone(),
             facts: facts.clone(),
@@ -160,6 +171,7 @@ fn plan_candidates(
             address: choose_address(facts, selector, &new_hosts, &manager_ips)?,
         })
     };
+
     hosts
         .iter()
         .map(|(host, facts)| plan(host, facts).map_err(|problem| host.error(problem)))
@@ -173,24 +185,37 @@ fn find_node<'a>(
 ) -> Result<Option<&'a Node>, String> {
     let mut nodes = target.into_iter().flat_map(|target| &target.nodes);
     let Some(info) = facts.membership() else {
-        return match nodes.find(|node| {
-            node.description.hostname == facts.hostname && !facts.has_stored_membership
-        }) {
-            Some(Node { id, .. }) => Err(format!(
-                "the swarm has a node called {}; rename this host, or remove a former node with `swarm host rm {id}`",
+        let namesake = nodes.find(|node| node.description.hostname == facts.hostname);
+        return match namesake {
+            Some(Node { id, .. }) if !facts.has_stored_membership => Err(format!(
+                "the swarm has a node called {}; rename this host, or remove a former node with \
+                 `swarm host rm {id}`",
                 facts.hostname
             )),
-            None => Ok(None),
+            _ => Ok(None),
         };
     };
+
     match (info.local_node_state, target) {
-        (LocalNodeState::Active, Some(target)) => nodes
-            .find(|node| node.id.as_str() == info.node_id)
-            .map(Some)
-            .ok_or_else(|| format!("it is a member of another swarm than that of {}; run `swarm leave` there first", target.source)),
-        (LocalNodeState::Active, None) => Err("it is a worker of a swarm; also name a manager of that swarm, or use its context".into()),
-        (LocalNodeState::Locked, _) => Err("it is a locked manager; run `swarm unlock` there first".into()),
-        (state, _) => Err(format!("its node is in the state {state}; run `swarm doctor` there. {}", info.error)),
+        (LocalNodeState::Active, Some(target)) => {
+            nodes.find(|node| node.id.as_str() == info.node_id).map(Some).ok_or_else(|| {
+                format!(
+                    "it is a member of another swarm than that of {}; run `swarm leave` there \
+                     first",
+                    target.source
+                )
+            })
+        }
+        (LocalNodeState::Active, None) => Err("it is a worker of a swarm; also name a manager of \
+            that swarm, or use its context"
+            .into()),
+        (LocalNodeState::Locked, _) => {
+            Err("it is a locked manager; run `swarm unlock` there first".into())
+        }
+        (state, _) => Err(format!(
+            "its node is in the state {state}; run `swarm doctor` there. {}",
+            info.error
+        )),
     }
 }
 
@@ -208,6 +233,7 @@ fn plan_context(
         let destination = listed.next().ok_or("a context needs a manager among the hosts")?;
         return Ok(ContextPlan { name: name.into(), destination, state: None });
     };
+
     let known = target
         .iter()
         .flat_map(|target| &target.nodes)
@@ -220,16 +246,16 @@ fn plan_context(
                 && args.new != Some(true) =>
         {
             Err(CliError::new(format!(
-                "{destination} is no longer in the swarm of the context {name:?}; also name a manager of that swarm, or create another \
-                 swarm with --new"
+                "{destination} is no longer in the swarm of the context {name:?}; also name a \
+                 manager of that swarm, or create another swarm with --new"
             )))
         }
         Some(destination) => {
             Ok(ContextPlan { name: name.into(), destination, state: Some(stored.state) })
         }
         None => Err(CliError::new(format!(
-            "the context {name:?} exists; join its swarm with `swarm --context {name} host add`, name a new context with \
-             --context-name, or run `docker context rm {name}`"
+            "the context {name:?} exists; join its swarm with `swarm --context {name} host add`, \
+             name a new context with --context-name, or run `docker context rm {name}`"
         ))),
     }
 }
@@ -242,6 +268,7 @@ fn plan_host(
 ) -> CliResult<HostPlan> {
     let Candidate { host, facts, .. } = &checked.candidate;
     let node = find_node(facts, target)?.cloned();
+
     let mut missing_labels: Labels = args.label.iter().cloned().collect();
     missing_labels.retain(|key, value| {
         node.as_ref().is_none_or(|node| node.spec.labels.get(key) != Some(value))
@@ -250,9 +277,10 @@ fn plan_host(
     if node.as_ref().is_none_or(|node| !node.spec.labels.contains_key(SSH_LABEL)) {
         missing_labels.insert(SSH_LABEL.into(), host.name().into());
     }
+
     let serves_context =
         context.is_some_and(|context| host.destination() == Some(&context.destination));
-    let context_user = facts.unprivileged_login.clone().filter(|_| serves_context);
+    let context_user = if serves_context { facts.unprivileged_login.clone() } else { None };
     Ok(HostPlan { checked, node, missing_labels, context_user })
 }
 
@@ -271,10 +299,9 @@ impl Plan {
             .enumerate()
             .map(|(index, host)| host.render(index == 0 && self.target.is_none()))
             .collect();
-        let mut text = format!(
-            "{title}\n{}",
-            align_tabs(&format!("HOST\tHOSTNAME\tADDRESS\tROLE\tCHANGES\n{rows}"))
-        );
+
+        let table = align_tabs(&format!("HOST\tHOSTNAME\tADDRESS\tROLE\tCHANGES\n{rows}"));
+        let mut text = format!("{title}\n{table}");
         if let Some(ContextPlan { name, destination, state: None }) = &self.context {
             text.push_str(&format!("The new context {name:?} uses {destination}.\n"));
         }
@@ -285,16 +312,20 @@ impl Plan {
 impl HostPlan {
     fn render(&self, creates_swarm: bool) -> String {
         let Candidate { host, facts, role, address } = &self.checked.candidate;
+
         let mut steps = self.checked.installation_steps();
-        steps
-            .extend(self.context_user.iter().map(|user| format!("add {user} to the group docker")));
-        steps.extend(
-            self.node.is_none().then(|| if creates_swarm { "init" } else { "join" }.into()),
-        );
+        if let Some(user) = &self.context_user {
+            steps.push(format!("add {user} to the group docker"));
+        }
+        if self.node.is_none() {
+            let step = if creates_swarm { "init" } else { "join" };
+            steps.push(step.into());
+        }
         let labels =
             self.missing_labels.iter().filter(|(key, _)| self.node.is_some() || *key != SSH_LABEL);
         steps.extend(labels.map(|(key, value)| format!("label {key}={value}")));
         let steps = if steps.is_empty() { "none".into() } else { steps.join("; ") };
+
         let hostname =
             self.node.as_ref().map_or(&facts.hostname, |node| &node.description.hostname);
         format!("{}\t{}\t{address}\t{role}\t{steps}\n", host.name(), hostname.escape_debug())

@@ -38,21 +38,24 @@ impl TargetSwarm {
         if endpoint == Endpoint::local().to_string() && !has_usable_agent()? {
             return Ok(None);
         }
+
         let source = if cli.context == "default" {
             endpoint.clone()
         } else {
             format!("the context {:?}", cli.context)
         };
+
         // After an interruption the context may name a host that has no agent yet, or whose login
         // still needs sudo.
-        let client = match hosts
+        let context_host = hosts
             .iter()
-            .find(|(host, _)| endpoint == format!("ssh://{}{DEFAULT_SOCKET}", host.name()))
-        {
+            .find(|(host, _)| endpoint == format!("ssh://{}{DEFAULT_SOCKET}", host.name()));
+        let client = match context_host {
             Some((_, facts)) if facts.membership().is_none() => return Ok(None),
             Some((host, _)) => host.agent(),
             None => cli.api.client(),
         };
+
         let api = Api::new(client.clone());
         let read = async {
             let is_ours = client.ping().await?.swarm != "inactive"
@@ -78,6 +81,7 @@ impl TargetSwarm {
             .take()
             .filter(|tokens| !tokens.worker.is_empty())
             .ok_or("only an admin may add hosts")?;
+
         Ok(Self { nodes: api.get("/nodes").await?, api, source: source.into(), swarm, tokens })
     }
 
@@ -86,6 +90,7 @@ impl TargetSwarm {
         let mut managers: Vec<_> =
             self.nodes.iter().filter_map(|node| node.manager_status.as_ref()).collect();
         managers.sort_by_key(|manager| !manager.leader);
+
         managers
             .iter()
             .filter(|manager| manager.reachability == Reachability::Reachable)
@@ -99,7 +104,9 @@ impl TargetSwarm {
 fn has_usable_agent() -> CliResult<bool> {
     match access(DEFAULT_SOCKET, Access::WRITE_OK) {
         Err(Errno::ACCESS) if input_status(MANAGER_ARGUMENTS).is_ok() => {
-            Err("this machine is a manager; add hosts to its swarm as root or in the group docker, or ignore it with --new".into())
+            Err("this machine is a manager; add hosts to its swarm as root or in the group \
+                 docker, or ignore it with --new"
+                .into())
         }
         Err(Errno::ACCESS | Errno::NOENT) => Ok(false),
         _ => Ok(true),

@@ -46,6 +46,7 @@ pub(super) async fn update_node(
 ) -> CliResult {
     wait_for("the update of the node", ELECTION_TIMEOUT, async || {
         let mut node = read_node(id.as_str(), cli).await?;
+
         let mut stored =
             node.spec.get("Labels").and_then(Value::as_object).cloned().unwrap_or_default();
         for (key, value) in labels {
@@ -56,6 +57,7 @@ pub(super) async fn update_node(
         }
         node.spec.insert("Labels".to_owned(), stored.into());
         node.spec.extend(fields.iter().map(|(key, value)| ((*key).to_owned(), json!(value))));
+
         write_node(&node, cli).await
     })
     .await
@@ -64,11 +66,15 @@ pub(super) async fn update_node(
 /// Returns the body of an unlock request, if the node is a manager under autolock. A worker never
 /// gets the key, whatever it reports.
 pub(super) async fn read_unlock_request(member: &Member, cli: &Cli) -> CliResult<Option<Value>> {
-    if member.role != Role::Manager
-        || !cli.api.get::<Swarm>("/swarm").await?.spec.encryption_config.auto_lock_managers
-    {
+    if member.role != Role::Manager {
         return Ok(None);
     }
+
+    let swarm: Swarm = cli.api.get("/swarm").await?;
+    if !swarm.spec.encryption_config.auto_lock_managers {
+        return Ok(None);
+    }
+
     cli.api.get("/swarm/unlockkey").await.map(Some)
 }
 
@@ -85,11 +91,13 @@ pub(super) async fn ensure_healthy(
     if info.local_node_state == LocalNodeState::Locked && unlock_request.is_some() {
         agent.post_empty("/swarm/unlock", unlock_request).await?;
     }
+
     require(info.error.is_empty(), info.error)?;
     require(
         info.local_node_state == LocalNodeState::Active,
         format!("the node is {}", info.local_node_state),
     )?;
+
     let member = read_member(member.id, cli).await?;
     if member.role == Role::Manager {
         // A manager serves this read only when it has caught up with the leader.
@@ -113,6 +121,7 @@ pub(super) fn collect_checks<T>(
         .zip(&results)
         .filter_map(|(member, result)| Some(name_host(member, result.as_ref().err()?)));
     CliError::join(failures.collect()).map_err(|error| format!("{error}\nNo host was changed."))?;
+
     results.into_iter().collect()
 }
 
@@ -126,9 +135,9 @@ pub(super) fn explain_stop(member: &Member, error: &CliError) -> CliError {
 }
 
 fn name_host(member: &Member, error: &CliError) -> CliError {
-    Vec::from_iter(error.to_string().lines().map(|line| format!("{}: {line}", member.name)))
-        .join("\n")
-        .into()
+    let text = error.to_string();
+    let lines: Vec<_> = text.lines().map(|line| format!("{}: {line}", member.name)).collect();
+    lines.join("\n").into()
 }
 
 impl From<MemberError> for CliError {

@@ -39,11 +39,13 @@ pub(super) async fn check_drain(
     let warnings = match warnings {
         Some(warnings) => warnings,
         None => {
-            let problem = "a manager of 0.1 does not check bind mounts and anonymous volumes; upgrade it, or use --leave-data";
+            let problem = "a manager of 0.1 does not check bind mounts and anonymous volumes; \
+                upgrade it, or use --leave-data";
             require(policy.leave_data || rows.iter().all(|row| row.detail.is_empty()), problem)?;
             describe_volume_uses(member.id, cli).await?
         }
     };
+
     let effects = DrainEffects::of(&rows, &warnings, policy);
     require(effects.obstacles.is_empty(), effects.obstacles.join("\n"))?;
     Ok(effects.notes)
@@ -57,10 +59,12 @@ pub(super) async fn prepare_drain(
     cli: &Cli,
 ) -> CliResult<Vec<Replica>> {
     let replicas = read_replicas(member, cli).await?;
+
     if policy.move_volumes {
         check_drain(member, policy, cli).await?;
         move_volumes(member.id, cli).await?;
     }
+
     check_drain(member, DrainPolicy { move_volumes: false, ..policy }, cli).await?;
     Ok(replicas)
 }
@@ -78,6 +82,7 @@ pub(super) async fn drain(
     if member.state != NodeState::Ready {
         return Ok(());
     }
+
     within(timeout, wait_until_empty(member.id, &member.name, cli))
         .await
         .map_err(|error| error.context("the drain did not finish"))
@@ -91,20 +96,21 @@ pub(super) async fn wait_for_replacements(
     timeout: Duration,
     cli: &Cli,
 ) -> CliResult {
-    let path = Filters::from_flags(&[
-        "desired-state=ready".to_owned(),
-        "desired-state=running".to_owned(),
-    ])
-    .url("/tasks", &[]);
+    let filters = ["desired-state=ready".to_owned(), "desired-state=running".to_owned()];
+    let path = Filters::from_flags(&filters).url("/tasks", &[]);
+
     wait_for("the replacements of its tasks", timeout, async || {
         let tasks: Vec<Task> = cli.api.get(&path).await?;
         for Replica { name, task: old } in replicas {
             let is_global = old.slot == 0;
             let is_in_slot = |new: &&Task| {
-                (new.service_id, new.slot) == (old.service_id, old.slot)
+                new.service_id == old.service_id
+                    && new.slot == old.slot
                     && (!is_global || new.node_id == old.node_id)
             };
+
             match tasks.iter().filter(is_in_slot).max_by_key(|new| new.created_at) {
+                // No node can take the replacement, and the operator has accepted the downtime.
                 Some(new)
                     if new.node_id.is_none()
                         && !new.status.err.is_empty()
@@ -116,10 +122,12 @@ pub(super) async fn wait_for_replacements(
                         format!("{name} is {} {}", status.state, status.err).trim_end(),
                     )?;
                 }
-                None => require(
-                    !(is_global && policy.is_reactivated && is_restarted(old, cli).await?),
-                    format!("{name} has no task"),
-                )?,
+                None => {
+                    // A global service starts a new task once the node is active again.
+                    let expects_task =
+                        is_global && policy.is_reactivated && is_restarted(old, cli).await?;
+                    require(!expects_task, format!("{name} has no task"))?;
+                }
             }
         }
         Ok(())
@@ -133,7 +141,11 @@ async fn is_restarted(task: &Task, cli: &Cli) -> CliResult<bool> {
         .restart_policy
         .as_ref()
         .is_none_or(|policy| policy.condition != RestartCondition::None);
-    let Some(service) = task.service_id.filter(|_| allows_restart) else { return Ok(false) };
+    if !allows_restart {
+        return Ok(false);
+    }
+
+    let Some(service) = task.service_id else { return Ok(false) };
     Ok(cli.api.find_text(&format!("/services/{service}")).await?.is_some())
 }
 
@@ -141,21 +153,17 @@ async fn read_replicas(member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
     let filters =
         Filters::from_flags(&[format!("node={}", member.id), "desired-state=running".to_owned()]);
     let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
-    name_replicas(
-        tasks.into_iter().filter(|task| task.status.state == TaskState::Running),
-        member,
-        cli,
-    )
-    .await
+
+    let running = tasks.into_iter().filter(|task| task.status.state == TaskState::Running);
+    name_replicas(running, member, cli).await
 }
 
 /// Returns the node's stopped replicated tasks and its current global ones. They replace the list
 /// that an interrupted run has lost.
 pub(super) async fn read_former_replicas(member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
-    let tasks: Vec<Task> = cli
-        .api
-        .get(&Filters::from_flags(&[format!("node={}", member.id)]).url("/tasks", &[]))
-        .await?;
+    let filters = Filters::from_flags(&[format!("node={}", member.id)]);
+    let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
+
     let is_relevant = |task: &Task| {
         if task.slot == 0 {
             task.desired_state <= TaskState::Running
@@ -184,6 +192,7 @@ async fn name_replicas(
 async fn read_preview(member: &Member, cli: &Cli) -> CliResult<PreviewPage> {
     let path = format!("{}?node={}&limit=200", paths::read_summary("drain"), member.id);
     let mut preview: PreviewPage = cli.api.get(&format!("{path}&containers=1")).await?;
+
     while preview.rows.len() < preview.total {
         let page: PreviewPage =
             cli.api.get(&format!("{path}&offset={}", preview.rows.len())).await?;

@@ -32,10 +32,9 @@ pub(super) async fn connect_all(members: &[Member]) -> Vec<CliResult<Host>> {
     let destinations = Vec::from_iter(
         members.iter().map(|member| member.destination().map(str::parse::<Destination>)),
     );
-    let mut connections =
-        Host::connect_all(&Vec::from_iter(destinations.iter().flatten().flatten().cloned()))
-            .await
-            .into_iter();
+    let valid = Vec::from_iter(destinations.iter().flatten().flatten().cloned());
+    let mut connections = Host::connect_all(&valid).await.into_iter();
+
     let mut hosts = Vec::new();
     for (member, destination) in members.iter().zip(destinations) {
         hosts.push(match destination {
@@ -61,15 +60,13 @@ pub(super) async fn is_member(member: &Member, host: &Host) -> CliResult<bool> {
         info => match read_stored_id(host).await? {
             Some(id) => id,
             None => {
-                return Err(host
-                    .error(format!(
-                        "cannot be identified, because its node is {}",
-                        info?.local_node_state
-                    ))
-                    .into());
+                let state = info?.local_node_state;
+                let problem = format!("cannot be identified, because its node is {state}");
+                return Err(host.error(problem).into());
             }
         },
     };
+
     require(
         id == member.id.as_str(),
         format!("{} is another node ({id:.25}); {}", host.name(), label_advice(member)),
@@ -78,7 +75,10 @@ pub(super) async fn is_member(member: &Member, host: &Host) -> CliResult<bool> {
 }
 
 async fn read_stored_id(host: &Host) -> CliResult<Option<String>> {
-    let text = host.run("record=/var/lib/swarm/node.json; if [ -e $record ]; then cat $record; else echo null; fi").await?;
+    let script =
+        "record=/var/lib/swarm/node.json; if [ -e $record ]; then cat $record; else echo null; fi";
+    let text = host.run(script).await?;
+
     let record: Value = serde_json::from_str(&text)
         .map_err(|error| host.error(format!("invalid node.json: {error}")))?;
     Ok(record["nodeId"].as_str().map(str::to_owned))

@@ -14,7 +14,8 @@ use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::Node;
 
 const FORMATS: Formats = Formats {
-    table: "table {{.Hostname}}\t{{.SSH}}\t{{.Role}}\t{{.Status}}\t{{.Availability}}\t{{.Version}}\t{{.Note}}",
+    table: "table {{.Hostname}}\t{{.SSH}}\t{{.Role}}\t{{.Status}}\t{{.Availability}}\t\
+            {{.Version}}\t{{.Note}}",
     raw: None,
     raw_quiet: None,
     quiet: "{{.ID}}",
@@ -22,6 +23,7 @@ const FORMATS: Formats = Formats {
 
 pub(super) async fn run(args: &ListArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
+
     let nodes: Vec<Node> =
         cli.api.get(&Filters::from_flags(&args.list.filter).url("/nodes", &[])).await?;
     let mut members = Vec::from_iter(nodes.into_iter().map(Member::from));
@@ -29,9 +31,11 @@ pub(super) async fn run(args: &ListArgs, invocation: &Invocation, cli: &Cli) -> 
     if args.list.is_quiet() {
         return members.iter().try_for_each(|member| print_line(member.id.as_str()));
     }
+
     let observed =
         for_each_host(log_in_all(&members).await, async |host| Programs::observe(&host?).await)
             .await;
+
     let header = Header::new([
         ("ID", "ID"),
         ("Hostname", "HOSTNAME"),
@@ -47,6 +51,7 @@ pub(super) async fn run(args: &ListArgs, invocation: &Invocation, cli: &Cli) -> 
         .zip(&observed)
         .map(|(member, programs)| to_row(member, programs.as_ref().ok()));
     print_rows(&FORMATS, args.list.format(""), false, &header, rows)?;
+
     for (member, programs) in members.iter().zip(observed) {
         if let Err(error) = programs {
             warn(&format!("WARNING: {}: {error}", member.name));
@@ -63,6 +68,7 @@ fn to_row(member: &Member, programs: Option<&Programs>) -> Row {
         Some(programs) if programs.needs_reboot => "reboot required",
         Some(_) => "",
     };
+
     Row::new("host.hostContext")
         .column("ID", member.id.as_str())
         .column("Hostname", member.name.as_str())

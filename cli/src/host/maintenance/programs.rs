@@ -45,6 +45,7 @@ pub(super) struct Programs {
 impl Programs {
     pub(super) async fn observe(host: &Host) -> CliResult<Self> {
         let output = host.run(&format!("{SCRIPT}echo \"boot $(cat {BOOT_ID_FILE})\"")).await?;
+
         let value =
             |key: &str| output.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
         let word = |key: &str| {
@@ -61,6 +62,7 @@ impl Programs {
             Some(_) => UnitState::RunsReplacedProgram,
             None => UnitState::Stopped,
         };
+
         Ok(Self {
             version: word("version")?,
             agent: unit("swarm-agent"),

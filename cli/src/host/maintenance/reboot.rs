@@ -58,21 +58,25 @@ pub(super) async fn run(args: &RebootArgs, cli: &Cli) -> CliResult {
     if args.hosts.is_empty() != (args.all == Some(true)) {
         return Err(CliError::flags("either name the hosts to reboot, or use --all"));
     }
+
     let members = read_members(cli).await?;
     let selected = select_members(&members, &args.hosts)?;
     let is_resumed = selected.iter().any(RebootRecord::is_started);
     let is_done =
         |member: &Member| is_resumed && RebootRecord::of(member) == Some(RebootRecord::Done);
     let (done, mut pending): (Vec<_>, Vec<_>) = selected.iter().cloned().partition(is_done);
+
     sort_members(&mut pending, RoleOrder::WorkersFirst);
     // Unfinished reboots come first, in the order that `check_other_reboots` allows.
     pending.sort_by_key(|member| {
-        let rank = RebootRecord::is_started(member).then(|| {
-            (member.supports_quorum(), member.availability != Availability::Drain, member.id)
-        });
-        (rank.is_none(), rank)
+        if !RebootRecord::is_started(member) {
+            return (true, None);
+        }
+        let is_undrained = member.availability != Availability::Drain;
+        (false, Some((member.supports_quorum(), is_undrained, member.id)))
     });
     check_restarts(&members, &pending)?;
+
     let hosts = log_in_all(&pending).await;
     let checks = for_each_host(pending.iter().zip(&hosts), |(member, host)| {
         check_host(member, host, &members, args, cli)
@@ -81,9 +85,9 @@ pub(super) async fn run(args: &RebootArgs, cli: &Cli) -> CliResult {
     let notes = collect_checks(&pending, checks)?;
 
     print_line("Plan:")?;
-    done.iter().try_for_each(|member| {
-        print_line(&format!("  {}: already rebooted by the unfinished run", member.name))
-    })?;
+    for member in &done {
+        print_line(&format!("  {}: already rebooted by the unfinished run", member.name))?;
+    }
     for (member, notes) in pending.iter().zip(notes) {
         let steps =
             if RebootRecord::is_started(member) { "finish the reboot" } else { "drain, reboot" };
@@ -97,11 +101,12 @@ pub(super) async fn run(args: &RebootArgs, cli: &Cli) -> CliResult {
     if args.run.dry_run == Some(true) {
         return Ok(());
     }
-    remove_records(
-        pending.iter().filter(|member| RebootRecord::of(member) == Some(RebootRecord::Done)),
-        cli,
-    )
-    .await?;
+
+    // After an interruption, the record of an earlier run would make this run skip a host.
+    let stale =
+        pending.iter().filter(|member| RebootRecord::of(member) == Some(RebootRecord::Done));
+    remove_records(stale, cli).await?;
+
     for member in &pending {
         reboot_host(member.id, args, cli).await.map_err(|error| explain_stop(member, &error))?;
     }
@@ -136,27 +141,39 @@ async fn check_host(
         }
         Err(error) => return Err(error.clone()),
     };
+
     let programs = Programs::observe(host).await?;
-    if matches!(RebootRecord::of(member), Some(RebootRecord::Started { boot_id, .. }) if boot_id != programs.boot_id)
-    {
+    if has_rebooted(member, &programs.boot_id) {
         return Ok(Vec::new());
     }
+
     let is_this_machine =
         read_input_text(BOOT_ID_FILE).is_ok_and(|id| id.trim() == programs.boot_id);
     require(!is_this_machine, "the reboot would end this command; run it on another machine")?;
     require(
         programs.starts_at_boot,
-        "the agent would not start after the reboot; run `systemctl enable swarm-agent` on the host",
+        "the agent would not start after the reboot; run `systemctl enable swarm-agent` on the \
+         host",
     )?;
+
     let policy = args.policy(member);
     let mut notes = check_drain(member, policy, cli).await?;
-    if member.is_manager() && members.iter().filter(|other| other.is_manager()).count() < 3 {
+    let managers = members.iter().filter(|other| other.is_manager()).count();
+    if member.is_manager() && managers < 3 {
         let effect =
             "with fewer than three managers, the swarm has no leader until the host is back";
         require(policy.allow_downtime, format!("{effect}; use --allow-downtime"))?;
         notes.push(effect.to_owned());
     }
     Ok(notes)
+}
+
+/// Whether the host has booted since an unfinished run wrote its record.
+fn has_rebooted(member: &Member, current_boot: &str) -> bool {
+    match RebootRecord::of(member) {
+        Some(RebootRecord::Started { boot_id, .. }) => boot_id != current_boot,
+        _ => false,
+    }
 }
 
 async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
@@ -166,9 +183,9 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
     let policy = args.policy(member);
     let unlock_request = read_unlock_request(member, cli).await?;
     let (mut host, current_boot) = wait_for_login(member, None, timeout).await?;
+
     let mut replicas = Vec::new();
-    if !matches!(RebootRecord::of(member), Some(RebootRecord::Started { boot_id, .. }) if boot_id != current_boot)
-    {
+    if !has_rebooted(member, &current_boot) {
         replicas = prepare_drain(member, policy, cli).await?;
         let record = RebootRecord::Started {
             availability: final_availability(member),
@@ -176,6 +193,7 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
         };
         wait_for_quorum(id, check_restart, cli).await?;
         drain(member, &[(REBOOT_LABEL, Some(record.to_string()))], timeout, cli).await?;
+
         wait_for_quorum(id, check_restart, cli).await?;
         let requested = host.run(REBOOT_SCRIPT).await;
         // The interrupted run may have requested the reboot, which then closes this connection.
@@ -186,18 +204,22 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
             }
             Err(error) => return Err(error.into()),
         }
+
         drop(host);
         (host, _) = wait_for_login(member, Some(&current_boot), timeout).await?;
     }
+
     wait_for("the node", timeout, async || {
         ensure_healthy(member, &host, unlock_request.as_ref(), cli).await
     })
     .await?;
     update_node(id, &[("Availability", final_availability(member).as_str())], &[], cli).await?;
+
     if RebootRecord::is_started(member) {
         replicas.extend(read_former_replicas(member, cli).await?);
     }
     wait_for_replacements(&replicas, policy, timeout, cli).await?;
+
     update_node(id, &[], &[(REBOOT_LABEL, Some(RebootRecord::Done.to_string()))], cli).await?;
     print_step(member, "rebooted")
 }
@@ -213,6 +235,7 @@ async fn wait_for_login(
         if std::mem::replace(&mut has_logged_in, true) {
             tokio::time::sleep(LOGIN_INTERVAL).await;
         }
+
         let host = log_in(member).await?;
         let boot_id = Programs::observe(&host).await?.boot_id;
         require(old_boot != Some(&boot_id), "it has not shut down")?;

@@ -52,16 +52,16 @@ struct Removal {
 
 pub(super) async fn run(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.hosts)?;
+
     let members = read_members(cli).await?;
     let mut selected = select_members(&members, &args.hosts)?;
     sort_members(&mut selected, RoleOrder::WorkersFirst);
     let ids = Vec::from_iter(selected.iter().map(|member| member.id));
     check_removal(&members, &ids)?;
+
     let hosts = selected.iter().zip(connect_all(&selected).await);
-    let removals = collect_checks(
-        &selected,
-        for_each_host(hosts, |(member, host)| check_host(member, host, args, cli)).await,
-    )?;
+    let checks = for_each_host(hosts, |(member, host)| check_host(member, host, args, cli)).await;
+    let removals = collect_checks(&selected, checks)?;
     let successor = find_successor(&members, &ids, cli).await?;
 
     print_line("Plan:")?;
@@ -77,20 +77,22 @@ pub(super) async fn run(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> Cl
             successor.name()
         ))?;
     }
-    if selected.iter().any(Member::is_manager)
-        && members.iter().filter(|other| other.is_manager() && !ids.contains(&other.id)).count()
-            == 2
-    {
+
+    let remaining_managers =
+        members.iter().filter(|other| other.is_manager() && !ids.contains(&other.id)).count();
+    if selected.iter().any(Member::is_manager) && remaining_managers == 2 {
         warn("WARNING: two managers remain, and the swarm needs both. Promote or add a third one.");
     }
     if args.run.dry_run == Some(true) {
         return Ok(());
     }
+
     if let Some(successor) = &successor {
         repoint_context(successor, cli).await?;
     }
     let through_successor = successor.map(|host| cli.with_client(host.agent().clone()));
     let cli = through_successor.as_ref().unwrap_or(cli);
+
     for (member, removal) in selected.iter().zip(&removals) {
         remove_host(member.id, removal.host.as_ref(), args, cli)
             .await
@@ -118,6 +120,7 @@ async fn check_host(
             return Err(format!("{error}\n--force removes the node without its host").into());
         }
     };
+
     removal.notes.extend(check_drain(member, args.policy(), cli).await?);
     Ok(removal)
 }
@@ -134,6 +137,7 @@ async fn observe_host(member: &Member, host: CliResult<Host>) -> CliResult<Remov
         )?;
         return Ok(Removal { host: None, notes: Vec::new() });
     }
+
     // The check of the drain does not see the volumes of global services, of services without
     // replicas, and of removed stacks.
     let list: Value =
@@ -145,9 +149,12 @@ async fn observe_host(member: &Member, host: CliResult<Host>) -> CliResult<Remov
         .filter_map(|volume| volume["Name"].as_str());
     let mut names = Vec::from_iter(names.filter(|name| !is_generated_name(name)));
     names.sort_unstable();
-    let note = (!names.is_empty())
-        .then(|| format!("these volumes stay on its disk: {}", names.join(", ")));
-    Ok(Removal { host: Some(host), notes: Vec::from_iter(note) })
+
+    let mut notes = Vec::new();
+    if !names.is_empty() {
+        notes.push(format!("these volumes stay on its disk: {}", names.join(", ")));
+    }
+    Ok(Removal { host: Some(host), notes })
 }
 
 /// Engines before 23 have no label for anonymous volumes.
@@ -165,7 +172,12 @@ async fn find_successor(
     if !removed.iter().any(|id| id.as_str() == connected) {
         return Ok(None);
     }
-    let mut problems = vec!["the client is connected to a manager that is to be removed, and can log in to no other one".to_owned()];
+
+    let mut problems = vec![
+        "the client is connected to a manager that is to be removed, and can log in to no other \
+         one"
+        .to_owned(),
+    ];
     for member in
         members.iter().filter(|member| member.supports_quorum() && !removed.contains(&member.id))
     {
@@ -181,9 +193,11 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
     let timeout = args.run.timeout();
     wait_for_quorum(id, |members, id| check_removal(members, &[id]), cli).await?;
     let member = &read_member(id, cli).await?;
+
     let replicas = prepare_drain(member, args.policy(), cli).await?;
     drain(member, &[], timeout, cli).await?;
     wait_for_replacements(&replicas, args.policy(), timeout, cli).await?;
+
     if member.role == Role::Manager || member.is_manager() {
         print_step(member, "demoting")?;
         // The leader checks the quorum again.
@@ -193,6 +207,7 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
         })
         .await?;
     }
+
     if let Some(host) = host {
         print_step(member, "leaving")?;
         wait_for("the host to leave", timeout, async || {
@@ -204,6 +219,7 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
         })
         .await?;
     }
+
     wait_for("the removal", ELECTION_TIMEOUT, async || {
         match cli.api.client().delete(&format!("/nodes/{id}?force=1")).finish().await {
             Err(error) if !error.is_not_found() => Err(error.into()),

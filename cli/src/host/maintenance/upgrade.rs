@@ -45,6 +45,7 @@ struct Upgrade {
 pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
     let members = read_members(cli).await?;
     let mut selected = select_members(&members, &args.hosts)?;
+
     print_line("Checking the hosts and uploading the package.")?;
     let package = Package::locate(args.package.as_deref())?;
     let hosts = collect_checks(&selected, log_in_all(&selected).await)?;
@@ -52,9 +53,8 @@ pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
         check_host(member, host, &package)
     })
     .await;
-    let upgrades = BTreeMap::from_iter(
-        selected.iter().map(|member| member.id).zip(collect_checks(&selected, checks)?),
-    );
+    let checked = collect_checks(&selected, checks)?;
+    let upgrades = BTreeMap::from_iter(selected.iter().map(|member| member.id).zip(checked));
 
     // Each host reads the version from its copy of the package.
     let version = &upgrades.values().next().ok_or("the swarm has no node")?.package.version;
@@ -62,15 +62,14 @@ pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
         upgrades.values().all(|upgrade| upgrade.package.version == *version),
         "the hosts disagree on the version of the package",
     )?;
-    let mut versions = observe_versions(&Vec::from_iter(
-        members.iter().filter(|member| !upgrades.contains_key(&member.id)).cloned(),
-    ))
-    .await;
-    versions.extend(
-        selected
-            .iter()
-            .map(|member| to_version(member, upgrades[&member.id].previous_version.clone(), true)),
-    );
+
+    let unselected =
+        Vec::from_iter(members.iter().filter(|member| !upgrades.contains_key(&member.id)).cloned());
+    let mut versions = observe_versions(&unselected).await;
+    for member in &selected {
+        versions.push(to_version(member, upgrades[&member.id].previous_version.clone(), true));
+    }
+
     let order = plan_upgrade(&versions, version, args.allow_downgrade == Some(true))
         .map_err(|error| error.to_string())?;
     sort_members(&mut selected, order);
@@ -78,19 +77,20 @@ pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
     selected.sort_by_key(|member| !upgrades[&member.id].package.is_installed);
 
     print_line("Plan:")?;
-    selected.iter().try_for_each(|member| {
-        print_line(&format!("  {}: {}", member.name, describe(&upgrades[&member.id])))
-    })?;
+    for member in &selected {
+        print_line(&format!("  {}: {}", member.name, describe(&upgrades[&member.id])))?;
+    }
+
     selected.retain(|member| !upgrades[&member.id].is_finished);
     check_restarts(&members, &selected)?;
-    if selected.iter().any(Member::is_manager)
-        && members.iter().filter(|member| member.is_manager()).count() < 3
-    {
+    let managers = members.iter().filter(|member| member.is_manager()).count();
+    if selected.iter().any(Member::is_manager) && managers < 3 {
         print_line("With fewer than three managers, writes pause while one restarts.")?;
     }
     if args.run.dry_run == Some(true) {
         return Ok(());
     }
+
     for member in &selected {
         upgrade_host(member, &upgrades[&member.id], args.run.timeout(), cli)
             .await
@@ -105,6 +105,7 @@ async fn check_host(member: &Member, host: Host, package: &Package) -> CliResult
         facts.has_systemd && facts.installation.is_some(),
         "Swarm does not run from a package under systemd; upgrade it by hand",
     )?;
+
     let programs = Programs::observe(&host).await?;
     let package = package.stage(&host, &facts).await?;
     let is_finished =
@@ -118,6 +119,7 @@ async fn observe_versions(members: &[Member]) -> Vec<HostVersion> {
     let observed =
         for_each_host(log_in_all(members).await, async |host| Programs::observe(&host?).await)
             .await;
+
     let mut versions = Vec::new();
     for (member, programs) in members.iter().zip(observed) {
         match programs {
@@ -154,6 +156,7 @@ async fn upgrade_host(
 ) -> CliResult {
     wait_for_quorum(member.id, check_restart, cli).await?;
     let unlock_request = read_unlock_request(member, cli).await?;
+
     print_step(member, "installing")?;
     package.install().await?;
     let programs = Programs::observe(host).await?;
@@ -161,6 +164,7 @@ async fn upgrade_host(
     if programs.agent != UnitState::RunsInstalledProgram {
         host.run("systemctl restart swarm-agent.service").await?;
     }
+
     // The agent restarts its manager, except under autolock.
     if unlock_request.is_some() && programs.manager == UnitState::RunsReplacedProgram {
         wait_for("the agent", timeout, async || {
@@ -171,6 +175,7 @@ async fn upgrade_host(
         print_step(member, "restarting and unlocking the manager")?;
         host.run("systemctl restart swarm-manager.service").await?;
     }
+
     wait_for("the new programs", timeout, async || {
         let units = check_units(member, &Programs::observe(host).await?);
         ensure_healthy(member, host, unlock_request.as_ref(), cli).await.and(units)

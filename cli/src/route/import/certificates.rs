@@ -21,19 +21,23 @@ pub(super) fn import_account(config: &mut TraefikConfig, acme: &mut AcmeSpec) ->
     names.sort_by_key(|name| {
         options.get(&format!("{RESOLVERS}.{name}.acme.caserver")).contains(STAGING)
     });
+
     let mut has_account = false;
     for name in names {
         let key = |option: &str| format!("{RESOLVERS}.{name}.acme.{option}");
-        let [email, directory] =
-            ["email", "caserver"].map(|option| options.take(&key(option)).unwrap_or_default());
+        let email = options.take(&key("email")).unwrap_or_default();
+        let directory = options.take(&key("caserver")).unwrap_or_default();
         for challenge in ["httpchallenge", "tlschallenge"] {
             options.take_section(&key(challenge));
         }
-        let reason = if !options.take_section(&key("eab")).0.is_empty() {
+
+        let has_binding = !options.take_section(&key("eab")).0.is_empty();
+        let reason = if has_binding {
             "the proxy has no external account binding"
         } else if email.is_empty() {
             "it has no email; run `swarm update --acme-email ADDRESS`"
         } else if !has_account {
+            // The first usable resolver supplies the account of the cluster.
             has_account = true;
             let roots = options
                 .take_list(&key("cacertificates"))
@@ -43,6 +47,7 @@ pub(super) fn import_account(config: &mut TraefikConfig, acme: &mut AcmeSpec) ->
                 .map(|path| config.container.read_file(&path))
                 .collect::<Result<Vec<_>, _>>()?
                 .join("\n");
+
             let ca_cert = if roots.is_empty() && directory == acme.directory {
                 acme.ca_cert.clone()
             } else {
@@ -51,6 +56,7 @@ pub(super) fn import_account(config: &mut TraefikConfig, acme: &mut AcmeSpec) ->
             *acme = AcmeSpec { email, directory, ca_cert };
             continue;
         } else if email == acme.email && directory == acme.directory {
+            // This resolver shares the imported account.
             continue;
         } else {
             "the cluster has one ACME account for all routes"
@@ -68,11 +74,13 @@ pub(super) fn import_zones(
 ) -> BTreeMap<String, DnsZoneSpec> {
     let mut requested = take_requested_domains(config);
     let mut zones = BTreeMap::<String, DnsZoneSpec>::new();
+
     for resolver in config.static_options.list_children(RESOLVERS) {
         let mut challenge = config
             .static_options
             .take_section(&format!("{RESOLVERS}.{resolver}.acme.dnschallenge"));
         let Some(provider) = challenge.take("provider") else { continue };
+
         let stores = config
             .acme_stores
             .iter()
@@ -90,6 +98,7 @@ pub(super) fn import_zones(
         if names.is_empty() {
             names.extend_from_slice(named_zones);
         }
+
         match read_provider(&provider, &mut challenge, &config.container) {
             Err(reason) => config
                 .omissions
@@ -101,12 +110,14 @@ pub(super) fn import_zones(
                 for name in names {
                     let zone =
                         zones.entry(find_zone(&name, named_zones)).or_insert_with(|| spec.clone());
-                    zone.domains
-                        .extend((name.starts_with('*') || domains.contains(&name)).then_some(name));
+                    if name.starts_with('*') || domains.contains(&name) {
+                        zone.domains.insert(name);
+                    }
                 }
             }
         }
     }
+
     config.omissions.extend(requested.into_iter().map(|(_, name)| {
         format!("the domain {name}: without a DNS challenge, only a route orders a certificate")
     }));
@@ -116,11 +127,12 @@ pub(super) fn import_zones(
 /// Returns the resolver and the name of each `tls.domains` that disappears with Traefik.
 fn take_requested_domains(config: &mut TraefikConfig) -> Vec<(String, String)> {
     let mut requested = Vec::new();
-    for options in config
+    let sources = config
         .dynamic_files
         .iter_mut()
-        .chain([&mut config.static_options, &mut config.container.labels])
-    {
+        .chain([&mut config.static_options, &mut config.container.labels]);
+
+    for options in sources {
         for (section, resolver_key, domains_key) in [
             ("entrypoints", "http.tls.certresolver", "http.tls.domains"),
             ("http.routers", "tls.certresolver", "tls.domains"),
@@ -132,13 +144,9 @@ fn take_requested_domains(config: &mut TraefikConfig) -> Vec<(String, String)> {
                     .unwrap_or_default()
                     .to_ascii_lowercase();
                 let domains = options.take_section(&format!("{section}.{name}.{domains_key}"));
-                requested.extend(
-                    domains
-                        .0
-                        .values()
-                        .flat_map(|names| split_domains(names))
-                        .map(|name| (resolver.clone(), name)),
-                );
+                for domain in domains.0.values().flat_map(|names| split_domains(names)) {
+                    requested.push((resolver.clone(), domain));
+                }
             }
         }
     }
@@ -159,17 +167,18 @@ fn read_provider(
         provider: provider.map_err(|_| format!("the provider {name} is not supported"))?,
         ..DnsZoneSpec::default()
     };
+
     for variable in spec.provider.variable_names() {
-        let of_file = || {
-            container.variable(&format!("{variable}_FILE")).map(|path| container.read_file(&path))
+        let value = if let Some(value) = container.variable(variable) {
+            value
+        } else if let Some(path) = container.variable(&format!("{variable}_FILE")) {
+            container.read_file(&path).map_err(|reason| format!("{reason}, or set {variable}"))?
+        } else {
+            continue;
         };
-        if let Some(value) = container.variable(variable).map(Ok).or_else(of_file) {
-            spec.variables.0.insert(
-                variable.to_owned(),
-                value.map_err(|reason| format!("{reason}, or set {variable}"))?.trim().to_owned(),
-            );
-        }
+        spec.variables.0.insert(variable.to_owned(), value.trim().to_owned());
     }
+
     for text in challenge.take_list("resolvers") {
         let address = text
             .parse::<IpAddr>()
@@ -178,6 +187,7 @@ fn read_provider(
         spec.resolvers
             .push(address.map_err(|_| format!("its DNS server {text} must be an IP address"))?);
     }
+
     // The manager checks the real names.
     spec.check("example.com").map_err(|error| error.to_string())?;
     Ok(spec)
@@ -188,14 +198,16 @@ fn find_zone(name: &str, named_zones: &[String]) -> String {
         .iter()
         .filter(|zone| format!(".{name}").ends_with(&format!(".{zone}")))
         .max_by_key(|zone| zone.len());
+    if let Some(zone) = named {
+        return zone.clone();
+    }
+
     let labels = Vec::from_iter(name.trim_start_matches("*.").split('.'));
-    let count = if matches!(labels[..], [.., second, top] if top.len() == 2 && REGISTRY_LABELS.contains(&second))
-    {
-        3
-    } else {
-        2
+    let count = match labels[..] {
+        [.., second, top] if top.len() == 2 && REGISTRY_LABELS.contains(&second) => 3,
+        _ => 2,
     };
-    named.cloned().unwrap_or_else(|| labels[labels.len().saturating_sub(count)..].join("."))
+    labels[labels.len().saturating_sub(count)..].join(".")
 }
 
 pub(super) fn import_acme_certificates(
@@ -204,14 +216,14 @@ pub(super) fn import_acme_certificates(
 ) -> CliResult<BTreeMap<String, Payload>> {
     let mut certificates = BTreeMap::new();
     for (resolver, store) in &mut config.acme_stores {
-        if store.get("account.registration.uri").contains(STAGING)
-            && !acme.directory.contains(STAGING)
-        {
+        let is_from_test_server = store.get("account.registration.uri").contains(STAGING);
+        if is_from_test_server && !acme.directory.contains(STAGING) {
             config.omissions.push(format!(
                 "the certificates of the resolver {resolver}: a test server has issued them"
             ));
             continue;
         }
+
         for (index, entry) in store.take_children("certificates") {
             let name = format!("{} ({resolver}{index})", entry.get("domain.main"));
             let decode = |key: &str| {
@@ -230,10 +242,9 @@ pub(super) fn import_certificate_files(config: &mut TraefikConfig) -> BTreeMap<S
     let mut secrets = BTreeMap::new();
     for file in &mut config.dynamic_files {
         let listed = file.take_children("tls.certificates").into_iter().map(|(_, pair)| pair);
-        for pair in listed
-            .chain([file.take_section("tls.stores.default.defaultcertificate")])
-            .filter(|pair| pair.is_on("certfile"))
-        {
+        let default = file.take_section("tls.stores.default.defaultcertificate");
+
+        for pair in listed.chain([default]).filter(|pair| pair.is_on("certfile")) {
             let path = pair.get("certfile");
             let stem = if path.contains("-----BEGIN") {
                 secrets.len().to_string()
@@ -243,14 +254,16 @@ pub(super) fn import_certificate_files(config: &mut TraefikConfig) -> BTreeMap<S
             // The name of a secret has at most 64 characters.
             let name =
                 format!("traefik-{}", stem[stem.len().saturating_sub(56)..].trim_matches('-'));
-            match [path, pair.get("keyfile")].map(|path| config.container.read_file(path)) {
-                [Ok(chain), Ok(key)] if chain == key => {
-                    drop(secrets.insert(name, chain.into_bytes().into()))
+
+            let chain = config.container.read_file(path);
+            let key = config.container.read_file(pair.get("keyfile"));
+            match (chain, key) {
+                (Ok(chain), Ok(key)) => {
+                    // One file may hold both the chain and the key.
+                    let pem = if chain == key { chain } else { format!("{chain}\n{key}") };
+                    secrets.insert(name, pem.into_bytes().into());
                 }
-                [Ok(chain), Ok(key)] => {
-                    drop(secrets.insert(name, format!("{chain}\n{key}").into_bytes().into()))
-                }
-                [Err(reason), _] | [_, Err(reason)] => {
+                (Err(reason), _) | (_, Err(reason)) => {
                     config.omissions.push(format!("a certificate: {reason}"))
                 }
             }

@@ -96,15 +96,14 @@ impl TraefikContainer {
         let options = LoadOptions { profiles: &profiles, ..load_options(Dialect::Compose) };
         let project = load(sources, &options).map_err(|error| error.to_string())?;
         project.warnings().iter().for_each(|warning| warn(warning));
-        let stack = parse_yaml(
-            &project.to_yaml(&options).map_err(|error| error.to_string())?.replace("$$", "$"),
-        )?;
-        let services = list_entries(&stack["services"]).filter(|(name, service)| {
-            service_name.map_or_else(
-                || is_traefik_image(&to_text(&service["image"])),
-                |chosen| *name == chosen,
-            )
-        });
+        let yaml = project.to_yaml(&options).map_err(|error| error.to_string())?;
+        let stack = parse_yaml(&yaml.replace("$$", "$"))?;
+
+        let services =
+            list_entries(&stack["services"]).filter(|(name, service)| match service_name {
+                Some(chosen) => *name == chosen,
+                None => is_traefik_image(&to_text(&service["image"])),
+            });
         let [(_, service)] = Vec::from_iter(services)[..] else {
             return Err(format!(
                 "{} does not have exactly one service that runs Traefik; name it with --service",
@@ -112,20 +111,23 @@ impl TraefikContainer {
             )
             .into());
         };
+
         let mut container = Self::default();
-        for word in
-            list_items(&service["entrypoint"]).chain(list_items(&service["command"])).map(to_text)
-        {
+        let words = list_items(&service["entrypoint"]).chain(list_items(&service["command"]));
+        for word in words.map(to_text) {
             // The script of `sh -c` has the flags.
-            let script = split_words(&word.replace("\\\n", " ")).filter(|_| !word.starts_with('-'));
+            let script =
+                if word.starts_with('-') { None } else { split_words(&word.replace("\\\n", " ")) };
             container.command.extend(script.unwrap_or_else(|| vec![word]));
         }
+
         container.variables = list_entries(&service["environment"])
             .map(|(name, value)| (name.clone(), to_text(value)))
             .collect();
         for labels in [&service["labels"], &service["deploy"]["labels"]] {
             container.labels.0.extend(Options::from_document(labels).take_section("traefik").0);
         }
+
         for port in list_items(&service["ports"]).filter(|port| port["protocol"] != "udp") {
             // Only a port with an address keeps its short form.
             let long_form =
@@ -134,22 +136,26 @@ impl TraefikContainer {
             if let [target, published, address] =
                 Vec::from_iter(text.trim_end_matches("/tcp").rsplitn(3, ':'))[..]
             {
-                container
-                    .ports
-                    .entry(target.to_owned())
-                    .or_insert_with(|| is_any_address(address).then(|| published.to_owned()));
+                let public_port =
+                    if is_any_address(address) { Some(published.to_owned()) } else { None };
+                container.ports.entry(target.to_owned()).or_insert(public_port);
             }
         }
+
         container.read_mounts(service, &stack);
         Ok(container)
     }
 
     fn read_mounts(&mut self, service: &Value, stack: &Value) {
         for mount in list_items(&service["volumes"]) {
-            let source = (mount["type"] == "bind")
-                .then(|| FileSource::Host(to_text(&mount["source"]).into()));
+            let source = if mount["type"] == "bind" {
+                Some(FileSource::Host(to_text(&mount["source"]).into()))
+            } else {
+                None
+            };
             self.mounts.insert(to_container_path(&to_text(&mount["target"])), source);
         }
+
         for (section, dir) in [("configs", "/"), ("secrets", "/run/secrets")] {
             for reference in list_items(&service[section]) {
                 let name = to_text(&reference["source"]);
@@ -159,10 +165,8 @@ impl TraefikContainer {
                     target: target.clone(),
                     text: text.to_owned(),
                 });
-                self.mounts.insert(
-                    target,
-                    object["file"].as_str().map(|file| FileSource::Host(file.into())).or(inline),
-                );
+                let file = object["file"].as_str().map(|file| FileSource::Host(file.into()));
+                self.mounts.insert(target, file.or(inline));
             }
         }
     }
@@ -178,9 +182,11 @@ impl TraefikContainer {
             .iter()
             .rev()
             .find_map(|(target, source)| Some((path.strip_prefix(target).ok()?, source)))?;
+
         match source.clone()? {
             FileSource::Host(dir) => {
-                Some(clean_path(&dir.join(rest))).filter(|path| exists(path)).map(FileSource::Host)
+                let host_path = clean_path(&dir.join(rest));
+                if exists(&host_path) { Some(FileSource::Host(host_path)) } else { None }
             }
             inline @ FileSource::Inline { .. } => Some(inline),
         }
@@ -192,6 +198,7 @@ impl TraefikContainer {
         let ends = (0..parts.len()).map(|start| PathBuf::from_iter(&parts[start..]));
         let mut candidates = ends
             .flat_map(|end| self.search_dirs.iter().map(move |dir| clean_path(&dir.join(&end))));
+
         self.find_mounted(path)
             .or_else(|| candidates.find(|path| exists(path)).map(FileSource::Host))
     }
@@ -202,6 +209,7 @@ impl TraefikContainer {
         let is_dir = |source: &Option<FileSource>| {
             source.as_ref().is_some_and(|source| is_directory(source.path()))
         };
+
         let below = self.mounts.iter().filter(|(target, source)| {
             target.starts_with(&dir) && (is_configuration(target) || is_dir(source))
         });
@@ -213,6 +221,7 @@ impl TraefikContainer {
         if path.contains("-----BEGIN") {
             return Ok(path.to_owned());
         }
+
         self.find(path)
             .ok_or_else(|| format!("this host lacks {path}; copy it beside the named files"))?
             .read()

@@ -10,21 +10,19 @@ use swarm_types::{Labels, ProxySpec};
 pub(super) fn import_middlewares(config: &mut TraefikConfig, proxy: &mut ProxySpec) -> CliResult {
     let mut middlewares = take_definitions(config, "http.middlewares");
     // The labels of Traefik's own service disappear with it.
-    middlewares.extend(
-        config
-            .container
-            .labels
-            .take_children("http.middlewares")
-            .into_iter()
-            .map(|(name, options)| (format!("{name}@swarm"), options)),
-    );
+    for (name, options) in config.container.labels.take_children("http.middlewares") {
+        middlewares.insert(format!("{name}@swarm"), options);
+    }
+
     for (name, mut options) in middlewares {
-        if options.0.values().any(|value| value.contains("{{")) && !options.is_on("plugin") {
+        let has_template = options.0.values().any(|value| value.contains("{{"));
+        if has_template && !options.is_on("plugin") {
             return Err(format!(
                 "the middleware {name} has a template, and the only supported action is env"
             )
             .into());
         }
+
         // A middleware with only empty options must still exist.
         let has_value = options.0.values().any(|value| !value.is_empty());
         options.0.retain(|key, value| !has_value || !value.is_empty() || accepts_empty_value(key));
@@ -32,6 +30,7 @@ pub(super) fn import_middlewares(config: &mut TraefikConfig, proxy: &mut ProxySp
             // Its options have no use, and often hold a key.
             options = Options([(format!("plugin.{plugin}"), String::new())].into());
         }
+
         if name.ends_with("@file") && options.is_on("chain.middlewares") {
             let members = options
                 .take_list("chain.middlewares")
@@ -39,6 +38,7 @@ pub(super) fn import_middlewares(config: &mut TraefikConfig, proxy: &mut ProxySp
                 .map(|member| if member.contains('@') { member } else { member + "@file" });
             options.0.insert("chain.middlewares".to_owned(), Vec::from_iter(members).join(","));
         }
+
         if let Err(reason) = embed_users(&mut options, &config.container) {
             config.omissions.push(format!("a file of the middleware {name}: {reason}"));
         }
@@ -67,6 +67,7 @@ fn embed_users(options: &mut Options, container: &TraefikContainer) -> Result<()
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .map(str::to_owned);
         let users = Vec::from_iter(of_file.chain(options.take_list("basicauth.users")));
+
         options.0.remove("basicauth.usersfile");
         options.0.insert("basicauth.users".to_owned(), users.join(","));
     }
@@ -86,9 +87,11 @@ fn embed_roots(options: &mut Options, container: &TraefikContainer) -> Result<()
 
 pub(super) fn import_transports(config: &mut TraefikConfig, proxy: &mut ProxySpec) {
     let mut transports = take_definitions(config, "http.serverstransports");
-    let default = Some(config.static_options.take_section("serverstransport"))
-        .filter(|options| !options.0.is_empty());
-    transports.extend(default.map(|options| (ProxySpec::DEFAULT_TRANSPORT.to_owned(), options)));
+    let default = config.static_options.take_section("serverstransport");
+    if !default.0.is_empty() {
+        transports.insert(ProxySpec::DEFAULT_TRANSPORT.to_owned(), default);
+    }
+
     for (name, mut options) in transports {
         options.0.retain(|_, value| !value.is_empty());
         if let Err(reason) = embed_roots(&mut options, &config.container) {
@@ -108,14 +111,19 @@ pub(super) fn import_tls_options(config: &mut TraefikConfig, proxy: &mut ProxySp
                     .into(),
             );
         }
+
         let accepted = &mut proxy.entry_points.get_or_insert_default().tls_options;
         if checks_clients {
-            config.omissions.push(format!("the TLS options {name}: the proxy checks no client certificates, so their routes answer 503"));
+            config.omissions.push(format!(
+                "the TLS options {name}: the proxy checks no client certificates, so their \
+                 routes answer 503"
+            ));
             accepted.remove(&name);
         } else {
-            config
-                .omissions
-                .push(format!("the values of the TLS options {name}: their routes get TLS 1.2 and 1.3 with the proxy's ciphers"));
+            config.omissions.push(format!(
+                "the values of the TLS options {name}: their routes get TLS 1.2 and 1.3 with the \
+                 proxy's ciphers"
+            ));
             accepted.insert(name);
         }
     }

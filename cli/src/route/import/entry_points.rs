@@ -16,30 +16,37 @@ pub(super) fn import_entry_points(config: &mut TraefikConfig, proxy: &mut ProxyS
             .push("entry points: the input has no static configuration with any".to_owned());
         return Ok(());
     }
+
     let http = choose_entry_point(config, &names, RouteKind::Http, None);
     let https = choose_entry_point(config, &names, RouteKind::Https, http);
     let mut settings = proxy.entry_points().clone();
+
     let is_default =
         |name: &String| config.static_options.is_on(&format!("entrypoints.{name}.asdefault"));
     let has_tls = https
         .is_some_and(|name| config.static_options.is_on(&format!("entrypoints.{name}.http.tls")));
-    settings.default = Some(match [http, https].map(|name| name.is_some_and(is_default)) {
-        [true, false] => DefaultEntryPoints::Http,
-        [false, true] => DefaultEntryPoints::Https,
-        [false, false] if names.iter().any(is_default) => {
-            return Err("a private entry point has asDefault, and the proxy would publish its routers; name it in their labels, and remove asDefault".into());
+    settings.default = Some(match (http.is_some_and(is_default), https.is_some_and(is_default)) {
+        (true, false) => DefaultEntryPoints::Http,
+        (false, true) => DefaultEntryPoints::Https,
+        (false, false) if names.iter().any(is_default) => {
+            return Err("a private entry point has asDefault, and the proxy would publish its \
+                        routers; name it in their labels, and remove asDefault"
+                .into());
         }
         _ if has_tls => DefaultEntryPoints::Both,
         _ => settings.default.unwrap_or(DefaultEntryPoints::Http),
     });
+
     for (kind, chosen, entry_point) in [
         (RouteKind::Http, http, &mut settings.http),
         (RouteKind::Https, https, &mut settings.https),
     ] {
         let Some(name) = chosen else { continue };
-        if !names.iter().filter(|name| has_usual_name(name, kind)).eq([name]) {
+        let is_only_usual_name = names.iter().filter(|name| has_usual_name(name, kind)).eq([name]);
+        if !is_only_usual_name {
             entry_point.names = vec![name.clone()];
         }
+
         let middlewares =
             config.static_options.take_list(&format!("entrypoints.{name}.http.middlewares"));
         if !middlewares.is_empty() {
@@ -47,12 +54,21 @@ pub(super) fn import_entry_points(config: &mut TraefikConfig, proxy: &mut ProxyS
         }
         import_listener(config, name, proxy)?;
     }
-    settings.redirect =
-        http.and_then(|name| read_redirect(config, name, https)).unwrap_or(settings.redirect);
+
+    if let Some(name) = http
+        && let Some(redirect) = read_redirect(config, name, https)
+    {
+        settings.redirect = redirect;
+    }
+
     for name in names.iter().filter(|name| ![http, https].contains(&Some(*name))) {
         config.static_options.take_section(&format!("entrypoints.{name}"));
-        config.omissions.push(format!("the entry point {name}: the proxy has only the ports for HTTP and HTTPS; publish a port instead"));
+        config.omissions.push(format!(
+            "the entry point {name}: the proxy has only the ports for HTTP and HTTPS; publish a \
+             port instead"
+        ));
     }
+
     proxy.entry_points = Some(settings);
     Ok(())
 }
@@ -76,20 +92,26 @@ fn choose_entry_point<'a>(
             .get(&format!("entrypoints.{name}.address"))
             .trim_end_matches("/tcp")
             .rsplit_once(':')?;
+        if !is_any_address(address) {
+            return None;
+        }
+
         let ports = &config.container.ports;
         if ports.is_empty() { Some(port) } else { ports.get(port)?.as_deref() }
-            .filter(|_| is_any_address(address))
     };
+
     let mut free = names.iter().filter(|name| Some(*name) != taken);
     if let Some(name) = free.clone().find(|name| find_public_port(name) == Some(port)) {
         return Some(name);
     }
+
     let name = free.find(|name| {
         has_usual_name(name, kind) && !matches!(find_public_port(name), Some("80" | "443"))
     })?;
-    config
-        .omissions
-        .push(format!("the address of the entry point {name}: the proxy serves its routers on all addresses, by default on port {port}"));
+    config.omissions.push(format!(
+        "the address of the entry point {name}: the proxy serves its routers on all addresses, \
+         by default on port {port}"
+    ));
     Some(name)
 }
 
@@ -99,15 +121,18 @@ fn import_listener(config: &mut TraefikConfig, name: &str, proxy: &mut ProxySpec
     for option in ["address", "asdefault", "http.tls"] {
         options.take(&key(option));
     }
+
     if let Some(tls) = options.take(&key("http.tls.options")).map(|tls| tls.to_ascii_lowercase())
         && !matches!(tls.as_str(), "default" | "default@file")
         && !proxy.entry_points().tls_options.contains(&tls)
     {
         return Err(format!(
-            "the TLS options {tls} of the entry point {name} are in no file, or require client certificates, which the proxy cannot check"
+            "the TLS options {tls} of the entry point {name} are in no file, or require client \
+             certificates, which the proxy cannot check"
         )
         .into());
     }
+
     let senders = options.take_list(&key("proxyprotocol.trustedips"));
     proxy.proxy_protocol |= !senders.is_empty();
     for text in senders.iter().chain(&options.take_list(&key("forwardedheaders.trustedips"))) {
@@ -129,11 +154,11 @@ fn read_redirect(
     let options = &mut config.static_options;
     let key = |option: &str| format!("entrypoints.{name}.http.redirections.entrypoint.{option}");
     let target = options.get(&key("to")).to_ascii_lowercase();
-    if (target != ":443" && Some(&target) != https)
-        || !matches!(options.get(&key("scheme")), "" | "https")
-    {
+    let leads_to_https = target == ":443" || Some(&target) == https;
+    if !leads_to_https || !matches!(options.get(&key("scheme")), "" | "https") {
         return None;
     }
+
     let is_permanent =
         options.get(&key("permanent")).is_empty() || options.is_on(&key("permanent"));
     for option in ["to", "scheme", "permanent"] {
@@ -142,5 +167,6 @@ fn read_redirect(
     if options.take(&key("priority")).is_some() {
         config.omissions.push("the priority of the redirect: no router precedes it".to_owned());
     }
+
     Some(if is_permanent { HttpsRedirect::Permanent } else { HttpsRedirect::Temporary })
 }

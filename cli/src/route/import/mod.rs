@@ -42,7 +42,8 @@ swarm route import -- --entrypoints.public.address=:443 --entrypoints.public.htt
 const OMITTED_SECTIONS: [(&str, &str); 11] = [
     (
         "http.routers",
-        "move each to the labels of its service; `swarm update --proxy-redirect permanent` replaces one that redirects all HTTP",
+        "move each to the labels of its service; `swarm update --proxy-redirect permanent` \
+         replaces one that redirects all HTTP",
     ),
     ("http.services", "a route leads only to the services of the swarm"),
     ("tcp", "publish a port instead"),
@@ -86,12 +87,13 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
     let swarm: Swarm = cli.api.get("/swarm").await?;
     let mut stored = swarm.spec.proxy.clone().unwrap_or_default();
     stored.inherit(swarm.spec.proxy.as_deref());
+
     let request = build_request(&mut config, &stored, &args.zone)?;
     let path = format!("{}?version={}", paths::IMPORT_ROUTES, swarm.version.index);
     let plan: RouteImportPlan = cli.api.post(&format!("{path}&dry-run=true"), &request).await?;
-    let changes = Vec::from_iter(
-        request.proxy.iter().flat_map(|proxy| describe_changes(&stored, proxy)).chain(plan.changes),
-    );
+    let proxy_changes = request.proxy.iter().flat_map(|proxy| describe_changes(&stored, proxy));
+    let changes = Vec::from_iter(proxy_changes.chain(plan.changes));
+
     let files = Vec::from_iter(config.paths.iter().map(|path| path.display().to_string()));
     for (title, lines) in [
         ("Read", &files),
@@ -103,6 +105,7 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
             print_line(&format!("{title}:\n  {}", lines.join("\n  ")))?;
         }
     }
+
     if changes.is_empty() {
         return print_line("Nothing to change.");
     }
@@ -112,6 +115,7 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
     if args.yes != Some(true) && !confirm("Apply these changes?")? {
         return Err("nothing was imported; --yes applies the changes without a prompt".into());
     }
+
     cli.api.post::<RouteImportPlan>(&path, &request).await?;
     print_line(if stored.enabled {
         "Imported. See 'swarm route ls'."
@@ -132,10 +136,12 @@ fn build_request(
     definitions::import_tls_options(config, &mut proxy)?;
     entry_points::import_entry_points(config, &mut proxy)?;
     proxy.access_log |= config.static_options.take_switch("accesslog");
+
     certificates::import_account(config, &mut proxy.acme)?;
     let zones = certificates::import_zones(config, zones);
     let acme_certificates = certificates::import_acme_certificates(config, &proxy.acme)?;
     let secrets = certificates::import_certificate_files(config);
+
     report_unread_options(config);
     Ok(RouteImport { proxy: Some(Box::new(proxy)), zones, acme_certificates, secrets })
 }
@@ -153,14 +159,12 @@ fn report_unread_options(config: &mut TraefikConfig) {
     config.container.labels.0.retain(|key, _| {
         ["http.routers.", "tcp.", "udp."].iter().any(|start| key.starts_with(start))
     });
+
     let mut unread = std::mem::take(&mut config.static_options);
-    unread.0.extend(
-        config
-            .dynamic_files
-            .iter()
-            .chain([&config.container.labels])
-            .flat_map(|options| options.0.clone()),
-    );
+    for options in config.dynamic_files.iter().chain([&config.container.labels]) {
+        unread.0.extend(options.0.clone());
+    }
+
     for (section, consequence) in OMITTED_SECTIONS {
         let names = Vec::from_iter(unread.list_children(section)).join(", ");
         if !unread.take_section(section).0.is_empty() {
@@ -171,6 +175,7 @@ fn report_unread_options(config: &mut TraefikConfig) {
             });
         }
     }
+
     config
         .omissions
         .extend(unread.0.keys().map(|key| format!("{key}: the proxy has no such setting")));
@@ -185,15 +190,19 @@ fn describe_changes(old: &ProxySpec, new: &ProxySpec) -> Vec<String> {
     let mut changes = Vec::from_iter(settings.map(|((name, old), (_, new))| {
         if old.is_empty() { format!("{name}: {new}") } else { format!("{name}: {new} (was {old})") }
     }));
-    changes
-        .extend((old.acme.ca_cert != new.acme.ca_cert).then(|| "ACME CA Certificate".to_owned()));
+    if old.acme.ca_cert != new.acme.ca_cert {
+        changes.push("ACME CA Certificate".to_owned());
+    }
+
     for (noun, old, new) in [
         ("middleware", &old.middlewares, &new.middlewares),
         ("transport", &old.transports, &new.transports),
     ] {
-        let [old, new] = [old.as_ref(), new.as_ref()].map(ProxySpec::group_definitions);
-        for (name, options) in new.iter().filter(|(name, options)| old.get(*name) != Some(*options))
-        {
+        let old = ProxySpec::group_definitions(old.as_ref());
+        let new = ProxySpec::group_definitions(new.as_ref());
+        let changed = new.iter().filter(|(name, options)| old.get(*name) != Some(*options));
+
+        for (name, options) in changed {
             let kinds = BTreeSet::from_iter(
                 options.iter().filter_map(|option| option.key.split('.').next()),
             );

@@ -12,20 +12,23 @@ impl Options {
     pub(super) fn from_flags(words: &[String]) -> Self {
         let mut options = Self::default();
         let mut words = words.iter().map(|word| word.trim()).peekable();
+
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--") else { continue };
             let (key, value) = flag.split_once('=').unwrap_or_else(|| {
                 (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or("true"))
             });
             let key = key.to_ascii_lowercase();
+
+            // A repeated flag extends a list, and replaces any other value.
             let is_list = [".middlewares", ".trustedips", ".sans", ".resolvers", ".rootcas"]
                 .iter()
                 .any(|end| key.ends_with(end));
-            let earlier = options.take(&key).filter(|_| is_list);
-            options.0.insert(
-                key,
-                earlier.map_or_else(|| value.to_owned(), |earlier| format!("{earlier},{value}")),
-            );
+            let value = match options.take(&key) {
+                Some(earlier) if is_list => format!("{earlier},{value}"),
+                _ => value.to_owned(),
+            };
+            options.0.insert(key, value);
         }
         options
     }
@@ -41,14 +44,12 @@ impl Options {
         let to_key = |name: &str| {
             name.split('_').map(to_part).collect::<String>().trim_start_matches('.').to_owned()
         };
-        Self(
-            variables
-                .iter()
-                .filter_map(|(name, value)| {
-                    Some((to_key(name.strip_prefix("TRAEFIK_")?), value.clone()))
-                })
-                .collect(),
-        )
+
+        let options = variables.iter().filter_map(|(name, value)| {
+            let key = to_key(name.strip_prefix("TRAEFIK_")?);
+            Some((key, value.clone()))
+        });
+        Self(options.collect())
     }
 
     pub(super) fn from_document(document: &Value) -> Self {
@@ -65,17 +66,17 @@ impl Options {
         let needs_index = |item: &Value| {
             item.is_object() || (key.ends_with("regex") && to_text(item).contains(','))
         };
+
         match value {
             Value::Object(fields) if !fields.is_empty() => {
-                fields.iter().for_each(|(name, value)| {
-                    self.insert(format!("{key}.{}", name.to_ascii_lowercase()), value)
-                });
+                for (name, value) in fields {
+                    self.insert(format!("{key}.{}", name.to_ascii_lowercase()), value);
+                }
             }
             Value::Array(items) if items.iter().any(needs_index) => {
-                items
-                    .iter()
-                    .enumerate()
-                    .for_each(|(index, item)| self.insert(format!("{key}[{index}]"), item));
+                for (index, item) in items.iter().enumerate() {
+                    self.insert(format!("{key}[{index}]"), item);
+                }
             }
             _ => drop(self.0.insert(key, to_text(value))),
         }
@@ -107,6 +108,7 @@ impl Options {
                 Some((strip_section(key, section)?.to_owned(), value.clone()))
             })
             .collect();
+
         self.0.retain(|key, _| strip_section(key, section).is_none());
         Self(taken)
     }
@@ -125,8 +127,8 @@ impl Options {
 
     /// Whether a switch is on, or a section exists.
     pub(super) fn is_on(&self, section: &str) -> bool {
-        !["false", "f", "0"].contains(&self.get(section).to_ascii_lowercase().as_str())
-            && self.0.keys().any(|key| strip_section(key, section).is_some())
+        let is_off = ["false", "f", "0"].contains(&self.get(section).to_ascii_lowercase().as_str());
+        !is_off && self.0.keys().any(|key| strip_section(key, section).is_some())
     }
 
     /// Like [`Self::is_on`], and removes the key itself.
@@ -140,8 +142,12 @@ impl Options {
 /// The empty section has all keys.
 fn strip_section<'a>(key: &'a str, section: &str) -> Option<&'a str> {
     let rest = key.strip_prefix(section)?;
-    rest.strip_prefix('.')
-        .or((section.is_empty() || rest.is_empty() || rest.starts_with('[')).then_some(rest))
+    match rest.strip_prefix('.') {
+        Some(below) => Some(below),
+        None if section.is_empty() || rest.is_empty() || rest.starts_with('[') => Some(rest),
+        // The key only starts with the same letters, as `logger` does for `log`.
+        None => None,
+    }
 }
 
 pub(super) fn to_text(value: &Value) -> String {

@@ -34,8 +34,9 @@ pub(super) struct TraefikConfig {
 impl TraefikConfig {
     /// The first argument that starts with `--` and all later ones are Traefik's flags.
     pub(super) fn load(args: &[String], service: Option<&str>) -> CliResult<Self> {
-        let (names, flags) =
-            args.split_at(args.iter().position(|arg| arg.starts_with("--")).unwrap_or(args.len()));
+        let first_flag = args.iter().position(|arg| arg.starts_with("--")).unwrap_or(args.len());
+        let (names, flags) = args.split_at(first_flag);
+
         let mut config = Self::default();
         let mut stacks = Vec::new();
         let mut others = Vec::new();
@@ -45,10 +46,11 @@ impl TraefikConfig {
                 let text = file.read()?;
                 let dir = file.path().parent().unwrap_or(Path::new("/")).to_owned();
                 search_dirs.push(dir.clone());
-                if text
+
+                let is_stack = text
                     .lines()
-                    .any(|line| line.starts_with("services:") || line.starts_with("include:"))
-                {
+                    .any(|line| line.starts_with("services:") || line.starts_with("include:"));
+                if is_stack {
                     config.paths.push(file.path().to_owned());
                     stacks.push(Source { name: file.path().display().to_string(), dir, text });
                 } else {
@@ -56,12 +58,14 @@ impl TraefikConfig {
                 }
             }
         }
+
         if !stacks.is_empty() {
             config.container = TraefikContainer::from_stack(&stacks, service)?;
         }
         config.container.search_dirs =
             if names.is_empty() { vec![std::env::current_dir()?] } else { search_dirs };
         config.container.command.extend_from_slice(flags);
+
         for (file, text) in others {
             config.add_file(&file, &text)?;
         }
@@ -77,23 +81,28 @@ impl TraefikConfig {
             return Ok(());
         }
         self.paths.push(path.to_owned());
+
         let document = self.expand_variables(text).and_then(|text| parse_document(path, &text));
-        let mut options = Options::from_document(
-            &document.map_err(|reason| format!("cannot parse {}: {reason}", path.display()))?,
-        );
-        if options
+        let document =
+            document.map_err(|reason| format!("cannot parse {}: {reason}", path.display()))?;
+        let mut options = Options::from_document(&document);
+
+        let is_acme_store = options
             .list_children("")
             .iter()
-            .any(|resolver| options.is_on(&format!("{resolver}.account")))
-        {
+            .any(|resolver| options.is_on(&format!("{resolver}.account")));
+        if is_acme_store {
             self.acme_stores.extend(options.take_children(""));
             return Ok(());
         }
+
         let is_dynamic = |key: &str| {
             key.split('.').next().is_some_and(|section| DYNAMIC_SECTIONS.contains(&section))
         };
         let (dynamic, rest) = options.0.into_iter().partition(|(key, _)| is_dynamic(key));
-        let [dynamic, rest] = [dynamic, rest].map(Options);
+        let dynamic = Options(dynamic);
+        let rest = Options(rest);
+
         if STATIC_SECTIONS.iter().any(|section| rest.is_on(section)) {
             if !self.static_options.0.is_empty() {
                 return Err(format!(
@@ -125,6 +134,7 @@ impl TraefikConfig {
         if let Some(name) = names.find(|name| self.container.variable(name).is_none()) {
             return Err(format!("it needs the variable {name}; set it for this command"));
         }
+
         let expand = |groups: &Captures<'_>| {
             groups
                 .get(1)
@@ -138,22 +148,22 @@ impl TraefikConfig {
     fn choose_static_options(&mut self) -> CliResult {
         let mut flags = Options::from_flags(&self.container.command);
         let named = flags.take("configfile");
+
         if self.static_options.0.is_empty() {
             let container = &self.container;
             let mut usual = STATIC_PATHS.iter().flat_map(|path| {
                 ["toml", "yaml", "yml"].map(|extension| format!("{path}.{extension}"))
             });
-            if let Some(path) = named.or_else(|| {
-                usual.find(|path| {
-                    container.has_mount(path) || container.find_mounted(path).is_some()
-                })
-            }) {
+            let is_mounted =
+                |path: &String| container.has_mount(path) || container.find_mounted(path).is_some();
+            if let Some(path) = named.or_else(|| usual.find(is_mounted)) {
                 let file = container.find(&path).ok_or_else(|| {
                     format!("this host lacks Traefik's file {path}; name a copy of it too")
                 })?;
                 self.add_file(&file, &file.read()?)?;
             }
         }
+
         for (noun, options) in [
             ("flags", flags),
             ("variables TRAEFIK_*", Options::from_variables(&self.container.variables)),
@@ -161,7 +171,10 @@ impl TraefikConfig {
             if self.static_options.0.is_empty() {
                 self.static_options = options;
             } else if !options.0.is_empty() {
-                self.omissions.push(format!("the {noun}: Traefik reads only the first of its static file, its flags and its variables"));
+                self.omissions.push(format!(
+                    "the {noun}: Traefik reads only the first of its static file, its flags and \
+                     its variables"
+                ));
             }
         }
         Ok(())
@@ -176,6 +189,7 @@ impl TraefikConfig {
                 paths.push(path);
             }
         }
+
         for resolver in self.static_options.list_children("certificatesresolvers") {
             let storage =
                 self.static_options.take(&format!("certificatesresolvers.{resolver}.acme.storage"));
@@ -183,6 +197,7 @@ impl TraefikConfig {
                 paths.push(storage.unwrap_or_else(|| "acme.json".to_owned()));
             }
         }
+
         for path in paths {
             let Some(source) = self.container.find(&path) else {
                 self.omissions.push(format!(
@@ -202,12 +217,8 @@ impl TraefikConfig {
 fn parse_document(path: &Path, text: &str) -> Result<Value, String> {
     if path.extension().is_some_and(|extension| extension == "toml") {
         toml::from_str(text).map_err(|error| {
-            let line = text
-                .bytes()
-                .take(error.span().map_or(0, |span| span.start))
-                .filter(|byte| *byte == b'\n')
-                .count()
-                + 1;
+            let offset = error.span().map_or(0, |span| span.start);
+            let line = text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
             format!("{} at line {line}", error.message())
         })
     } else if text.lines().any(|line| line.trim_start().starts_with("{{")) {

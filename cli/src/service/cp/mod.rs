@@ -33,12 +33,9 @@ pub(super) async fn cp(all: bool, source: &str, destination: &str, cli: &Cli) ->
         (None, Some((target, path))) if all => {
             let mut failures = Vec::new();
             for container in find_all(target, cli).await? {
-                failures.extend(
-                    upload(source, &container, path, cli)
-                        .await
-                        .err()
-                        .map(|error| error.context(&container.name)),
-                );
+                if let Err(error) = upload(source, &container, path, cli).await {
+                    failures.push(error.context(&container.name));
+                }
             }
             CliError::join(failures)
         }
@@ -53,13 +50,13 @@ pub(super) async fn cp(all: bool, source: &str, destination: &str, cli: &Cli) ->
 
 /// A local path with a colon must start with `/` or `.`.
 fn split_target(argument: &str) -> Option<(&str, &str)> {
-    argument.split_once(':').filter(|_| !argument.starts_with(['/', '.']))
+    if argument.starts_with(['/', '.']) { None } else { argument.split_once(':') }
 }
 
 /// Returns the name that the copy gets in an existing directory. `None` copies the contents of the
 /// source, as for `DIR/.`.
 fn base_name(source: &str) -> Option<&OsStr> {
-    Path::new(source).file_name().filter(|_| !source.ends_with("/."))
+    if source.ends_with("/.") { None } else { Path::new(source).file_name() }
 }
 
 async fn download(
@@ -76,9 +73,11 @@ async fn download(
         .send()
         .await?;
     let mut archive = StreamReader::new(archive.stream().map_err(io::Error::other));
+
     if destination == "-" {
         return Ok(tokio::io::copy(&mut archive, &mut tokio::io::stdout()).await.map(drop)?);
     }
+
     let archive = SyncIoBridge::new(archive);
     let name = base_name(source).map(PathBuf::from);
     let path = destination.to_owned();
@@ -128,11 +127,13 @@ async fn upload(
             }
             Err(error) => return Err(error.into()),
         };
+
     let target = Path::new(destination);
     let (directory, name) = match (is_directory, target.parent(), target.file_name()) {
         (false, _, _) if destination.ends_with('/') && !status.is_dir() => {
             return Err(format!("no such directory: {destination}").into());
         }
+        // The destination is the new name of the copy.
         (false, Some(parent), Some(name)) => (Path::new("/").join(parent), name),
         _ => (Path::new("/").join(target), base_name(source).unwrap_or(OsStr::new("."))),
     };
@@ -154,6 +155,7 @@ async fn upload(
         .body_stream("application/x-tar", ReaderStream::with_capacity(reader, BUFFER_BYTES))
         .finish()
         .await?;
+
     match packing.await.map_err(io::Error::other)? {
         // The engine may respond before it has read the end marker of the archive.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {

@@ -25,11 +25,8 @@ const DIRECTORY_HEADERS_BYTES_MAX: u64 = 1 << 30;
 pub(super) fn unpack(archive: impl Read, name: Option<&Path>, destination: &str) -> io::Result<()> {
     let path = Path::new(destination);
     let Some(name) = name else {
-        return unpack_into(
-            archive,
-            None,
-            &Directory::ensure(path, LinkPolicy::Protected, PERMISSION_BITS)?,
-        );
+        let directory = Directory::ensure(path, LinkPolicy::Protected, PERMISSION_BITS)?;
+        return unpack_into(archive, None, &directory);
     };
 
     match Directory::open(path, LinkPolicy::Protected) {
@@ -148,9 +145,8 @@ fn unpack_entry(
                 return Err(ErrorKind::UnexpectedEof.into());
             }
 
-            if let Some(modified_at) =
-                UNIX_EPOCH.checked_add(Duration::from_secs(entry.header().mtime().unwrap_or(0)))
-            {
+            let since_epoch = Duration::from_secs(entry.header().mtime().unwrap_or(0));
+            if let Some(modified_at) = UNIX_EPOCH.checked_add(since_epoch) {
                 file.set_modified(modified_at)?;
             }
             file.set_permissions(Permissions::from_mode(mode))?;

@@ -25,12 +25,15 @@ impl AutoscaleFlags {
         if self.autoscale_paused == Some(true) && !labels.contains_key(AUTOSCALE_LABEL) {
             return Err("--autoscale-paused needs a service with --autoscale".into());
         }
-        let paused = self.autoscale_paused.map(|is_paused| if is_paused { "true" } else { "" });
-        merge_label(
-            labels,
-            AUTOSCALE_PAUSED_LABEL,
-            paused.or(self.autoscale.as_deref().filter(|value| value.is_empty())),
-        );
+
+        let paused = match self.autoscale_paused {
+            Some(true) => Some("true"),
+            Some(false) => Some(""),
+            // `--autoscale ""` also removes the pause.
+            None if self.autoscale.as_deref() == Some("") => Some(""),
+            None => None,
+        };
+        merge_label(labels, AUTOSCALE_PAUSED_LABEL, paused);
         Ok(())
     }
 }
@@ -40,12 +43,14 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     if !service.spec.labels.contains_key(AUTOSCALE_LABEL) {
         return Ok(String::new());
     }
+
     let status: Option<AutoscaleStatus> =
         cli.api.find(&paths::inspect_autoscaling(service.id.as_str())).await?.flatten();
     let Some(AutoscaleStatus { min, max, replicas, metrics, message, decisions, .. }) = status
     else {
         return Ok(String::new());
     };
+
     let now = Timestamp::from_system(std::time::SystemTime::now());
     let mut text = format!(
         "Autoscaling:\n State:\t\t{message}\n Replicas:\t{replicas} (min {min}, max {max})\n"

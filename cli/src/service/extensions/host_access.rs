@@ -45,24 +45,26 @@ pub(super) struct HostAccessFlags {
 
 impl HostAccessFlags {
     pub(super) fn merge(&self, spec: &mut ServiceSpec) -> CliResult {
-        let join = |values: &[String]| (!values.is_empty()).then(|| values.join(","));
-        for (option, value) in [
+        let join =
+            |values: &[String]| if values.is_empty() { None } else { Some(values.join(",")) };
+        let privileged = self.privileged.map(|is_set| if is_set { "true" } else { "" });
+        let options = [
             (HostOption::Device, join(&self.device)),
             (HostOption::DeviceCgroupRule, join(&self.device_cgroup_rule)),
             (HostOption::Gpus, self.gpus.clone()),
             (HostOption::Ipc, self.ipc.clone()),
             (HostOption::Pid, self.pid.clone()),
-            (
-                HostOption::Privileged,
-                self.privileged.map(|is_set| if is_set { "true" } else { "" }.to_owned()),
-            ),
+            (HostOption::Privileged, privileged.map(str::to_owned)),
             (HostOption::Runtime, self.runtime.clone()),
             (HostOption::SecurityOpt, self.merge_seccomp_profile(spec)?),
             (HostOption::ShmSize, self.shm_size.clone()),
             (HostOption::Userns, self.userns.clone()),
-        ] {
-            if let Some(value) =
-                value.as_ref().filter(|value| !value.is_empty() && !option.accepts(value))
+        ];
+
+        for (option, value) in options {
+            if let Some(value) = &value
+                && !value.is_empty()
+                && !option.accepts(value)
             {
                 return Err(CliError::flags(format!(
                     "invalid argument {value:?} for \"--{option}\" flag: expected {}",
@@ -76,11 +78,11 @@ impl HostAccessFlags {
 
     /// Replaces the profile in the spec. Returns the value of the label.
     fn merge_seccomp_profile(&self, spec: &mut ServiceSpec) -> CliResult<Option<String>> {
-        let Some(container) =
-            spec.task_template.container_spec.as_mut().filter(|_| !self.security_opt.is_empty())
-        else {
+        if self.security_opt.is_empty() {
             return Ok(None);
-        };
+        }
+        let Some(container) = spec.task_template.container_spec.as_mut() else { return Ok(None) };
+
         if let Some(file) = self.security_opt.iter().rev().find_map(|option| seccomp_file(option)) {
             let profile =
                 read_input(file).map_err(|error| CliError::new(open_error(file, &error)))?;
@@ -92,6 +94,8 @@ impl HostAccessFlags {
         {
             privileges.seccomp = None;
         }
+
+        // The spec holds the profile, so the label does not name the local file.
         let options: Vec<_> = self
             .security_opt
             .iter()

@@ -19,7 +19,9 @@ impl AffinityFlags {
         for (label, names) in
             [(WITH_LABEL, &self.placement_with), (NEVER_WITH_LABEL, &self.placement_never_with)]
         {
-            merge_label(labels, label, (!names.is_empty()).then(|| names.join(",")).as_deref());
+            if !names.is_empty() {
+                merge_label(labels, label, Some(names.join(",").as_str()));
+            }
         }
     }
 }
@@ -29,6 +31,7 @@ pub(super) fn describe(labels: &Labels) -> String {
     if affinity.is_empty() {
         return String::new();
     }
+
     let line = |title: &str, names: &[String]| {
         if names.is_empty() { String::new() } else { format!(" {title}\t{}\n", names.join(", ")) }
     };

@@ -5,6 +5,7 @@ use crate::cli::Cli;
 use crate::command_line::values::boolean;
 use crate::error::CliResult;
 use crate::times::to_seconds_text;
+use std::time::Duration;
 use swarm_client::paths;
 use swarm_types::schedule::{
     CATCH_UP_LABEL, OVERLAP_LABEL, SCHEDULE_LABEL, SCHEDULE_LABELS, SUSPENDED_LABEL,
@@ -50,16 +51,14 @@ impl ScheduleFlags {
         if self.schedule.as_deref() == Some("") {
             labels.retain(|name, _| !SCHEDULE_LABELS.contains(&name.as_str()));
         }
+
         merge_label(labels, SCHEDULE_LABEL, self.schedule.as_deref());
         merge_label(labels, TIMEZONE_LABEL, self.timezone.as_deref());
         merge_label(labels, OVERLAP_LABEL, self.overlap.as_deref());
         merge_label(labels, TIMEOUT_LABEL, self.timeout.as_deref());
         merge_label(labels, CATCH_UP_LABEL, self.catch_up.as_deref());
-        merge_label(
-            labels,
-            SUSPENDED_LABEL,
-            self.suspended.map(|is_suspended| if is_suspended { "true" } else { "" }),
-        );
+        let suspended = self.suspended.map(|is_suspended| if is_suspended { "true" } else { "" });
+        merge_label(labels, SUSPENDED_LABEL, suspended);
     }
 }
 
@@ -76,26 +75,25 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     if !is_scheduled(&service.spec) {
         return Ok(String::new());
     }
+
     let status = read_schedule(service.id.as_str(), cli).await?;
     let policy = SchedulePolicy::of(&service.spec);
-    let [timeout, catch_up] = [policy.timeout, policy.catch_up]
-        .map(|span| if span.is_zero() { "none".to_owned() } else { format_duration(span) });
+    let span_text =
+        |span: Duration| if span.is_zero() { "none".to_owned() } else { format_duration(span) };
     let last_run = status
         .runs
         .iter()
         .find_map(|entry| Some(format!("{} ({})", entry.run.number?, entry.run.state)));
+
     let fields = [
         ("Time zone", status.timezone.clone()),
         ("Overlap", policy.overlap.to_string()),
-        ("Timeout", timeout),
-        ("Catch-up", catch_up),
+        ("Timeout", span_text(policy.timeout)),
+        ("Catch-up", span_text(policy.catch_up)),
         ("Next run", describe_next_run(&status)),
         ("Last run", last_run.unwrap_or_else(|| "none".to_owned())),
         ("Last success", status.last_success_at.map_or_else(|| "none".to_owned(), to_seconds_text)),
     ];
-    Ok(format!(
-        "Schedule:\t{}\n{}",
-        status.schedule,
-        fields.map(|(name, value)| format!(" {name}:\t{value}\n")).concat()
-    ))
+    let lines = fields.map(|(name, value)| format!(" {name}:\t{value}\n"));
+    Ok(format!("Schedule:\t{}\n{}", status.schedule, lines.concat()))
 }

@@ -32,6 +32,7 @@ impl SidecarFlags {
 
 pub(super) fn describe(service: &Service) -> Option<String> {
     let primary = primary_name(&service.spec.labels)?;
+
     let SidecarSharing { volumes, pid, ipc } = SidecarSharing::of(&service.spec.labels);
     let volumes = volumes.map(|access| {
         if access == VolumeAccess::ReadOnly { "volumes (read-only)" } else { "volumes" }
@@ -41,5 +42,6 @@ pub(super) fn describe(service: &Service) -> Option<String> {
             .into_iter()
             .flatten(),
     );
+
     Some(format!("Sidecar:\n Primary:\t{primary}\n Shares:\t{}\n", shared.join(", ")))
 }

@@ -22,16 +22,14 @@ impl VolumeFlags {
 
 /// Returns nothing for a service that no volume binds. Docker lacks the endpoint.
 pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> {
-    if !DataClaim::of_spec(&service.spec).any(|claim| claim.has_home())
-        && sticky_label(&service.spec.labels).is_none()
-    {
+    let has_home = DataClaim::of_spec(&service.spec).any(|claim| claim.has_home());
+    if !has_home && sticky_label(&service.spec.labels).is_none() {
         return Ok(String::new());
     }
-    let uses: Vec<VolumeUse> = cli
-        .api
-        .find(&format!("{}?service={}", paths::LIST_VOLUME_USES, service.id))
-        .await?
-        .unwrap_or_default();
+
+    let path = format!("{}?service={}", paths::LIST_VOLUME_USES, service.id);
+    let uses: Vec<VolumeUse> = cli.api.find(&path).await?.unwrap_or_default();
+
     let lines: Vec<_> = uses
         .iter()
         .filter(|used| used.sticky)

@@ -15,8 +15,13 @@ pub(crate) fn credential_spec(text: &str) -> Result<CredentialFlag, String> {
         "config" => &mut spec.config,
         "file" => &mut spec.file,
         "registry" => &mut spec.registry,
-        _ => return Err("invalid credential spec: value must be prefixed with \"config://\", \"file://\", or \"registry://\"".into()),
+        _ => {
+            return Err("invalid credential spec: value must be prefixed with \"config://\", \
+                        \"file://\", or \"registry://\""
+                .into());
+        }
     };
+
     name.clone_into(field);
     Ok(CredentialFlag(Some(spec)))
 }
@@ -40,6 +45,7 @@ impl CredentialFlag {
                 config_name,
             });
         }
+
         let spec =
             self.0.clone().map(|spec| CredentialSpec { config: config_id.to_owned(), ..spec });
         if spec.is_some() || container.privileges.is_some() {

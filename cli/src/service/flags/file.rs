@@ -23,6 +23,7 @@ fn parse(kind: &str, text: &str) -> Result<FileFlag, String> {
     let mut source = String::new();
     let mut file =
         FileTarget { name: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
+
     match fields.as_slice() {
         [only] if !only.contains('=') => source.clone_from(only),
         fields => {
@@ -44,6 +45,7 @@ fn parse(kind: &str, text: &str) -> Result<FileFlag, String> {
             }
         }
     }
+
     if source.is_empty() {
         return Err("source is required".into());
     }
@@ -63,6 +65,7 @@ fn mode(text: &str) -> Result<u32, String> {
         .or_else(|| digits("0o", 8))
         .or_else(|| digits("0", 8).filter(|(rest, _)| !rest.is_empty()))
         .unwrap_or_else(|| (lower.clone(), 10));
+
     let valid = !digits.is_empty() && digits.chars().all(|c| c.is_digit(base));
     let refuse = |reason: &str| format!("strconv.ParseUint: parsing {text:?}: {reason}");
     if !valid {

@@ -12,23 +12,26 @@ pub(crate) fn check_format(text: &str) -> Result<String, String> {
 }
 
 pub(crate) fn parse(given: &[String]) -> CliResult<Vec<GenericResource>> {
+    given.iter().map(|text| parse_resource(text)).collect()
+}
+
+fn parse_resource(text: &str) -> CliResult<GenericResource> {
     let bad = |reason: String| {
         CliError::new(format!(
             "invalid generic resource specification: could not parse GenericResource: {reason}"
         ))
     };
-    let one = |text: &String| {
-        let parts: Vec<&str> = text.split('=').map(str::trim).collect();
-        let [kind, value] = parts[..] else {
-            return Err(bad(format!("incorrect term {text}, missing '=' or malformed expression")));
-        };
-        match value.parse::<i64>() {
-            Ok(value) if value < 0 => Err(bad(format!("cannot ask for negative resource {kind}"))),
-            Ok(value) => Ok(GenericResource::Discrete { kind: kind.to_owned(), value }),
-            Err(_) => Ok(GenericResource::Named { kind: kind.to_owned(), value: value.to_owned() }),
-        }
+
+    let parts: Vec<&str> = text.split('=').map(str::trim).collect();
+    let [kind, value] = parts[..] else {
+        return Err(bad(format!("incorrect term {text}, missing '=' or malformed expression")));
     };
-    given.iter().map(one).collect()
+
+    match value.parse::<i64>() {
+        Ok(value) if value < 0 => Err(bad(format!("cannot ask for negative resource {kind}"))),
+        Ok(value) => Ok(GenericResource::Discrete { kind: kind.to_owned(), value }),
+        Err(_) => Ok(GenericResource::Named { kind: kind.to_owned(), value: value.to_owned() }),
+    }
 }
 
 /// Removes resource kinds, then adds or replaces kinds. Fails if a kind to remove is not reserved.
@@ -42,6 +45,7 @@ pub(crate) fn merge(
             kind.clone()
         }
     };
+
     if let Some(absent) =
         remove.iter().find(|removed| reserved.iter().all(|resource| kind(resource) != **removed))
     {
@@ -49,6 +53,7 @@ pub(crate) fn merge(
             "could not find generic-resource `{absent}` to remove it"
         )));
     }
+
     let added = parse(add)?;
     reserved.retain(|old| {
         !remove.contains(&kind(old)) && added.iter().all(|new| kind(new) != kind(old))
@@ -56,8 +61,9 @@ pub(crate) fn merge(
     for new in added {
         // A kind may have several names, and its last count wins.
         reserved.retain(|old| {
-            kind(old) != kind(&new)
-                || [old, &new].iter().any(|one| matches!(one, GenericResource::Named { .. }))
+            let has_name =
+                [old, &new].iter().any(|one| matches!(one, GenericResource::Named { .. }));
+            kind(old) != kind(&new) || has_name
         });
         reserved.push(new);
     }

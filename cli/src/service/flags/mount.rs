@@ -11,6 +11,7 @@ pub(crate) fn mount(text: &str) -> Result<Mount, String> {
     if text.is_empty() {
         return Err("value is empty".into());
     }
+
     let mut mount = Mount::default();
     for field in csv::fields(text)? {
         let (key, value) = match field.split_once('=') {
@@ -20,6 +21,7 @@ pub(crate) fn mount(text: &str) -> Result<Mount, String> {
         check_spaces(&field, key, value)?;
         set(&mut mount, &field, &key.to_ascii_lowercase(), value)?;
     }
+
     check(&mount)?;
     Ok(mount)
 }
@@ -31,6 +33,7 @@ fn check_spaces(field: &str, key: &str, value: Option<&str>) -> Result<(), Strin
             key.trim()
         ));
     }
+
     match value {
         Some(value) if value.trim().is_empty() => {
             Err(format!("invalid value for '{key}': value is empty"))
@@ -44,9 +47,12 @@ fn check_spaces(field: &str, key: &str, value: Option<&str>) -> Result<(), Strin
 
 fn set(mount: &mut Mount, field: &str, key: &str, value: Option<&str>) -> Result<(), String> {
     let switches = ["readonly", "ro", "volume-nocopy", "bind-nonrecursive", "bind-create-src"];
-    let Some(text) = value.or_else(|| switches.contains(&key).then_some("true")) else {
-        return Err(format!("invalid field '{field}' must be a key=value pair"));
+    let text = match value {
+        Some(text) => text,
+        None if switches.contains(&key) => "true",
+        None => return Err(format!("invalid field '{field}' must be a key=value pair")),
     };
+
     match key {
         "type" => {
             mount.kind =
@@ -102,10 +108,11 @@ fn source(text: &str) -> String {
     if !text.starts_with('.') {
         return text.to_owned();
     }
-    std::path::absolute(text).map_or_else(
-        |_| text.to_owned(),
-        |path| swarm_compose::clean_path(&path).to_string_lossy().into_owned(),
-    )
+
+    match std::path::absolute(text) {
+        Ok(path) => swarm_compose::clean_path(&path).to_string_lossy().into_owned(),
+        Err(_) => text.to_owned(),
+    }
 }
 
 fn boolean(key: &str, text: &str) -> Result<bool, String> {
@@ -113,7 +120,8 @@ fn boolean(key: &str, text: &str) -> Result<bool, String> {
         "1" | "true" => Ok(true),
         "0" | "false" => Ok(false),
         _ => Err(format!(
-            "invalid value for '{key}': invalid boolean value ({text:?}): must be one of \"true\", \"1\", \"false\", or \"0\" (default \"true\")"
+            "invalid value for '{key}': invalid boolean value ({text:?}): must be one of \
+             \"true\", \"1\", \"false\", or \"0\" (default \"true\")"
         )),
     }
 }
@@ -156,9 +164,11 @@ fn check(mount: &Mount) -> Result<(), String> {
             ));
         }
     }
+
     if mount.target.is_empty() {
         return Err("target is required".into());
     }
+
     let Some(bind) = &mount.bind_options else {
         return Ok(());
     };

@@ -10,6 +10,7 @@ pub(crate) fn network(text: &str) -> Result<NetworkAttachmentConfig, String> {
         text.clone_into(&mut network.target);
         return Ok(network);
     }
+
     for field in csv::fields(text)? {
         let Some((key, value)) = field.split_once('=').filter(|(key, _)| !key.is_empty()) else {
             return Err(format!("invalid field {field}"));
@@ -27,6 +28,7 @@ pub(crate) fn network(text: &str) -> Result<NetworkAttachmentConfig, String> {
             key => return Err(format!("invalid field key {key}")),
         }
     }
+
     if network.target.is_empty() {
         return Err("network name/id is not specified".into());
     }

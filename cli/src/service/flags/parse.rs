@@ -106,17 +106,17 @@ pub(crate) fn domain(text: &str) -> Result<String, String> {
     if domain == "." {
         return Ok(domain.to_owned());
     }
+
     let name = domain.trim_end();
     let name = name.strip_suffix('.').unwrap_or(name);
-    let part = |part: &str| {
+    let is_label = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_alphanumeric())
             && part.ends_with(|c: char| c.is_ascii_alphanumeric())
             && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     };
-    if name.contains(|c: char| c.is_ascii_alphabetic())
-        && name.split('.').all(part)
-        && name.len() < 255
-    {
+    let has_letter = name.contains(|c: char| c.is_ascii_alphabetic());
+
+    if has_letter && name.split('.').all(is_label) && name.len() < 255 {
         Ok(name.to_owned())
     } else {
         Err(format!("{domain} is not a valid domain"))
@@ -130,6 +130,7 @@ pub(crate) fn extra_host(text: &str) -> Result<String, String> {
     else {
         return Err(format!("bad format for add-host: {text:?}"));
     };
+
     let bare = address
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
@@ -180,6 +181,7 @@ pub(crate) fn ulimit(text: &str) -> Result<Ulimit, String> {
     if !ULIMITS.contains(&name) {
         return Err(format!("invalid ulimit type: {name}"));
     }
+
     let number = |text: &str| {
         text.parse::<i64>()
             .map_err(|_| format!("strconv.ParseInt: parsing {text:?}: invalid syntax"))
@@ -196,6 +198,7 @@ pub(crate) fn ulimit(text: &str) -> Result<Ulimit, String> {
             ));
         }
     };
+
     let above = "ulimit soft limit must be less than or equal to hard limit:";
     if hard != -1 && soft == -1 {
         return Err(format!("{above} soft: -1 (unlimited), hard: {hard}"));

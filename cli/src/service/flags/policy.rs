@@ -52,11 +52,14 @@ impl UpdatePolicyFlags {
             (CANARY_AUTO_LABEL, &self.canary_auto),
             (CANARY_SHARE_LABEL, &self.canary_share),
         ] {
-            labels.extend(value.clone().map(|value| (name.to_owned(), value)));
+            if let Some(value) = value {
+                labels.insert(name.to_owned(), value.clone());
+            }
         }
-        if (self.canary_auto.is_some() || self.canary_share.is_some())
-            && labels.get(CANARY_LABEL).is_none_or(|count| count == "0")
-        {
+
+        let needs_canary = self.canary_auto.is_some() || self.canary_share.is_some();
+        let has_canary = labels.get(CANARY_LABEL).is_some_and(|count| count != "0");
+        if needs_canary && !has_canary {
             return Err("--canary-auto and --canary-share need a canary: add --canary 1".into());
         }
         Ok(())
@@ -134,6 +137,7 @@ impl PolicyValues {
         if !self.is_set() {
             return;
         }
+
         let config = config.get_or_insert_with(|| UpdateConfig {
             parallelism: 1,
             monitor: Some(MONITOR),
@@ -141,6 +145,7 @@ impl PolicyValues {
             order: Some(UpdateOrder::StopFirst),
             ..UpdateConfig::default()
         });
+
         config.parallelism = self.parallelism.unwrap_or(config.parallelism);
         config.delay = self.delay.unwrap_or(config.delay);
         config.monitor = self.monitor.or(config.monitor);

@@ -37,6 +37,7 @@ fn long(text: &str) -> Result<Ports, String> {
         let Some((key, value)) = lower.split_once('=').filter(|(key, _)| !key.is_empty()) else {
             return Err(format!("invalid field: {field}"));
         };
+
         let number = || {
             values::port(value).map_err(|reason| {
                 format!("invalid {key} port ({value}): value must be an integer: {reason}")
@@ -60,6 +61,7 @@ fn long(text: &str) -> Result<Ports, String> {
             _ => return Err(format!("invalid field key: {key}")),
         }
     }
+
     if port.target_port == 0 {
         return Err("missing mandatory field 'target'".into());
     }

@@ -93,18 +93,19 @@ pub(super) async fn logs(flags: &LogsFlags, word: &str, cli: &Cli) -> CliResult 
             LogTarget { kind: "service", id: word.to_owned(), slot_width: 1, has_tty: false }
         }
         None => {
-            return Err(CliError::new(format!(
-                "no such task or service: {word}{}",
-                cli.api.suggest_name(&["/services"], word).await
-            )));
+            let suggestion = cli.api.suggest_name(&["/services"], word).await;
+            return Err(CliError::new(format!("no such task or service: {word}{suggestion}")));
         }
     };
+
+    // Docker's endpoint has none of these options.
     if includes_kept || flags.grep.is_some() || flags.until.is_some() {
         return search(flags, &target, includes_kept, cli).await;
     }
     if target.has_tty && !on(flags.raw) {
         return Err(CliError::new("tty service logs only supported with --raw"));
     }
+
     let since = convert_time("since", flags.since.as_deref(), times::unix_seconds)?;
     let parameters =
         [&flags.parameters()[..], &[("since", since.as_str()), ("stderr", "1"), ("stdout", "1")]]
@@ -114,6 +115,8 @@ pub(super) async fn logs(flags: &LogsFlags, word: &str, cli: &Cli) -> CliResult 
     if !target.has_tty {
         return print_frames(flags, &url, target.slot_width, cli).await;
     }
+
+    // The output of a terminal has no frames.
     let mut chunks = cli.api.get_stream(&url).await?;
     while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
         write_bytes(false, &chunk?)?;
@@ -142,6 +145,7 @@ async fn search(
         ("since", &since),
         ("until", &until),
     ];
+
     let url =
         Filters::default().url(paths::STREAM_LOGS, &[&flags.parameters()[..], &filters].concat());
     print_frames(flags, &url, target.slot_width, cli).await
@@ -171,6 +175,7 @@ async fn print_frames(flags: &LogsFlags, url: &str, slot_width: usize, cli: &Cli
     let mut chunks = cli.api.get_stream(url).await?;
     let mut names = PrefixCache::new(cli, flags, slot_width);
     let mut decoder = FrameDecoder::default();
+
     while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
         decoder.extend(&chunk?);
         let mut printer = Printer::default();
@@ -179,11 +184,10 @@ async fn print_frames(flags: &LogsFlags, url: &str, slot_width: usize, cli: &Cli
                 printer.print(frame.stream, &[frame.text])?;
                 continue;
             }
+
             let line = LogLine::parse(frame.text, on(flags.timestamps))?;
-            printer.print(
-                frame.stream,
-                &[line.time, names.prefix(line.attributes).await?, line.text],
-            )?;
+            let prefix = names.prefix(line.attributes).await?;
+            printer.print(frame.stream, &[line.time, prefix, line.text])?;
         }
         printer.flush()?;
     }
@@ -192,10 +196,9 @@ async fn print_frames(flags: &LogsFlags, url: &str, slot_width: usize, cli: &Cli
 
 /// Returns the last `lines` lines of both streams of a task.
 pub(super) async fn read_tail(task: &Task, lines: usize, cli: &Cli) -> CliResult<String> {
-    let mut chunks = cli
-        .api
-        .get_stream(&format!("/tasks/{}/logs?stdout=1&stderr=1&tail={lines}", task.id))
-        .await?;
+    let path = format!("/tasks/{}/logs?stdout=1&stderr=1&tail={lines}", task.id);
+    let mut chunks = cli.api.get_stream(&path).await?;
+
     let mut decoder = FrameDecoder::default();
     let mut text = Vec::new();
     while let Some(chunk) = chunks.next().await {
@@ -208,6 +211,7 @@ pub(super) async fn read_tail(task: &Task, lines: usize, cli: &Cli) -> CliResult
             text.extend_from_slice(frame.text);
         }
     }
+
     decoder.finish()?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
@@ -220,6 +224,7 @@ fn has_tty(template: &TaskSpec) -> bool {
 /// name of a removed service.
 async fn find(word: &str, is_exact: bool, cli: &Cli) -> CliResult<Option<LogTarget>> {
     let allows_prefix = !is_exact || word.len() >= prefix::SHORT_ID_LEN;
+
     let service = cli.api.find::<Service>(&format!("/services/{}", escape(word))).await?;
     if let Some(service) = service.filter(|service| allows_prefix || service.spec.name == word) {
         let replicas =
@@ -232,6 +237,7 @@ async fn find(word: &str, is_exact: bool, cli: &Cli) -> CliResult<Option<LogTarg
             has_tty: has_tty(&service.spec.task_template),
         }));
     }
+
     let task = if allows_prefix {
         cli.api.find::<Task>(&format!("/tasks/{}", escape(word))).await?
     } else {
@@ -259,6 +265,7 @@ impl Printer {
             self.flush()?;
             self.to_stderr = to_stderr;
         }
+
         parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
         Ok(())
     }

@@ -38,6 +38,7 @@ impl<'a> PrefixCache<'a> {
         if !self.prefixes.contains_key(attributes) {
             let (source, details) = LogSource::parse(attributes)?;
             self.look_up(&source).await;
+
             let details = if self.flags.details.unwrap_or_default() {
                 format!("{details} ")
             } else {
@@ -46,12 +47,14 @@ impl<'a> PrefixCache<'a> {
             let prefix = format!("{}    | {details}", self.origin(&source));
             self.prefixes.insert(attributes.to_vec(), prefix.into_bytes());
         }
+
         Ok(self.prefixes.get(attributes).map_or(&[], Vec::as_slice))
     }
 
     fn origin(&self, source: &LogSource) -> String {
         let name =
             |names: &BTreeMap<String, String>, id: &String| names.get(id).unwrap_or(id).clone();
+
         // The slot is unknown if the task was deleted in the meantime.
         let slot = self.slots.get(&source.task).map_or_else(|| "?".to_owned(), u64::to_string);
         let task = match (self.flags.no_task_ids, self.flags.no_trunc) {
@@ -60,6 +63,7 @@ impl<'a> PrefixCache<'a> {
             _ => format!(".{}", source.task.get(..SHORT_ID_LEN).unwrap_or(&source.task)),
         };
         let padding = " ".repeat(self.slot_width.saturating_sub(slot.len()));
+
         format!(
             "{}.{slot}{task}@{}{padding}",
             name(&self.services, &source.service),
@@ -77,6 +81,7 @@ impl<'a> PrefixCache<'a> {
                 self.services.insert(source.service.clone(), service.clone());
             }
         }
+
         // A warning about a node has neither a task nor a service.
         if !self.slots.contains_key(&source.task) && !source.task.is_empty() {
             let mut filters = Filters::default();
@@ -84,9 +89,11 @@ impl<'a> PrefixCache<'a> {
             let tasks: Vec<Task> = api.get(&filters.url("/tasks", &[])).await.unwrap_or_default();
             self.slots.extend(tasks.into_iter().map(|task| (task.id.to_string(), task.slot)));
         }
+
         if self.flags.no_resolve.unwrap_or_default() {
             return;
         }
+
         if !self.services.contains_key(&source.service)
             && !source.service.is_empty()
             && let Ok(service) =
@@ -94,6 +101,7 @@ impl<'a> PrefixCache<'a> {
         {
             self.services.insert(source.service.clone(), service.spec.name);
         }
+
         if !self.nodes.contains_key(&source.node) {
             let nodes: Vec<Node> = api.get("/nodes").await.unwrap_or_default();
             let named = nodes.into_iter().map(|node| {

@@ -38,6 +38,7 @@ impl FrameDecoder {
     pub(crate) fn decode_all(frames: &[u8]) -> CliResult<Vec<u8>> {
         let mut decoder = Self::default();
         decoder.extend(frames);
+
         let mut output = Vec::new();
         while let Some(Frame { text, .. }) = decoder.next()? {
             output.extend(text);
@@ -62,6 +63,7 @@ impl FrameDecoder {
         if stream > DAEMON_ERROR_STREAM {
             return Err(CliError::new(format!("Unrecognized input header: {stream}")));
         }
+
         let length = u32::from_be_bytes(length) as usize;
         let Some(text) = rest.get(..length) else { return Ok(None) };
         if stream == DAEMON_ERROR_STREAM {
@@ -70,6 +72,7 @@ impl FrameDecoder {
                 reword_error(String::from_utf8_lossy(text).trim_end())
             )));
         }
+
         self.read += HEADER_BYTES + length;
         Ok(Some(Frame { stream, text }))
     }
@@ -120,14 +123,17 @@ impl LogSource {
                 .map(|(name, value)| (decode_query_component(name), decode_query_component(value)))
         };
         let mut pairs: BTreeMap<String, String> = pairs.split(',').filter_map(pair).collect();
+
         let split_slot = |text: String| {
             text.rsplit_once('.')
                 .and_then(|(service, slot)| Some((service.to_owned(), slot.parse().ok()?)))
         };
         let names = pairs.remove(SLOT_ATTRIBUTE).and_then(split_slot);
+
         let mut part = |name: &str| pairs.remove(name).ok_or_else(|| invalid(attributes));
         let [node, service, task] = SOURCE_ATTRIBUTES;
         let source = Self { node: part(node)?, service: part(service)?, task: part(task)?, names };
+
         let others: Vec<String> =
             pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
         Ok((source, others.join(",")))

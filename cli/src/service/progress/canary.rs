@@ -26,22 +26,24 @@ pub(super) fn observe_canary(
         title,
         format!("{} out of {} tasks", group.running, group.desired),
     ));
+
     let slots = representatives(tasks, |task| task.slot, None);
-    out.extend(
-        slots
-            .into_iter()
-            .take(BARS_MAX)
-            .filter_map(|(slot, task)| line(&format!("{name}.{slot}"), task)),
-    );
+    for (slot, task) in slots.into_iter().take(BARS_MAX) {
+        out.extend(line(&format!("{name}.{slot}"), task));
+    }
+
     if group.running != group.desired || !are_verified {
         return PollOutcome::Pending;
     }
+
     out.push(ProgressMessage::line("canary", status.message.clone()));
     if !status.is_automatic {
         out.push(ProgressMessage::Text(format!(
             "Run `swarm service promote {name}` or `swarm service rollback {name}`."
         )));
     }
+
+    // The cluster promotes an automatic canary, so the wait continues with the update.
     if awaits_canary && status.is_automatic && group.desired > 0 {
         PollOutcome::Pending
     } else {

@@ -37,8 +37,9 @@ impl FailureCounter {
     ) -> Option<String> {
         let baseline = *self.baseline.get_or_insert(service.version);
         let mode = &service.spec.mode;
-        let slot_of = |task: &Task| (task.slot, task.node_id.filter(|_| mode.is_global()));
+        let slot_of = |task: &Task| (task.slot, if mode.is_global() { task.node_id } else { None });
         let is_failure = |task: &Task| task.version > baseline && has_failed(task);
+
         let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
         let mut deleted = std::mem::take(&mut self.desired);
         let iteration = service.job_status.map(|status| status.job_iteration);
@@ -51,36 +52,38 @@ impl FailureCounter {
             if is_failure(task) && self.failed.entry(slot).or_default().insert(task.id) {
                 self.latest = Some(task.clone());
             }
+
             let entry = newest.entry(slot).or_insert(task);
             *entry = std::cmp::max_by_key(*entry, task, |task| (is_desired(task), task.created_at));
         }
+
         if is_updating(service) {
             return None;
         }
+
         // With a task history limit of 0 or 1, the planner deletes a failed task before a poll sees
         // it.
         for (id, slot) in deleted {
             self.failed.entry(slot).or_default().insert(id);
         }
-        let attempts = service
-            .spec
-            .task_template
-            .restart_policy
-            .as_ref()
-            .and_then(|policy| policy.max_attempts)
-            .unwrap_or_default();
+
+        let policy = service.spec.task_template.restart_policy.as_ref();
+        let attempts = policy.and_then(|policy| policy.max_attempts).unwrap_or_default();
         let (slot, reason) = newest.into_iter().find_map(|(slot, task)| {
             if is_failure(task) && !is_desired(task) {
                 return Some((slot, NOT_RESTARTED.to_owned()));
             }
+
             let count = self.failed.get(&slot)?.len() as u64;
-            let keeps_failing = count >= failures_max
-                && count > attempts
-                && (task.status.state < TaskState::Running || is_failure(task));
-            keeps_failing.then(|| {
-                (slot, format!("a task failed {count} times; the cluster keeps restarting it"))
-            })
+            let is_down = task.status.state < TaskState::Running || is_failure(task);
+            if count >= failures_max && count > attempts && is_down {
+                let reason =
+                    format!("a task failed {count} times; the cluster keeps restarting it");
+                return Some((slot, reason));
+            }
+            None
         })?;
+
         let last_failure = tasks
             .iter()
             .filter(|task| slot_of(task) == slot && is_failure(task))
@@ -100,11 +103,13 @@ pub(crate) fn is_updating(service: &Service) -> bool {
 pub(super) fn may_exit(service: &Service) -> bool {
     const PERIOD_MIN_NANOS: i64 = 60_000_000_000;
     let policy = service.spec.task_template.restart_policy.as_ref();
-    service.endpoint.ports.is_empty()
-        && !service.spec.labels.keys().any(|name| swarm_types::is_request_label(name))
-        && policy.is_some_and(|it| {
-            it.condition != RestartCondition::Any || it.delay >= Some(PERIOD_MIN_NANOS)
-        })
+    let runs_once_or_periodically = policy.is_some_and(|policy| {
+        policy.condition != RestartCondition::Any || policy.delay >= Some(PERIOD_MIN_NANOS)
+    });
+    let serves_requests = !service.endpoint.ports.is_empty()
+        || service.spec.labels.keys().any(|name| swarm_types::is_request_label(name));
+
+    runs_once_or_periodically && !serves_requests
 }
 
 pub(super) fn is_desired(task: &Task) -> bool {
@@ -113,10 +118,15 @@ pub(super) fn is_desired(task: &Task) -> bool {
 
 /// Only the task of a job is meant to complete.
 fn has_failed(task: &Task) -> bool {
-    let state = task.status.state;
-    task.desired_state != TaskState::Remove
-        && (matches!(state, TaskState::Failed | TaskState::Rejected)
-            || state == TaskState::Complete && task.job_iteration.is_none())
+    if task.desired_state == TaskState::Remove {
+        return false;
+    }
+
+    match task.status.state {
+        TaskState::Failed | TaskState::Rejected => true,
+        TaskState::Complete => task.job_iteration.is_none(),
+        _ => false,
+    }
 }
 
 /// Returns a line such as `web.1 on h1: exit 3`, followed by the indented `log`.
@@ -139,6 +149,7 @@ pub(super) fn describe_failure(
     };
     let cause =
         if task.explanation.is_empty() { cause } else { format!("{cause}. {}", task.explanation) };
+
     let slot = if task.slot == 0 { String::new() } else { format!(".{}", task.slot) };
     let node = hostname.map(|hostname| format!(" on {hostname}")).unwrap_or_default();
     log.lines().fold(format!("{service}{slot}{node}: {cause}"), |text, line| text + "\n  | " + line)

@@ -19,6 +19,7 @@ pub(super) fn replicated(
     let total = job.total_completions.unwrap_or(concurrent);
     let bars = usize::try_from(total).ok().filter(|total| *total <= BARS_MAX);
     let id = |number: u64| format!("{number:width$}/{total}", width = digits(total));
+
     if !std::mem::replace(laid_out, true) {
         out.push(complete(0, total));
         out.push(ProgressMessage::line("active tasks", active(0, concurrent, total)));
@@ -28,19 +29,22 @@ pub(super) fn replicated(
                 .map(|number| ProgressMessage::line(id(number), " ")),
         );
     }
+
     let tasks = representatives(tasks, |task| task.slot, None);
     let done =
         tasks.iter().filter(|(_, task)| task.status.state == TaskState::Complete).count() as u64;
     let open =
         tasks.iter().filter(|(_, task)| task.status.state < TaskState::Complete).count() as u64;
-    for (slot, task) in tasks.iter().filter(|_| bars.is_some()) {
-        out.extend(job_line(&id(slot + 1), task)); // Slots of jobs count from zero.
+
+    if bars.is_some() {
+        for (slot, task) in &tasks {
+            out.extend(job_line(&id(slot + 1), task)); // Slots of jobs count from zero.
+        }
     }
+
+    let remaining = total - done.min(total);
     out.push(complete(done, total));
-    out.push(ProgressMessage::line(
-        "active tasks",
-        active(open, concurrent, total - done.min(total)),
-    ));
+    out.push(ProgressMessage::line("active tasks", active(open, concurrent, remaining)));
     done >= total
 }
 
@@ -56,19 +60,24 @@ pub(super) fn global(
         out.push(ProgressMessage::line(PROGRESS, "waiting for tasks"));
         return false;
     }
+
     let total = tasks.len() as u64;
     if !std::mem::replace(laid_out, true) {
         out.push(complete(0, total));
     }
+
     let done =
         tasks.iter().filter(|(_, task)| task.status.state == TaskState::Complete).count() as u64;
-    for (node, task) in tasks.iter().filter(|_| tasks.len() <= BARS_MAX) {
-        out.extend(
-            node.as_ref()
-                .filter(|node| active.contains(node.as_str()))
-                .and_then(|node| job_line(node.short(), task)),
-        );
+    if tasks.len() <= BARS_MAX {
+        for (node, task) in &tasks {
+            if let Some(node) = node
+                && active.contains(node.as_str())
+            {
+                out.extend(job_line(node.short(), task));
+            }
+        }
     }
+
     out.push(complete(done, total));
     done == total
 }

@@ -27,12 +27,14 @@ pub(crate) async fn wait_for_slots(
     if slots.is_empty() {
         return Ok(());
     }
+
     let mut wait = SlotWait {
         placed_by: Instant::now() + placement_timeout,
         awaited: BTreeSet::new(),
         running_since: BTreeMap::new(),
     };
     poll(START_TIMEOUT, async || wait.check_services(slots, cli).await).await??;
+
     wait_for_dependencies(&Vec::from_iter(slots.keys().map(String::as_str)), cli).await
 }
 
@@ -53,30 +55,21 @@ enum SlotState {
 impl SlotWait {
     /// The inner error is final, and names each slot that has failed.
     async fn check_services(&mut self, slots: &Slots, cli: &Cli) -> CliResult<CliResult> {
+        let services: Vec<Service> = cli.api.get("/services").await?;
+
         let mut starting = None;
         let mut failures = Vec::new();
-        for service in cli
-            .api
-            .get::<Vec<Service>>("/services")
-            .await?
-            .iter()
-            .filter(|service| !service.spec.mode.is_job())
-        {
+        for service in services.iter().filter(|service| !service.spec.mode.is_job()) {
             let name = &service.spec.name;
-            let Some(numbers) =
-                slots.get(&primary_name(&service.spec.labels).unwrap_or_else(|| name.clone()))
-            else {
-                continue;
-            };
-            let tasks: Vec<Task> = cli
-                .api
-                .get(&Filters::from_flags(&[format!("service={}", service.id)]).url("/tasks", &[]))
-                .await?;
+            // A sidecar has the slots of its primary.
+            let primary = primary_name(&service.spec.labels).unwrap_or_else(|| name.clone());
+            let Some(numbers) = slots.get(&primary) else { continue };
+
+            let filters = Filters::from_flags(&[format!("service={}", service.id)]);
+            let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
             for slot in numbers {
-                match self.check_slot(
-                    service,
-                    &Vec::from_iter(tasks.iter().filter(|task| task.slot == *slot)),
-                ) {
+                let slot_tasks = Vec::from_iter(tasks.iter().filter(|task| task.slot == *slot));
+                match self.check_slot(service, &slot_tasks) {
                     SlotState::Works => {}
                     SlotState::Starting(state) => {
                         starting = Some(CliError::new(format!("{name}.{slot} {state}")))
@@ -86,7 +79,12 @@ impl SlotWait {
                 }
             }
         }
-        starting.filter(|_| failures.is_empty()).map_or(Ok(CliError::join(failures)), Err)
+
+        match starting {
+            // The outer error makes the caller poll again.
+            Some(state) if failures.is_empty() => Err(state),
+            _ => Ok(CliError::join(failures)),
+        }
     }
 
     fn check_slot(&mut self, service: &Service, tasks: &[&Task]) -> SlotState {
@@ -97,6 +95,7 @@ impl SlotWait {
             return SlotState::Works;
         };
         self.awaited.insert(newest.id);
+
         let is_late = Instant::now() > self.placed_by;
         let last_end = tasks
             .iter()
@@ -111,21 +110,19 @@ impl SlotWait {
                 state => state < TaskState::Assigned && !task.status.err.is_empty() && is_late,
             }
         });
+
         match (failed, newest.status.state) {
             (Some(task), _) if task.status.err.is_empty() => {
                 SlotState::Failed(format!("its task is {}", task.status.state))
             }
             (Some(task), _) => SlotState::Failed(task.status.err.clone()),
             (None, TaskState::Running) => {
-                let nanos = service
-                    .spec
-                    .update_config
-                    .as_ref()
-                    .and_then(|config| config.monitor)
-                    .filter(|nanos| *nanos > 0);
+                let config = service.spec.update_config.as_ref();
+                let nanos = config.and_then(|config| config.monitor).filter(|nanos| *nanos > 0);
                 let monitor = nanos
                     .map_or(MONITOR, |nanos| Duration::from_nanos(nanos.unsigned_abs()))
                     .min(MONITOR);
+
                 let is_stable = is_healthy(newest)
                     || self.running_since.entry(newest.id).or_insert_with(Instant::now).elapsed()
                         >= monitor;

@@ -29,10 +29,12 @@ pub(super) async fn wait_for_dependencies(services: &[&str], cli: &Cli) -> CliRe
         for service in services {
             unmet.extend(read_obstacles(service, cli).await?.unwrap_or_default().dependencies);
         }
+
         let may_start = unmet.iter().all(|dependency| dependency.is_starting);
         let result = CliError::join(Vec::from_iter(
             unmet.into_iter().map(|dependency| CliError::new(dependency.message)),
         ));
+        // The outer error repeats the poll, and the inner one is final.
         if may_start { result.map(Ok) } else { Ok(result) }
     })
     .await?

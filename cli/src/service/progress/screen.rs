@@ -29,11 +29,12 @@ pub(crate) enum Screen {
 
 impl Screen {
     pub(crate) fn for_stdout() -> Self {
-        terminal_width().map_or_else(Self::plain, |width| Self::Terminal {
-            width,
-            has_colors: stdout_has_colors(),
-            lines: Vec::new(),
-        })
+        match terminal_width() {
+            Some(width) => {
+                Self::Terminal { width, has_colors: stdout_has_colors(), lines: Vec::new() }
+            }
+            None => Self::plain(),
+        }
     }
 
     pub(crate) fn terminal(width: usize) -> Self {
@@ -52,21 +53,20 @@ impl Screen {
         footer: &str,
     ) -> String {
         let mut text: String = messages.iter().map(|message| self.draw(message)).collect();
+
         match self {
             Self::Terminal { width, has_colors, .. } => {
                 text.insert_str(0, "\r\x1b[J");
                 for (index, line) in footer.lines().enumerate() {
                     let line = ellipsis(&escape_control(&line.replace('\t', " ")), *width);
-                    let _ = writeln!(
-                        text,
-                        "{}",
-                        if *has_colors && index == 0 {
-                            color::paint(color::ERROR, &line)
-                        } else {
-                            line
-                        }
-                    );
+                    let line = if *has_colors && index == 0 {
+                        color::paint(color::ERROR, &line)
+                    } else {
+                        line
+                    };
+                    let _ = writeln!(text, "{line}");
                 }
+
                 if !footer.is_empty() {
                     let _ = write!(text, "\x1b[{}A", footer.lines().count());
                 }
@@ -100,14 +100,17 @@ impl Screen {
                     lines.len() - 1
                 });
                 let up = lines.len() - index;
+
                 let style = if *has_colors && bar.is_some() {
                     color::state_style(text)
                 } else {
                     anstyle::Style::new()
                 };
-                let bar =
-                    bar.filter(|_| *width > BARS_WIDTH_MIN).map(|(now, all)| self::bar(now, all));
-                let bar = bar.unwrap_or_default();
+                let bar = match *bar {
+                    Some((now, all)) if *width > BARS_WIDTH_MIN => self::bar(now, all),
+                    _ => String::new(),
+                };
+
                 // A wrapped line would make the next redraw hit the wrong row.
                 let fitting: String =
                     escape_control(&format!("{id}: {text} {bar}")).chars().take(*width).collect();
@@ -123,6 +126,7 @@ impl Screen {
                 {
                     return String::new();
                 }
+
                 last.insert(id.clone(), text.to_owned());
                 format!("{id}: {text}\n")
             }

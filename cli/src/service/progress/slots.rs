@@ -62,17 +62,18 @@ pub(super) fn representatives<'a, K: Ord + Copy>(
     let mut chosen: std::collections::BTreeMap<K, &Task> = std::collections::BTreeMap::new();
     for task in tasks {
         let rank = |task: &Task| (step(task.desired_state), step(task.status.state));
-        if rank(task).0 == 0 || rank(task).1 == 0 {
+        let (desired_step, observed_step) = rank(task);
+        if desired_step == 0 || observed_step == 0 {
             continue;
         }
+
         let key = key(task);
-        if let Some(earlier) = chosen.get(&key) {
-            let earlier = rank(earlier);
-            let this = rank(task);
-            if earlier.0 < this.0 || (earlier.0 == this.0 && earlier.1 <= this.1) {
-                continue;
-            }
+        if let Some(earlier) = chosen.get(&key)
+            && rank(earlier) <= rank(task)
+        {
+            continue;
         }
+
         let reachable = |active: &BTreeSet<String>| {
             task.node_id.is_none_or(|node| active.contains(node.as_str()))
         };
@@ -92,6 +93,7 @@ pub(super) fn line(id: &str, task: &Task) -> Option<ProgressMessage> {
     if is_past_running(task.desired_state) || is_past_running(state) {
         return None;
     }
+
     let bar = Some((step(state), STEPS));
     let state = if is_healthy(task) { "healthy" } else { state.as_str() };
     Some(ProgressMessage::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
@@ -102,13 +104,14 @@ pub(super) fn job_line(id: &str, task: &Task) -> Option<ProgressMessage> {
     if !task.status.err.is_empty() {
         return Some(ProgressMessage::line(id, truncate_error(&task.status.err)));
     }
+
     let state = task.status.state;
+    if step(state) > JOB_STEPS {
+        return None;
+    }
+
     let bar = Some((step(state), JOB_STEPS));
-    (step(state) <= JOB_STEPS).then(|| ProgressMessage::Line {
-        id: id.to_owned(),
-        text: format!("{state:STATE_WIDTH$}"),
-        bar,
-    })
+    Some(ProgressMessage::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
 }
 
 fn truncate_error(error: &str) -> String {
@@ -116,6 +119,7 @@ fn truncate_error(error: &str) -> String {
     if error.len() <= ERROR_MAX {
         return error;
     }
+
     let mut end = ERROR_MAX - 1;
     while !error.is_char_boundary(end) {
         end -= 1;

@@ -66,6 +66,7 @@ impl Tracker {
         {
             self.monitor = Some(Duration::from_nanos(nanos));
         }
+
         if let Some(status) = &service.update_status {
             let message = reword_update_message(&status.message);
             match status.state {
@@ -96,12 +97,13 @@ impl Tracker {
                 }
             }
         }
+
         // The up-to-date tasks of a global service do not tell how many nodes the update has yet to
         // reach.
         let has_all_tasks = !(service.spec.mode.is_global() && is_updating(service));
-        if has_all_tasks
-            && self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor())
-        {
+        let is_verified =
+            self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor());
+        if has_all_tasks && is_verified {
             return self.report_convergence(name, out);
         }
         PollOutcome::Pending
@@ -125,20 +127,21 @@ impl Tracker {
         now: Duration,
     ) -> bool {
         let leader_now = self.changed_at.unwrap_or_default().after(now);
+
         // A task that reloads has passed its health check with the old files, and its time may
         // precede the reload.
         let reloads = service.spec.labels.contains_key(RELOAD_LABEL);
-        let is_stable = |task: &Task| match self
-            .changed_at
-            .filter(|at| reloads && task.created_at < *at)
-        {
-            Some(changed_at) => leader_now.since(changed_at.max(task.updated_at)) >= self.monitor(),
-            None => is_healthy(task) || leader_now.since(task.updated_at) >= self.monitor(),
+        let is_stable = |task: &Task| match self.changed_at {
+            Some(changed_at) if reloads && task.created_at < changed_at => {
+                leader_now.since(changed_at.max(task.updated_at)) >= self.monitor()
+            }
+            _ => is_healthy(task) || leader_now.since(task.updated_at) >= self.monitor(),
         };
         let is_live = |task: &&Task| {
             !task.status.state.is_terminal()
                 && task.node_id.is_none_or(|node| active.contains(node.as_str()))
         };
+
         !is_updating(service)
             && tasks
                 .iter()
@@ -163,12 +166,14 @@ impl Tracker {
         if has_exited_as_intended(service, tasks) {
             return PollOutcome::Finished;
         }
+
         let converged = if mode.global.is_some() {
             self.global(tasks, active, out)
         } else {
             let replicas = mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1);
             self.replicated(replicas, tasks, active, out)
         };
+
         if converged && self.are_tasks_stable(service, tasks, active, now) {
             // The first poll may precede the planner's reaction to the change, so a second poll
             // must confirm it.
@@ -200,6 +205,7 @@ impl Tracker {
         let iteration = service.job_status.map(|status| status.job_iteration);
         let tasks: Vec<Task> =
             tasks.iter().filter(|task| task.job_iteration == iteration).cloned().collect();
+
         let done = match &service.spec.mode.replicated_job {
             Some(replicated) => job::replicated(replicated, &tasks, &mut self.laid_out, out),
             None => job::global(&tasks, active, &mut self.laid_out, out),
@@ -207,6 +213,7 @@ impl Tracker {
         if !done {
             return PollOutcome::Pending;
         }
+
         out.push(ProgressMessage::Text("job complete".into()));
         PollOutcome::Finished
     }
@@ -231,6 +238,7 @@ impl Tracker {
             );
             self.laid_out = true;
         }
+
         let tasks = representatives(tasks, |task| task.slot, Some(active));
         self.all_running &= tasks.iter().all(|(_, task)| task.status.state == TaskState::Running);
         let mut running = 0;
@@ -243,6 +251,7 @@ impl Tracker {
                 out.extend(line(&format!("{number}/{replicas}"), task));
             }
         }
+
         self.report_total(running, replicas, out)
     }
 
@@ -256,6 +265,7 @@ impl Tracker {
         // all of them at once.
         let tasks = representatives(tasks, |task| task.node_id, None);
         let nodes = tasks.len() as u64;
+
         if !self.laid_out {
             if tasks.is_empty() {
                 out.push(ProgressMessage::line("overall progress", "waiting for new tasks"));
@@ -264,6 +274,7 @@ impl Tracker {
             out.push(self.overall(0, nodes));
             self.laid_out = true;
         }
+
         self.all_running &= tasks.iter().all(|(_, task)| task.status.state == TaskState::Running);
         let bars = tasks.len() <= BARS_MAX;
         let mut running = 0;
@@ -276,6 +287,7 @@ impl Tracker {
                 out.extend(line(node.short(), task));
             }
         }
+
         self.report_total(running, nodes, out)
     }
 

@@ -35,7 +35,8 @@ const GROUP_FAILURES_MAX: u64 = 12;
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
-const NO_HISTORY: &str = "The cluster keeps no failed task. Run `swarm update --task-history-limit 5` to see exit codes and logs.";
+const NO_HISTORY: &str = "The cluster keeps no failed task. Run `swarm update \
+                          --task-history-limit 5` to see exit codes and logs.";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WaitGoal {
@@ -62,6 +63,7 @@ pub(crate) async fn wait_for(goal: WaitGoal, name: &str, flags: WaitFlags, cli: 
     if flags.detach.detach.unwrap_or_default() {
         return Ok(());
     }
+
     let quiet = flags.quiet.unwrap_or_default();
     let wait = ServiceWait { goal, ..ServiceWait::new(name, Instant::now(), FAILURES_MAX, cli) };
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -85,6 +87,7 @@ pub(crate) async fn wait_for_all(
     let mut converged = Vec::new();
     let start = Instant::now();
     let failures_max = if names.len() > 1 { GROUP_FAILURES_MAX } else { FAILURES_MAX };
+
     for name in names.iter().map(AsRef::as_ref) {
         let wait = ServiceWait { goal, ..ServiceWait::new(name, start, failures_max, cli) };
         match wait.run(quiet, &mut interrupt).await {
@@ -93,6 +96,7 @@ pub(crate) async fn wait_for_all(
             Err(failure) => failures.push(failure.context(name)),
         }
     }
+
     failures.extend(confirm_dependencies(&converged, &mut interrupt, cli).await.err());
     CliError::join(failures)
 }
@@ -120,15 +124,14 @@ struct ServiceWait<'a> {
 
 impl<'a> ServiceWait<'a> {
     fn new(name: &'a str, start: Instant, failures_max: u64, cli: &'a Cli) -> Self {
-        let (tracker, failures) = Default::default();
         Self {
             name,
             cli,
             goal: WaitGoal::Convergence,
             start,
             failures_max,
-            tracker,
-            failures,
+            tracker: Tracker::default(),
+            failures: FailureCounter::default(),
             reported_task: None,
             failure_report: String::new(),
         }
@@ -139,16 +142,16 @@ impl<'a> ServiceWait<'a> {
         let mut draw = |messages: &[ProgressMessage], footer: &str| {
             if quiet { Ok(()) } else { print_raw(&screen.draw_with_footer(messages, footer)) }
         };
+
         loop {
             let mut messages = Vec::new();
             let step = tokio::select! {
                 step = outlast_outage(async || self.poll(&mut messages).await) => step,
                 _ = interrupt.recv() => break,
             };
-            draw(
-                &messages,
-                if matches!(step, Ok(PollOutcome::Pending)) { &self.failure_report } else { "" },
-            )?;
+
+            let is_pending = matches!(step, Ok(PollOutcome::Pending));
+            draw(&messages, if is_pending { &self.failure_report } else { "" })?;
             match step? {
                 PollOutcome::Pending => {}
                 PollOutcome::Finished => return Ok(WaitOutcome::Converged),
@@ -158,15 +161,18 @@ impl<'a> ServiceWait<'a> {
                     ));
                 }
             }
+
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
                 _ = interrupt.recv() => break,
             }
         }
+
         draw(&[], "")?;
         if !self.tracker.has_converged() && !quiet {
             print(&format!(
-                "Operation continuing in background.\nUse `swarm service ps {}` to check progress.\n",
+                "Operation continuing in background.\n\
+                 Use `swarm service ps {}` to check progress.\n",
                 self.name
             ))?;
         }
@@ -176,31 +182,28 @@ impl<'a> ServiceWait<'a> {
     async fn poll(&mut self, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
         let api = &self.cli.api;
         let service: Service = api.get(&format!("/services/{}", escape(self.name))).await?;
+
         // The update that removes a schedule starts no run either.
-        if service
-            .previous_spec
-            .iter()
-            .chain([&service.spec])
-            .any(swarm_types::schedule::is_scheduled)
-        {
+        let mut specs = service.previous_spec.iter().chain([&service.spec]);
+        if specs.any(swarm_types::schedule::is_scheduled) {
             let next = describe_next_run(&read_schedule(service.id.as_str(), self.cli).await?);
             messages.push(ProgressMessage::Text(format!("Next run: {next}")));
             return Ok(PollOutcome::Finished);
         }
+
         // The history may no longer hold the task that stopped an update. The update's message
         // still has the reason.
-        if let Some(id) = service
-            .update_status
-            .as_ref()
-            .and_then(|status| task_in_update_message(&status.message))
+        if let Some(status) = &service.update_status
+            && let Some(id) = task_in_update_message(&status.message)
             && let Ok(task) = api.get::<Task>(&format!("/tasks/{id}")).await
         {
             self.failures.latest = Some(task);
         }
+
         let mut outcome =
             self.tracker.observe_service(self.name, &service, self.start.elapsed(), messages);
-        if let Some(status) =
-            service.update_status.as_ref().filter(|_| self.goal == WaitGoal::Verdict)
+        if self.goal == WaitGoal::Verdict
+            && let Some(status) = &service.update_status
             && matches!(status.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
         {
             outcome = PollOutcome::Failed(CliError::new(format!(
@@ -213,8 +216,9 @@ impl<'a> ServiceWait<'a> {
         } else if outcome == PollOutcome::Pending {
             outcome = self.poll_tasks(&service, messages).await?;
         }
-        if let Some(task) =
-            self.failures.latest.as_ref().filter(|task| self.reported_task != Some(task.id))
+
+        if let Some(task) = &self.failures.latest
+            && self.reported_task != Some(task.id)
         {
             self.failure_report = fetch_failure_report(&service.spec.name, task, self.cli).await;
             self.reported_task = Some(task.id);
@@ -234,6 +238,7 @@ impl<'a> ServiceWait<'a> {
         filters.add("service", service.id.as_str());
         let mut tasks: Vec<Task> = self.cli.api.get(&filters.url("/tasks", &[])).await?;
         tasks.retain(|task| canary.tasks.contains(&task.id) == awaits_canary);
+
         // The cluster keeps restarting these tasks, as it does outside of an update.
         let service = Service { update_status: None, ..service.clone() };
         let running = tasks.iter().filter(|task| is_running(task));
@@ -241,18 +246,18 @@ impl<'a> ServiceWait<'a> {
         let desired = if awaits_canary { canary.canary.desired } else { canary.stable.desired };
         let are_verified = running.count() as u64 >= desired
             && self.tracker.are_tasks_stable(&service, &tasks, &nodes, self.start.elapsed());
-        Ok(match self.failures.observe_tasks(&service, &tasks, self.failures_max) {
-            Some(reason) => PollOutcome::Failed(CliError::new(format!(
+
+        if let Some(reason) = self.failures.observe_tasks(&service, &tasks, self.failures_max) {
+            return Ok(PollOutcome::Failed(CliError::new(format!(
                 "service {} did not converge during its canary: {reason}",
                 self.name
-            ))),
-            None => {
-                let failure = self.report_dead_slot(obstacles, awaits_canary).await?;
-                failure.unwrap_or_else(|| {
-                    observe_canary(self.name, canary, awaits_canary, &tasks, are_verified, messages)
-                })
-            }
-        })
+            ))));
+        }
+        if let Some(failure) = self.report_dead_slot(obstacles, awaits_canary).await? {
+            return Ok(failure);
+        }
+
+        Ok(observe_canary(self.name, canary, awaits_canary, &tasks, are_verified, messages))
     }
 
     async fn poll_tasks(
@@ -266,6 +271,7 @@ impl<'a> ServiceWait<'a> {
         filters.add("service", service.id.as_str());
         filters.add("_up-to-date", "true");
         let path = filters.url("/tasks", &[]);
+
         let obstacles = if is_updating(service) {
             None
         } else {
@@ -281,35 +287,37 @@ impl<'a> ServiceWait<'a> {
             .filter(|node| node.status.state != NodeState::Down)
             .map(|node| node.id.to_string())
             .collect();
+
         let has_exited = has_exited_as_intended(service, &tasks);
         // A node that a global service has left keeps its last task. The manager tells it from a
         // dead slot.
         let skips_stopped =
             service.spec.mode.global.is_some() && obstacles.is_some() && !has_exited;
-        let desired = skips_stopped
-            .then(|| Vec::from_iter(tasks.iter().filter(|task| is_desired(task)).cloned()));
-        let outcome = self.tracker.observe_tasks(
-            self.name,
-            service,
-            desired.as_ref().unwrap_or(&tasks),
-            &active,
-            now,
-            messages,
-        );
-        if let Some(task) =
-            tasks.iter().find(|task| now >= RELOAD_TIMEOUT && task.status.has_failed_reload())
+        let tracked = if skips_stopped {
+            &Vec::from_iter(tasks.iter().filter(|task| is_desired(task)).cloned())
+        } else {
+            &tasks
+        };
+        let outcome =
+            self.tracker.observe_tasks(self.name, service, tracked, &active, now, messages);
+
+        if now >= RELOAD_TIMEOUT
+            && let Some(task) = tasks.iter().find(|task| task.status.has_failed_reload())
         {
             return Ok(PollOutcome::Failed(CliError::new(format!(
                 "service {} did not converge: {}",
                 service.spec.name, task.status.err
             ))));
         }
+
         let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else {
-            return Ok(self
-                .report_dead_slot(obstacles.filter(|_| !has_exited), false)
-                .await?
-                .unwrap_or(outcome));
+            // A slot whose task was meant to exit is not dead.
+            if has_exited {
+                return Ok(outcome);
+            }
+            return Ok(self.report_dead_slot(obstacles, false).await?.unwrap_or(outcome));
         };
+
         if self.failures.latest.is_none() {
             NO_HISTORY.clone_into(&mut self.failure_report);
         }
@@ -324,18 +332,15 @@ impl<'a> ServiceWait<'a> {
         obstacles: Option<ServiceObstacles>,
         is_canary: bool,
     ) -> CliResult<Option<PollOutcome>> {
-        let Some(slot) = obstacles
-            .unwrap_or_default()
-            .dead_slots
-            .into_iter()
-            .find(|slot| slot.is_canary == is_canary)
-        else {
+        let dead_slots = obstacles.unwrap_or_default().dead_slots;
+        let Some(slot) = dead_slots.into_iter().find(|slot| slot.is_canary == is_canary) else {
             return Ok(None);
         };
         let Some(task) = self.cli.api.find::<Task>(&format!("/tasks/{}", slot.last_task)).await?
         else {
             return Ok(None);
         };
+
         self.failure_report = fetch_failure_report(&slot.service, &task, self.cli).await;
         self.failures.latest = None;
         let advice = format!("`swarm service update --force {}` starts it again.", slot.service);
@@ -349,7 +354,10 @@ impl<'a> ServiceWait<'a> {
 /// Returns the node, the cause and the last log lines of a failed task.
 pub(crate) async fn fetch_failure_report(service: &str, task: &Task, cli: &Cli) -> String {
     // The report omits the host name of a removed node.
-    let node = async { cli.api.get::<Node>(&format!("/nodes/{}", task.node_id?)).await.ok() }.await;
+    let node = match task.node_id {
+        Some(id) => cli.api.get::<Node>(&format!("/nodes/{id}")).await.ok(),
+        None => None,
+    };
     let log = if task.status.container_status.is_some() {
         let log = tokio::time::timeout(LOG_TIMEOUT, read_tail(task, LOG_LINES, cli)).await;
         log.unwrap_or_else(|_| Err("the node does not respond".into()))
@@ -357,10 +365,7 @@ pub(crate) async fn fetch_failure_report(service: &str, task: &Task, cli: &Cli) 
     } else {
         String::new()
     };
-    describe_failure(
-        service,
-        task,
-        node.as_ref().map(|node| node.description.hostname.as_str()),
-        &log,
-    )
+
+    let hostname = node.as_ref().map(|node| node.description.hostname.as_str());
+    describe_failure(service, task, hostname, &log)
 }

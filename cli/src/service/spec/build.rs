@@ -25,12 +25,14 @@ pub(crate) fn build(
     let container = container(flags, image, args, lookup)?;
     let service = &flags.service;
     let endpoint_mode = service.endpoint_mode.unwrap_or_default();
+
     let mut update_config = None;
     let mut rollback_config = None;
     PolicyValues::from(&flags.update_policy).merge(&mut update_config);
     PolicyValues::from(&flags.rollback_policy).merge(&mut rollback_config);
     let mode = mode(flags)?;
     reject_update_config_for_jobs(&mode, update_config.is_some() || rollback_config.is_some())?;
+
     let reservations = Resources {
         generic_resources: generic_resource::parse(&flags.generic_resource)?,
         ..Resources::default()
@@ -54,10 +56,12 @@ pub(crate) fn build(
     merge::resources(&flags.resources, &mut task);
     merge::restart_policy(&flags.restart, &mut task);
     merge::log_driver(&flags.container, &mut task, lookup);
+
     let mut labels = pairs(&flags.label);
     flags.update_policy.merge_canary_labels(&mut labels)?;
     merge_routes(&mut labels, &[], &flags.route)?;
     merge::version_labels(&flags.service, &mut labels);
+
     let mut spec = ServiceSpec {
         name: flags.name.clone().unwrap_or_default(),
         labels,
@@ -91,6 +95,7 @@ pub(super) fn reject_update_config_for_jobs(mode: &ServiceMode, given: bool) -> 
 fn mode(flags: &CreateFlags) -> CliResult<ServiceMode> {
     let service = &flags.service;
     let word = flags.mode.as_deref().unwrap_or(flags.extensions.schedule.default_mode()?);
+
     let only = |flag: &str, modes: &str| {
         Err(CliError::new(format!("{flag} can only be used with {modes} mode")))
     };
@@ -105,6 +110,7 @@ fn mode(flags: &CreateFlags) -> CliResult<ServiceMode> {
     if matches!(word, "global" | "global-job" | "replicated") && service.max_concurrent.is_some() {
         return only("max-concurrent", "replicated-job");
     }
+
     let mut mode = ServiceMode::default();
     match word {
         "replicated" => mode.replicated = Some(ReplicatedService { replicas: service.replicas }),
@@ -133,6 +139,7 @@ fn container(
     let given = &flags.container;
     let (capability_add, capability_drop) =
         capabilities::effective(&given.cap_add, &given.cap_drop);
+
     Ok(ContainerSpec {
         image: image.to_owned(),
         args: args.to_vec(),
@@ -183,18 +190,21 @@ fn health(flags: &HealthFlags) -> CliResult<Option<HealthConfig>> {
         || flags.health_start_period.is_some()
         || flags.health_start_interval.is_some()
         || flags.health_retries.unwrap_or_default() != 0;
+
     if flags.no_healthcheck == Some(true) {
         if given {
             return Err("--no-healthcheck conflicts with --health-* options".into());
         }
         return Ok(Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() }));
     }
-    Ok(given.then(|| HealthConfig {
-        test: if command.is_empty() {
-            Vec::new()
-        } else {
-            vec!["CMD-SHELL".into(), command.to_owned()]
-        },
+    if !given {
+        return Ok(None);
+    }
+
+    let test =
+        if command.is_empty() { Vec::new() } else { vec!["CMD-SHELL".into(), command.to_owned()] };
+    Ok(Some(HealthConfig {
+        test,
         interval: flags.health_interval.unwrap_or_default(),
         timeout: flags.health_timeout.unwrap_or_default(),
         start_period: flags.health_start_period.unwrap_or_default(),

@@ -24,29 +24,27 @@ pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<
     flags.update_policy.merge_canary_labels(&mut spec.labels)?;
     merge_routes(&mut spec.labels, &flags.route_rm, &flags.route_add)?;
     version_labels(&flags.service, &mut spec.labels);
-    merge_container::merge(
-        flags,
-        spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default),
-        lookup,
-    )?;
+
+    let container = spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default);
+    merge_container::merge(flags, container, lookup)?;
     resources(&flags.resources, &mut spec.task_template);
     generic_resources(flags, &mut spec.task_template)?;
     restart_policy(&flags.restart, &mut spec.task_template);
     placement(flags, &mut spec.task_template);
+
     let updates = PolicyValues::from(&flags.update_policy);
     let rollbacks = PolicyValues::from(&flags.rollback_policy);
-    reject_update_config_for_jobs(
-        &spec.mode,
-        updates != PolicyValues::default() || rollbacks != PolicyValues::default(),
-    )?;
+    reject_update_config_for_jobs(&spec.mode, updates.is_set() || rollbacks.is_set())?;
     updates.merge(&mut spec.update_config);
     rollbacks.merge(&mut spec.rollback_config);
+
     replicas(&flags.service, spec)?;
     endpoint(flags, spec);
     log_driver(&flags.container, &mut spec.task_template, lookup);
     if flags.force == Some(true) {
         spec.task_template.force_update += 1;
     }
+
     flags.extensions.merge(spec)
 }
 
@@ -58,14 +56,17 @@ pub(super) fn resources(flags: &ResourceFlags, task: &mut TaskSpec) {
     if !limits && !reservations && !swap {
         return;
     }
+
     let resources = task.resources.get_or_insert_with(ResourceRequirements::default);
     let limits = resources.limits.get_or_insert_with(Limits::default);
     set_if_some(&mut limits.nano_cpus, flags.limit_cpu);
     set_if_some(&mut limits.memory_bytes, flags.limit_memory);
     set_if_some(&mut limits.pids, flags.limit_pids);
+
     let reservations = resources.reservations.get_or_insert_with(Resources::default);
     set_if_some(&mut reservations.nano_cpus, flags.reserve_cpu);
     set_if_some(&mut reservations.memory_bytes, flags.reserve_memory);
+
     resources.swap_bytes = flags.memory_swap.or(resources.swap_bytes);
     resources.memory_swappiness = flags.memory_swappiness.or(resources.memory_swappiness);
 }
@@ -74,6 +75,7 @@ fn generic_resources(flags: &UpdateFlags, task: &mut TaskSpec) -> CliResult {
     if flags.generic_resource_add.is_empty() && flags.generic_resource_rm.is_empty() {
         return Ok(());
     }
+
     let resources = task.resources.get_or_insert_with(ResourceRequirements::default);
     let reserved =
         &mut resources.reservations.get_or_insert_with(Resources::default).generic_resources;
@@ -90,6 +92,7 @@ pub(super) fn restart_policy(flags: &RestartFlags, task: &mut TaskSpec) {
     {
         return;
     }
+
     let policy = task.restart_policy.get_or_insert_with(default_restart_policy);
     set_if_some(&mut policy.condition, *restart_condition);
     policy.delay = restart_delay.or(policy.delay);
@@ -105,11 +108,13 @@ fn placement(flags: &UpdateFlags, task: &mut TaskSpec) {
         // Sorted, so that the same constraints in another order change nothing.
         placement.constraints.sort_unstable();
     }
+
     if !flags.placement_pref_add.is_empty() || !flags.placement_pref_rm.is_empty() {
         let placement = task.placement.get_or_insert_with(Placement::default);
         placement.preferences.retain(|preference| !flags.placement_pref_rm.contains(preference));
         placement.preferences.extend_from_slice(&flags.placement_pref_add);
     }
+
     if let Some(max_replicas) = flags.service.replicas_max_per_node {
         task.placement.get_or_insert_with(Placement::default).max_replicas = max_replicas;
     }
@@ -122,6 +127,7 @@ fn replicas(flags: &ServiceFlags, spec: &mut ServiceSpec) -> CliResult {
             None => return Err("max-concurrent can only be used with replicated-job mode".into()),
         }
     }
+
     if flags.replicas.is_none() {
         return Ok(());
     }
@@ -136,13 +142,16 @@ fn endpoint(flags: &UpdateFlags, spec: &mut ServiceSpec) {
     if let Some(mode) = flags.service.endpoint_mode {
         spec.endpoint_spec.get_or_insert_with(EndpointSpec::default).mode = Some(mode);
     }
+
     if flags.publish_add.is_empty() && flags.publish_rm.is_empty() {
         return;
     }
+
     let added = ports(&flags.publish_add);
     let endpoint = spec.endpoint_spec.get_or_insert_with(EndpointSpec::default);
     let mut kept = without_duplicates(std::mem::take(&mut endpoint.ports));
     kept.retain(|port| !is_removed(flags, port));
+
     let added: Vec<PortConfig> = added.into_iter().filter(|port| !kept.contains(port)).collect();
     kept.extend(added);
     kept.sort_by_key(port_text);
@@ -169,6 +178,7 @@ pub(super) fn log_driver(flags: &ContainerFlags, task: &mut TaskSpec, lookup: Lo
     let Some(name) = flags.log_driver.as_deref().filter(|name| !name.is_empty()) else {
         return;
     };
+
     let options: Vec<String> =
         flags.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
     task.log_driver = Some(Driver { name: name.to_owned(), options: pairs(&options) });

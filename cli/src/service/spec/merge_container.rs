@@ -19,15 +19,18 @@ pub(super) fn merge(
     set_if_some(&mut container.image, flags.image.clone());
     set_if_some(&mut container.args, flags.args.clone().map(|words| words.0));
     set_if_some(&mut container.command, given.entrypoint.clone().map(|words| words.0));
+
     let added: Vec<String> =
         flags.env_add.iter().map(|variable| environment::inherit_value(variable, lookup)).collect();
     merge_env(&mut container.env, &flags.env_rm, &added);
+
     set_if_some(&mut container.dir, given.workdir.clone());
     set_if_some(&mut container.user, given.user.clone());
     set_if_some(&mut container.hostname, given.hostname.clone());
     container.init = given.init.or(container.init);
     set_if_some(&mut container.isolation, given.isolation.clone());
     mounts(flags, &mut container.mounts)?;
+
     // `sysctl-rm` may also name the value, as in `--sysctl-rm key=value`.
     let sysctls: Vec<String> =
         flags.sysctl_rm.iter().map(|text| environment::key(text).to_owned()).collect();
@@ -35,6 +38,7 @@ pub(super) fn merge(
     ulimits(flags, &mut container.ulimits);
     set_if_some(&mut container.oom_score_adj, given.oom_score_adj);
     container.stop_grace_period = given.stop_grace_period.or(container.stop_grace_period);
+
     if !flags.group_add.is_empty() || !flags.group_rm.is_empty() {
         merge_sorted(&mut container.groups, &flags.group_rm, &flags.group_add);
     }
@@ -42,6 +46,7 @@ pub(super) fn merge(
     if !flags.host_add.is_empty() || !flags.host_rm.is_empty() {
         merge_hosts(&mut container.hosts, &flags.host_rm, host_lines(&flags.host_add));
     }
+
     health(&flags.health, container)?;
     set_if_some(&mut container.tty, given.tty);
     set_if_some(&mut container.read_only, given.read_only);
@@ -63,6 +68,7 @@ fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> CliResult {
     if flags.mount_add.is_empty() && flags.mount_rm.is_empty() {
         return Ok(());
     }
+
     let mut by_target: BTreeMap<String, Mount> = BTreeMap::new();
     for mount in &flags.mount_add {
         if by_target.insert(mount.target.clone(), mount.clone()).is_some() {
@@ -72,6 +78,7 @@ fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> CliResult {
     for mount in mounts.drain(..).filter(|mount| !flags.mount_rm.contains(&mount.target)) {
         by_target.entry(mount.target.clone()).or_insert(mount);
     }
+
     *mounts = by_target.into_values().collect();
     mounts.sort_by(|a, b| (&a.source, &a.target).cmp(&(&b.source, &b.target)));
     Ok(())
@@ -82,6 +89,7 @@ fn ulimits(flags: &UpdateFlags, ulimits: &mut Vec<Ulimit>) {
     if flags.ulimit_add.is_empty() && flags.ulimit_rm.is_empty() {
         return;
     }
+
     let mut by_name: BTreeMap<String, Ulimit> =
         ulimits.drain(..).map(|ulimit| (ulimit.name.clone(), ulimit)).collect();
     for name in &flags.ulimit_rm {
@@ -100,6 +108,7 @@ fn dns(flags: &UpdateFlags, container: &mut ContainerSpec) {
     if lists.iter().all(|(remove, add)| remove.is_empty() && add.is_empty()) {
         return;
     }
+
     let dns = container.dns_config.get_or_insert_with(DnsConfig::default);
     for (items, (remove, add)) in
         [&mut dns.nameservers, &mut dns.search, &mut dns.options].into_iter().zip(lists)
@@ -115,6 +124,7 @@ fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> CliResult {
         || flags.health_retries.is_some()
         || flags.health_start_period.is_some()
         || flags.health_start_interval.is_some();
+
     if flags.no_healthcheck == Some(true) {
         if settings {
             return Err("--no-healthcheck conflicts with --health-* options".into());
@@ -126,11 +136,13 @@ fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> CliResult {
     if !settings && flags.no_healthcheck.is_none() {
         return Ok(());
     }
+
     let health = container.healthcheck.get_or_insert_with(HealthConfig::default);
     // Any health flag re-enables a disabled check.
     if health.test.first().is_some_and(|word| word == "NONE") {
         health.test.clear();
     }
+
     set_if_some(&mut health.interval, flags.health_interval);
     set_if_some(&mut health.timeout, flags.health_timeout);
     set_if_some(&mut health.start_period, flags.health_start_period);

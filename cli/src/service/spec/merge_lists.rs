@@ -57,18 +57,19 @@ pub(super) fn merge_hosts(hosts: &mut Vec<String>, remove: &[String], add: Vec<S
     for line in hosts.iter() {
         let mut words = line.split_whitespace();
         let Some(ip) = words.next() else { continue };
-        let names: Vec<&str> = words
-            .filter(|name| {
-                !remove.iter().any(|removed| {
-                    let (host, only_ip) = removed.split_once(':').unwrap_or((removed, ""));
-                    host == *name && (only_ip.is_empty() || only_ip == ip)
-                })
+        let is_removed = |name: &str| {
+            remove.iter().any(|removed| {
+                let (host, only_ip) = removed.split_once(':').unwrap_or((removed, ""));
+                host == name && (only_ip.is_empty() || only_ip == ip)
             })
-            .collect();
+        };
+
+        let names: Vec<&str> = words.filter(|name| !is_removed(name)).collect();
         if !names.is_empty() {
             kept.push(format!("{ip} {}", names.join(" ")));
         }
     }
+
     kept.extend(add);
     *hosts = without_duplicates(kept);
 }

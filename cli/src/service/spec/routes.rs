@@ -24,15 +24,18 @@ pub(super) fn merge_routes(
     if removed.is_empty() && added.is_empty() {
         return Ok(());
     }
+
     let mut entries: Vec<String> = route_entries(labels).map(str::to_owned).collect();
     if let Some(missing) =
         removed.iter().find(|route| !entries.iter().any(|entry| is_same_route(entry, route)))
     {
         let existing = if entries.is_empty() { "no route".to_owned() } else { entries.join(", ") };
         return Err(CliError::new(format!(
-            "cannot remove the route {missing}: the label {ROUTE_LABEL} of the service has {existing}"
+            "cannot remove the route {missing}: the label {ROUTE_LABEL} of the service has \
+             {existing}"
         )));
     }
+
     entries.retain(|entry| !removed.iter().any(|route| is_same_route(entry, route)));
     for route in added {
         match entries.iter_mut().find(|entry| is_same_route(entry, route)) {
@@ -40,6 +43,7 @@ pub(super) fn merge_routes(
             None => entries.push(route.to_string()),
         }
     }
+
     if entries.is_empty() {
         labels.remove(ROUTE_LABEL);
     } else {

@@ -37,26 +37,27 @@ impl BuildContext {
         let (dockerfile, dockerfile_path) = match &build.dockerfile {
             Dockerfile::Inline(text) => (text.clone().into_bytes(), None),
             Dockerfile::Path(path) => {
+                // `Dockerfile.dockerignore` replaces the `.dockerignore` of the folder.
                 let mut own = path.clone();
                 own.as_mut_os_string().push(".dockerignore");
-                if ignore_not_found(input_status(&own))
-                    .map_err(|error| describe(&own, error))?
-                    .is_some()
-                {
+                let own_status =
+                    ignore_not_found(input_status(&own)).map_err(|error| describe(&own, error))?;
+                if own_status.is_some() {
                     ignore_file = own;
                 }
-                (
-                    read_input(path).map_err(|error| describe(path, error))?,
-                    Some(real_path(path, LinkPolicy::Protected)?),
-                )
+
+                let content = read_input(path).map_err(|error| describe(path, error))?;
+                (content, Some(real_path(path, LinkPolicy::Protected)?))
             }
         };
+
         let patterns = match read_input(&ignore_file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             read => read.map_err(|error| describe(&ignore_file, error))?,
         };
         let rules = IgnoreRules::parse(&String::from_utf8_lossy(&patterns))
             .map_err(|error| format!("{}: {error}", ignore_file.display()))?;
+
         let name = dockerfile_path
             .as_ref()
             .and_then(|path| path.strip_prefix(&root).ok())
@@ -77,11 +78,8 @@ impl BuildContext {
 
         // BuildKit recognizes an archive by its first header, which therefore must not have a long
         // name.
-        archive.append_data(
-            &mut new_header(EntryType::Directory, &root_status),
-            ".",
-            io::empty(),
-        )?;
+        let mut root_header = new_header(EntryType::Directory, &root_status);
+        archive.append_data(&mut root_header, ".", io::empty())?;
         self.append_children(&mut archive, &self.directory, Path::new(""), &mut Vec::new())?;
 
         if self.dockerfile_name == ADDED_DOCKERFILE {
@@ -128,11 +126,8 @@ impl BuildContext {
             };
             if !is_excluded {
                 for (parent_path, status) in unwritten.drain(..) {
-                    archive.append_data(
-                        &mut new_header(EntryType::Directory, &status),
-                        parent_path,
-                        io::empty(),
-                    )?;
+                    let mut header = new_header(EntryType::Directory, &status);
+                    archive.append_data(&mut header, parent_path, io::empty())?;
                 }
                 // A context has no sockets, pipes and devices.
                 if child.status.is_dir() || child.status.is_file() || child.status.is_symlink() {
@@ -149,6 +144,7 @@ impl BuildContext {
                 }
                 opened => opened.map_err(failed)?,
             };
+
             if is_excluded {
                 unwritten.push((path.clone(), child.status));
             }

@@ -48,10 +48,12 @@ impl IgnoreRules {
 }
 
 fn parse_rule(line: &str) -> Option<Rule> {
-    let pattern = clean_pattern(
-        Some(line.strip_prefix('!').unwrap_or(line).trim())
-            .filter(|pattern| !pattern.is_empty())?,
-    );
+    let pattern = line.strip_prefix('!').unwrap_or(line).trim();
+    if pattern.is_empty() {
+        return None;
+    }
+
+    let pattern = clean_pattern(pattern);
     Some(Rule {
         regex: Regex::new(&format!("(?s)^{}(?:/|$)", to_regex(&pattern)?)).ok()?,
         is_exception: line.starts_with('!'),
@@ -70,7 +72,7 @@ fn clean_pattern(pattern: &str) -> String {
         match part {
             "" | "." => {}
             ".." if pattern.starts_with('/') || parts.last().is_some_and(|last| *last != "..") => {
-                drop(parts.pop())
+                parts.pop();
             }
             part => parts.push(part),
         }
@@ -86,6 +88,7 @@ fn to_regex(pattern: &str) -> Option<String> {
     {
         return Some(format!(".*{}", escape(ending)));
     }
+
     let mut regex = String::new();
     let mut is_in_class = false;
     let mut rest = pattern.chars().peekable();
@@ -105,7 +108,8 @@ fn to_regex(pattern: &str) -> Option<String> {
             _ => regex += &escape(&character.to_string()),
         }
     }
-    (!is_in_class).then_some(regex)
+
+    if is_in_class { None } else { Some(regex) }
 }
 
 #[cfg(test)]

@@ -20,8 +20,10 @@ pub(super) async fn build_images(stack: &mut Stack, is_quiet: bool, cli: &Cli) -
         warn("Ignoring --build: no service has a build section");
         return Ok(());
     }
+
     let builds = distinct_builds(stack)?;
     let contexts = builds.iter().map(BuildContext::open).collect::<CliResult<Vec<_>>>()?;
+
     // A refusal during an upload would appear as a broken connection.
     cli.api
         .client()
@@ -29,6 +31,7 @@ pub(super) async fn build_images(stack: &mut Stack, is_quiet: bool, cli: &Cli) -
         .finish()
         .await
         .map_err(|error| CliError::from(error).context("cannot build on this node"))?;
+
     for (build, context) in builds.iter().zip(contexts) {
         let specs =
             stack.spec.services.iter_mut().filter_map(|service| {
@@ -38,12 +41,14 @@ pub(super) async fn build_images(stack: &mut Stack, is_quiet: bool, cli: &Cli) -
         let tags = Vec::from_iter(BTreeSet::from_iter(
             specs.iter().map(|(source, _)| source.tag.as_str()),
         ));
+
         if !build.ignored_keys.is_empty() {
             warn(&format!("Ignoring unsupported options: {}", build.ignored_keys.join(", ")));
         }
         if !is_quiet {
             print_to_stderr(Style::new(), &format!("Building {}", tags.join(", ")));
         }
+
         let image = upload::build_image(&tags, &build.request, context, is_quiet, cli).await;
         let image = image
             .map_err(|error| error.context(&format!("failed to build {}", tags.join(", "))))?;
@@ -62,9 +67,12 @@ fn distinct_builds(stack: &Stack) -> CliResult<Vec<Build>> {
             && !service.depends_on.iter().any(|dependency| waiting.contains(&dependency.service))
     }) {
         waiting.remove(&next.spec.name);
-        let build =
-            stack.builds.get(&next.spec.name).map(|source| source.build.clone()).transpose()?;
-        builds.extend(build.filter(|build| !builds.contains(build)));
+
+        let Some(source) = stack.builds.get(&next.spec.name) else { continue };
+        let build = source.build.clone()?;
+        if !builds.contains(&build) {
+            builds.push(build);
+        }
     }
     Ok(builds)
 }
@@ -73,6 +81,7 @@ pub(super) async fn keep_deployed_images(stack: &mut Stack, name: &str, cli: &Cl
     if stack.builds.is_empty() {
         return Ok(());
     }
+
     let deployed = super::files::list_deployed_specs(name, cli).await?;
     let warnings = stack.keep_deployed_images(|name| deployed.get(name));
     warnings.map_err(|error| error.to_string())?.iter().for_each(|warning| warn(warning));

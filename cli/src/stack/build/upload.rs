@@ -36,6 +36,7 @@ pub(super) async fn build_image(
         logins: credentials::for_build(is_named, cli),
         ..options.clone()
     };
+
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     let mut output = BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(writer));
     let (complete_tx, complete_rx) = oneshot::channel();
@@ -47,6 +48,7 @@ pub(super) async fn build_image(
             .send(bytes::Bytes::new())
             .map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
     });
+
     // The request breaks after an unreadable file, so that the engine never builds a part of the
     // context.
     let body = ReaderStream::with_capacity(reader, BUFFER_BYTES)
@@ -58,6 +60,7 @@ pub(super) async fn build_image(
         .query("images", tags.join(","))
         .body_stream("application/octet-stream", body);
     let built = follow_events(request, is_quiet).await;
+
     match packing.await.map_err(io::Error::other)? {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.to_string().into()),
         _ => built,
@@ -68,6 +71,7 @@ async fn follow_events(request: RequestBuilder, is_quiet: bool) -> CliResult<Bui
     let mut lines =
         StreamReader::new(request.send().await?.stream().map_err(io::Error::other)).lines();
     let mut withheld = VecDeque::new();
+
     while let Some(line) = lines.next_line().await? {
         match serde_json::from_str(&line).map_err(|error| format!("Error reading JSON: {error}"))? {
             BuildEvent::Log(text) if is_quiet => {
@@ -85,5 +89,6 @@ async fn follow_events(request: RequestBuilder, is_quiet: bool) -> CliResult<Bui
             BuildEvent::Built(image) => return Ok(image),
         }
     }
+
     Err("the manager ended the build without a result".into())
 }
