@@ -62,6 +62,7 @@ impl Endpoint {
                 Err(InvalidEndpoint::Path)
             };
         }
+
         let authority =
             text.strip_prefix("tcp://").ok_or(InvalidEndpoint::Scheme)?.trim_end_matches('/');
         let (host, port) = split_authority(authority).ok_or(InvalidEndpoint::Authority)?;
@@ -75,12 +76,14 @@ fn split_authority(authority: &str) -> Option<(&str, Option<u16>)> {
     if authority.contains(['/', '@', '?', '#', ' ']) {
         return None;
     }
+
     let host_end = if authority.starts_with('[') {
         authority.find(']')? + 1
     } else {
         authority.find(':').unwrap_or(authority.len())
     };
     let (host, port) = authority.split_at(host_end);
+
     match port.strip_prefix(':') {
         Some(port) => Some((host, Some(port.parse().ok()?))),
         None if port.is_empty() => Some((host, None)),
@@ -129,12 +132,10 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, 
     Ok(match endpoint {
         Endpoint::Unix(path) => Box::new(UnixStream::connect(path).await.map_err(failed)?),
         Endpoint::Tcp(authority) => {
-            let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(authority)).await;
-            Box::new(
-                connected
-                    .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-                    .map_err(failed)?,
-            )
+            let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(authority))
+                .await
+                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            Box::new(connected.map_err(failed)?)
         }
     })
 }
@@ -166,6 +167,7 @@ async fn handshake<B: RequestBody>(
     let (sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|source| BackendError::broken(endpoint, source))?;
+
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
             // The caller receives the same error through the response or its body.
@@ -173,6 +175,7 @@ async fn handshake<B: RequestBody>(
         }
         on_close();
     });
+
     Ok(sender)
 }
 
@@ -192,13 +195,10 @@ pub(crate) async fn send_on<B: RequestBody>(
 ) -> Result<Response<Incoming>, BackendError> {
     if let Some(query) = request.extensions().get::<LongQuery>().cloned() {
         let line_start = format!("{} {}", request.method(), request.uri());
-        stream = Box::new(
-            query
-                .write_after(line_start, stream)
-                .await
-                .map_err(|source| BackendError::broken(endpoint, source))?,
-        );
+        let written = query.write_after(line_start, stream).await;
+        stream = Box::new(written.map_err(|source| BackendError::broken(endpoint, source))?);
     }
+
     let mut sender = handshake(endpoint, stream, || ()).await?;
     sender.send_request(request).await.map_err(|source| BackendError::broken(endpoint, source))
 }
@@ -260,6 +260,7 @@ async fn exchange(
         let response = send(endpoint, request).await?;
         collect(endpoint, response, bytes_max).await
     };
+
     let timed_out = |_| BackendError::Timeout { endpoint: endpoint.clone(), after: time_limit };
     timeout(time_limit, round_trip).await.map_err(timed_out)?
 }

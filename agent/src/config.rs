@@ -273,6 +273,7 @@ impl Environment {
     fn of_this_process() -> Self {
         let var = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         let home = || PathBuf::from(var("HOME").unwrap_or_else(|| "/root".into())).join(".docker");
+
         Self {
             prefer_offline: std::env::var(PREFER_OFFLINE_VARIABLE).ok(),
             cert_dir: var("DOCKER_CERT_PATH").map_or_else(home, PathBuf::from),
@@ -307,6 +308,7 @@ impl Settings {
         let list = |preferred: Vec<String>, fallback: Vec<String>| {
             if preferred.is_empty() { fallback } else { preferred }
         };
+
         Self {
             state_dir: self.state_dir.or(fallback.state_dir),
             host: list(self.host, fallback.host),
@@ -336,14 +338,18 @@ impl Settings {
     fn complete(self, environment: &Environment) -> Result<Config, ConfigError> {
         let tls = self.tls_files(&environment.cert_dir);
         let port = if tls.is_some() { PORT_TLS } else { PORT_PLAIN };
+
+        let host_values =
+            if self.host.is_empty() { vec![DEFAULT_HOST.to_owned()] } else { self.host };
         let mut hosts = Vec::new();
-        for value in if self.host.is_empty() { vec![DEFAULT_HOST.to_owned()] } else { self.host } {
+        for value in host_values {
             let host = endpoint("host", &value, port)?;
             if hosts.contains(&host) {
                 return Err(ConfigError::DuplicateHost(value));
             }
             hosts.push(host);
         }
+
         // Agents that share a machine have other sockets, and must not compete for this one.
         let has_default_cluster_host = self.cluster_host.is_empty()
             && hosts.iter().any(|host| host.to_string() == DEFAULT_HOST);
@@ -356,12 +362,14 @@ impl Settings {
             .iter()
             .map(|value| endpoint("cluster-host", value, port))
             .collect::<Result<_, _>>()?;
+
         let docker_host = self.docker_host.as_deref().unwrap_or(DEFAULT_DOCKER_HOST);
         let hostname = match self.hostname {
             Some(name) if name.trim().is_empty() => return Err(ConfigError::EmptyHostname),
             Some(name) => name,
             None => system_hostname()?,
         };
+
         let described = [
             ("hostname", std::slice::from_ref(&hostname)),
             ("label", &self.label),
@@ -372,6 +380,7 @@ impl Settings {
                 return Err(ConfigError::ControlCharacters { key, value: value.clone() });
             }
         }
+
         Ok(Config {
             state_dir: self.state_dir.unwrap_or_else(|| DEFAULT_STATE_DIR.into()),
             hosts,
@@ -416,12 +425,16 @@ impl Settings {
     /// without them.
     fn tls_files(&self, cert_dir: &Path) -> Option<TlsFiles> {
         let verify = self.tlsverify.unwrap_or(false);
+        if !verify && !self.tls.unwrap_or(false) {
+            return None;
+        }
+
         let file =
             |given: &Option<PathBuf>, name| given.clone().unwrap_or_else(|| cert_dir.join(name));
-        (verify || self.tls.unwrap_or(false)).then(|| TlsFiles {
+        Some(TlsFiles {
             cert: file(&self.tlscert, "cert.pem"),
             key: file(&self.tlskey, "key.pem"),
-            client_ca: verify.then(|| file(&self.tlscacert, "ca.pem")),
+            client_ca: if verify { Some(file(&self.tlscacert, "ca.pem")) } else { None },
         })
     }
 }
@@ -450,6 +463,7 @@ fn parse_resource(text: &str) -> Result<GenericResource, ConfigError> {
     if kind.is_empty() || value.is_empty() {
         return Err(refuse());
     }
+
     match value.parse::<i64>() {
         Ok(value) if value < 0 => Err(refuse()),
         Ok(value) => Ok(GenericResource::Discrete { kind: kind.to_owned(), value }),
@@ -473,19 +487,21 @@ impl Config {
     /// reaches one has root on this host.
     #[must_use]
     pub fn exposed_hosts(&self) -> Vec<&Endpoint> {
-        let is_exposed = |host: &&Endpoint| match host {
-            Endpoint::Unix(_) => false,
-            Endpoint::Tcp(authority) => {
-                let mut addresses = authority.to_socket_addrs().into_iter().flatten().peekable();
-                addresses.peek().is_none()
-                    || addresses.any(|address| !address.ip().to_canonical().is_loopback())
-            }
-        };
-        if self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some()) {
+        let verifies_clients = self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+        if verifies_clients {
             return Vec::new();
         }
-        self.hosts.iter().chain(&self.cluster_hosts).filter(is_exposed).collect()
+
+        self.hosts.iter().chain(&self.cluster_hosts).filter(|host| is_exposed(host)).collect()
     }
+}
+
+fn is_exposed(host: &Endpoint) -> bool {
+    let Endpoint::Tcp(authority) = host else { return false };
+
+    let mut addresses = authority.to_socket_addrs().into_iter().flatten().peekable();
+    let is_unresolved = addresses.peek().is_none();
+    is_unresolved || addresses.any(|address| !address.ip().to_canonical().is_loopback())
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ impl DiskUsage {
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
         let disk = nix::sys::statvfs::statvfs(path)?;
         let to_bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+
         Ok(Self {
             bytes: Capacity {
                 used: to_bytes(disk.blocks().saturating_sub(disk.blocks_free())),
@@ -46,10 +47,12 @@ impl DiskUsage {
     /// A disk that was full needs twice the margin, so that one small file does not switch the node
     /// back and forth.
     pub(crate) fn is_full(self, was_full: bool) -> bool {
+        let margin_factor = if was_full { 2 } else { 1 };
         let lacks = |capacity: Capacity, free_min: u64| {
-            capacity.available
-                < free_min.min(capacity.total() / SMALL_DISK_DIVISOR) * if was_full { 2 } else { 1 }
+            let margin = free_min.min(capacity.total() / SMALL_DISK_DIVISOR);
+            capacity.available < margin * margin_factor
         };
+
         lacks(self.bytes, FREE_BYTES_MIN) || lacks(self.inodes, FREE_INODES_MIN)
     }
 }

@@ -22,7 +22,8 @@ pub enum ExecutorError {
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
     #[error(
-        "dockerd cannot reach the agent's network driver; set the agent's plugin-dir to dockerd's /run/docker/plugins"
+        "dockerd cannot reach the agent's network driver; set the agent's plugin-dir to dockerd's \
+         /run/docker/plugins"
     )]
     DriverUnreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A retry gives the same result. The text is Docker's.
@@ -47,8 +48,12 @@ impl ExecutorError {
 /// Takes the engine's refusal of a network with the scope `local`. A plugin of global scope needs
 /// the allocator of Docker's managers.
 pub(crate) fn explain_global_plugin(driver: &str, refusal: &str) -> Option<String> {
-    let text = format!(
-        "the network plugin {driver} has the scope global, which is not supported; use the driver overlay"
-    );
-    refusal.contains("cannot downgrade network scope").then_some(text)
+    if !refusal.contains("cannot downgrade network scope") {
+        return None;
+    }
+
+    Some(format!(
+        "the network plugin {driver} has the scope global, which is not supported; use the driver \
+         overlay"
+    ))
 }

@@ -1,6 +1,11 @@
 //! The agent of one host. It owns the API socket, the node's identity, its tasks and the local
 //! manager process.
 //!
+//! For example, an operator runs `docker service create nginx`. The [`gateway`] forwards the
+//! request to the local manager. On the node that the scheduler chooses, the [`session`] receives
+//! the task, and the [`worker`] starts its container through the [`executor`]. The session then
+//! reports the task as running.
+//!
 //! Invariant: a control plane failure never stops a container. Without managers the worker follows
 //! its last assignment. A restarted agent adopts the running containers, even after a crash.
 //!

@@ -87,6 +87,7 @@ impl LogReader {
         let reader = Arc::new(self);
         let mut loops = JoinSet::new();
         let mut open: HashMap<LoopId, SubscriptionId> = HashMap::new();
+
         loop {
             tokio::select! {
                 subscription = subscriptions_rx.recv() => match subscription {
@@ -94,14 +95,21 @@ impl LogReader {
                     // The manager resends a subscription until the node has connected.
                     Some(subscription) if open.values().any(|id| *id == subscription.id) => {}
                     Some(subscription) if open.len() >= SUBSCRIPTIONS_MAX => {
-                        tracing::warn!(subscription_id = %subscription.id, "too many clients read logs of this node; another one has to wait");
+                        tracing::warn!(
+                            subscription_id = %subscription.id,
+                            "too many clients read logs of this node; another one has to wait"
+                        );
                     }
                     Some(subscription) => {
                         let reader = Arc::clone(&reader);
                         let subscription_id = subscription.id;
                         let id = loops.spawn(async move {
                             if let Err(error) = reader.serve(&subscription).await {
-                                tracing::debug!(subscription_id = %subscription.id, error = %chain(&error), "a log subscription failed");
+                                tracing::debug!(
+                                    subscription_id = %subscription.id,
+                                    error = %chain(&error),
+                                    "a log subscription failed"
+                                );
                             }
                         });
                         open.insert(id.id(), subscription_id);
@@ -109,7 +117,8 @@ impl LogReader {
                 },
                 () = &mut expiry => return,
                 Some(ended) = loops.join_next_with_id() => {
-                    open.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
+                    let loop_id = ended.map_or_else(|error| error.id(), |(id, ())| id);
+                    open.remove(&loop_id);
                 }
             }
         }
@@ -125,6 +134,7 @@ impl LogReader {
             .send(Method::POST, &path, headers::MSGPACK, chunk_body(frames_rx))
             .await?
             .into_body();
+
         let mut decoder = FrameDecoder::default();
         let sender = LogSender {
             frames_tx,
@@ -132,6 +142,7 @@ impl LogReader {
             concurrency: Arc::new(Semaphore::new(CONCURRENT_LOGS_MAX)),
         };
         let mut logs: JoinSet<Result<(), ExecutorError>> = JoinSet::new();
+
         loop {
             // Both are cancel-safe: a partial frame stays in the decoder.
             let command = tokio::select! {
@@ -141,31 +152,27 @@ impl LogReader {
                     continue;
                 }
             };
+
             match command {
                 None => return Ok(()),
                 Some(LogCommand::Credit(bytes)) => sender.credit.add_permits(bytes as usize),
                 Some(LogCommand::Read(requested)) => {
-                    let mut containers = self
-                        .worker
-                        .containers(requested.iter().map(|log| log.task).collect())
-                        .await;
+                    let tasks = requested.iter().map(|log| log.task).collect();
+                    let mut containers = self.worker.containers(tasks).await;
+
                     let mut removed = Vec::new();
                     for log in requested {
-                        match containers.remove(&log.task) {
-                            Some(container) => drop(logs.spawn(send_log(
-                                self.sources.clone(),
-                                log,
-                                Some(container),
-                                sender.clone(),
-                            ))),
-                            None => removed.push(send_log(
-                                self.sources.clone(),
-                                log,
-                                None,
-                                sender.clone(),
-                            )),
+                        let container = containers.remove(&log.task);
+                        let has_container = container.is_some();
+                        let sending =
+                            send_log(self.sources.clone(), log, container, sender.clone());
+                        if has_container {
+                            logs.spawn(sending);
+                        } else {
+                            removed.push(sending);
                         }
                     }
+
                     // One after the other, so that the first task of a crash loop comes first.
                     logs.spawn(async move {
                         for log in removed {
@@ -175,7 +182,8 @@ impl LogReader {
                     });
                 }
                 Some(LogCommand::ListKept(selector)) => {
-                    sender.send(&LogMessage::Kept(self.list_kept(selector).await?)).await;
+                    let kept = self.list_kept(selector).await?;
+                    sender.send(&LogMessage::Kept(kept)).await;
                 }
             }
         }
@@ -190,6 +198,7 @@ impl LogReader {
         let node = self.dialer.node_id;
         let mut of_containers = self.sources.executor.list_logs(node).await?;
         of_containers.retain(|log| selector.matches(log));
+
         let mut logs =
             self.sources.archive.list(node, selector).await.map_err(SubscriptionError::List)?;
         logs.append(&mut of_containers);
@@ -235,6 +244,7 @@ async fn send_log(
         Err(error) if error.is_temporary() => return Err(error),
         Err(error) => chain(&error),
     };
+
     sender.send(&LogMessage::Ended { task: log.task, error }).await;
     Ok(())
 }
@@ -252,6 +262,7 @@ async fn send_chunks(
         }
         _ => sources.archive.read(log.task, &log.options).await?,
     };
+
     while let Some(chunk) = chunks.next().await {
         if !sender.send_entries(log.task, &chunk?).await {
             break;
@@ -269,13 +280,10 @@ async fn next_command(
         if let Some(command) = decoder.next_value()? {
             return Ok(Some(command));
         }
-        match commands.frame().await {
-            Some(frame) => {
-                if let Ok(data) = frame?.into_data() {
-                    decoder.extend(&data);
-                }
-            }
-            None => return Ok(None),
+
+        let Some(frame) = commands.frame().await else { return Ok(None) };
+        if let Ok(data) = frame?.into_data() {
+            decoder.extend(&data);
         }
     }
 }

@@ -1,4 +1,7 @@
 //! The `swarm-agent` binary: parses the flags and runs the daemon.
+//!
+//! For example, `swarm-agent -H unix:///run/swarm/swarm.sock` serves the API on that socket until
+//! SIGTERM. Helper processes, such as the standby for DNS, are this binary with a subcommand.
 
 #![deny(
     clippy::print_stderr,
@@ -21,30 +24,34 @@ use swarm_agent::{
 };
 
 fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|word| word == TUNNEL_SUBCOMMAND) {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    let has_subcommand = |name: &str| arguments.get(1).is_some_and(|word| word == name);
+
+    if has_subcommand(TUNNEL_SUBCOMMAND) {
         return outcome(daemon::run_tunnel());
     }
-    if std::env::args_os().nth(1).is_some_and(|word| word == STANDBY_SUBCOMMAND) {
+    if has_subcommand(STANDBY_SUBCOMMAND) {
         return outcome(run_standby(std::env::args().skip(2)));
     }
-    if std::env::args_os().nth(1).is_some_and(|word| word == JOB_STANDBY_SUBCOMMAND) {
+    if has_subcommand(JOB_STANDBY_SUBCOMMAND) {
         return outcome(run_job_standby(&std::env::args().nth(2).unwrap_or_default()));
     }
-    if let [_, word, state_dir, socket] = &std::env::args_os().collect::<Vec<_>>()[..]
+    if let [_, word, state_dir, socket] = &arguments[..]
         && word == START_STANDBY_SUBCOMMAND
     {
         return outcome(start_standby(state_dir.as_ref(), socket.as_ref()));
     }
-    if let [_, word, state_dir] = &std::env::args_os().collect::<Vec<_>>()[..]
+    if let [_, word, state_dir] = &arguments[..]
         && word == DNS_STANDBY_SUBCOMMAND
     {
         return outcome(run_dns_standby(state_dir.as_ref()));
     }
-    if let [_, word, docker_host, state_dir] = &std::env::args_os().collect::<Vec<_>>()[..]
+    if let [_, word, docker_host, state_dir] = &arguments[..]
         && word == FREEZER_SUBCOMMAND
     {
         return outcome(run_freezer(&docker_host.to_string_lossy(), state_dir.as_ref()));
     }
+
     let flags = Flags::parse();
     let is_clean_up = flags.clean_up;
     match flags.config() {

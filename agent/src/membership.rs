@@ -79,15 +79,18 @@ pub enum AddressError {
     )]
     Listen,
     #[error(
-        "advertise address must be a non-zero IP address or network interface (with optional port number)"
+        "advertise address must be a non-zero IP address or network interface (with optional port \
+         number)"
     )]
     Advertise,
     #[error(
-        "default advertise address must be a non-zero IP address or network interface (without a port number)"
+        "default advertise address must be a non-zero IP address or network interface (without a \
+         port number)"
     )]
     DefaultAdvertise,
     #[error(
-        "data path address must be a non-zero IP address or network interface (without a port number)"
+        "data path address must be a non-zero IP address or network interface (without a port \
+         number)"
     )]
     DataPath,
     #[error("interface {name} has more than one {family} address ({first} and {second})")]
@@ -97,12 +100,13 @@ pub enum AddressError {
     #[error("could not find the system's IP address")]
     NotFound,
     #[error(
-        "could not choose an IP address to advertise since this system has multiple addresses on {0}"
+        "could not choose an IP address to advertise since this system has multiple addresses on \
+         {0}"
     )]
     Ambiguous(String),
     #[error(
-        "must specify a listening address because the address to advertise is not recognized as a system address, and a \
-         system's IP address to use could not be uniquely identified"
+        "must specify a listening address because the address to advertise is not recognized as a \
+         system address, and a system's IP address to use could not be uniquely identified"
     )]
     MustListen,
     #[error("listen address {0} does not belong to this host; set another with --listen-addr")]
@@ -121,7 +125,8 @@ pub enum InitError {
     #[error("This node is not part of a swarm")]
     NoSwarm,
     #[error(
-        "This node is not a swarm manager. A new cluster can only be made of the state of a manager."
+        "This node is not a swarm manager. A new cluster can only be made of the state of a \
+         manager."
     )]
     NotManager,
     #[error("{LOCKED}")]
@@ -162,7 +167,8 @@ pub enum JoinError {
     #[error("{message}")]
     Refused { status: u16, message: String },
     #[error(
-        "rpc error: code = Unavailable desc = connection error: desc = \"transport: Error while dialing {0}\""
+        "rpc error: code = Unavailable desc = connection error: desc = \"transport: Error while \
+         dialing {0}\""
     )]
     Unavailable(String),
     /// The remote server is not a swarm manager.
@@ -196,7 +202,8 @@ pub enum LeaveError {
     #[error("{0}")]
     Manager(String),
     #[error(
-        "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message."
+        "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this \
+         message."
     )]
     Locked,
     /// The node stays a member.
@@ -210,8 +217,10 @@ pub enum LeaveError {
 }
 
 /// The texts are Docker's.
-pub(crate) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to \
-     unlock it.";
-const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
-const JOIN_TIMEOUT: &str = "Timeout was reached before node joined. The attempt to join the swarm will continue in the \
-     background. Use the \"docker info\" command to see the current swarm status of your node.";
+pub(crate) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be \
+    used. Please use \"docker swarm unlock\" to unlock it.";
+const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"docker swarm leave\" \
+    to leave this swarm and join another one.";
+const JOIN_TIMEOUT: &str = "Timeout was reached before node joined. The attempt to join the swarm \
+    will continue in the background. Use the \"docker info\" command to see the current swarm \
+    status of your node.";

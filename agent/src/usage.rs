@@ -72,7 +72,10 @@ impl UsageReader {
         let Some(cgroup) = find_cgroup(&membership, container_id) else {
             return Ok(ContainerUsage::default());
         };
+
         let mut usage = if self.is_v2 { self.read_v2(cgroup) } else { self.read_v1(cgroup) }?;
+
+        // With the host's network, the counters would be those of the whole host.
         if network_namespace(&process) != self.host_namespace {
             let devices = read_if_present(format!("{process}/net/dev"))?;
             let counters = devices
@@ -80,13 +83,14 @@ impl UsageReader {
                 .filter_map(|line| line.split_once(':'))
                 .filter(|(name, _)| name.trim_start() != "lo");
             let sum_column = |index| {
-                sum(
-                    &devices,
-                    counters.clone().filter_map(|(_, row)| row.split_ascii_whitespace().nth(index)),
-                )
+                let values =
+                    counters.clone().filter_map(|(_, row)| row.split_ascii_whitespace().nth(index));
+                sum(&devices, values)
             };
-            (usage.received_bytes, usage.sent_bytes) = (sum_column(0), sum_column(8));
+            usage.received_bytes = sum_column(0);
+            usage.sent_bytes = sum_column(8);
         }
+
         Ok(usage)
     }
 
@@ -109,15 +113,21 @@ impl UsageReader {
         let memory = read_if_present(format!("{}/proc/meminfo", self.root))?
             .replace(" kB", "")
             .replace(' ', "");
+
         let columns = stat.split_ascii_whitespace().enumerate().take(8);
-        let busy_ticks = sum(
-            &stat,
-            columns.filter(|(index, _)| BUSY_COLUMNS.contains(index)).map(|(_, ticks)| ticks),
-        );
-        let kibibytes = find_value(&memory, "MemTotal:").zip(find_value(&memory, "MemAvailable:"));
+        let busy_columns = columns.filter(|(index, _)| BUSY_COLUMNS.contains(index));
+        let busy_ticks = sum(&stat, busy_columns.map(|(_, ticks)| ticks));
+
+        let total_kib = find_value(&memory, "MemTotal:");
+        let available_kib = find_value(&memory, "MemAvailable:");
+        let memory_bytes = match (total_kib, available_kib) {
+            (Some(total), Some(available)) => Some((total - available) * 1024.0),
+            _ => None,
+        };
+
         Ok(ContainerUsage {
             cpu_seconds: busy_ticks.map(|ticks| ticks / TICKS_PER_SECOND),
-            memory_bytes: kibibytes.map(|(total, available)| (total - available) * 1024.0),
+            memory_bytes,
             ..ContainerUsage::default()
         })
     }
@@ -130,6 +140,7 @@ impl UsageReader {
         let sum_io = |key: &str| {
             sum(&io, io.split_ascii_whitespace().filter_map(|field| field.strip_prefix(key)))
         };
+
         Ok(ContainerUsage {
             cpu_seconds: find_value(&cpu, "usage_usec ").map(|micros| micros / 1e6),
             throttled_seconds: find_value(&cpu, "throttled_usec ").map(|micros| micros / 1e6),
@@ -158,6 +169,7 @@ impl UsageReader {
         let sum_io = |key: &str| {
             sum(&io, io.lines().filter_map(|line| line.split_once(' ')?.1.strip_prefix(key)))
         };
+
         Ok(ContainerUsage {
             cpu_seconds: parse_value(&read("cpuacct", "usage")?).map(|nanos| nanos / 1e9),
             throttled_seconds: find_value(&read("cpu", "stat")?, "throttled_time ")
@@ -220,7 +232,11 @@ fn find_value(text: &str, key: &str) -> Option<f64> {
 
 /// Returns `None` if the `file` that contains the values is empty.
 fn sum<'a>(file: &str, values: impl Iterator<Item = &'a str>) -> Option<f64> {
-    (!file.is_empty()).then(|| values.filter_map(parse_value).fold(0.0, |sum, value| sum + value))
+    if file.is_empty() {
+        return None;
+    }
+
+    Some(values.filter_map(parse_value).fold(0.0, |sum, value| sum + value))
 }
 
 fn working_set(usage: &str, inactive_file_bytes: Option<f64>) -> Option<f64> {

@@ -40,6 +40,7 @@ impl<W: AsyncWrite + Unpin> AsyncWrite for SkippingWriter<W> {
     ) -> Poll<io::Result<usize>> {
         let skipped = self.skip_bytes.min(bytes.len());
         self.skip_bytes -= skipped;
+
         if skipped > 0 {
             Poll::Ready(Ok(skipped))
         } else {

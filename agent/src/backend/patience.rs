@@ -34,12 +34,16 @@ pub(crate) async fn ping_engine(
     ));
     let process = find_process(engine);
     let observe_work = || read_work(process.as_ref()?);
+
     loop {
         let work_before = observe_work();
         if let Ok(response) = tokio::time::timeout(time_limit, &mut ping).await {
             return response.map(drop);
         }
-        if observe_work() == work_before || !process.as_deref().is_some_and(waits_for_cpu_or_disk) {
+
+        let is_busy =
+            observe_work() != work_before && process.as_deref().is_some_and(waits_for_cpu_or_disk);
+        if !is_busy {
             return Err(BackendError::Timeout { endpoint: engine.clone(), after: time_limit });
         }
     }
@@ -49,22 +53,17 @@ pub(crate) async fn ping_engine(
 /// dockerd's default PID file.
 fn find_process(engine: &Endpoint) -> Option<PathBuf> {
     let Endpoint::Unix(socket) = engine else { return None };
-    let pid: u32 =
-        fs::read_to_string(socket.with_file_name("docker.pid")).ok()?.trim().parse().ok()?;
+
+    let pid_text = fs::read_to_string(socket.with_file_name("docker.pid")).ok()?;
+    let pid: u32 = pid_text.trim().parse().ok()?;
     Some(format!("/proc/{pid}").into())
 }
 
 /// Returns the fields that follow the name of the command. The first one is the state.
 fn read_stat(process: &Path) -> Option<Vec<String>> {
-    Some(
-        fs::read_to_string(process.join("stat"))
-            .ok()?
-            .rsplit_once(") ")?
-            .1
-            .split(' ')
-            .map(str::to_owned)
-            .collect(),
-    )
+    let stat = fs::read_to_string(process.join("stat")).ok()?;
+    let (_, fields) = stat.rsplit_once(") ")?;
+    Some(fields.split(' ').map(str::to_owned).collect())
 }
 
 /// Returns the counters of page faults and of CPU time.
@@ -95,6 +94,7 @@ pub(crate) async fn unless_engine_hangs<T>(
             }
         }
     };
+
     tokio::select! {
         biased;
         response = request => Ok(response),

@@ -24,41 +24,49 @@ use swarm_types::NodeId;
 pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
     logging::init(config.log_level, config.log_format);
     let paths = Paths::new(&config.state_dir);
+
     // No agent has run with this configuration.
     if !paths.state_dir.exists() {
         return Ok(());
     }
+
     let lock = StateLock::acquire(&paths.lock)?;
     with_runtime(async {
         stop_orphaned_manager(config, &paths).await;
+
         let inherited = InheritedSockets::from_environment().await;
         let log_archive = LogArchive::new(paths.kept_logs.clone());
         let (executor, networks, network_loops) =
             prepare_containers(config, &paths, &lock, inherited, None, log_archive)?;
+
         let removal = async {
             let mut errors = Vec::new();
-            match RecordFile::new(&paths.state_dir)
-                .load()
-                .map(|record| record.and_then(|record| record.node_id))
-            {
+            let record = RecordFile::new(&paths.state_dir).load();
+            match record.map(|record| record.and_then(|record| record.node_id)) {
                 Ok(node) => match remove_tasks(&*executor, node).await {
                     // A host outside a swarm can do without an engine.
                     Err(ExecutorError::Unreachable { .. }) if node.is_none() => {}
-                    removed => errors.extend(removed.err().map(|error| chain(&error))),
+                    Err(error) => errors.push(chain(&error)),
+                    Ok(()) => {}
                 },
                 Err(error) => errors.push(chain(&error)),
             }
-            errors.extend(executor.remove_all_files().await.err().map(|error| chain(&error)));
-            errors.extend(
-                CertStore::new(&paths.state_dir).remove_key_ring().err().map(|error| chain(&error)),
-            );
+
+            if let Err(error) = executor.remove_all_files().await {
+                errors.push(chain(&error));
+            }
+            if let Err(error) = CertStore::new(&paths.state_dir).remove_key_ring() {
+                errors.push(chain(&error));
+            }
+
             networks.leave_cluster();
-            errors.extend(
-                (!networks.wait_until_cleared().await)
-                    .then(|| "some cluster networks remain".to_owned()),
-            );
+            if !networks.wait_until_cleared().await {
+                errors.push("some cluster networks remain".to_owned());
+            }
+
             if errors.is_empty() { Ok(()) } else { Err(DaemonError::CleanUp(errors)) }
         };
+
         // dockerd calls the network driver while it removes containers and networks.
         tokio::select! {
             result = removal => result,
@@ -72,5 +80,6 @@ async fn remove_tasks(executor: &dyn Executor, node: Option<NodeId>) -> Result<(
     if let Some(node) = node {
         containers.extend(executor.list_containers(node).await?);
     }
+
     stop_and_remove_all(executor, &containers).await
 }

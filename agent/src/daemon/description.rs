@@ -57,6 +57,7 @@ impl DescriptionLoop {
         let mut description_rx = self.description.subscribe();
         let mut failing_since = None;
         let mut has_reconnected = false;
+
         loop {
             let force = std::mem::take(&mut has_reconnected) || failing_since.is_some();
             let started_at = Instant::now();
@@ -69,6 +70,7 @@ impl DescriptionLoop {
                     if send_if_changed(&self.driver_fault, String::new()) {
                         tracing::info!("the engine reaches the network driver again");
                     }
+
                     self.publish(description).await;
                     (PAUSE_FACTOR * started_at.elapsed())
                         .clamp(REFRESH_INTERVAL, REFRESH_INTERVAL_MAX)
@@ -81,12 +83,17 @@ impl DescriptionLoop {
                     RETRY_INTERVAL
                 }
                 Err(error) => {
-                    if *failing_since.get_or_insert(started_at) == started_at {
-                        tracing::warn!(error = %chain(&error), "could not read the node description from the engine; retrying");
+                    let is_first_failure = *failing_since.get_or_insert(started_at) == started_at;
+                    if is_first_failure {
+                        tracing::warn!(
+                            error = %chain(&error),
+                            "could not read the node description from the engine; retrying"
+                        );
                     }
                     RETRY_INTERVAL
                 }
             };
+
             description_rx.mark_unchanged();
             // All are cancel-safe.
             tokio::select! {
@@ -108,6 +115,7 @@ impl DescriptionLoop {
             let description = self.executor.describe().await?;
             self.executor.check_network_driver(force).await.map(|()| description)
         });
+
         tokio::select! {
             biased;
             () = sleep_until(due_since + ENGINE_TIMEOUT) => self.mark_unresponsive(),
@@ -125,13 +133,10 @@ impl DescriptionLoop {
             if !is_silent() {
                 continue;
             }
+
             // The agent itself may have been stalled, so each ping gets its full time.
-            if self
-                .executor
-                .ping_engine(ENGINE_TIMEOUT - REFRESH_INTERVAL - RETRY_INTERVAL)
-                .await
-                .is_ok()
-            {
+            let time_limit = ENGINE_TIMEOUT - REFRESH_INTERVAL - RETRY_INTERVAL;
+            if self.executor.ping_engine(time_limit).await.is_ok() {
                 last_response.send_replace(Instant::now());
             } else if is_silent() && responded_at.elapsed() >= ENGINE_TIMEOUT {
                 self.mark_engine_down();
@@ -164,10 +169,22 @@ impl DescriptionLoop {
         description.hostname.clone_from(&self.hostname);
         description.engine.labels.extend(self.labels.clone());
         description.resources.generic_resources.extend_from_slice(&self.generic_resources);
-        description.addresses = interfaces().map(|interfaces| host_addresses(&interfaces)).unwrap_or_else(|error| {
-            tracing::warn!(%error, "could not list the host's addresses; reporting the previous ones");
-            self.description.borrow().as_ref().map(|previous| previous.addresses.clone()).unwrap_or_default()
-        });
+
+        description.addresses = match interfaces() {
+            Ok(interfaces) => host_addresses(&interfaces),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "could not list the host's addresses; reporting the previous ones"
+                );
+                self.description
+                    .borrow()
+                    .as_ref()
+                    .map(|previous| previous.addresses.clone())
+                    .unwrap_or_default()
+            }
+        };
+
         description.subnets = observe_host_subnets().await.unwrap_or_else(|error| {
             tracing::warn!(error, "could not list the host's routes; reporting the previous ones");
             self.description
@@ -177,6 +194,7 @@ impl DescriptionLoop {
                 .unwrap_or_default()
         });
         description.subnets.truncate(NodeDescription::SUBNETS_MAX);
+
         send_if_changed(&self.description, Some(description));
     }
 }
@@ -187,10 +205,8 @@ fn host_addresses(interfaces: &[Interface]) -> Vec<IpAddr> {
         .iter()
         .filter(|interface| !is_for_containers(&interface.name))
         .flat_map(|interface| &interface.addresses);
-    BTreeSet::from_iter(addresses.copied().filter(is_routable))
-        .into_iter()
-        .take(NodeDescription::ADDRESSES_MAX)
-        .collect()
+    let routable = BTreeSet::from_iter(addresses.copied().filter(is_routable));
+    routable.into_iter().take(NodeDescription::ADDRESSES_MAX).collect()
 }
 
 #[cfg(test)]

@@ -51,6 +51,7 @@ impl StateLock {
             .mode(0o600)
             .open(path)
             .map_err(failed)?;
+
         let mut file = match lock(file) {
             Ok(file) => file,
             Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
@@ -66,15 +67,21 @@ impl StateLock {
             }
             Err((_, errno)) => return Err(failed(errno.into())),
         };
+
         // The process id is only a diagnostic.
         let text = std::process::id().to_string();
-        if let Err(error) = file
+        let written = file
             .set_len(0)
             .and_then(|()| file.rewind())
-            .and_then(|()| file.write_all(text.as_bytes()))
-        {
-            tracing::warn!(path = %path.display(), %error, "could not write the process id to the lock file");
+            .and_then(|()| file.write_all(text.as_bytes()));
+        if let Err(error) = written {
+            tracing::warn!(
+                path = %path.display(),
+                %error,
+                "could not write the process id to the lock file"
+            );
         }
+
         Ok(Self { _file: file, has_predecessor })
     }
 }

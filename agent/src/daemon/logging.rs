@@ -16,6 +16,7 @@ pub(super) fn init(level: LogLevel, format: LogFormat) {
         _ => format!("{},boringtun=off", level.as_str()),
     };
     let filter: Targets = filter.parse().expect("levels and crate names are constants");
+
     // A report of a failed write would panic while the disk is full.
     let subscriber = tracing_subscriber::fmt()
         .log_internal_errors(false)

@@ -27,9 +27,7 @@ use crate::{
     volumes::Volumes,
 };
 use description::DescriptionLoop;
-use futures_util::{
-    FutureExt as _, StreamExt as _, future::OptionFuture, stream::FuturesUnordered,
-};
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use lock::StateLock;
 use std::{
     io,
@@ -98,6 +96,7 @@ fn with_runtime(work: impl Future<Output = Result<(), DaemonError>>) -> Result<(
         .build()
         .map_err(DaemonError::Start)?;
     let result = runtime.block_on(work);
+
     // Aborts open requests and does not wait for blocking jobs.
     runtime.shutdown_background();
     result
@@ -116,12 +115,13 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let state_dir = |source| DaemonError::StateDir { path: config.state_dir.clone(), source };
     create_state_dir(&config.state_dir).map_err(state_dir)?;
     let lock = StateLock::acquire(&paths.lock)?;
+
     let mut inherited = InheritedSockets::from_environment().await;
     let listeners = bind(&config, &mut inherited).await?;
-    let metrics_listener =
-        OptionFuture::from(config.metrics_addr.as_ref().map(|addr| Listener::bind(addr, None)))
-            .await
-            .transpose()?;
+    let metrics_listener = match &config.metrics_addr {
+        Some(addr) => Some(Listener::bind(addr, None).await?),
+        None => None,
+    };
 
     let images = Images::new(config.docker_host.clone(), paths.state_dir.clone());
     let log_archive = LogArchive::new(paths.kept_logs.clone());
@@ -139,12 +139,14 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let stop = CancellationToken::new();
     let volumes = Volumes::new(config.docker_host.clone(), paths.state_dir.clone());
     loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
+
     // These loops end only when `stop` is cancelled.
     let mut critical_loops = FuturesUnordered::new();
     critical_loops.push(loops.spawn(
         stop.clone().run_until_cancelled_owned(Arc::clone(&engine).watch_version()).map(drop),
     ));
     let mut network_loops = loops.spawn(stop.clone().run_until_cancelled_owned(network_loops));
+
     let (description, described) = watch::channel(None);
     let description = DescriptionLoop {
         executor: Arc::clone(&executor) as _,
@@ -158,6 +160,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let driver_fault = description.driver_fault.subscribe();
     critical_loops
         .push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
+
     let doctor = Arc::new(Doctor::new(
         config.hostname.clone(),
         config.docker_host.clone(),
@@ -175,6 +178,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
             stop.clone(),
         )));
     }
+
     let (streams_tx, streams_rx) = mpsc::channel(1);
     let task_files = executor.task_files();
     let volume_guard = VolumeGuard::new(
@@ -214,9 +218,14 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         let socket = if index < config.hosts.len() { Socket::Host } else { Socket::Cluster };
         critical_loops.push(loops.spawn(gateway.clone().serve(listener, socket, stop.clone())));
     }
+
     loops.spawn(stop.clone().run_until_cancelled_owned(systemd::feed_watchdog()));
     systemd::ready();
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), state_dir = %config.state_dir.display(), "the agent runs");
+    tracing::info!(
+        version = env!("CARGO_PKG_VERSION"),
+        state_dir = %config.state_dir.display(),
+        "the agent runs"
+    );
 
     let result = tokio::select! {
         name = signals.next() => {
@@ -232,6 +241,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         // Tasks would fail without these loops. The next agent adopts the networks unchanged.
         _ = &mut network_loops => Err(DaemonError::NetworkLoopExit),
     };
+
     networks.hand_over_dns().await;
     stop.cancel();
     loops.close();
@@ -266,6 +276,7 @@ fn prepare_containers(
             .with_files(paths.files.clone())
             .with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
     );
+
     let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
     let (networks, network_loops) = Networks::new(
         &paths.state_dir,
@@ -276,15 +287,14 @@ fn prepare_containers(
         engine_networks,
     )?;
     executor.watch_networks(&networks);
+
     let driver_socket = inherited.take(network_loops.driver_socket());
     inherited.remove_unused();
+
     let network_loops = network_loops.run(driver_socket, Arc::<DockerExecutor>::clone(&executor));
     let standby = job_standby::supervise(journal, docker_host);
-    Ok((
-        executor,
-        networks,
-        futures_util::future::select(Box::pin(network_loops), Box::pin(standby)).map(drop),
-    ))
+    let loops = futures_util::future::select(Box::pin(network_loops), Box::pin(standby));
+    Ok((executor, networks, loops.map(drop)))
 }
 
 /// Creates the directory and restricts it to its owner. Rejects a shared directory, because
@@ -294,6 +304,7 @@ fn create_state_dir(dir: &Path) -> io::Result<()> {
     if directory.metadata()?.mode() & STICKY != 0 {
         return Err(io::Error::other("all users share this directory; choose a dedicated one"));
     }
+
     directory.set_mode(STATE_DIR_MODE)
 }
 
@@ -303,8 +314,13 @@ async fn bind(
     inherited: &mut InheritedSockets,
 ) -> Result<Vec<Listener>, DaemonError> {
     for host in config.exposed_hosts() {
-        tracing::warn!(%host, "[WARNING] Binding to {host} without --tlsverify is insecure: everyone who can reach it has root on this machine");
+        tracing::warn!(
+            %host,
+            "[WARNING] Binding to {host} without --tlsverify is insecure: everyone who can reach \
+             it has root on this machine"
+        );
     }
+
     let tls = config.tls.as_ref().map(server_tls).transpose()?.map(Arc::new);
     let mut listeners = Vec::new();
     for host in config.hosts.iter().chain(&config.cluster_hosts) {

@@ -17,15 +17,14 @@ impl InheritedSockets {
         let inherited = sd_notify::listen_fds().inspect_err(
             |error| tracing::warn!(%error, "could not inherit the sockets from systemd"),
         );
+
         let mut sockets = Vec::new();
         for fd in inherited.into_iter().flatten() {
             // SAFETY: systemd opened the descriptors for this process, and only this function,
             // called once, takes them.
             let socket = unsafe { UnixListener::from_raw_fd(fd) };
-            if let Some(path) = socket
-                .local_addr()
-                .ok()
-                .and_then(|address| address.as_pathname().map(Path::to_owned))
+            if let Ok(address) = socket.local_addr()
+                && let Some(path) = address.as_pathname().map(Path::to_owned)
                 && !is_dead(&path).await
             {
                 sockets.push((path, socket));
@@ -43,7 +42,10 @@ impl InheritedSockets {
     #[expect(clippy::disallowed_methods, reason = "only root writes these directories")]
     pub(super) fn remove_unused(self) {
         for (path, _) in self.0 {
-            tracing::warn!(socket = %path.display(), "removing a socket that the configuration does not use; correct swarm-agent.socket");
+            tracing::warn!(
+                socket = %path.display(),
+                "removing a socket that the configuration does not use; correct swarm-agent.socket"
+            );
             if let Err(error) = std::fs::remove_file(&path) {
                 tracing::warn!(%error, socket = %path.display(), "could not remove the socket");
             }
@@ -63,6 +65,7 @@ pub(super) async fn feed_watchdog() {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;
     };
+
     let mut interval = tokio::time::interval(limit / 2);
     loop {
         interval.tick().await;

@@ -46,6 +46,7 @@ impl DiskUser {
             Storage::Volume(name) => format!("the volume {name}"),
             Storage::Bind(path) => path.clone(),
         };
+
         format!(
             "the largest {kind} is {}, with {} in {storage}",
             self.container,
@@ -54,10 +55,11 @@ impl DiskUser {
     }
 
     pub(super) fn advise(&self) -> String {
-        let removal = self.service.as_ref().map_or_else(
-            || format!("docker rm --force {}", self.container),
-            |name| format!("swarm service rm {name}"),
-        );
+        let removal = match &self.service {
+            Some(name) => format!("swarm service rm {name}"),
+            None => format!("docker rm --force {}", self.container),
+        };
+
         match self.storage {
             Storage::Log => {
                 format!("`{removal}` frees that space; `--log-opt max-size=10m` limits a log")
@@ -85,6 +87,7 @@ pub(super) async fn find_largest_user(
         deadline,
     };
     let Value::Array(containers) = scan.fetch("/containers/json?all=1").await? else { return None };
+
     let users = stream::iter(containers)
         .map(|container| scan.measure_container(container))
         .buffer_unordered(CONCURRENT_CONTAINERS_MAX);
@@ -108,32 +111,36 @@ impl DiskScan<'_> {
     async fn measure_container(&self, listed: Value) -> Option<DiskUser> {
         let path = format!("/containers/{}/json", listed["Id"].as_str()?);
         let inspected = self.fetch(&path).await?;
+
         // The directory of the container has the logs of all drivers that write files.
         let own_dir = ["LogPath", "HostnamePath"]
             .into_iter()
             .find_map(|key| Path::new(inspected[key].as_str()?).parent())?;
         let mut sizes = vec![(Storage::Log, self.measure(own_dir).await)];
+
         if let Some(layer) = inspected["GraphDriver"]["Data"]["UpperDir"].as_str() {
             sizes.push((Storage::WritableLayer, self.measure(layer.as_ref()).await));
         } else if let Some(sized) = self.fetch(&format!("{path}?size=1")).await {
             // The containerd store names no directory.
             sizes.push((Storage::WritableLayer, sized["SizeRw"].as_u64().unwrap_or(0)));
         }
+
         for mount in
             inspected["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["RW"] == true)
         {
+            let Some(source) = mount["Source"].as_str() else { continue };
             // A container that mounts the whole host has not written its files.
-            let Some(source) = mount["Source"]
-                .as_str()
-                .filter(|source| !self.dir.starts_with(source) && !own_dir.starts_with(source))
-            else {
+            if self.dir.starts_with(source) || own_dir.starts_with(source) {
                 continue;
+            }
+
+            let storage = match mount["Name"].as_str() {
+                Some(name) => Storage::Volume(name.into()),
+                None => Storage::Bind(source.into()),
             };
-            let storage = mount["Name"]
-                .as_str()
-                .map_or_else(|| Storage::Bind(source.into()), |name| Storage::Volume(name.into()));
             sizes.push((storage, self.measure(source.as_ref()).await));
         }
+
         let (storage, bytes) = sizes.into_iter().max_by_key(|(_, bytes)| *bytes)?;
         let service = listed["Labels"]["com.docker.swarm.service.name"].as_str().map(str::to_owned);
         Some(DiskUser {
@@ -147,13 +154,9 @@ impl DiskScan<'_> {
     /// The check `engine` reports an engine that does not respond.
     async fn fetch(&self, path: &str) -> Option<Value> {
         let time_limit = self.deadline.checked_duration_since(Instant::now())?;
-        serde_json::from_slice(
-            &backend::fetch(self.engine, Method::GET, path, time_limit, RESPONSE_BYTES_MAX)
-                .await
-                .ok()?
-                .body,
-        )
-        .ok()
+        let response =
+            backend::fetch(self.engine, Method::GET, path, time_limit, RESPONSE_BYTES_MAX).await;
+        serde_json::from_slice(&response.ok()?.body).ok()
     }
 
     async fn measure(&self, path: &Path) -> u64 {
@@ -161,6 +164,7 @@ impl DiskScan<'_> {
         let device = self.device;
         let count_until =
             Instant::now() + self.deadline.saturating_duration_since(Instant::now()) / 2;
+
         // The path may be on a network file system that hangs.
         tokio::time::timeout_at(
             self.deadline.into(),

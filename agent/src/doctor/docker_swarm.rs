@@ -7,9 +7,10 @@ use swarm_types::Finding;
 
 /// `info` is the engine's response to `/info`.
 pub(super) fn check_swarm_mode(info: &Value) -> Option<Finding> {
-    let is_active =
-        !matches!(info["Swarm"]["LocalNodeState"].as_str(), None | Some("" | "inactive"));
-    is_active.then(|| Finding::unfinished_adoption("dockerd is in its own swarm mode"))
+    match info["Swarm"]["LocalNodeState"].as_str() {
+        None | Some("" | "inactive") => None,
+        Some(_) => Some(Finding::unfinished_adoption("dockerd is in its own swarm mode")),
+    }
 }
 
 /// The probes of the paths have another VNI, so they pass such a rule. An encrypted network does
@@ -26,13 +27,10 @@ pub(super) async fn check_vni_rules(view: NetworkView) -> Vec<Finding> {
             )];
         }
     };
+
     let mut findings = Vec::new();
-    for network in view
-        .tables
-        .values()
-        .map(|table| &table.network)
-        .filter(|network| !network.encrypted && !view.encrypts_all())
-    {
+    let networks = view.tables.values().map(|table| &table.network);
+    for network in networks.filter(|network| !network.encrypted && !view.encrypts_all()) {
         let removals: Vec<_> = rules
             .iter()
             .filter(|rule| rule.vni == network.vni)

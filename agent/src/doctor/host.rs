@@ -56,6 +56,7 @@ impl HostChecks {
             run_blocking(check_kernel),
             self.fetch_manager_warnings()
         );
+
         let mut dirs = vec![self.state_dir.clone()];
         dirs.extend(
             info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from),
@@ -63,8 +64,10 @@ impl HostChecks {
         // The engine's directory is absent if the engine runs in another mount namespace.
         dirs.retain(|dir| dir.exists());
         let disks = join_all(dirs.into_iter().map(|dir| self.check_disk(dir, deadline))).await;
+
         let manager_dir = ManagerDir::new(&self.state_dir);
         let set_aside = run_blocking(move || manager_dir.check_set_aside()).await;
+
         let swarm_mode = Vec::from_iter(info.as_ref().ok().and_then(check_swarm_mode));
         let engine = vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))];
         [engine, swarm_mode, kernel, self.check_forwarding().await, disks, manager, set_aside]
@@ -109,19 +112,25 @@ impl HostChecks {
             .filter(|container| container.running)
             .map(|container| format!("{:.12}", container.id))
             .collect();
+        if running.is_empty() {
+            return None;
+        }
+
         let advice = match node {
             Some(_) => {
-                "New tasks wait until the agent has stopped them; `docker kill` ends their grace period"
+                "New tasks wait until the agent has stopped them; `docker kill` ends their grace \
+                 period"
             }
             None => {
-                "Put the state directory back to keep them; otherwise `swarm join`, `init` or `restore` stops them"
+                "Put the state directory back to keep them; otherwise `swarm join`, `init` or \
+                 `restore` stops them"
             }
         };
         let message = format!(
             "tasks of a former node of this host still run in the containers {}",
             running.join(", ")
         );
-        (!running.is_empty()).then(|| Finding::warning("former-tasks", message, advice))
+        Some(Finding::warning("former-tasks", message, advice))
     }
 
     /// Returns nothing if no manager responds. Other checks report a manager that should run.
@@ -145,6 +154,7 @@ impl HostChecks {
                 "Start dockerd, or correct --docker-host of swarm-agent",
             ))
         };
+
         match backend::fetch(&self.engine, Method::GET, "/info", ENGINE_TIMEOUT, INFO_BYTES_MAX)
             .await
         {
@@ -173,6 +183,7 @@ fn check_engine(info: &Value) -> Finding {
             "Install 20.10 or later",
         );
     }
+
     Finding::ok("engine", format!("Docker Engine {version} responds"))
 }
 
@@ -183,6 +194,7 @@ fn check_kernel() -> Vec<Finding> {
             return vec![Finding::error("networks", chain(&error), "Run swarm-agent as root")];
         }
     };
+
     let read = |name| {
         fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"))
             .ok()?
@@ -190,10 +202,11 @@ fn check_kernel() -> Vec<Finding> {
             .parse::<u64>()
             .ok()
     };
-    let conntrack = match read("count").zip(read("max")) {
-        Some((count, max)) => check_conntrack_usage(count, max),
-        None => Finding::ok("conntrack", "the kernel tracks connections"),
+    let conntrack = match (read("count"), read("max")) {
+        (Some(count), Some(max)) => check_conntrack_usage(count, max),
+        _ => Finding::ok("conntrack", "the kernel tracks connections"),
     };
+
     let checks = [
         (
             features.nftables,
@@ -211,6 +224,7 @@ fn check_kernel() -> Vec<Finding> {
         Ok(()) => finding,
         Err(error) => Finding::error(&finding.check, chain(&error), advice),
     });
+
     findings
         .into_iter()
         .chain(check_bridges().or_else(check_engine_rules))
@@ -225,7 +239,8 @@ fn ask_about_forwarding(question: &UnexplainedForwarding) -> Finding {
     );
 
     let answers = format!(
-        "If it is no router, run `{drop_command}` on it; if it is one, run `{router_command}` before its next reboot"
+        "If it is no router, run `{drop_command}` on it; if it is one, run `{router_command}` \
+         before its next reboot"
     );
     let advice = match router_note {
         Some(note) => format!("{answers}. {note}"),
@@ -235,13 +250,16 @@ fn ask_about_forwarding(question: &UnexplainedForwarding) -> Finding {
 }
 
 fn check_egress() -> Option<Finding> {
-    const CUT_OFF: &str = "the host has only IPv6 and docker_gwbridge only IPv4, so tasks without a published port cannot reach the outside";
+    const CUT_OFF: &str = "the host has only IPv6 and docker_gwbridge only IPv4, so tasks without \
+        a published port cannot reach the outside";
     const ADVICE: &str =
         "Drain the node, run `docker network rm docker_gwbridge`, and activate the node";
+
     match swarm_dataplane::HostEgress::observe() {
-        Ok(egress) => {
-            egress.has_ipv4_gateway_bridge.then(|| Finding::warning("egress", CUT_OFF, ADVICE))
+        Ok(egress) if egress.has_ipv4_gateway_bridge => {
+            Some(Finding::warning("egress", CUT_OFF, ADVICE))
         }
+        Ok(_) => None,
         Err(error) => {
             Some(Finding::warning("egress", chain(&error), "Check that `ip route` works"))
         }
@@ -249,15 +267,16 @@ fn check_egress() -> Option<Finding> {
 }
 
 fn check_bridges() -> Option<Finding> {
-    const BLOCKED: &str = "FORWARD drops packets and lacks the rules of dockerd, so only tasks with a published port can reach the outside";
+    const BLOCKED: &str = "FORWARD drops packets and lacks the rules of dockerd, so only tasks \
+        with a published port can reach the outside";
+
     match swarm_dataplane::observe_blocked_bridges() {
-        Ok(is_blocked) => is_blocked.then(|| {
-            Finding::warning(
-                "firewall",
-                BLOCKED,
-                "Restart dockerd, or accept docker_gwbridge in FORWARD",
-            )
-        }),
+        Ok(true) => Some(Finding::warning(
+            "firewall",
+            BLOCKED,
+            "Restart dockerd, or accept docker_gwbridge in FORWARD",
+        )),
+        Ok(false) => None,
         Err(error) => {
             Some(Finding::warning("firewall", chain(&error), "Check that `iptables -S` works"))
         }
@@ -266,17 +285,20 @@ fn check_bridges() -> Option<Finding> {
 
 /// The check `nft` reports a failure of that program.
 fn check_engine_rules() -> Option<Finding> {
-    const LOST: &str = "the firewall lacks the rules of dockerd; containers still reach the outside, but dockerd cannot publish ports or \
-        create bridges, and no longer separates its bridges";
+    const LOST: &str = "the firewall lacks the rules of dockerd; containers still reach the \
+        outside, but dockerd cannot publish ports or create bridges, and no longer separates its \
+        bridges";
     const ADVICE: &str =
         "Drain the node and restart dockerd; remove `flush ruleset` from /etc/nftables.conf";
-    swarm_dataplane::observe_lost_engine_rules()
-        .ok()?
-        .then(|| Finding::warning("firewall", LOST, ADVICE))
+
+    let are_lost = swarm_dataplane::observe_lost_engine_rules().ok()?;
+    if are_lost { Some(Finding::warning("firewall", LOST, ADVICE)) } else { None }
 }
 
 fn check_conntrack_usage(count: u64, max: u64) -> Finding {
-    const ADVICE: &str = "Raise the sysctl net.netfilter.nf_conntrack_max, because a full table drops new connections";
+    const ADVICE: &str = "Raise the sysctl net.netfilter.nf_conntrack_max, because a full table \
+        drops new connections";
+
     let message = format!("the kernel tracks {count} of at most {max} connections");
     match (count * 100).checked_div(max) {
         Some(99..) => Finding::error("conntrack", message, ADVICE),
@@ -305,7 +327,9 @@ fn observe_disk(dir: &Path) -> Finding {
 }
 
 fn check_free_space(dir: &Path, free_bytes: u64) -> Finding {
-    const ADVICE: &str = "Free some space, for example with `docker image prune`; `docker system df --verbose` also lists unused volumes";
+    const ADVICE: &str = "Free some space, for example with `docker image prune`; `docker system \
+        df --verbose` also lists unused volumes";
+
     let message = format!("{} has {} free", dir.display(), human::bytes(free_bytes as f64));
     match free_bytes {
         ..DISK_BYTES_MIN => Finding::error("disk", message, ADVICE),
@@ -332,7 +356,9 @@ pub(super) fn check_default_address() -> Finding {
 }
 
 pub(super) fn check_data_path_address(address: IpAddr, underlay: Option<Underlay>) -> Vec<Finding> {
-    const ADVICE: &str = "Run `swarm reconnect --data-path-addr` with an address of this host that the other nodes reach";
+    const ADVICE: &str = "Run `swarm reconnect --data-path-addr` with an address of this host that \
+        the other nodes reach";
+
     let Some(Underlay { address: local, mtu }) = underlay else {
         return vec![Finding::error(
             "address",
@@ -340,10 +366,12 @@ pub(super) fn check_data_path_address(address: IpAddr, underlay: Option<Underlay
             ADVICE,
         )];
     };
+
     let nat =
         if local == address { String::new() } else { format!(", which a NAT must map to {local}") };
     let of_address = format!("the data path address is {address}{nat}");
     let of_mtu = format!("the interface of {local} has an MTU of {mtu}");
+
     vec![
         if address.is_loopback() {
             Finding::warning("address", of_address, ADVICE)

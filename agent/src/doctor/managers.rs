@@ -44,9 +44,11 @@ impl ManagerChecks {
             None => Finding::error(
                 "session",
                 format!("the agent has no session: {}", state.error).trim_end_matches(": "),
-                "Fix the other findings first. If the managers moved, run `swarm reconnect MANAGER`",
+                "Fix the other findings first. If the managers moved, run `swarm reconnect \
+                 MANAGER`",
             ),
         };
+
         vec![
             session,
             check_clock(state.clock_fault),
@@ -65,15 +67,17 @@ impl ManagerChecks {
             .rev()
             .map(|manager| (manager.node_id, manager.addr.clone()))
             .collect();
+
         let mut findings = join_all(
             addrs.iter().filter(|(id, _)| **id != own).map(|(_, addr)| self.check_port(addr)),
         )
         .await;
+
         // One reachable manager is enough for a worker.
         if is_worker && findings.iter().any(|finding| finding.severity == Severity::Ok) {
-            findings
-                .iter_mut()
-                .for_each(|finding| finding.severity = finding.severity.min(Severity::Warning));
+            for finding in &mut findings {
+                finding.severity = finding.severity.min(Severity::Warning);
+            }
         }
         findings
     }
@@ -86,7 +90,8 @@ impl ManagerChecks {
             Err(error @ (RpcError::Tls { .. } | RpcError::Clock(_))) => Finding::error(
                 CHECK,
                 error.to_string(),
-                "Check the clocks, the MTU, and that this address belongs to a manager of this swarm",
+                "Check the clocks, the MTU, and that this address belongs to a manager of this \
+                 swarm",
             ),
             Err(error) => {
                 let port = addr.rsplit(':').next().unwrap_or(addr);
@@ -120,14 +125,17 @@ fn check_certificate(identity: &NodeIdentity, now: SystemTime) -> Finding {
             "If the clock is right, run `swarm ca --renew-expired` on a manager",
         );
     };
+
     if now < identity.not_before {
-        let advice = "Set the clock. If it is right, run `swarm ca --renew-expired` on each manager, and then `swarm ca --rotate`";
+        let advice = "Set the clock. If it is right, run `swarm ca --renew-expired` on each \
+            manager, and then `swarm ca --rotate`";
         return Finding::warning(
             "certificate",
             "the node's certificate begins in the future",
             advice,
         );
     }
+
     let message = format!("the node's certificate has {} days left", left.as_secs() / 86_400);
     if now > identity.renew_at(1.0) {
         return Finding::warning(

@@ -86,6 +86,7 @@ impl MemberChecks {
                 tokio::join!(self.run_round(&mut monitor, &mut mtus), sleep(ROUND));
             }
         };
+
         tokio::join!(
             self.prober.serve(true, &self.config),
             self.prober.serve(false, &self.config),
@@ -105,10 +106,12 @@ impl MemberChecks {
         let small = |path: &PeerPath| (*path, SMALL_BYTES);
         let mut paths = list_paths(self.node_id, &self.networks.view());
         paths.retain(|path| path.is_used);
+
         let probed = monitor.plan_round(&paths);
         let replies =
             self.prober.exchange(&Vec::from_iter(probed.iter().map(small)), 1, ROUND).await;
         self.measure_mtus(mtus.plan_round(&paths, replies.keys().copied()), mtus).await;
+
         let suspects = monitor.record_round(&probed, &replies);
         if !suspects.is_empty() {
             match self
@@ -121,6 +124,7 @@ impl MemberChecks {
                 }
             }
         }
+
         if send_if_changed(&self.failed_paths, monitor.failed.clone()) {
             match self.path_problems().join("; ") {
                 problem if problem.is_empty() => {
@@ -149,6 +153,7 @@ impl MemberChecks {
                 mtus.record(path, sizes.get(&path).copied().unwrap_or_default(), sent);
             }
         }
+
         if send_if_changed(&self.networks.path_mtu_tx, mtus.lowest()) {
             tracing::info!(
                 path_mtu = mtus.lowest(),
@@ -168,15 +173,18 @@ impl MemberChecks {
         if paths.is_empty() {
             return Ok(NamedPaths::new());
         }
+
         let names = self
             .managers
             .connected_nodes(paths.iter().map(|(path, _)| path.node).collect())
             .await?;
         paths.retain(|(path, _)| names.contains_key(&path.node));
+
         for (path, bytes) in self.prober.probe(&paths, FINAL_ATTEMPTS).await {
             let largest = sizes.entry(path).or_default();
             *largest = bytes.max(*largest);
         }
+
         Ok(paths
             .iter()
             .filter(|(path, bytes)| sizes.get(path) < Some(bytes))
@@ -201,6 +209,7 @@ impl MemberChecks {
             data_path,
             self.check_avoided_peers()
         );
+
         [
             host,
             Vec::from_iter(former),
@@ -229,17 +238,21 @@ impl MemberChecks {
             .filter(|finding| finding.check == "clock")
             .collect();
         let mut findings = [host, clock, managers, data_path].concat();
+
         let is_about_network =
             |finding: &Finding| finding.check.ends_with("-path") || finding.check == subnets::CHECK;
         findings.retain(|finding| {
-            finding.severity
-                >= if is_about_network(finding) { Severity::Warning } else { Severity::Error }
+            let severity_min =
+                if is_about_network(finding) { Severity::Warning } else { Severity::Error };
+            finding.severity >= severity_min
         });
         findings
     }
 
     async fn check_wireguard(&self) -> Finding {
-        const ADVICE: &str = "Free the port or set --encrypted-port of swarm-agent, and install the kernel module wireguard or tun";
+        const ADVICE: &str = "Free the port or set --encrypted-port of swarm-agent, and install \
+            the kernel module wireguard or tun";
+
         match self.networks.check_tunnel().await {
             Ok(port) => Finding::ok(Finding::WIREGUARD, format!("WireGuard can use UDP {port}")),
             Err(reason) if self.networks.view().encrypts_all() => {
@@ -253,11 +266,10 @@ impl MemberChecks {
         const ADVICE: &str = "Remove the cause, and the agent retries by itself";
         let status = self.networks.status().borrow().clone();
         let errors = status.errors.iter().map(|error| Finding::error("networks", error, ADVICE));
-        let findings: Vec<_> = errors
-            .chain(
-                status.warnings.iter().map(|warning| Finding::warning("networks", warning, ADVICE)),
-            )
-            .collect();
+        let warnings =
+            status.warnings.iter().map(|warning| Finding::warning("networks", warning, ADVICE));
+        let findings: Vec<_> = errors.chain(warnings).collect();
+
         if findings.is_empty() {
             vec![Finding::ok("networks", "the agent has configured all networks")]
         } else {
@@ -275,14 +287,20 @@ impl MemberChecks {
         } else {
             self.managers.connected_nodes(nodes).await.unwrap_or_default()
         };
+
         check_avoidance(&avoided, &names, self.networks.peers_rx.borrow().error.as_deref())
     }
 
     fn check_proxy(&self) -> Vec<Finding> {
-        const ADVICE: &str = "Remove the cause, and the agent retries by itself. See proxy.log in its state directory";
+        const ADVICE: &str = "Remove the cause, and the agent retries by itself. See proxy.log in \
+            its state directory";
+
         let status = self.networks.proxy.status_rx.borrow();
+        if status.is_desired != Some(true) {
+            return Vec::new();
+        }
+
         match &status.problems[..] {
-            _ if status.is_desired != Some(true) => Vec::new(),
             [] if status.is_serving => {
                 vec![Finding::ok("proxy", "the proxy serves the current routes")]
             }
@@ -310,8 +328,10 @@ impl MemberChecks {
         };
         let mut findings = check_data_path_address(address, underlay);
         let Some(underlay) = underlay else { return (findings, None) };
+
         let view = self.networks.view();
         findings.extend(check_subnets(&view).await);
+
         let packet_bytes = |transport: Transport| transport.packet_bytes_max(&view, underlay.mtu);
         let paths: Vec<_> = list_paths(self.node_id, &view)
             .into_iter()
@@ -333,11 +353,13 @@ impl MemberChecks {
             )),
         }
         findings.push(self.check_wireguard().await);
+
         let is_open =
             |path: &&PeerPath| view.nodes.get(&path.node).is_some_and(|peer| !peer.is_behind_nat);
         let peers = BTreeSet::from_iter(sizes.keys().filter(is_open).map(|path| path.remote.ip()));
         // The nodes form a ring, so each receives connections from one other.
-        (findings, Some((underlay.address, peers.range(address..).chain(&peers).next().copied())))
+        let next_peer = peers.range(address..).chain(&peers).next().copied();
+        (findings, Some((underlay.address, next_peer)))
     }
 
     /// Returns the data path address and its interface.
@@ -357,14 +379,13 @@ impl MemberChecks {
             .ok()
             .flatten()
             .ok_or("the node has no data path address yet")?;
+
         let view = self.networks.view();
         let once_local = self.networks.once_local_tx.borrow().clone();
-        Ok((
-            address,
-            run_blocking(move || observe_underlay(address, &view, &once_local))
-                .await
-                .map_err(|error| chain(&error))?,
-        ))
+        let underlay = run_blocking(move || observe_underlay(address, &view, &once_local))
+            .await
+            .map_err(|error| chain(&error))?;
+        Ok((address, underlay))
     }
 
     fn path_problem(&self, transport: Transport) -> Option<String> {
@@ -373,7 +394,7 @@ impl MemberChecks {
                 .into_iter()
                 .map(|finding| finding.message),
         );
-        (!messages.is_empty()).then(|| messages.join("; "))
+        if messages.is_empty() { None } else { Some(messages.join("; ")) }
     }
 
     fn path_problems(&self) -> Vec<String> {
@@ -390,6 +411,7 @@ impl NetworkInspector for MemberChecks {
                     ..NodeDiagnosis::default()
                 };
             }
+
             let mut diagnosis = self.networks.diagnose(request.network).await;
             let view = self.networks.view();
             for network in diagnosis.networks.iter_mut().filter(|network| network.error.is_empty())
@@ -415,6 +437,7 @@ impl NetworkInspector for MemberChecks {
                 if problems != reported {
                     return problems;
                 }
+
                 // All are cancel-safe.
                 tokio::select! {
                     Ok(()) = status.changed() => {}

@@ -78,6 +78,7 @@ impl Doctor {
         if let Some(member) = self.member() {
             return member.check_node().await;
         }
+
         let (mut findings, former) =
             tokio::join!(self.host.check(), self.host.check_former_tasks(None));
         findings.extend(former);

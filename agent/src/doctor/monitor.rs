@@ -44,16 +44,11 @@ impl PathMonitor {
     pub(super) fn plan_round(&mut self, paths: &[PeerPath]) -> BTreeSet<PeerPath> {
         self.path_count = paths.len();
         self.suspects.retain(|path, _| paths.binary_search(path).is_ok());
+
         let first = self.next_index.checked_rem(paths.len()).unwrap_or(self.next_index);
         self.next_index = first + PATHS_PER_ROUND;
-        paths
-            .iter()
-            .cycle()
-            .skip(first)
-            .take(PATHS_PER_ROUND)
-            .chain(self.suspects.keys())
-            .copied()
-            .collect()
+        let in_turn = paths.iter().cycle().skip(first).take(PATHS_PER_ROUND);
+        in_turn.chain(self.suspects.keys()).copied().collect()
     }
 
     /// Returns the suspects about which the caller must query the leader now.
@@ -70,6 +65,7 @@ impl PathMonitor {
             }
         }
         self.failed.retain(|path, _| self.suspects.contains_key(path));
+
         self.rounds_until_query = self.rounds_until_query.saturating_sub(1);
         let is_due = |rounds: usize| self.rounds_until_query == 0 && rounds >= SILENT_ROUNDS_MIN;
         let due: Vec<_> = self

@@ -32,10 +32,12 @@ impl PathMtus {
     ) -> Vec<PeerPath> {
         self.round += 1;
         let is_valid = |measurement: &Measurement| measurement.valid_until_round > self.round;
+
         // A former path counts a little longer, because one with another transport may have taken
         // its place.
         self.measurements
             .retain(|path, measurement| is_valid(measurement) || paths.binary_search(path).is_ok());
+
         replying.filter(|path| !self.measurements.get(path).is_some_and(is_valid)).collect()
     }
 
@@ -47,6 +49,7 @@ impl PathMtus {
             PATH_MTU_MIN.. => Some(passed),
             _ => self.measurements.get(&path).and_then(|measurement| measurement.mtu),
         };
+
         self.measurements
             .insert(path, Measurement { mtu, valid_until_round: self.round + VALID_ROUNDS });
     }

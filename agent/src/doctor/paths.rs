@@ -116,17 +116,17 @@ pub(super) type ReplySizes = BTreeMap<PeerPath, u16>;
 /// which the data plane reports.
 pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
     let Some(own) = view.nodes.get(&node) else { return Vec::new() };
+
     let mut paths = Vec::new();
     for transport in Transport::available(view) {
         let has_ingress = transport.tables(view).any(|table| table.network.ingress);
-        let endpoints = transport
-            .tables(view)
-            .filter(|_| !has_ingress)
-            .flat_map(|table| table.endpoints.values());
-        let sharing: BTreeSet<_> = endpoints
-            .map(|endpoint| endpoint.node)
-            .chain(transit_peers(node, view, transport == Transport::Wireguard))
-            .collect();
+        let mut sharing = transit_peers(node, view, transport == Transport::Wireguard);
+        // All nodes share the ingress network, so with it the endpoints do not matter.
+        if !has_ingress {
+            let endpoints = transport.tables(view).flat_map(|table| table.endpoints.values());
+            sharing.extend(endpoints.map(|endpoint| endpoint.node));
+        }
+
         let peers = view
             .nodes
             .values()
@@ -141,7 +141,7 @@ pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
                 remote,
                 is_used: own.encrypts_all || has_ingress || sharing.contains(&peer.node),
                 ends_behind_nat: usize::from(own.is_behind_nat) + usize::from(peer.is_behind_nat),
-                tunnel_peer: u16::try_from(peer.index).ok().filter(|_| own.encrypts_all),
+                tunnel_peer: if own.encrypts_all { u16::try_from(peer.index).ok() } else { None },
             })
         }));
     }
@@ -150,42 +150,55 @@ pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
 
 /// Returns one finding for the `failed` paths of a transport with the same likely cause.
 pub(super) fn describe_failed(transport: Transport, failed: &NamedPaths) -> Vec<Finding> {
-    let describe = |ends_behind_nat| {
-        let paths = Vec::from_iter(failed.iter().filter(|(path, _)| {
-            (path.transport, path.ends_behind_nat) == (transport, ends_behind_nat)
-        }));
-        let ports: BTreeSet<_> = paths
-            .iter()
-            .flat_map(|(path, _)| [path.local.port().to_string(), path.remote.port().to_string()])
-            .collect();
-        let ports = Vec::from_iter(ports).join(" and ");
-        let cause = ["", ", and one side is behind a NAT", ", because both sides are behind a NAT"]
-            [ends_behind_nat];
-        let message = format!(
-            "{} cannot reach {} on UDP {ports}{cause}",
-            transport.networks(),
-            name_nodes(&paths)
-        );
-        let forward = format!(
-            "forward UDP {ports} to a host and run `swarm reconnect --data-path-addr PUBLIC_IP` there"
-        );
-        let advice = match (ends_behind_nat, transport) {
-            (1.., Transport::Vxlan) => format!(
-                "Run `swarm update --encrypt=on`, which crosses the NAT of one side, or {forward}"
-            ),
-            (2, Transport::Wireguard) if paths.first()?.0.tunnel_peer.is_some() => {
-                let advice = format!(
-                    "Nodes do not relay. Place tasks that need each other elsewhere, or {forward}"
-                );
-                return Some(Finding::warning(transport.check(), message, advice));
-            }
-            _ => format!(
-                "Open UDP {ports} between these hosts, in both directions. Behind a NAT, {forward}"
-            ),
-        };
-        finding_of(&paths, message, advice)
+    (0..=2)
+        .filter_map(|ends_behind_nat| describe_group(transport, ends_behind_nat, failed))
+        .collect()
+}
+
+fn describe_group(
+    transport: Transport,
+    ends_behind_nat: usize,
+    failed: &NamedPaths,
+) -> Option<Finding> {
+    let paths = Vec::from_iter(failed.iter().filter(|(path, _)| {
+        path.transport == transport && path.ends_behind_nat == ends_behind_nat
+    }));
+    let ports: BTreeSet<_> = paths
+        .iter()
+        .flat_map(|(path, _)| [path.local.port().to_string(), path.remote.port().to_string()])
+        .collect();
+    let ports = Vec::from_iter(ports).join(" and ");
+
+    let cause = match ends_behind_nat {
+        0 => "",
+        1 => ", and one side is behind a NAT",
+        _ => ", because both sides are behind a NAT",
     };
-    (0..=2).filter_map(describe).collect()
+    let message = format!(
+        "{} cannot reach {} on UDP {ports}{cause}",
+        transport.networks(),
+        name_nodes(&paths)
+    );
+
+    let forward = format!(
+        "forward UDP {ports} to a host and run `swarm reconnect --data-path-addr PUBLIC_IP` there"
+    );
+    let advice = match (ends_behind_nat, transport) {
+        (1.., Transport::Vxlan) => format!(
+            "Run `swarm update --encrypt=on`, which crosses the NAT of one side, or {forward}"
+        ),
+        (2, Transport::Wireguard) if paths.first()?.0.tunnel_peer.is_some() => {
+            let advice = format!(
+                "Nodes do not relay. Place tasks that need each other elsewhere, or {forward}"
+            );
+            return Some(Finding::warning(transport.check(), message, advice));
+        }
+        _ => format!(
+            "Open UDP {ports} between these hosts, in both directions. Behind a NAT, {forward}"
+        ),
+    };
+
+    finding_of(&paths, message, advice)
 }
 
 /// Drops the WireGuard paths whose failure says nothing: only a running tunnel crosses a NAT that
@@ -210,6 +223,7 @@ pub(super) fn check_transport(
         incomplete.clone().into_iter().filter(|(path, _)| path.transport == transport);
     let (narrow, failed): (NamedPaths, NamedPaths) =
         of_transport.partition(|(path, _)| sizes.contains_key(path));
+
     let mut findings = describe_failed(transport, &failed);
     if let Some(passed) = narrow.keys().filter_map(|path| sizes.get(path)).min() {
         let paths = Vec::from_iter(&narrow);
@@ -224,11 +238,13 @@ pub(super) fn check_transport(
             ));
         } else {
             let advice = format!(
-                "Lower the MTU of the interface, or create the networks with --opt {OPTION_MTU}={passed}"
+                "Lower the MTU of the interface, or create the networks with --opt \
+                 {OPTION_MTU}={passed}"
             );
             findings.extend(finding_of(&paths, message, advice));
         }
     }
+
     if findings.is_empty() {
         let count = sizes.keys().filter(|path| path.transport == transport).count();
         findings.push(Finding::ok(
@@ -246,6 +262,7 @@ pub(super) fn check_avoidance(
     probe_error: Option<&str>,
 ) -> Vec<Finding> {
     const CHECK: &str = "avoided-nodes";
+
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for avoided in avoided.iter() {
         let DataPathNode { node, vtep, .. } = avoided.peer;
@@ -254,22 +271,32 @@ pub(super) fn check_avoidance(
             names.get(&node).map_or_else(|| vtep.to_string(), |name| format!("{name} ({vtep})"));
         groups.entry((transport, avoided.reachability)).or_default().push(name);
     }
-    let mut findings = Vec::from_iter(groups.into_iter().map(|((transport, reachability), names)| {
+
+    let mut findings = Vec::new();
+    for ((transport, reachability), names) in groups {
         let (reason, advice) = if reachability == Reachability::Recovering {
-            ("the path failed recently", "This ends within a minute. If it lasts, look for packet loss between these hosts")
+            (
+                "the path failed recently",
+                "This ends within a minute. If it lasts, look for packet loss between these hosts",
+            )
         } else {
-            ("probes get no reply", "Check the other host, and the network and the firewalls between the two")
+            (
+                "probes get no reply",
+                "Check the other host, and the network and the firewalls between the two",
+            )
         };
-        let message = format!("new connections on {} avoid the tasks on {}: {reason}", transport.networks(), join_names(names));
-        Finding::warning(CHECK, message, advice)
-    }));
-    findings.extend(probe_error.map(|error| {
-        Finding::warning(
-            "networks",
-            error,
-            "Until the cause is gone, traffic avoids no failed node",
-        )
-    }));
+        let message = format!(
+            "new connections on {} avoid the tasks on {}: {reason}",
+            transport.networks(),
+            join_names(names)
+        );
+        findings.push(Finding::warning(CHECK, message, advice));
+    }
+    if let Some(error) = probe_error {
+        let advice = "Until the cause is gone, traffic avoids no failed node";
+        findings.push(Finding::warning("networks", error, advice));
+    }
+
     if findings.is_empty() {
         vec![Finding::ok(CHECK, "this node avoids no other")]
     } else {

@@ -52,7 +52,11 @@ impl Prober {
         loop {
             let Err(error) = self.receive(is_ipv4, config).await;
             if error.raw_os_error() != Some(libc::EAFNOSUPPORT) {
-                tracing::warn!(%error, "could not receive probes, so the paths to this node appear closed; the agent needs CAP_NET_RAW");
+                tracing::warn!(
+                    %error,
+                    "could not receive probes, so the paths to this node appear closed; the agent \
+                     needs CAP_NET_RAW"
+                );
             }
             sleep(backoff.next_delay()).await;
         }
@@ -71,6 +75,7 @@ impl Prober {
                 let _ = self.replies_tx.send(probe);
                 continue;
             }
+
             let route = config
                 .borrow()
                 .member()
@@ -100,6 +105,7 @@ impl Prober {
             paths.iter().map(|entry| (self.ids.hash_one(entry.0), *entry)).collect();
         let mut sizes = ReplySizes::new();
         let mut pinger = None;
+
         for attempt in 0..attempts {
             // The tunnel of a new node may start between two attempts.
             if pinger.is_none() && paths.iter().any(|(path, _)| path.tunnel_peer.is_some()) {
@@ -107,6 +113,7 @@ impl Prober {
                     .inspect_err(|error| tracing::debug!(%error, "could not probe in the tunnel"))
                     .ok();
             }
+
             let requests: Vec<_> = pending
                 .iter()
                 .map(|(id, (path, bytes))| {
@@ -132,10 +139,10 @@ impl Prober {
                     }
                 }
             };
-            if tokio::join!(send_requests(&requests, pinger.as_ref()), timeout(interval, collect))
-                .1
-                .is_ok()
-            {
+
+            let ((), collected) =
+                tokio::join!(send_requests(&requests, pinger.as_ref()), timeout(interval, collect));
+            if collected.is_ok() {
                 break;
             }
         }
@@ -150,6 +157,7 @@ fn probe_sizes(attempt: u32, passed: Option<u16>, full: u16) -> Vec<u16> {
         None if attempt > 0 => &[SMALL_BYTES],
         None => &[],
     };
+
     smaller
         .iter()
         .copied()
@@ -162,16 +170,9 @@ async fn send_requests(requests: &[(u64, PeerPath, Vec<u16>)], pinger: Option<&T
     for (index, (id, path, sizes)) in requests.iter().enumerate() {
         for &packet_bytes in sizes {
             let Some(peer) = path.tunnel_peer else {
-                send(
-                    Probe {
-                        node: path.node,
-                        id: *id,
-                        packet_bytes,
-                        reply_port: Some(path.local.port()),
-                    },
-                    path.local.ip(),
-                    path.remote,
-                );
+                let reply_port = Some(path.local.port());
+                let probe = Probe { node: path.node, id: *id, packet_bytes, reply_port };
+                send(probe, path.local.ip(), path.remote);
                 continue;
             };
             if let Some(pinger) = pinger
@@ -180,6 +181,7 @@ async fn send_requests(requests: &[(u64, PeerPath, Vec<u16>)], pinger: Option<&T
                 tracing::debug!(%error, to = %path.remote, "could not send a probe");
             }
         }
+
         if index % BURST_PATHS == BURST_PATHS - 1 {
             sleep(BURST_PAUSE).await;
         }
@@ -205,8 +207,13 @@ fn route_reply(
     from: IpAddr,
     port: u16,
 ) -> Option<(IpAddr, SocketAddr)> {
-    let own = view.nodes.get(&node).filter(|_| request.node == node)?;
+    if request.node != node {
+        return None;
+    }
+
+    let own = view.nodes.get(&node)?;
     let to = SocketAddr::new(from, request.reply_port?);
+
     let is_own_port =
         port == vxlan_port(view) || own.tunnel.is_some_and(|tunnel| tunnel.port == port);
     let is_registered =

@@ -37,10 +37,12 @@ pub(super) async fn check_published_ports(
             let tcp =
                 service.active_ports().iter().filter(|port| port.protocol == PortProtocol::Tcp);
             for port in tcp.filter_map(|port| u16::try_from(port.published_port).ok()) {
-                ports.entry(port).or_insert((service.name.as_str(), 0)).1 += 1;
+                let (_, tasks) = ports.entry(port).or_insert((service.name.as_str(), 0));
+                *tasks += 1;
             }
         }
     }
+
     let mut checks = Vec::new();
     for (port, (service, tasks)) in ports.into_iter().take(PORTS_MAX) {
         checks.push(check_port(service, (own, port).into(), CONNECTIONS_MAX.min(tasks), true));
@@ -65,6 +67,7 @@ async fn check_port(
     let Some(error) = errors.first() else {
         return Finding::ok(CHECK, format!("service {service} accepts connections at {addr}"));
     };
+
     let message = format!(
         "{} of {connections} connections to service {service} at {addr} failed: {}",
         errors.len(),

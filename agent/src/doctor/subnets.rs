@@ -28,19 +28,29 @@ async fn find_overlaps(view: &NetworkView) -> Result<Vec<Finding>, String> {
             let name = &network.name;
             findings.push(Finding::warning(
                 CHECK,
-                format!("network {name} overlaps the route of this host to {route}, so its tasks reach no machine in {subnet}"),
+                format!(
+                    "network {name} overlaps the route of this host to {route}, so its tasks reach \
+                     no machine in {subnet}"
+                ),
                 "If they need one, remove the network and create it again with another --subnet",
             ));
         }
     }
+
     let interfaces = interfaces().map_err(|error| error.to_string())?;
     for table in view.tables.values().filter(|table| table.network.ingress) {
         findings.extend(table.endpoints.values().filter_map(|endpoint| {
-            let address = endpoint.addresses.iter().find(|address| is_local(**address, &interfaces))?;
+            let address =
+                endpoint.addresses.iter().find(|address| is_local(**address, &interfaces))?;
             let name = &table.services.get(&endpoint.service?)?.name;
-            let message = format!("a task of service {name} has the address {address} of this host, which forwards none of its packets");
-            Some(Finding::warning(CHECK, message, format!("Run `swarm service update --force {name}`")))
+            let message = format!(
+                "a task of service {name} has the address {address} of this host, which forwards \
+                 none of its packets"
+            );
+            let advice = format!("Run `swarm service update --force {name}`");
+            Some(Finding::warning(CHECK, message, advice))
         }));
     }
+
     Ok(findings)
 }

@@ -148,26 +148,31 @@ impl ContainerConfig {
         if spec.image.is_empty() {
             return Err(ContainerConfigError::NoImage);
         }
+
         let attachments = attachments(task, networks)?;
         // The engine publishes ports through its gateway bridge, which a task on the ingress
         // network does not use.
-        let table_of = |a: &Attachment| {
-            Some((a.address.addr(), networks.tables.get(&a.network).filter(|t| t.network.ingress)?))
-        };
-        let (host_ports, mesh_ports) = match attachments.iter().find_map(table_of) {
+        let ingress = attachments.iter().find_map(|attachment| {
+            let table = networks.tables.get(&attachment.network)?;
+            table.network.ingress.then_some((attachment.address.addr(), table))
+        });
+        let (host_ports, mesh_ports) = match ingress {
             Some((address, mesh)) => {
                 (Vec::new(), assign_host_ports(task.id, address, node_id, mesh, host_ports(shared)))
             }
             None => (host_ports(shared), Vec::new()),
         };
+
         TemplateContext::new(task, shared, node_id, node).expand(&mut spec)?;
         spec.mounts.iter().try_for_each(check_mount)?;
         spec.env.extend(resource_variables(&task.generic_resources));
+
         // The check of an image probes its server, which a job does not start.
         if task.is_job && spec.healthcheck.iter().all(swarm_types::is_default) {
             spec.healthcheck =
                 Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
         }
+
         Ok(Self {
             task_id: task.id,
             node_id,
@@ -246,9 +251,8 @@ impl ContainerConfig {
     /// Returns the engine network that the container joins in addition to its cluster networks.
     #[must_use]
     pub fn extra_engine_network(&self) -> Option<&str> {
-        self.network
-            .as_deref()
-            .filter(|_| !self.attachments.is_empty() || !self.node_local.is_empty())
+        let has_cluster_network = !self.attachments.is_empty() || !self.node_local.is_empty();
+        if has_cluster_network { self.network.as_deref() } else { None }
     }
 
     /// Does not count the engine's default network.
@@ -269,8 +273,10 @@ pub fn container_name(task: &AssignedTask, shared: &SharedSpec, node_id: NodeId)
 /// Returns the time between the stop signal and SIGKILL, truncated to whole seconds as in Docker.
 #[must_use]
 pub fn stop_grace(spec: &ContainerSpec) -> Duration {
-    let seconds = spec.stop_grace_period.map(|nanos| u64::try_from(nanos / 1_000_000_000));
-    seconds.map_or(DEFAULT_STOP_GRACE, |seconds| Duration::from_secs(seconds.unwrap_or(0)))
+    let Some(nanos) = spec.stop_grace_period else { return DEFAULT_STOP_GRACE };
+
+    let seconds = u64::try_from(nanos / 1_000_000_000).unwrap_or(0);
+    Duration::from_secs(seconds)
 }
 
 fn host_ports(shared: &SharedSpec) -> Vec<PortConfig> {
@@ -282,6 +288,7 @@ fn host_settings(task: &AssignedTask, shared: &SharedSpec) -> HostSettings {
     if !task.has_host_access {
         return HostSettings::default();
     }
+
     let cdi_devices = held_devices(&task.generic_resources)
         .filter(|name| split_cdi_name(name).is_some())
         .cloned()
@@ -300,6 +307,7 @@ fn resource_variables(resources: &[GenericResource]) -> Vec<String> {
         };
         by_kind.entry(kind.to_uppercase()).or_default().push(value);
     }
+
     by_kind
         .into_iter()
         .map(|(kind, values)| format!("DOCKER_RESOURCE_{kind}={}", values.join(",")))
@@ -317,6 +325,7 @@ fn attachments(
             .get(&assigned.network)
             .ok_or_else(|| ContainerConfigError::Network(assigned.network.to_string()))?;
         let network = &table.network;
+
         let no_address = || ContainerConfigError::NoAddress(network.name.clone());
         let address = assigned.addresses.iter().find_map(|address| match address {
             IpNet::V4(address) => Some(*address),
@@ -327,6 +336,7 @@ fn attachments(
             IpNet::V4(_) => None,
             IpNet::V6(address) => Some(*address),
         });
+
         let own = network
             .subnets
             .iter()
@@ -335,6 +345,7 @@ fn attachments(
             IpAddr::V4(gateway) => Some(gateway),
             IpAddr::V6(_) => None,
         });
+
         let attachment = Attachment {
             gateway: gateway.ok_or_else(no_address)?,
             network: network.id,
@@ -350,8 +361,10 @@ fn attachments(
                 .chain([(OPTION_TASK.to_owned(), task.id.to_string())])
                 .collect(),
         };
+
         // The engine takes the default route from the first network that offers one.
-        attachments.insert(if network.ingress { 0 } else { attachments.len() }, attachment);
+        let position = if network.ingress { 0 } else { attachments.len() };
+        attachments.insert(position, attachment);
     }
     Ok(attachments)
 }
@@ -371,6 +384,7 @@ fn node_local_attachments(
         .iter()
         .filter(|a| networks.tables.get(&a.network).is_some_and(|table| !table.network.ingress));
     let overlay_names: Vec<String> = overlays.flat_map(names).collect();
+
     let with_names = |attachment: &TaskAttachment| TaskAttachment {
         aliases: names(attachment)
             .into_iter()
@@ -408,6 +422,7 @@ fn check_mount(mount: &Mount) -> Result<(), ContainerConfigError> {
     if !target.starts_with('/') && mount.kind != MountType::Npipe {
         return refuse(format!("invalid mount target, must be an absolute path: {target}"));
     }
+
     match mount.kind {
         MountType::Bind if !source.starts_with('/') => {
             refuse(format!("invalid bind mount source, must be an absolute path: {source}"))
@@ -457,13 +472,14 @@ impl TemplateContext {
             .field("ID", task.id.as_str())
             .field("Name", container_name(task, shared, node_id).as_str())
             .field("Slot", slot_text(task, node_id).as_str());
+
         let data = Struct::new("template.Context")
             .field("Service", service)
             .field("Node", host)
             .field("Task", own);
         Self {
             data: data.into(),
-            limits: Cell::new(task.restriction.as_ref().map(|_| RESTRICTED_TEMPLATE_LIMITS)),
+            limits: Cell::new(task.restriction.is_some().then_some(RESTRICTED_TEMPLATE_LIMITS)),
         }
     }
 
@@ -476,6 +492,7 @@ impl TemplateContext {
             let value = self.text(value).map_err(at("env", field))?;
             *entry = format!("{key}={value}");
         }
+
         spec.mounts.iter_mut().try_for_each(|mount| self.mount(mount))?;
         let field = || format!("expanding hostname {:?}", spec.hostname);
         spec.hostname = self.text(&spec.hostname).map_err(at("hostname", field))?;
@@ -487,6 +504,7 @@ impl TemplateContext {
             let field = || format!("expanding mount {what} {text:?}");
             *text = self.text(text).map_err(at("mounts", field))?;
         }
+
         let Some(options) = &mut mount.volume_options else {
             return Ok(());
         };
@@ -513,11 +531,13 @@ impl TemplateContext {
     pub(super) fn with(&self, text: &str, functions: &Functions) -> Result<String, String> {
         let template =
             swarm_template::service_template(text, functions).map_err(|error| error.to_string())?;
+
         let limits = self.limits.get();
         let output = template
             .limits(limits.unwrap_or_default())
             .render(&self.data)
             .map_err(|error| error.to_string())?;
+
         self.limits.set(limits.map(|limits| Limits {
             bytes_max: limits.bytes_max.saturating_sub(output.len()),
             ..limits

@@ -45,11 +45,13 @@ pub(super) fn observe_devices(
 }
 
 fn observe_cdi_devices(listed: &BTreeSet<String>, spec_folders: &[String]) -> Vec<NodeDevice> {
-    let mut kinds: BTreeMap<String, BTreeMap<String, Value>> = BTreeMap::new();
     let files = spec_folders.iter().flat_map(|folder| list_folder(Path::new(folder)));
-    for file in files.filter(|file| {
+    let spec_files = files.filter(|file| {
         file.extension().is_some_and(|extension| extension == "json" || extension == "yaml")
-    }) {
+    });
+
+    let mut kinds: BTreeMap<String, BTreeMap<String, Value>> = BTreeMap::new();
+    for file in spec_files {
         match read_spec(&file) {
             Ok(CdiSpec { kind, devices }) => {
                 let named = devices
@@ -66,6 +68,7 @@ fn observe_cdi_devices(listed: &BTreeSet<String>, spec_folders: &[String]) -> Ve
             }
         }
     }
+
     kinds.into_iter().flat_map(|(kind, edits)| group_cdi_names(&kind, edits)).collect()
 }
 
@@ -74,6 +77,7 @@ fn read_spec(file: &Path) -> Result<CdiSpec, Box<dyn Error>> {
     if !metadata.is_file() || metadata.len() > SPEC_BYTES_MAX {
         return Err("it is too large, or no regular file".into());
     }
+
     let bytes = fs::read(file)?;
     Ok(serde_json::from_slice(&bytes).or_else(|_| serde_norway::from_slice(&bytes))?)
 }
@@ -87,6 +91,7 @@ fn group_cdi_names(
     if edits_by_name.len() > 1 {
         edits_by_name.remove(&format!("{kind}={}", NodeDevice::ALL));
     }
+
     let mut groups: Vec<(Value, Vec<String>)> = Vec::new();
     for (name, edits) in edits_by_name.into_iter().filter(|(_, edits)| has_device_nodes(edits)) {
         match groups.iter_mut().find(|(other, _)| *other == edits) {
@@ -94,6 +99,7 @@ fn group_cdi_names(
             None => groups.push((edits, vec![name])),
         }
     }
+
     groups.into_iter().map(|(_, mut names)| {
         // The longest name is the UUID, which stays when the indexes change.
         names.sort_by_key(|name| Reverse(name.len()));
@@ -110,12 +116,12 @@ fn has_device_nodes(edits: &Value) -> bool {
 }
 
 fn observe_serial_adapters(root: &Path) -> Vec<NodeDevice> {
-    let mut adapters: BTreeMap<PathBuf, Vec<String>> = BTreeMap::new();
     // The most stable name comes first.
-    for path in ["dev/serial/by-id", "dev/serial/by-path", "dev"]
-        .into_iter()
-        .flat_map(|folder| list_folder(&root.join(folder)))
-    {
+    let folders = ["dev/serial/by-id", "dev/serial/by-path", "dev"];
+    let paths = folders.into_iter().flat_map(|folder| list_folder(&root.join(folder)));
+
+    let mut adapters: BTreeMap<PathBuf, Vec<String>> = BTreeMap::new();
+    for path in paths {
         let name = format!("/{}", path.strip_prefix(root).unwrap_or(&path).display());
         if is_counted_path(&name)
             && let Ok(target) = path.canonicalize()
@@ -123,6 +129,7 @@ fn observe_serial_adapters(root: &Path) -> Vec<NodeDevice> {
             adapters.entry(target).or_default().push(name);
         }
     }
+
     adapters
         .into_values()
         .map(|mut names| NodeDevice { name: names.remove(0), aliases: names })

@@ -134,16 +134,22 @@ impl<H: Hooks> FakeEngine<H> {
     pub fn set_down(&self, is_down: bool) {
         let mut state = self.state();
         state.is_down = is_down;
-        state.events_tx.take_if(|_| is_down);
-        state.volumes.changes_tx.take_if(|_| is_down);
+        if is_down {
+            state.events_tx = None;
+            state.volumes.changes_tx = None;
+        }
     }
 
     fn connect(&self) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
-        let unreachable = || ExecutorError::Unreachable {
-            host: "fake".into(),
-            source: "connection refused".into(),
-        };
-        Some(self.state()).filter(|state| !state.is_down).ok_or_else(unreachable)
+        let state = self.state();
+        if state.is_down {
+            return Err(ExecutorError::Unreachable {
+                host: "fake".into(),
+                source: "connection refused".into(),
+            });
+        }
+
+        Ok(state)
     }
 
     async fn wait_until_responsive(&self) -> Result<(), ExecutorError> {
@@ -156,8 +162,12 @@ impl<H: Hooks> FakeEngine<H> {
             id: ContainerId::new(task.as_str()),
             task: *task,
             running: matches!(phase, Phase::Running(_)),
-            unhealthy: matches!(phase, Phase::Running(running) if running.health == Health::Unhealthy),
+            unhealthy: matches!(
+                phase,
+                Phase::Running(running) if running.health == Health::Unhealthy
+            ),
         };
+
         let state = self.connect()?;
         Ok(state
             .containers
@@ -179,6 +189,7 @@ impl<H: Hooks> FakeEngine<H> {
         if let Some(latency) = latency {
             tokio::time::sleep(latency).await;
         }
+
         self.connect()
     }
 }
@@ -188,7 +199,10 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         Box::pin(async move {
             self.wait_until_responsive().await?;
             let latency = self.state().describe_latency;
-            futures_util::future::OptionFuture::from(latency.map(tokio::time::sleep)).await;
+            if let Some(latency) = latency {
+                tokio::time::sleep(latency).await;
+            }
+
             Ok(NodeDescription::default())
         })
     }
@@ -208,9 +222,12 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         Box::pin(async move {
             let mut state = self.connect()?;
             state.images_need_credentials &= config.registry_auth.is_none();
-            Ok(state
-                .images_need_credentials
-                .then(|| super::PullFailure::new("unauthorized".to_owned())))
+
+            if state.images_need_credentials {
+                Ok(Some(super::PullFailure::new("unauthorized".to_owned())))
+            } else {
+                Ok(None)
+            }
         })
     }
 
@@ -220,10 +237,11 @@ impl<H: Hooks> Executor for FakeEngine<H> {
 
     fn check_host<'a>(&'a self, _config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
-            self.connect()?
-                .create_error
-                .clone()
-                .map_or(Ok(()), |text| Err(ExecutorError::Rejected(text)))
+            let create_error = self.connect()?.create_error.clone();
+            match create_error {
+                Some(text) => Err(ExecutorError::Rejected(text)),
+                None => Ok(()),
+            }
         })
     }
 
@@ -231,6 +249,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         Box::pin(async move {
             let task = config.task_id;
             let mut state = self.begin(Operation::Create(config), task).await?;
+
             if let Some(text) = &state.create_error {
                 return Err(ExecutorError::Rejected(text.clone()));
             }
@@ -243,6 +262,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             if let Some(phase) = state.containers.get(&task) {
                 return Ok(container(task, phase));
             }
+
             state.containers.insert(task, Phase::Created);
             state.volumes.mount(config);
             state.hooks.after(Operation::Create(config), task);
@@ -259,12 +279,14 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         Box::pin(async move {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Start, task).await?;
+
             if let Some(text) = &state.start_error {
                 return Err(ExecutorError::Rejected(text.clone()));
             }
             if state.lost_files.contains(&task) {
                 return Err(ExecutorError::Rejected("bind source path does not exist".into()));
             }
+
             let health = state.initial_health;
             if let phase @ Phase::Created =
                 state.containers.get_mut(&task).ok_or_else(|| no_such_container(id))?
@@ -283,6 +305,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
                 // A busy loop would keep virtual time from advancing.
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
+
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Stop, task).await?;
             if let Some(phase @ Phase::Running(_)) = state.containers.get_mut(&task) {
@@ -308,6 +331,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         Box::pin(async move {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Remove, task).await?;
+
             state.lost_files.remove(&task);
             state.volumes.mounts.remove(&task);
             if state.containers.remove(&task).is_some() {

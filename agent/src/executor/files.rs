@@ -51,6 +51,7 @@ pub fn task_files(
     let references = references(spec, shared, received)?;
     let context = TemplateContext::new(task, shared, node_id, node);
     let functions = functions(spec, &references);
+
     let mounted = references.iter().filter_map(|reference| Some((reference, reference.file?)));
     mounted.map(|(reference, file)| task_file(reference, file, &context, &functions)).collect()
 }
@@ -68,6 +69,7 @@ fn references<'a>(
         spec.map(|spec| Reference { kind, name, file, spec })
             .ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })
     };
+
     let secrets = spec
         .secrets
         .iter()
@@ -94,6 +96,7 @@ fn task_file(
         "" => Ok(0),
         text => text.parse().map_err(|_| refuse(format!("{what} {text:?} is not a number"))),
     };
+
     Ok(TaskFile {
         target: target(reference.kind, &file.name),
         uid: id("UID", &file.uid)?,
@@ -121,6 +124,7 @@ fn contents(
         name: reference.name.to_owned(),
         reason,
     };
+
     let data = &reference.spec.data;
     match reference.spec.templating.as_ref().map(|driver| driver.name.as_str()) {
         None => Ok(data.clone()),
@@ -136,24 +140,6 @@ fn contents(
 /// Returns the template functions `secret`, `config` and `env`. The first two yield unexpanded
 /// payloads.
 fn functions(spec: &ContainerSpec, references: &[Reference<'_>]) -> Functions {
-    let of_kind = |kind: &'static str| {
-        let found = references
-            .iter()
-            .filter(|r| r.kind == kind)
-            .filter_map(|r| Some((r.file?.name.clone(), r.spec.data.clone())));
-        let payloads: Arc<Vec<(String, Payload)>> = Arc::new(found.collect());
-        Function::new(&[swarm_template::Param::String], move |args| {
-            let Value::String(target) = &args[0] else {
-                return Err(FunctionError::new("a target is text"));
-            };
-            let entry = payloads.iter().find(|(name, _)| name.as_str() == &**target);
-            let (_, payload) = entry
-                .ok_or_else(|| FunctionError::new(format!("{kind} target {target} not found")))?;
-            let text = std::str::from_utf8(payload.bytes())
-                .map_err(|_| FunctionError::new(format!("{kind} {target} is not UTF-8")))?;
-            Ok(Value::from(text))
-        })
-    };
     let env: Vec<(String, String)> = spec
         .env
         .iter()
@@ -163,10 +149,32 @@ fn functions(spec: &ContainerSpec, references: &[Reference<'_>]) -> Functions {
     let env = Function::of_string(move |key| {
         env.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone()).unwrap_or_default()
     });
+
     Functions::new()
-        .with("secret", of_kind("secret"))
-        .with("config", of_kind("config"))
+        .with("secret", payload_function("secret", references))
+        .with("config", payload_function("config", references))
         .with("env", env)
+}
+
+fn payload_function(kind: &'static str, references: &[Reference<'_>]) -> Function {
+    let found = references
+        .iter()
+        .filter(|reference| reference.kind == kind)
+        .filter_map(|reference| Some((reference.file?.name.clone(), reference.spec.data.clone())));
+    let payloads: Arc<Vec<(String, Payload)>> = Arc::new(found.collect());
+
+    Function::new(&[swarm_template::Param::String], move |args| {
+        let Value::String(target) = &args[0] else {
+            return Err(FunctionError::new("a target is text"));
+        };
+
+        let entry = payloads.iter().find(|(name, _)| name.as_str() == &**target);
+        let (_, payload) =
+            entry.ok_or_else(|| FunctionError::new(format!("{kind} target {target} not found")))?;
+        let text = std::str::from_utf8(payload.bytes())
+            .map_err(|_| FunctionError::new(format!("{kind} {target} is not UTF-8")))?;
+        Ok(Value::from(text))
+    })
 }
 
 #[cfg(test)]

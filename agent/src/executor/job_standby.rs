@@ -61,6 +61,7 @@ impl JobJournal {
                 source: Some(error.into()),
             }
         })?;
+
         Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).contains(id.as_str()))
     }
 
@@ -68,12 +69,9 @@ impl JobJournal {
     fn take_over(&self) -> io::Result<File> {
         let bytes = ignore_not_found(fs::read(&self.path))?.unwrap_or_default();
         let entries = Vec::from_iter(bytes.split_inclusive(|byte| *byte == b'\n'));
-        replace_file(
-            &self.path,
-            &entries[entries.len().saturating_sub(ENTRIES_MAX)..].concat(),
-            FileMode::Private,
-            Durability::Synced,
-        )?;
+        let kept = entries[entries.len().saturating_sub(ENTRIES_MAX)..].concat();
+
+        replace_file(&self.path, &kept, FileMode::Private, Durability::Synced)?;
         File::options().append(true).open(&self.path)
     }
 }
@@ -96,16 +94,19 @@ async fn feed_standby(
     jobs_rx: &mut watch::Receiver<Vec<TaskId>>,
 ) -> io::Result<()> {
     let file = run_blocking(move || journal.take_over()).await?;
+
     // An upgrade may have replaced the program's file.
     let mut command = Command::new("/proc/self/exe");
     command.arg0("swarm-agent").args([JOB_STANDBY_SUBCOMMAND, docker_host]).process_group(0);
     let mut standby = command.stdin(Stdio::piped()).stdout(file).stderr(Stdio::null()).spawn()?;
     let mut input = standby.stdin.take().expect("the input is a pipe");
+
     loop {
         let line = Vec::from_iter(jobs_rx.borrow_and_update().iter().map(TaskId::as_str)).join(" ");
         if line.is_empty() {
             return standby.kill().await;
         }
+
         input.write_all((line + "\n").as_bytes()).await?;
         tokio::select! {
             Ok(()) = jobs_rx.changed() => {}
@@ -121,12 +122,15 @@ pub fn run_job_standby(docker_host: &str) -> io::Result<()> {
     // A crash may have cut off the last id.
     let tasks = line.split(' ').map_while(|id| TaskId::parse(id).ok());
     let mut journal = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         // The standby creates no container, so it needs no driver and no directory.
         let executor =
             DockerExecutor::connect(docker_host, "", Path::new("")).map_err(io::Error::other)?;
         let mut ends =
             FuturesUnordered::from_iter(tasks.map(|task| observe_completion(&executor, task)));
+
+        // The journal has no link once the next agent has replaced it.
         while !ends.is_empty() && journal.metadata()?.nlink() > 0 {
             if let Ok(Some(Some(id))) = tokio::time::timeout(CHECK_INTERVAL, ends.next()).await {
                 writeln!(journal, "{}", id.as_str())?;
@@ -143,8 +147,9 @@ async fn observe_completion(executor: &DockerExecutor, task: TaskId) -> Option<C
     while Instant::now() < deadline {
         match executor.find(task).await.transpose()? {
             Ok(Container { id, phase: Phase::Exited(exit) }) => {
-                return matches!(exit, ExitStatus { exit_code: 0, stopped_by: None, .. })
-                    .then_some(id);
+                let has_succeeded =
+                    matches!(exit, ExitStatus { exit_code: 0, stopped_by: None, .. });
+                return has_succeeded.then_some(id);
             }
             Ok(Container { id, phase: Phase::Running(running) }) => {
                 if let Ok(exit) = watch_process(id.as_str(), running.pid) {
@@ -154,6 +159,7 @@ async fn observe_completion(executor: &DockerExecutor, task: TaskId) -> Option<C
             }
             Ok(Container { phase: Phase::Created, .. }) | Err(_) => {}
         }
+
         sleep(CHECK_INTERVAL).await;
     }
     None

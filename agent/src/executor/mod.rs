@@ -202,8 +202,10 @@ pub(crate) async fn stop_and_remove(
     container: &ListedContainer,
 ) -> Result<(), ExecutorError> {
     if container.running {
-        executor.stop(&container.id, executor.observe_stop_grace(&container.id).await?).await?;
+        let grace = executor.observe_stop_grace(&container.id).await?;
+        executor.stop(&container.id, grace).await?;
     }
+
     executor.remove(&container.id).await
 }
 

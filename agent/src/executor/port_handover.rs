@@ -25,9 +25,11 @@ pub(super) async fn stop_with_held_ports(
             "could not hold the connections to a sidecar"
         )
     };
+
     let Ok(Some(hold)) = drain_ports(container.clone()).await.inspect_err(warn) else {
         return stop.await;
     };
+
     let stopped = stop.await;
     run_blocking(move || hold.admit_successor()).await.unwrap_or_else(|error| warn(&error));
     stopped
@@ -39,6 +41,7 @@ async fn drain_ports(container: ContainerId) -> Result<Option<PortHold>, Error> 
         PortHold::begin(&processes, &list_socket_inodes(&processes))
     };
     let Some(hold) = run_blocking(begin).await? else { return Ok(None) };
+
     let deadline = Instant::now() + OPEN_CONNECTIONS_WAIT;
     loop {
         let polled = hold.clone();

@@ -17,9 +17,11 @@ pub(super) fn watch_process(container: &str, pid: i64) -> io::Result<BoxFuture<'
     let fd = nix::errno::Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
     // SAFETY: the descriptor is new and has no other owner.
     let pidfd = unsafe { OwnedFd::from_raw_fd(RawFd::try_from(fd).map_err(io::Error::other)?) };
+
     if !fs::read_to_string(format!("/proc/{pid}/cgroup"))?.contains(container) {
         return Err(io::Error::other("the process does not belong to the container"));
     }
+
     // SAFETY: an `OwnedFd` keeps the same open descriptor for its whole lifetime.
     let pidfd = unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) }?;
     // The wait fails only when the runtime shuts down.

@@ -6,7 +6,6 @@
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
 
 use crate::{Endpoint, backend};
-use futures_util::future::OptionFuture;
 use http::Method;
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::StartPriority;
@@ -43,11 +42,14 @@ impl Throttle {
     }
 
     pub(super) async fn run<T>(&self, priority: StartPriority, work: impl Future<Output = T>) -> T {
-        let turn =
-            OptionFuture::from((priority == StartPriority::Later).then(|| self.later_turn.lock()))
-                .await;
+        let turn = if priority == StartPriority::Later {
+            Some(self.later_turn.lock().await)
+        } else {
+            None
+        };
         let permit = self.permits.acquire().await.expect("the semaphore is never closed");
         drop(turn);
+
         let mut work = std::pin::pin!(work);
         tokio::select! {
             biased;
@@ -62,6 +64,7 @@ impl Throttle {
         loop {
             sleep(SLOW_AFTER).await;
             let Some(load) = &self.load else { return };
+
             let waits_for_disk = started_at.elapsed() < DISK_WAIT_MAX
                 && read_io_pressure().is_some_and(|percent| percent > IO_PRESSURE_PERCENT_MAX);
             if self.permits.available_permits() == 0 && !waits_for_disk && load.is_idle().await {
@@ -87,6 +90,7 @@ impl LoadProbe {
     async fn is_idle(&self) -> bool {
         let mut next_probe_at = Arc::clone(&self.next_probe_at).lock_owned().await;
         sleep_until(*next_probe_at).await;
+
         let engine = self.engine.clone();
         let probe = tokio::spawn(async move {
             let started_at = Instant::now();
@@ -98,6 +102,7 @@ impl LoadProbe {
                 VERSION_BYTES_MAX,
             )
             .await;
+
             *next_probe_at = Instant::now() + PAUSE_FACTOR * started_at.elapsed();
             response.is_ok() && started_at.elapsed() < IDLE_RESPONSE_MAX
         });
@@ -107,13 +112,9 @@ impl LoadProbe {
 
 /// Returns `None` on a kernel without pressure stall information.
 fn read_io_pressure() -> Option<f64> {
-    std::fs::read_to_string("/proc/pressure/io")
-        .ok()?
-        .strip_prefix("some avg10=")?
-        .split(' ')
-        .next()?
-        .parse()
-        .ok()
+    let pressure = std::fs::read_to_string("/proc/pressure/io").ok()?;
+    let percent = pressure.strip_prefix("some avg10=")?.split(' ').next()?;
+    percent.parse().ok()
 }
 
 #[cfg(test)]

@@ -84,6 +84,7 @@ impl Gateway {
             membership: membership.clone(),
             networks,
         };
+
         Arc::new(Self {
             nodes: NodeClient::new(manager.endpoint().clone(), membership.clone()),
             containers: ContainerApi {
@@ -124,19 +125,12 @@ impl Gateway {
         stop: CancellationToken,
     ) {
         let closing = stop.clone();
-        listener
-            .serve(
-                move |stream, caller| {
-                    self.clone().serve_stream(
-                        stream,
-                        socket,
-                        caller.on_connection(rand::random()),
-                        closing.clone(),
-                    )
-                },
-                stop,
-            )
-            .await;
+        let serve_client = move |stream: Box<dyn ByteStream>, caller: Caller| {
+            let caller = caller.on_connection(rand::random());
+            self.clone().serve_stream(stream, socket, caller, closing.clone())
+        };
+
+        listener.serve(serve_client, stop).await;
     }
 
     /// Serves the streams that managers open to this node, until `stop` is cancelled.
@@ -175,9 +169,11 @@ impl Gateway {
             .dispatch(request, socket, caller)
             .await
             .unwrap_or_else(|error| reply::error(error.status, &error.message));
+
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             self.engine.last_info().add_default_headers(response.headers_mut());
         }
+
         response
     }
 
@@ -196,12 +192,15 @@ impl Gateway {
                 Target::of(&request, engine.oldest.min(version::OLDEST))?
             }
         };
+
         let method = request.method().clone();
         let (route, name) = Route::find(socket, &method, &target.path);
         let call = Call { socket, caller, route, target, name };
+
         if socket == Socket::Cluster && route.handler != Handler::Ping {
             self.manager.require_manager()?;
         }
+
         // These futures are large, and hyper moves its future several times for each request.
         let result = match socket {
             _ if route.remote_sockets.contains(&socket) => {
@@ -212,8 +211,16 @@ impl Gateway {
             }
             Socket::Host | Socket::Cluster => Box::pin(self.run(request, call)).await,
         };
+
         result.inspect_err(|ApiError { status, message }| {
-            tracing::debug!(%method, path = target.path, caller = caller.name(), %status, message, "a request failed");
+            tracing::debug!(
+                %method,
+                path = target.path,
+                caller = caller.name(),
+                %status,
+                message,
+                "a request failed"
+            );
         })
     }
 
@@ -226,25 +233,23 @@ impl Gateway {
         if route.handler == Handler::RenameUniquely {
             self.cluster(call).check_new_name(target).await?;
         }
+
         let named = NamedRequest { request, target, name, suffix: route.suffix() };
-        let delivery = match route.path.starts_with("/exec/") {
-            true => self.remote(call).deliver_to_exec(named).await?,
-            false => self.remote(call).deliver_to_container(named, route.operation).await?,
+        let delivery = if route.path.starts_with("/exec/") {
+            self.remote(call).deliver_to_exec(named).await?
+        } else {
+            self.remote(call).deliver_to_container(named, route.operation).await?
         };
+
         let response = match delivery {
             Delivery::Response(response) => response,
             Delivery::ThisHost(request, target) => {
-                Box::pin(self.run(
-                    *request,
-                    Call {
-                        target: &target,
-                        name: route.match_path(&target.path).unwrap_or(name),
-                        ..call
-                    },
-                ))
-                .await?
+                let name = route.match_path(&target.path).unwrap_or(name);
+                let local_call = Call { target: &target, name, ..call };
+                Box::pin(self.run(*request, local_call)).await?
             }
         };
+
         if route.handler == Handler::InspectWithNode {
             self.cluster(call).add_node(response, target).await
         } else {
@@ -261,6 +266,7 @@ impl Gateway {
         let Self {
             engine, manager, networks, containers, host, pinning, node, creation_times, ..
         } = &**self;
+
         match route.handler {
             Handler::Engine | Handler::RenameUniquely => engine.forward(request, target).await,
             Handler::Manager => manager.forward(request, target, caller).await,
@@ -311,10 +317,10 @@ impl Gateway {
             }
             Handler::Survey => node.survey(request).await,
             Handler::FetchImage => node.fetch_image(request).await,
-            Handler::VolumeStream => Ok(accept_volume_stream(
-                self.volumes.clone().ok_or_else(status::page_not_found)?,
-                request,
-            )),
+            Handler::VolumeStream => {
+                let volumes = self.volumes.clone().ok_or_else(status::page_not_found)?;
+                Ok(accept_volume_stream(volumes, request))
+            }
             Handler::RemoveLocalVolume => {
                 self.volume_guard.remove(engine, request, target, name).await
             }
@@ -360,6 +366,7 @@ impl Gateway {
             ));
             Box::new(client) as Box<dyn ByteStream>
         });
+
         let Self { engine, networks, placement_lock, .. } = &**self;
         let nodes = Nodes { client: self.nodes.clone(), connect_in_process };
         ClusterSocket {

@@ -307,17 +307,22 @@ impl Route {
     /// Returns the value of the parameter, which is empty if the row has none.
     pub(super) fn match_path<'a>(&self, path: &'a str) -> Option<&'a str> {
         if let Some(root) = self.path.strip_suffix("/**") {
-            return (root.is_empty()
-                || path.trim_start_matches('/').split('/').next() == root.get(1..))
-            .then_some("");
+            let matches_root =
+                root.is_empty() || path.trim_start_matches('/').split('/').next() == root.get(1..);
+            return matches_root.then_some("");
         }
+
         let Some((prefix, rest)) = self.path.split_once('{') else {
             return (self.path == path).then_some("");
         };
+
         let value = path.strip_prefix(prefix)?.strip_suffix(self.suffix())?;
         let value =
             if rest.starts_with("container}") { value.trim_start_matches('/') } else { value };
-        (!value.is_empty() && (rest.starts_with("path}") || !value.contains('/'))).then_some(value)
+
+        let allows_slashes = rest.starts_with("path}");
+        let is_valid = !value.is_empty() && (allows_slashes || !value.contains('/'));
+        is_valid.then_some(value)
     }
 
     /// Returns the path after the parameter.

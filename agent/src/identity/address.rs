@@ -35,10 +35,12 @@ pub fn complete(field: &'static str, addr: &str) -> Result<String, AddressError>
     if addr.is_empty() {
         return Err(AddressError::Empty { field });
     }
+
     let rest = addr.strip_prefix("tcp://").unwrap_or(addr);
     let Some((host, port)) = split(rest) else {
         return Ok(rest.to_owned());
     };
+
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let port = if port.is_empty() { CLUSTER_PORT.to_string() } else { port.to_owned() };
     Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
@@ -85,6 +87,7 @@ pub fn advertise(
         let host = resolve_host(host, interfaces)?.ok_or(AddressError::Advertise)?;
         return Ok(HostPort { host, port });
     }
+
     let host = if configured.is_empty() {
         system_address(interfaces)?
     } else {
@@ -130,6 +133,7 @@ pub(super) fn split(addr: &str) -> Option<(&str, &str)> {
             None => None,
         };
     }
+
     match addr.split_once(':') {
         Some((_, port)) if port.contains(':') => None,
         Some(both) => Some(both),
@@ -150,6 +154,7 @@ fn interface_address(name: &str, interfaces: &[Interface]) -> Result<Option<IpAd
     let Some(interface) = interfaces.iter().find(|i| i.name == name) else {
         return Ok(None);
     };
+
     let only = |family, is_family: fn(&IpAddr) -> bool| {
         let mut candidates = interface.addresses.iter().filter(|ip| is_family(ip));
         match (candidates.next(), candidates.next()) {
@@ -162,6 +167,7 @@ fn interface_address(name: &str, interfaces: &[Interface]) -> Result<Option<IpAd
             (first, _) => Ok(first.copied()),
         }
     };
+
     let v4 = only("IPv4", IpAddr::is_ipv4)?;
     let v6 = only("IPv6", IpAddr::is_ipv6)?;
     v4.or(v6).map(Some).ok_or_else(|| AddressError::InterfaceEmpty(name.to_owned()))
@@ -201,6 +207,7 @@ fn single_address<'a>(
         }
         found = Some((&interface.name, ip));
     }
+
     found.map(|(_, ip)| ip).ok_or(AddressError::NotFound)
 }
 
@@ -217,6 +224,7 @@ fn global_address(interface: &Interface) -> Result<Option<IpAddr>, AddressError>
             (first, _) => Ok(first.copied()),
         }
     };
+
     let v4 = only(IpAddr::is_ipv4)?;
     let v6 = only(IpAddr::is_ipv6)?;
     Ok(v4.or(v6))

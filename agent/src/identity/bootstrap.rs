@@ -46,13 +46,16 @@ pub struct JoinOutcome {
 /// Writes nothing, so the future may be dropped at any time.
 pub async fn bootstrap(plan: &JoinPlan) -> Result<JoinOutcome, JoinError> {
     let roots = fetch_verified_roots(&plan.remote, &plan.token).await?;
+
     let unusable = |error: swarm_pki::KeyError| JoinError::State(error.to_string());
     let key = NodeKey::generate().map_err(unusable)?;
     let csr = key.csr_pem().map_err(unusable)?;
     let request =
         IssueRequest { csr, token: plan.token.to_string(), availability: plan.availability };
+
     let (issued, connection) = issue(&plan.remote, &roots, &request).await?;
     let mut joined = verify_certificate(issued, key, connection.local_addr(), SystemTime::now())?;
+
     if let Some(node_id) = manager_requests::manager_id(&connection)
         && !is_advertised_reachable(node_id, &plan.remote, &joined).await
     {
@@ -74,14 +77,9 @@ async fn is_advertised_reachable(node_id: NodeId, remote: &str, joined: &JoinOut
     let Some(manager) = managers.iter().find(|manager| manager.node_id == node_id) else {
         return false;
     };
-    matches!(
-        tokio::time::timeout(
-            ADVERTISED_PROBE_TIMEOUT,
-            manager_requests::probe(&manager.addr, &joined.roots)
-        )
-        .await,
-        Ok(Ok(()))
-    )
+
+    let probe = manager_requests::probe(&manager.addr, &joined.roots);
+    matches!(tokio::time::timeout(ADVERTISED_PROBE_TIMEOUT, probe).await, Ok(Ok(())))
 }
 
 /// Fetches the root bundle and verifies it against the digest in the token.
@@ -98,12 +96,14 @@ async fn fetch_verified_roots(remote: &str, token: &JoinToken) -> Result<RootBun
         attempt += 1;
         tokio::time::sleep(ROOT_RETRY_DELAY).await;
     };
+
     let expected = token.root_digest();
     if RootDigest::of(&pem) != expected {
         return Err(JoinError::Token(
             swarm_pki::DigestMismatch { expected: expected.hex() }.to_string(),
         ));
     }
+
     let unreadable = |reason: String| {
         JoinError::NotManager(format!("the root certificate of the swarm cannot be used: {reason}"))
     };
@@ -165,10 +165,12 @@ fn verify_certificate(
             "the swarm issued a certificate that cannot be used: {reason}"
         ))
     };
+
     let roots =
         RootBundle::from_pem(&issued.root_ca).map_err(|error| refused(error.to_string()))?;
     let credentials =
         Credentials::new(&issued.certificate, key).map_err(|error| refused(error.to_string()))?;
+
     let identity = credentials.identity();
     roots.check_chain(credentials.chain(), now).map_err(|error| match error {
         // The certificate is new, so a clock must be wrong.
@@ -177,12 +179,14 @@ fn verify_certificate(
         }
         error => refused(error.to_string()),
     })?;
+
     let matches_response = identity.node_id == issued.node_id.as_str()
         && identity.cluster_id == issued.cluster_id.as_str()
         && role_of(identity.role) == issued.role;
     if !matches_response {
         return Err(refused("it is for another node".to_owned()));
     }
+
     Ok(JoinOutcome { issued, credentials, roots, local_addr, alternate_addr: None })
 }
 
@@ -215,9 +219,11 @@ pub fn save(
         alternate_addrs: joined.alternate_addr.iter().cloned().collect(),
         ..initial_record(plan)
     };
+
     file.save(&record)?;
     certificates.save_roots(&joined.roots)?;
     certificates.save(&joined.credentials)?;
+
     record.phase = Phase::Active;
     file.save(&record)?;
     Ok(record)

@@ -29,10 +29,15 @@ pub(crate) async fn replace_with_ip(
     if !is_name || interfaces.iter().any(|interface| interface.name == name) {
         return None;
     }
+
     let resolved = lookup(name).await;
-    // Debian's `/etc/hosts` maps the host's own name to 127.0.1.1.
-    let ip = select_address(&resolved, interfaces)
-        .or_else(|| resolved.first().and(address::system_address(interfaces).ok()))?;
+    let ip = match select_address(&resolved, interfaces) {
+        Some(ip) => ip,
+        None if resolved.is_empty() => return None,
+        // Debian's `/etc/hosts` maps the host's own name to 127.0.1.1.
+        None => address::system_address(interfaces).ok()?,
+    };
+
     let name = name.to_owned();
     *addr = if port.is_empty() {
         ip.to_string()
@@ -44,10 +49,8 @@ pub(crate) async fn replace_with_ip(
 
 /// Returns no address if the lookup fails.
 pub(crate) async fn lookup(name: &str) -> Vec<IpAddr> {
-    match timeout(LOOKUP_TIMEOUT, lookup_host((name, 0)))
-        .await
-        .unwrap_or_else(|elapsed| Err(elapsed.into()))
-    {
+    let result = timeout(LOOKUP_TIMEOUT, lookup_host((name, 0))).await;
+    match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(addresses) => addresses.map(|addr| addr.ip()).collect(),
         Err(error) => {
             tracing::warn!(name, %error, "could not resolve the advertised host name");

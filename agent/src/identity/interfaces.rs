@@ -34,6 +34,7 @@ const RECEIVE_TIMEOUT_SECONDS: i64 = 5;
 pub fn interfaces() -> Result<Vec<Interface>, AddressError> {
     let system = |error: io::Error| AddressError::System(error.to_string());
     let kinds = kinds().map_err(system)?;
+
     let mut order = Vec::new();
     let mut by_name: HashMap<String, Interface> = HashMap::new();
     for entry in getifaddrs().map_err(|errno| system(errno.into()))? {
@@ -53,6 +54,7 @@ pub fn interfaces() -> Result<Vec<Interface>, AddressError> {
             interface.addresses.extend(v4.or(v6));
         }
     }
+
     Ok(order.into_iter().filter_map(|name| by_name.remove(&name)).collect())
 }
 
@@ -64,13 +66,9 @@ impl AddressEvents {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket =
             socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
-        bind(
-            socket.as_raw_fd(),
-            &NetlinkAddr::new(
-                0,
-                (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR).cast_unsigned(),
-            ),
-        )?;
+        let groups = (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR).cast_unsigned();
+        bind(socket.as_raw_fd(), &NetlinkAddr::new(0, groups))?;
+
         // SAFETY: an `OwnedFd` keeps its descriptor open and unchanged until it is dropped.
         Ok(Self(unsafe { AsyncFd::register(socket) }?))
     }
@@ -98,7 +96,9 @@ fn kinds() -> io::Result<BTreeMap<String, String>> {
     )?;
     let wait = TimeVal::new(RECEIVE_TIMEOUT_SECONDS, 0);
     nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::ReceiveTimeout, &wait)?;
+
     sendto(socket.as_raw_fd(), &dump_links_request(), &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
+
     let mut kinds = BTreeMap::new();
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
@@ -127,6 +127,7 @@ fn dump_links_request() -> [u8; HEADER + LINK_HEADER] {
 fn read_links(mut datagram: &[u8], kinds: &mut BTreeMap<String, String>) -> io::Result<bool> {
     const DONE: u16 = libc::NLMSG_DONE as u16;
     const ERROR: u16 = libc::NLMSG_ERROR as u16;
+
     while let Some((kind, message, rest)) = next_message(datagram) {
         match kind {
             DONE => return Ok(true),

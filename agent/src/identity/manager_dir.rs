@@ -59,6 +59,7 @@ impl ManagerDir {
         if staged.try_exists()? {
             return Ok(());
         }
+
         let unfinished = staged.with_extension("new");
         let certificates = CertStore::new(&self.state_dir);
         let copies = CertStore::new(&unfinished);
@@ -71,7 +72,10 @@ impl ManagerDir {
             &self.state_dir.join(RECORD_FILE),
             &unfinished.join(RECORD_FILE),
         ))?;
-        [copies.dir(), &unfinished].into_iter().try_for_each(sync_dir)?;
+
+        // The copy counts only after the rename, so a crash never leaves a partial one staged.
+        sync_dir(copies.dir())?;
+        sync_dir(&unfinished)?;
         rename_durably(&unfinished, &staged)
     }
 
@@ -82,13 +86,19 @@ impl ManagerDir {
         if !staged.try_exists()? {
             return ignore_not_found(fs::remove_dir_all(self.path())).map(drop);
         }
+
+        // An interrupted call may have moved the state already.
         ignore_not_found(fs::rename(self.path(), staged.join(NAME)))?;
         sync_dir(&staged)?;
+
         let mut names =
             (1_u64..).map(|number| self.state_dir.join(format!("{SET_ASIDE_PREFIX}{number}")));
         let aside = names.find(|name| !name.exists()).expect("the numbers do not end");
         fs::rename(&staged, &aside)?;
-        tracing::warn!(directory = %aside.display(), "the state of this host's former manager was set aside");
+        tracing::warn!(
+            directory = %aside.display(),
+            "the state of this host's former manager was set aside"
+        );
         sync_dir(&self.state_dir)
     }
 
@@ -105,6 +115,7 @@ impl ManagerDir {
                 )];
             }
         };
+
         let is_set_aside = |entry: &fs::DirEntry| {
             entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX)
         };
@@ -116,7 +127,8 @@ impl ManagerDir {
             Finding::warning(
                 CHECK,
                 message,
-                "Read it as docs/guides/backup.md describes, or delete it, because it contains the secrets",
+                "Read it as docs/guides/backup.md describes, or delete it, because it contains the \
+                 secrets",
             )
         };
         entries.filter(is_set_aside).map(describe).collect()

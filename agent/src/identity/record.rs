@@ -160,11 +160,10 @@ impl RecordFile {
 
     /// Returns `None` if the host is not in a swarm.
     pub fn load(&self) -> Result<Option<NodeRecord>, RecordError> {
-        let Some(text) = ignore_not_found(fs::read(&self.path))
-            .map_err(|source| self.io_error("read", source))?
-        else {
-            return Ok(None);
-        };
+        let read = ignore_not_found(fs::read(&self.path))
+            .map_err(|source| self.io_error("read", source))?;
+        let Some(text) = read else { return Ok(None) };
+
         let damaged = |source| RecordError::Damaged { path: self.path.clone(), source };
         serde_json::from_slice(&text).map(Some).map_err(damaged)
     }
@@ -210,6 +209,7 @@ pub fn recover_membership(
     let Some(mut record) = record else {
         return StoredMembership::NotMember;
     };
+
     let has_certificate = certificate_node_id.is_some() && certificate_node_id == record.node_id;
     match record.phase {
         Phase::Initializing => StoredMembership::NotMember,

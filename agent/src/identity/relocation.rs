@@ -26,16 +26,20 @@ pub(crate) fn follow_interfaces(record: &mut NodeRecord, interfaces: &[Interface
                 (find_replacement(origin, interfaces).unwrap_or(ip), &origin.interface)
             })
         };
+
+        // The node returns to the configured address as soon as an interface has it again.
         let Some((current, interface)) =
             carrier(configured).or_else(|| carrier(ip)).or_else(replaced)
         else {
             return ip;
         };
+
         record
             .address_origins
             .insert(current, AddressOrigin { interface: interface.clone(), configured });
         current
     };
+
     for text in [&mut record.listen_addr, &mut record.advertise_addr, &mut record.data_path_addr] {
         if let Ok(addr) = text.parse::<SocketAddr>() {
             *text = SocketAddr::new(follow(addr.ip()), addr.port()).to_string();
@@ -53,6 +57,7 @@ fn find_replacement(origin: &AddressOrigin, interfaces: &[Interface]) -> Option<
         (IpAddr::V6(a), IpAddr::V6(b)) => Some(a.to_bits() ^ b.to_bits()),
         _ => None,
     };
+
     let addresses =
         &interfaces.iter().find(|interface| interface.name == origin.interface)?.addresses;
     addresses
@@ -78,6 +83,7 @@ pub(crate) fn apply_request(
         "" => old_listen.clone(),
         addr => address::listen(&address::complete("ListenAddr", addr)?, interfaces)?,
     };
+
     if !request.advertise_addr.is_empty() {
         let listens_on_advertised = request.listen_addr.is_empty() && listen.host == advertise.host;
         advertise = address::advertise(&request.advertise_addr, "", listen.port, interfaces)?;
@@ -86,20 +92,24 @@ pub(crate) fn apply_request(
             listen.host = advertise.host;
         }
     } else if advertise.port == old_listen.port {
+        // The advertised port follows the listen port, unless the two differed before.
         advertise.port = listen.port;
     }
-    if !listen.host.is_unspecified()
-        && !listen.host.is_loopback()
-        && !address::is_local(listen.host, interfaces)
-    {
+
+    let can_listen = listen.host.is_unspecified()
+        || listen.host.is_loopback()
+        || address::is_local(listen.host, interfaces);
+    if !can_listen {
         return Err(AddressError::ListenNotLocal(listen.host));
     }
+
     if let Some(ip) = address::data_path(&request.data_path_addr, interfaces)? {
         new.address_origins.remove(&ip);
         new.data_path_addr = ip.to_string();
     }
-    (new.listen_addr, new.advertise_addr) =
-        (address::listen_for(&listen, advertise.host).to_string(), advertise.to_string());
+
+    new.listen_addr = address::listen_for(&listen, advertise.host).to_string();
+    new.advertise_addr = advertise.to_string();
     follow_interfaces(&mut new, interfaces);
     Ok(new)
 }

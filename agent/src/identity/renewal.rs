@@ -183,6 +183,7 @@ impl Renewal {
         let mut clock = ClockReading::now();
         let mut age_due =
             stored_certificate_due(self.identity.current().identity(), clock, rand::random());
+
         loop {
             let reading = ClockReading::now();
             if clock.was_set_before(reading) {
@@ -195,6 +196,7 @@ impl Renewal {
                 );
             }
             clock = reading;
+
             let request = self.request_rx.borrow_and_update().clone();
             let is_requested = request.forced > forced_done || !self.certificate_matches(&request);
             if !is_requested && age_due > clock.at {
@@ -203,16 +205,14 @@ impl Renewal {
                 self.sleep_unless_changed(age_due - clock.at, clock).await;
                 continue;
             }
+
             let wait = match failures {
                 0 if is_requested => ROLE_PROPAGATION_DELAY,
                 0 => Duration::ZERO,
                 _ if self.is_removed() => AGE_BACKOFF.max_delay(),
                 _ if self.is_expired() => retry_delay(failures, &EXPIRED_BACKOFF, rand::random()),
-                _ => retry_delay(
-                    failures,
-                    if is_requested { &ROLE_BACKOFF } else { &AGE_BACKOFF },
-                    rand::random(),
-                ),
+                _ if is_requested => retry_delay(failures, &ROLE_BACKOFF, rand::random()),
+                _ => retry_delay(failures, &AGE_BACKOFF, rand::random()),
             };
             if self.sleep_unless_changed(wait, clock).await {
                 // The request or the clock changed. Restart the back-off, but keep its first delay.
@@ -220,6 +220,7 @@ impl Renewal {
                 failures = if self.is_removed() { 0 } else { failures.min(1) };
                 continue;
             }
+
             let previous = self.identity.current();
             match self.renew().await {
                 Ok(role) => {
@@ -231,19 +232,26 @@ impl Renewal {
                         ClockReading::now(),
                         rand::random(),
                     );
+
                     // A manager never signs at an earlier time than that of the previous
                     // certificate. That time says nothing about clocks.
                     let is_evidence = current.identity().signed_at()
                         != previous.identity().signed_at()
                         || previous.identity().not_before <= clock.wall;
-                    let clock_fault =
+                    let clock_fault = if is_evidence {
                         ClockFault::from_new_certificate(current.identity(), SystemTime::now())
-                            .filter(|_| is_evidence);
+                    } else {
+                        None
+                    };
+
+                    // An expired certificate is renewed for its old key. A new key follows at once.
                     if current.key().public_key() == previous.key().public_key() {
                         age_due = Instant::now();
                     }
+
                     // An old role or root means that the change has not reached that manager yet.
                     failures = if self.certificate_matches(&request) { 0 } else { failures + 1 };
+
                     tracing::info!(%role, "the certificate was renewed");
                     if let Some(fault) = clock_fault {
                         tracing::warn!("{fault}");
@@ -264,9 +272,10 @@ impl Renewal {
     async fn sleep_unless_changed(&mut self, wait: Duration, clock: ClockReading) -> bool {
         let until = Instant::now() + wait;
         while Instant::now() < until {
+            let wake_at = until.min(Instant::now() + CLOCK_CHECK_INTERVAL);
             // Both are cancel-safe. A closed channel leaves only the timer.
             tokio::select! {
-                () = tokio::time::sleep_until(until.min(Instant::now() + CLOCK_CHECK_INTERVAL)) => {}
+                () = tokio::time::sleep_until(wake_at) => {}
                 Ok(()) = self.request_rx.changed() => return true,
             }
             if clock.was_set_before(ClockReading::now()) {
@@ -305,6 +314,7 @@ impl Renewal {
             let info = self.roots.borrow().tls_info_of(self.identity.current().chain());
             info.is_ok_and(|info| info.cert_issuer_public_key == *key)
         };
+
         self.identity.current().identity().epoch() >= request.epoch
             && request.role.is_none_or(|role| role == self.role())
             && request.issuer.as_ref().is_none_or(is_issuer)
@@ -318,6 +328,7 @@ impl Renewal {
         if error.is_removed() {
             return RenewalState::Removed(error.to_string());
         }
+
         let clock_fault = error.clock_fault();
         RenewalState::Failing {
             error: error.to_string(),
@@ -334,6 +345,7 @@ impl Renewal {
     async fn renew(&self) -> Result<Role, RenewError> {
         let key = NodeKey::generate()?;
         let csr = key.csr_pem()?;
+
         let mut managers = self.managers.borrow().clone();
         let mut last_error = RenewError::NoManager;
         while !managers.is_empty() {
@@ -357,11 +369,13 @@ impl Renewal {
                 Err(error) => last_error = error,
             }
         }
+
         if self.is_expired() {
             return self.renew_expired().await.map_err(|error| {
                 if last_error.clock_fault().is_some() { last_error } else { error }
             });
         }
+
         // A manager behind a NAT may not reach its own advertised address.
         if self.role() == Role::Manager
             && matches!(last_error, RenewError::Call(RpcError::Connect { .. }))
@@ -373,6 +387,7 @@ impl Renewal {
                 }
             }
         }
+
         Err(last_error)
     }
 
@@ -382,6 +397,7 @@ impl Renewal {
         let node_id = NodeId::parse(&current.identity().node_id)
             .map_err(|error| RenewError::Unusable(error.to_string()))?;
         let request = RenewExpiredRequest { node_id, csr: current.key().csr_pem()? };
+
         let managers = self.managers.borrow().clone();
         let roots = self.roots.borrow().clone();
         let mut result = Err(RenewError::NoManager);
@@ -394,6 +410,7 @@ impl Renewal {
                 return result;
             }
         }
+
         if self.role() == Role::Manager {
             self.install(&self.renew_locally(&request.csr).await?, current.key())
         } else {
@@ -416,6 +433,7 @@ impl Renewal {
             RESPONSE_BYTES_MAX,
         )
         .await;
+
         let response = response.map_err(|error| failed(&error))?;
         if !response.status.is_success() {
             return Err(RpcError::from_response(
@@ -425,6 +443,7 @@ impl Renewal {
             )
             .into());
         }
+
         serde_json::from_slice(&response.body).map_err(|error| failed(&error))
     }
 
@@ -437,17 +456,22 @@ impl Renewal {
         roots
             .check_chain(credentials.chain(), SystemTime::now())
             .map_err(|e| unusable(e.to_string()))?;
+
         let old = self.identity.current();
         let new = credentials.identity().clone();
         if old.identity().node_id != new.node_id || old.identity().cluster_id != new.cluster_id {
             return Err(unusable("it is for another node".to_owned()));
         }
-        if new.epoch() < old.identity().epoch().max(self.manager_dir.epoch().unwrap_or(0)) {
+        let newest_epoch = old.identity().epoch().max(self.manager_dir.epoch().unwrap_or(0));
+        if new.epoch() < newest_epoch {
             return Err(unusable("it is from a swarm that a newer one has replaced".to_owned()));
         }
+
+        // The state of an older epoch needs the old certificate to run again.
         if self.manager_dir.is_older_than(new.epoch()) {
             self.manager_dir.stage_identity().map_err(RenewError::SetAside)?;
         }
+
         if roots.pem() != self.roots.borrow().pem() {
             self.certificates.save_roots(&roots)?;
             self.roots.send_replace(roots);

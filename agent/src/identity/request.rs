@@ -33,13 +33,16 @@ pub fn plan_init(
 ) -> Result<InitPlan, InitError> {
     let listen = address::complete("ListenAddr", &request.listen_addr)?;
     check_spec(&mut request)?;
+
     let listen = address::listen(&listen, interfaces)?;
     let advertise =
         address::advertise(&request.advertise_addr, default_advertise, listen.port, interfaces)?;
     let data_path = address::data_path(&request.data_path_addr, interfaces)?;
     address::check_local(&listen, &advertise, interfaces)?;
     let listen = address::listen_for(&listen, advertise.host);
+
     check_pools(&mut request)?;
+
     request.listen_addr = listen.to_string();
     request.advertise_addr = advertise.to_string();
     request.data_path_addr = data_path.map(|ip| ip.to_string()).unwrap_or_default();
@@ -53,8 +56,10 @@ fn check_spec(request: &mut InitRequest) -> Result<(), InitError> {
     } else if spec.name != "default" {
         return Err(InitError::Spec("swarm spec must be named \"default\"".to_owned()));
     }
+
     // Clients may set either field.
     spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
+
     if !spec.ca_config.signing_ca_cert.is_empty() || !spec.ca_config.signing_ca_key.is_empty() {
         return Err(UnsupportedFeature("a root certificate of your own (SigningCACert)").into());
     }
@@ -67,12 +72,14 @@ fn check_spec(request: &mut InitRequest) -> Result<(), InitError> {
             "heartbeat time period cannot be a negative duration".to_owned(),
         ));
     }
+
     swarm_types::validate::check_api(spec)
         .map_err(|error| InitError::Settings(error.to_string()))?;
-    spec.proxy
-        .as_deref()
-        .map_or(Ok(()), swarm_types::validate::check_proxy)
-        .map_err(|error| InitError::Settings(error.to_string()))
+    if let Some(proxy) = spec.proxy.as_deref() {
+        swarm_types::validate::check_proxy(proxy)
+            .map_err(|error| InitError::Settings(error.to_string()))?;
+    }
+    Ok(())
 }
 
 /// Validates the address pools, the subnet size and the data path port, and applies their defaults.
@@ -82,6 +89,7 @@ fn check_pools(request: &mut InitRequest) -> Result<(), InitError> {
     if size > SUBNET_SIZE_MAX {
         return Err(InitError::Pool(format!("subnet size is out of range: {size}")));
     }
+
     if !request.default_addr_pool.is_empty() {
         for pool in &request.default_addr_pool {
             let prefix = pool_prefix(pool).ok_or_else(|| {
@@ -95,6 +103,7 @@ fn check_pools(request: &mut InitRequest) -> Result<(), InitError> {
         }
         request.subnet_size = size;
     }
+
     if request.data_path_port == 0 {
         request.data_path_port = DATA_PATH_PORT;
     } else if !DATA_PATH_PORTS.contains(&request.data_path_port) {
@@ -103,6 +112,7 @@ fn check_pools(request: &mut InitRequest) -> Result<(), InitError> {
             "Datapath port number is not in valid range (1024-49151) : {port}"
         )));
     }
+
     Ok(())
 }
 
@@ -144,6 +154,7 @@ pub fn plan_join(
         .map(|remote| address::complete("remoteAddr", remote))
         .collect::<Result<Vec<_>, _>>()?;
     let remote = remotes.into_iter().next().ok_or(JoinError::NoRemote)?;
+
     let listen = address::listen(&listen, interfaces)?;
     let advertise = if request.advertise_addr.is_empty() && default_advertise.is_empty() {
         None
@@ -156,6 +167,7 @@ pub fn plan_join(
         )?)
     };
     let data_path = address::data_path(&request.data_path_addr, interfaces)?;
+
     if request.join_token.is_empty() {
         return Err(JoinError::Token(TOKEN_NEEDED.to_owned()));
     }
@@ -164,6 +176,7 @@ pub fn plan_join(
         .trim()
         .parse()
         .map_err(|e: swarm_pki::InvalidJoinToken| JoinError::Token(e.to_string()))?;
+
     Ok(JoinPlan {
         listen,
         advertise,

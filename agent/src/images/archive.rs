@@ -40,6 +40,7 @@ pub(super) fn missing_layers(
             .cloned()
             .collect();
     }
+
     let common = |image: &EngineImage| {
         image
             .diff_ids()
@@ -47,7 +48,8 @@ pub(super) fn missing_layers(
             .take_while(|(diff_id, layer)| *diff_id == layer.diff_id)
             .count()
     };
-    config.layers.iter().skip(present.iter().map(common).max().unwrap_or(0)).cloned().collect()
+    let reused = present.iter().map(common).max().unwrap_or(0);
+    config.layers.iter().skip(reused).cloned().collect()
 }
 
 /// Blocks.
@@ -57,17 +59,18 @@ pub(super) fn write_archive(
     reference: &str,
     files: Vec<LayerFile>,
 ) -> io::Result<()> {
-    let descriptor = |media_type: &str, digest: &str, size: u64| json!({"mediaType": media_type, "digest": digest, "size": size});
+    let config_type = "application/vnd.oci.image.config.v1+json";
     let layers = config.layers.iter().map(|layer| {
         descriptor("application/vnd.oci.image.layer.v1.tar", &layer.diff_id, layer.size)
     });
     let manifest = json!({
         "schemaVersion": 2,
         "mediaType": MANIFEST_TYPE,
-        "config": descriptor("application/vnd.oci.image.config.v1+json", &config.digest, config.text.len() as u64),
+        "config": descriptor(config_type, &config.digest, config.text.len() as u64),
         "layers": layers.collect::<Value>(),
     })
     .to_string();
+
     let manifest_digest = digest_of(manifest.as_bytes());
     let mut entry = descriptor(MANIFEST_TYPE, &manifest_digest, manifest.len() as u64);
     let full_name = swarm_types::validate::ImageReference::parse(reference)
@@ -75,17 +78,21 @@ pub(super) fn write_archive(
         .to_string();
     entry["annotations"] =
         json!({"io.containerd.image.name": full_name, PLAIN_LAYERS_ANNOTATION: "true"});
+
     let layer_paths: Value = config.layers.iter().map(|layer| blob_path(&layer.diff_id)).collect();
+    let classic_manifest = json!([{
+        "Config": blob_path(&config.digest),
+        "RepoTags": [reference],
+        "Layers": layer_paths,
+    }]);
     let texts = [
         ("oci-layout".to_owned(), json!({"imageLayoutVersion": "1.0.0"}).to_string()),
         ("index.json".to_owned(), json!({"schemaVersion": 2, "manifests": [entry]}).to_string()),
-        (
-            "manifest.json".to_owned(),
-            json!([{"Config": blob_path(&config.digest), "RepoTags": [reference], "Layers": layer_paths}]).to_string(),
-        ),
+        ("manifest.json".to_owned(), classic_manifest.to_string()),
         (blob_path(&manifest_digest), manifest),
         (blob_path(&config.digest), config.text.clone()),
     ];
+
     let mut archive = tar::Builder::new(output);
     for (path, text) in texts {
         append(&mut archive, &path, text.len() as u64, text.as_bytes())?;
@@ -94,6 +101,10 @@ pub(super) fn write_archive(
         append(&mut archive, &blob_path(&file.layer.diff_id), file.layer.size, file)?;
     }
     archive.finish()
+}
+
+fn descriptor(media_type: &str, digest: &str, size: u64) -> Value {
+    json!({"mediaType": media_type, "digest": digest, "size": size})
 }
 
 fn append(

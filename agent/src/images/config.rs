@@ -37,6 +37,7 @@ impl ImageConfig {
         if is_source_trusted || name.digest() == Some(&digest) || recorded.contains(&digest) {
             return Self::parse(manifest);
         }
+
         Err(ImageError::WrongImage(name.to_string()))
     }
 
@@ -46,6 +47,7 @@ impl ImageConfig {
         let text = |key: &str| config[key].as_str().unwrap_or_default().to_owned();
         let platform = Platform { architecture: text("architecture"), os: text("os") };
         let created_at = Timestamp::parse(&text("created")).unwrap_or_default();
+
         Ok(ImageCopy {
             platform,
             has_name: false,

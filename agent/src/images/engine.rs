@@ -81,17 +81,16 @@ pub(super) struct ImageStore {
 impl ImageEngine {
     pub(super) async fn store(&self) -> Result<ImageStore, ImageError> {
         let info: Value = self.get("/info").await?;
+        let mut driver_status = info["DriverStatus"].as_array().into_iter().flatten();
+        let root = match self.0 {
+            Endpoint::Unix(_) => info["DockerRootDir"].as_str().map(PathBuf::from),
+            Endpoint::Tcp(_) => None,
+        };
+
         Ok(ImageStore {
-            is_containerd: info["DriverStatus"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .any(|pair| pair[1] == "io.containerd.snapshotter.v1"),
+            is_containerd: driver_status.any(|pair| pair[1] == "io.containerd.snapshotter.v1"),
             driver: info["Driver"].as_str().unwrap_or_default().to_owned(),
-            root: info["DockerRootDir"]
-                .as_str()
-                .filter(|_| matches!(self.0, Endpoint::Unix(_)))
-                .map(PathBuf::from),
+            root,
         })
     }
 
@@ -101,6 +100,7 @@ impl ImageEngine {
         if matches!(response.status, StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST) {
             return Ok(None);
         }
+
         Ok(Some(serde_json::from_slice(&body_of(response)?)?))
     }
 
@@ -132,11 +132,10 @@ impl ImageEngine {
     pub(super) async fn tag(&self, image: &str, reference: &str) -> Result<(), ImageError> {
         let (repository, tag) =
             reference.rsplit_once(':').expect("the agent's references have a tag");
-        body_of(
-            self.call(Method::POST, &format!("/images/{image}/tag?repo={repository}&tag={tag}"))
-                .await?,
-        )
-        .map(drop)
+        let path = format!("/images/{image}/tag?repo={repository}&tag={tag}");
+
+        let response = self.call(Method::POST, &path).await?;
+        body_of(response).map(drop)
     }
 
     /// Removes a reference, and the image with its last one. The engine keeps an image that a
@@ -153,12 +152,15 @@ impl ImageEngine {
     /// Starts with the events that the engine remembers.
     pub(super) async fn tag_events(&self) -> Result<Incoming, ImageError> {
         // `{"type":["image"],"event":["tag"]}`
-        self.get_stream("/events?since=1&filters=%7B%22type%22%3A%5B%22image%22%5D%2C%22event%22%3A%5B%22tag%22%5D%7D").await
+        let path = "/events?since=1\
+                    &filters=%7B%22type%22%3A%5B%22image%22%5D%2C%22event%22%3A%5B%22tag%22%5D%7D";
+        self.get_stream(path).await
     }
 
     async fn get_stream(&self, path: &str) -> Result<Incoming, ImageError> {
         let request =
             Request::get(path).header(header::HOST, "docker").body(Full::<Bytes>::default());
+
         let response =
             timeout(ARCHIVE_TIMEOUT, backend::send(&self.0, request.expect("the path is valid")))
                 .await;
@@ -178,6 +180,7 @@ impl ImageEngine {
             .header(header::CONTENT_TYPE, "application/x-tar")
             .body(body)
             .map_err(std::io::Error::other)?;
+
         self.stream_of(backend::send(&self.0, request).await?).await
     }
 
@@ -185,9 +188,9 @@ impl ImageEngine {
         if response.status().is_success() {
             return Ok(response.into_body());
         }
-        Err(ImageError::Engine(
-            backend::collect(&self.0, response, RESPONSE_BYTES_MAX).await?.error_message(),
-        ))
+
+        let refusal = backend::collect(&self.0, response, RESPONSE_BYTES_MAX).await?;
+        Err(ImageError::Engine(refusal.error_message()))
     }
 
     /// The engine responds with 200 before it knows the result, and reports a failed unpacking as
@@ -199,25 +202,22 @@ impl ImageEngine {
         let request = request
             .body(crate::streams::manager_dialer::chunk_body(archive_rx))
             .expect("the parts are valid");
+
         let load = async {
             backend::collect(&self.0, backend::send(&self.0, request).await?, RESPONSE_BYTES_MAX)
                 .await
         };
         let progress =
             body_of(timeout(ARCHIVE_TIMEOUT, load).await.map_err(|_| self.timed_out())??)?;
+
         let failure = serde_json::Deserializer::from_slice(&progress)
             .into_iter::<Value>()
             .map_while(Result::ok)
-            .find_map(|line| {
-                let unpacking =
-                    line["stream"].as_str().filter(|text| text.contains("Error unpacking"));
-                line["errorDetail"]["message"]
-                    .as_str()
-                    .or(line["error"].as_str())
-                    .or(unpacking)
-                    .map(|text| text.trim().to_owned())
-            });
-        failure.map_or(Ok(()), |text| Err(ImageError::Engine(text)))
+            .find_map(|line| load_failure(&line));
+        match failure {
+            Some(text) => Err(ImageError::Engine(text)),
+            None => Ok(()),
+        }
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ImageError> {
@@ -231,6 +231,12 @@ impl ImageEngine {
     fn timed_out(&self) -> BackendError {
         BackendError::Timeout { endpoint: self.0.clone(), after: ARCHIVE_TIMEOUT }
     }
+}
+
+fn load_failure(line: &Value) -> Option<String> {
+    let error = line["errorDetail"]["message"].as_str().or(line["error"].as_str());
+    let unpacking = line["stream"].as_str().filter(|text| text.contains("Error unpacking"));
+    error.or(unpacking).map(|text| text.trim().to_owned())
 }
 
 fn body_of(response: BufferedResponse) -> Result<Bytes, ImageError> {

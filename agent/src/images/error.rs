@@ -32,11 +32,13 @@ pub(crate) enum ImageError {
     WrongImage(String),
     /// The start of the text fits into the table of tasks.
     #[error(
-        "--image-sharing is not on, and only the worker {hostname} has the image {name}; build or load it on a manager"
+        "--image-sharing is not on, and only the worker {hostname} has the image {name}; build or \
+         load it on a manager"
     )]
     OnlyOnWorker { name: String, hostname: String },
     #[error(
-        "{}the swarm has the image {name} only for {architecture}; constrain the service with node.platform.arch",
+        "{}the swarm has the image {name} only for {architecture}; constrain the service with \
+         node.platform.arch",
         TaskStatus::WRONG_ARCHITECTURE
     )]
     OtherArchitecture { name: String, architecture: String },

@@ -70,7 +70,11 @@ impl Images {
     /// of that name before, the new one belongs to the owner of the old one.
     pub(crate) async fn record_fetch(&self, reference: &str, had_copy: bool) {
         if let Err(error) = self.try_record_fetch(reference, had_copy).await {
-            tracing::warn!(image = reference, error = %chain(&error), "could not record a fetched image");
+            tracing::warn!(
+                image = reference,
+                error = %chain(&error),
+                "could not record a fetched image"
+            );
         }
     }
 
@@ -79,6 +83,7 @@ impl Images {
         if had_copy && !self.fetched.records().await.iter().any(|(_, known)| *known == name) {
             return Ok(());
         }
+
         let Some(image) = self.engine.inspect(reference).await? else { return Ok(()) };
         Ok(self.fetched.add((image.id, name)).await?)
     }
@@ -90,10 +95,12 @@ impl Images {
         let name = &request.name;
         let transfer = self.join_transfer(name);
         let _turn = transfer.turn.lock().await;
+
         let has_copy = self.keep_if_present(name, request.kind).await?.is_some();
         if has_copy && name.digest().is_some() {
             return Ok(true);
         }
+
         let search = match self.find_sources(request, &transfer).await {
             Err(_) if has_copy => return Ok(true),
             search => search?,
@@ -102,6 +109,7 @@ impl Images {
         else {
             return Ok(has_copy);
         };
+
         let fetched = self.fetch(request, search, &transfer).await;
         transfer.state().progress.clear();
         fetched.map(|()| true)
@@ -119,6 +127,7 @@ impl Images {
             FindImageRequest { service: Some(service), ..FindImageRequest::new(name, kind) };
         let transfer = self.join_transfer(name);
         let _turn = transfer.turn.lock().await;
+
         let search = self.managers()?.find(&request).await?;
         // A manager of 0.1 ignores the service, and would offer the copies of other stacks.
         if search.sources.is_empty()
@@ -126,6 +135,7 @@ impl Images {
         {
             return Ok(false);
         }
+
         let fetched = self.fetch(&request, search, &transfer).await;
         transfer.state().progress.clear();
         fetched.map(|()| true)
@@ -134,6 +144,7 @@ impl Images {
     fn join_transfer(&self, name: &ImageName) -> Arc<Transfer> {
         let mut transfers = self.incoming.0.lock().expect("the lock is not poisoned");
         transfers.retain(|_, transfer| transfer.strong_count() > 0);
+
         let transfer = transfers.get(name).and_then(Weak::upgrade).unwrap_or_default();
         transfers.insert(name.clone(), Arc::downgrade(&transfer));
         transfer
@@ -148,18 +159,17 @@ impl Images {
         if let Some(puller) = &state.puller {
             return Some(format!("waiting for {puller} to pull {image}"));
         }
-        let sources = Vec::from_iter(BTreeSet::from_iter(
-            state
-                .progress
-                .values()
-                .map(|(_, source)| source.as_str())
-                .filter(|source| !source.is_empty()),
-        ));
+
+        let sources = state.progress.values().map(|(_, source)| source.as_str());
+        let sources = BTreeSet::from_iter(sources.filter(|source| !source.is_empty()));
+        if sources.is_empty() {
+            return None;
+        }
+
+        let sources = Vec::from_iter(sources).join(", ");
         let received = megabytes(state.progress.values().map(|(received, _)| *received));
         let total = megabytes(state.progress.keys().map(|layer| layer.size));
-        (!sources.is_empty()).then(|| {
-            format!("fetching {image} from {}: {received} of {total} MB", sources.join(", "))
-        })
+        Some(format!("fetching {image} from {sources}: {received} of {total} MB"))
     }
 
     /// Returns the engine's copy, and gives it the agent's tag if necessary. The cluster socket
@@ -174,9 +184,9 @@ impl Images {
         else {
             return Ok(None);
         };
-        if (kind == SearchKind::Pinned || needs_agent_tag(&image, name))
-            && !image.tags().any(|present| *present == tag)
-        {
+
+        let needs_tag = kind == SearchKind::Pinned || needs_agent_tag(&image, name);
+        if needs_tag && !image.tags().any(|present| *present == tag) {
             self.engine.tag(&image.id, &tag).await?;
         }
         Ok(Some(image))
@@ -190,15 +200,15 @@ impl Images {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             let search = self.managers()?.find(request).await;
-            let puller = search
-                .as_ref()
-                .ok()
-                .and_then(|search| search.puller.clone())
-                .filter(|_| Instant::now() < deadline);
+            let puller = match &search {
+                Ok(search) if Instant::now() < deadline => search.puller.clone(),
+                _ => None,
+            };
             transfer.state().puller.clone_from(&puller);
             if puller.is_none() {
                 return search;
             }
+
             sleep(RETRY_DELAY).await;
         }
     }
@@ -222,13 +232,16 @@ impl Images {
     ) -> Result<(), ImageError> {
         let FindImageResponse { mut sources, ref recorded_configs, .. } = search;
         let name = &request.name;
+        // Another source of a tag may have another image.
         if name.digest().is_none() {
             sources.truncate(1);
         }
+
         let fetch_config = |source, _| async move {
             self.fetch_config_in_time(&source, request, recorded_configs).await
         };
         let config = self.with_retries(request, sources.clone(), 0, fetch_config).await?;
+
         let pinned = config.pinned_name(name);
         let present = self.keep_if_present(&pinned, request.kind).await?;
         if present.is_none() {
@@ -236,30 +249,30 @@ impl Images {
             let present = self.engine.inspect_all().await?;
             let missing = missing_layers(&config, &present, is_containerd);
             self.receive_layers(request, &sources, &missing, &present, transfer).await?;
+
             if let Err(error) = self.load(&config, name, transfer).await {
                 if config.layers.iter().all(|layer| missing.contains(layer)) {
                     return Err(error);
                 }
+
                 // A prune may have removed the omitted layers.
-                tracing::info!(image = %name, error = %chain(&error), "could not load an image; fetching all of its layers");
-                self.receive_layers(
-                    request,
-                    &sources,
-                    &config.layers.iter().cloned().collect(),
-                    &[],
-                    transfer,
-                )
-                .await?;
+                tracing::info!(
+                    image = %name,
+                    error = %chain(&error),
+                    "could not load an image; fetching all of its layers"
+                );
+                let all_layers: BTreeSet<Layer> = config.layers.iter().cloned().collect();
+                self.receive_layers(request, &sources, &all_layers, &[], transfer).await?;
                 self.load(&config, name, transfer).await?;
             }
         }
+
         if *name != pinned {
-            self.engine
-                .tag(
-                    &present.map_or_else(|| pinned.agent_tag(), |image| image.id),
-                    &name.agent_tag(),
-                )
-                .await?;
+            let reference = match present {
+                Some(image) => image.id,
+                None => pinned.agent_tag(),
+            };
+            self.engine.tag(&reference, &name.agent_tag()).await?;
         }
         Ok(())
     }
@@ -282,10 +295,12 @@ impl Images {
                 None => remote.push(layer.clone()),
             }
         }
+
         transfer.state().progress =
             remote.iter().map(|layer| (layer.clone(), Default::default())).collect();
         let bytes = remote.iter().map(|layer| layer.size).fold(0, u64::saturating_add);
         let layer_count = remote.len();
+
         let transfers =
             stream::iter(remote.into_iter().enumerate()).map(|(index, layer)| async move {
                 let layer = &layer;
@@ -295,10 +310,17 @@ impl Images {
                 self.with_retries(request, sources.to_vec(), index, receive).await
             });
         transfers.buffer_unordered(CONCURRENT_LAYERS_MAX).try_collect::<()>().await?;
+
         let sources = BTreeSet::from_iter(
             transfer.state().progress.values().map(|(_, source)| source.clone()),
         );
-        tracing::info!(image = %request.name, layers = layer_count, bytes, sources = Vec::from_iter(sources).join(","), "fetched an image from other nodes");
+        tracing::info!(
+            image = %request.name,
+            layers = layer_count,
+            bytes,
+            sources = Vec::from_iter(sources).join(","),
+            "fetched an image from other nodes"
+        );
         Ok(())
     }
 
@@ -308,6 +330,7 @@ impl Images {
         let image = present.iter().find(|image| {
             !image.descriptor.is_null() && image.diff_ids().any(|diff_id| diff_id == layer.diff_id)
         })?;
+
         let export = self
             .export(&image.id)
             .await
@@ -330,6 +353,7 @@ impl Images {
         let mut index = first;
         let mut failures = 0;
         let mut was_damaged = false;
+
         loop {
             let source = sources[index % sources.len()].clone();
             let node = source.node;
@@ -338,7 +362,13 @@ impl Images {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
             };
-            tracing::info!(image = %name, source = hostname, error = %chain(&error), "could not fetch a part of an image");
+            tracing::info!(
+                image = %name,
+                source = hostname,
+                error = %chain(&error),
+                "could not fetch a part of an image"
+            );
+
             // Another attempt would return the same image.
             if matches!(error, ImageError::WrongImage(_)) {
                 rejected.insert(node);
@@ -348,11 +378,16 @@ impl Images {
                 }
                 continue;
             }
+
             was_damaged |= matches!(error, ImageError::Digest(_));
-            failures += u32::from(!matches!(error, ImageError::Busy) || Instant::now() > deadline);
+            // A busy source counts as a failure only after the deadline.
+            if !matches!(error, ImageError::Busy) || Instant::now() > deadline {
+                failures += 1;
+            }
             if failures >= FAILURES_MAX || matches!(error, ImageError::Io(_)) {
                 return Err(ImageError::Fetch { hostname, source: Box::new(error) });
             }
+
             sleep(RETRY_DELAY).await;
             // Another source of a tag may have another image.
             if name.digest().is_some()
@@ -365,10 +400,10 @@ impl Images {
                     .filter(|source| !rejected.contains(&source.node))
                     .collect();
             }
-            index = sources
-                .iter()
-                .position(|source| source.node == node)
-                .map_or(index, |failed| failed + 1);
+
+            if let Some(failed) = sources.iter().position(|source| source.node == node) {
+                index = failed + 1;
+            }
         }
     }
 
@@ -381,14 +416,9 @@ impl Images {
         transfer: &Transfer,
     ) -> Result<(), ImageError> {
         transfer.state().progress.insert(layer.clone(), (0, source.hostname));
-        let mut reader = self
-            .managers()?
-            .fetch(
-                source.node,
-                request,
-                ImagePart::Layer { diff_id: layer.diff_id.clone(), forces_export },
-            )
-            .await?;
+        let part = ImagePart::Layer { diff_id: layer.diff_id.clone(), forces_export };
+        let mut reader = self.managers()?.fetch(source.node, request, part).await?;
+
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let content = SyncIoBridge::new(StreamReader::new(
             ReceiverStream::new(chunks_rx).map(io::Result::Ok),
@@ -396,6 +426,7 @@ impl Images {
         let spool_dir = self.spool_dir.clone();
         let mut received = 0;
         let file = blocking(move || LayerFile::create(&spool_dir, content));
+
         while let Some(chunk) = reader.next().await? {
             received += chunk.len() as u64;
             transfer.state().progress.entry(layer.clone()).or_default().0 = received;
@@ -405,10 +436,12 @@ impl Images {
             }
         }
         drop(chunks_tx);
+
         let file = file.await?;
         if file.layer != *layer {
             return Err(ImageError::Digest(layer.diff_id.clone()));
         }
+
         transfer.state().files.insert(layer.diff_id.clone(), file);
         Ok(())
     }
@@ -425,16 +458,19 @@ impl Images {
         let files = transfer.state().files.values().cloned().collect();
         let archived = config.clone();
         let reference = temporary.clone();
+
         let (archive_tx, archive_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let written = write_chunks(archive_tx, move |output| {
             write_archive(output, &archived, &reference, files)
         });
         let (loaded, written) = tokio::join!(self.engine.load(archive_rx), written);
+
         let tagged = match loaded.and(written.map_err(ImageError::from)) {
             Ok(()) => self.engine.tag(&temporary, &config.pinned_name(name).agent_tag()).await,
             failed => failed,
         };
         let removed = self.engine.remove(&temporary).await;
+
         if tagged.is_ok() {
             self.record_fetch(&config.pinned_name(name).agent_tag(), false).await;
         }

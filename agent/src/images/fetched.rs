@@ -26,12 +26,18 @@ pub(super) struct FetchedImages {
 impl FetchedImages {
     /// Starts empty if the file is missing or damaged. Blocks.
     pub(super) fn load(path: PathBuf) -> Self {
-        let records = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(|error| {
+        let stored = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        let records = stored.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(%error, path = %path.display(), "could not read the list of fetched images");
+                tracing::warn!(
+                    %error,
+                    path = %path.display(),
+                    "could not read the list of fetched images"
+                );
             }
             Vec::new()
         });
+
         Self { path, records: Mutex::new(records) }
     }
 
@@ -47,6 +53,7 @@ impl FetchedImages {
         if *records == before {
             return Ok(());
         }
+
         let content = serde_json::to_vec(&*records)?;
         let path = self.path.clone();
         blocking(move || replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)).await
@@ -72,5 +79,6 @@ pub(super) fn is_fetched(image: &EngineImage, records: &[FetchRecord]) -> bool {
         ImageName::from_agent_tag(tag).is_some()
             || ImageName::parse(tag).is_some_and(|tag| names.contains(&tag))
     };
+
     !names.is_empty() && image.tags().all(is_own)
 }

@@ -26,6 +26,7 @@ impl Images {
         if threshold_percent == Some(0) {
             return std::future::pending().await;
         }
+
         loop {
             match self.free_disk(threshold_percent).await {
                 Err(error) if error.is_temporary() => {
@@ -57,6 +58,7 @@ impl Images {
         if threshold_percent.is_none() && records.is_empty() {
             return Ok(());
         }
+
         let root = match self.engine.store().await?.root.filter(|root| root.exists()) {
             Some(root) => root,
             None if threshold_percent.is_none() => return Ok(()),
@@ -64,6 +66,7 @@ impl Images {
                 return Err(std::io::Error::other("the engine's disk is on another host").into());
             }
         };
+
         let is_above =
             |percent: u8| DiskUsage::of(&root).map(|disk| disk.percent() >= percent.into());
         let percent_for_fetched =
@@ -71,32 +74,41 @@ impl Images {
         if !is_above(percent_for_fetched)? {
             return Ok(());
         }
+
         // The list precedes the question, so a task that causes a listed image is in the manager's
         // state.
         let images = self.engine.inspect_all().await?;
         let needed = self.managers()?.needed(&images.iter().flat_map(names_of).collect()).await?;
         let in_use = self.engine.image_ids_of_containers().await?;
+
         let mut gone: BTreeSet<_> = records
             .iter()
             .map(|(id, _)| id.clone())
             .filter(|id| images.iter().all(|image| image.id != *id))
             .collect();
-        for image in
-            removable(images, &records, &needed, &in_use, Timestamp::from_system(SystemTime::now()))
-        {
+
+        let now = Timestamp::from_system(SystemTime::now());
+        for image in removable(images, &records, &needed, &in_use, now) {
             let percent = if is_fetched(&image, &records) {
                 Some(percent_for_fetched)
             } else {
                 threshold_percent
             };
-            if !percent.map_or(Ok(false), is_above)? {
+            let is_too_full = match percent {
+                Some(percent) => is_above(percent)?,
+                // Without a threshold, the operator's images stay.
+                None => false,
+            };
+            if !is_too_full {
                 continue;
             }
+
             let references: Vec<_> = image.references().collect();
             let mut removed = Ok(());
             for reference in references.iter().copied().chain([&image.id]) {
                 removed = removed.and(self.engine.remove(reference).await);
             }
+
             match removed {
                 Ok(()) => {
                     tracing::info!(
@@ -108,10 +120,15 @@ impl Images {
                     gone.insert(image.id.clone());
                 }
                 Err(error) => {
-                    tracing::debug!(id = image.id, error = %chain(&error), "the engine keeps an old image")
+                    tracing::debug!(
+                        id = image.id,
+                        error = %chain(&error),
+                        "the engine keeps an old image"
+                    )
                 }
             }
         }
+
         // The operator may pull such an image later.
         Ok(self.fetched.edit(|records| records.retain(|(id, _)| !gone.contains(id))).await?)
     }
@@ -135,6 +152,7 @@ fn removable(
             && !in_use.contains(&image.id)
             && !names_of(image).any(|name| needed.contains(&name))
     });
+
     images.sort_by_key(EngineImage::tagged_at);
     images
 }

@@ -62,12 +62,13 @@ impl StoredImage {
         if digest_of(config.as_bytes()) != id {
             return Err(io::Error::other("the stored config has another digest"));
         }
+
         let mut chain_id: Option<String> = None;
         let layers = parse_diff_ids(&config)?.into_iter().map(|diff_id| {
-            let next = chain_id.take().map_or_else(
-                || diff_id.clone(),
-                |parent| digest_of(format!("{parent} {diff_id}").as_bytes()),
-            );
+            let next = match chain_id.take() {
+                Some(parent) => digest_of(format!("{parent} {diff_id}").as_bytes()),
+                None => diff_id.clone(),
+            };
             let metadata =
                 root.join("image/overlay2/layerdb/sha256").join(hex_of(chain_id.insert(next)));
             StoredLayer { diff_id, metadata, root: root.to_owned() }
@@ -103,21 +104,18 @@ impl StoredLayer {
                 Entry { name: Some(name), size, .. } => {
                     copy_file(&files, Path::new(&name), size, output)?
                 }
-                Entry { name_raw, size, .. } => copy_file(
-                    &files,
-                    Path::new(&OsString::from_vec(decode(name_raw)?)),
-                    size,
-                    output,
-                )?,
+                Entry { name_raw, size, .. } => {
+                    let name = OsString::from_vec(decode(name_raw)?);
+                    copy_file(&files, Path::new(&name), size, output)?
+                }
             }
         }
         Ok(())
     }
 
     fn entries(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>>> {
-        let mut lines = BufReader::new(flate2::read::GzDecoder::new(open_input(
-            self.metadata.join("tar-split.json.gz"),
-        )?));
+        let compressed = open_input(self.metadata.join("tar-split.json.gz"))?;
+        let mut lines = BufReader::new(flate2::read::GzDecoder::new(compressed));
         Ok(std::iter::from_fn(move || read_entry(&mut lines).transpose()))
     }
 }
@@ -134,6 +132,7 @@ fn read_entry(lines: &mut impl BufRead) -> io::Result<Option<Entry>> {
             "the headers of a file in the layer exceed {LINE_BYTES_MAX} bytes"
         )));
     }
+
     Ok(Some(serde_json::from_slice(&line)?))
 }
 
@@ -146,6 +145,7 @@ fn copy_file(files: &Directory, name: &Path, size: u64, output: &mut impl Write)
             name.display()
         )));
     }
+
     io::copy(&mut file.open()?.take(size), output).map(drop)
 }
 

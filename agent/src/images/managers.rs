@@ -90,25 +90,28 @@ impl ImageRpc {
             service: image.service,
         };
         let request = rmp_serde::to_vec_named(&request).expect("the request serializes");
+
         let mut connection = self.connect().await?;
         let start = async {
             let mut body = connection
                 .send(Method::POST, paths::IMAGES_FETCH, headers::MSGPACK, Full::from(request))
                 .await?
                 .into_body();
-            Ok::<_, ImageError>((next_chunk(&mut body).await?.ok_or(ImageError::Broken)?, body))
+            let first = next_chunk(&mut body).await?.ok_or(ImageError::Broken)?;
+            Ok::<_, ImageError>((first, body))
         };
         let (mut first, body) =
             timeout(FIRST_BYTE_TIMEOUT, start).await.map_err(|_| ImageError::Broken)??;
+
         match first.get_u8() {
             status if status == TransferStatus::Data as u8 => {
                 Ok(PartReader { first: Some(first), body, _connection: connection })
             }
             status if status == TransferStatus::Busy as u8 => Err(ImageError::Busy),
-            _ => Err(ImageError::Source(
-                String::from_utf8_lossy(&first[..first.len().min(STATUS_TEXT_BYTES_MAX)])
-                    .into_owned(),
-            )),
+            _ => {
+                let text = &first[..first.len().min(STATUS_TEXT_BYTES_MAX)];
+                Err(ImageError::Source(String::from_utf8_lossy(text).into_owned()))
+            }
         }
     }
 
@@ -126,6 +129,7 @@ impl ImageRpc {
             .send(Method::POST, &path, "application/octet-stream", chunk_body(chunks_rx))
             .await?
             .into_body();
+
         Ok(async move {
             // The response has no data. The receiver reports a broken transfer.
             drop(next_chunk(&mut response).await);
@@ -149,6 +153,7 @@ impl ImageRpc {
             .ok()
             .and_then(|session| session.ok()?.manager.clone())
             .ok_or(ImageError::NoSession)?;
+
         Ok(self.dialer.connect_to(&addr, ConnectOptions::NODE_STREAM).await?)
     }
 }
@@ -174,6 +179,7 @@ impl PartReader {
             }
             text.extend_from_slice(&chunk);
         }
+
         Ok(serde_json::from_slice(&text)?)
     }
 }

@@ -76,13 +76,13 @@ impl Images {
     pub(crate) fn new(engine: Endpoint, state_dir: PathBuf) -> Self {
         let tag_times = Arc::new(tag_times::TagTimes::load(state_dir.join("image-tags.json")));
         let fetched = Arc::new(fetched::FetchedImages::load(state_dir.join("fetched-images.json")));
-        let (managers, outgoing, incoming) = Default::default();
+
         Self {
             engine: ImageEngine(engine),
             spool_dir: state_dir,
-            managers,
-            outgoing,
-            incoming,
+            managers: Arc::default(),
+            outgoing: Arc::default(),
+            incoming: Arc::default(),
             tag_times,
             fetched,
         }
@@ -109,17 +109,17 @@ impl Images {
         let request = FindImageRequest::new(name, required_search(name, kind, own.as_ref()));
         let mut search = self.managers()?.find(&request).await?;
         search.sources = Vec::from_iter(self.first_verified(&request, search.sources).await);
+
         let mut deployed = None::<Vec<_>>;
         loop {
-            match choose_image(
-                name,
-                &search,
-                Purpose::Client { kind, own: own.as_ref(), deployed: deployed.as_deref() },
-            )? {
+            let purpose =
+                Purpose::Client { kind, own: own.as_ref(), deployed: deployed.as_deref() };
+            match choose_image(name, &search, purpose)? {
                 Choice::Source(name, source) => return Ok(Some((name.clone(), source.clone()))),
                 Choice::NoSource => return Ok(None),
                 Choice::LocateDeployed => {}
             }
+
             let builds =
                 join_all(search.deployed.iter().map(|pinned| self.locate_build(pinned))).await;
             deployed =
@@ -136,9 +136,11 @@ impl Images {
         // The digest may be a registry's, under which this host has pulled the image.
         let own =
             self.locate_here(pinned).await?.map(|own| ImageSource { is_trusted: false, ..own });
+
         let source = match self.first_verified(&request, Vec::from_iter(own)).await {
             None => {
-                self.first_verified(&request, self.managers()?.find(&request).await?.sources).await
+                let search = self.managers()?.find(&request).await?;
+                self.first_verified(&request, search.sources).await
             }
             own => own,
         };
@@ -156,14 +158,17 @@ impl Images {
             if source.is_trusted {
                 return Some(source);
             }
-            match self
-                .fetch_config_in_time(&source, request, &BTreeSet::new())
-                .await
-                .and_then(|config| config.copy())
-            {
+
+            let config = self.fetch_config_in_time(&source, request, &BTreeSet::new()).await;
+            match config.and_then(|config| config.copy()) {
                 Ok(copy) => return Some(ImageSource { copy, ..source }),
                 Err(error) => {
-                    tracing::warn!(image = %request.name, source = source.hostname, error = %chain(&error), "ignored a source of an image")
+                    tracing::warn!(
+                        image = %request.name,
+                        source = source.hostname,
+                        error = %chain(&error),
+                        "ignored a source of an image"
+                    )
                 }
             }
         }
@@ -179,6 +184,7 @@ impl Images {
         let query = ImageQuery::new(name, true);
         let copy =
             self.find_copy(&query).await?.filter(|copy| copy.has_name || name.digest().is_some());
+
         Ok(copy.map(|copy| ImageSource {
             node,
             hostname: "this node".to_owned(),
@@ -201,24 +207,16 @@ impl Images {
         source: &ImageSource,
         name: &ImageName,
     ) -> Result<ImageName, ImageError> {
-        Ok(self
-            .fetch_config(
-                source,
-                &FindImageRequest::new(name, SearchKind::ForClient),
-                &BTreeSet::new(),
-            )
-            .await?
-            .pinned_name(name))
+        let request = FindImageRequest::new(name, SearchKind::ForClient);
+        let config = self.fetch_config(source, &request, &BTreeSet::new()).await?;
+        Ok(config.pinned_name(name))
     }
 
     /// Whether the engine lists an image under exactly this name.
     pub(crate) async fn has_name(&self, name: &ImageName) -> Result<bool, ImageError> {
         let name = name.to_string();
-        Ok(self
-            .engine
-            .inspect(&name)
-            .await?
-            .is_some_and(|image| image.references().any(|reference| *reference == name)))
+        let image = self.engine.inspect(&name).await?;
+        Ok(image.is_some_and(|image| image.references().any(|reference| *reference == name)))
     }
 
     /// Returns the reference with which a container gets the agent's copy of the image.
@@ -231,6 +229,7 @@ impl Images {
         else {
             return Ok(None);
         };
+
         let is_containerd =
             name.digest() != Some(&image.id) && self.engine.store().await?.is_containerd;
         Ok(Some(references::container_reference(&image, name, is_containerd)))
@@ -248,6 +247,7 @@ impl Images {
         } else {
             managers.fetch(source.node, request, ImagePart::Manifest).await?.read_manifest().await?
         };
+
         ImageConfig::verify(manifest, &request.name, source.is_trusted, recorded)
     }
 

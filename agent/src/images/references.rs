@@ -20,7 +20,9 @@ pub(super) fn container_reference(
     name: &ImageName,
     is_containerd: bool,
 ) -> String {
-    match operator_tag(image, name).filter(|_| name.digest().is_some()) {
+    let tag_of_pinned = if name.digest().is_some() { operator_tag(image, name) } else { None };
+
+    match tag_of_pinned {
         Some(tag) if is_containerd => format!("{tag}@{}", image.id),
         None if image.tags().any(|tag| *tag == name.agent_tag()) => name.agent_tag(),
         _ => image.id.clone(),

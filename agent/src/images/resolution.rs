@@ -48,6 +48,7 @@ pub(super) fn choose_image<'a>(
         Some(hostname) => Err(ImageError::OnlyOnWorker { name: name.to_string(), hostname }),
         None => Ok(Choice::NoSource),
     };
+
     match purpose {
         // The copy of a tag serves while the node that built the image is away.
         Purpose::Container { has_copy } => {
@@ -63,21 +64,24 @@ pub(super) fn choose_image<'a>(
             }
         }
         Purpose::Client { kind, own, deployed } => {
-            let own = own.filter(|_| search.is_sharing_on);
+            let own = if search.is_sharing_on { own } else { None };
             // The last of equal elements is the maximum.
             let best = offered.into_iter().chain(own).max_by_key(|source| source.copy.rank());
             let tag = best.filter(|best| best.copy.has_name);
             let mut chosen = best.map(|source| (name, source));
+
             // A silent node may have the newest build. Without any tag, the alternative is a
             // service that cannot start.
             if search.is_incomplete || (kind == SearchKind::ForService && tag.is_none()) {
                 let Some(deployed) = deployed else { return Ok(Choice::LocateDeployed) };
                 let newest = deployed.iter().max_by_key(|(_, build)| build.copy.created_at);
-                let newer = newest.filter(|(_, build)| {
-                    tag.is_none_or(|tag| tag.copy.tagged_at < build.copy.created_at)
-                });
-                chosen = newer.map(|(pinned, build)| (pinned, build)).or(chosen);
+                if let Some((pinned, build)) = newest
+                    && tag.is_none_or(|tag| tag.copy.tagged_at < build.copy.created_at)
+                {
+                    chosen = Some((pinned, build));
+                }
             }
+
             // The containerd store does not tell that it has pulled an image.
             let is_from_registry = |source: &ImageSource| {
                 source.copy.is_in_registry || !search.recorded_configs.is_empty()

@@ -76,8 +76,17 @@ impl ImageServer for Images {
     fn find(&self, query: ImageQuery) -> BoxFuture<'static, Option<ImageCopy>> {
         let images = self.clone();
         Box::pin(async move {
-            let copy = images.find_copy(&query).await;
-            copy.inspect_err(|error| tracing::warn!(image = %query.name, error = %chain(error), "could not look for an image")).ok()?
+            match images.find_copy(&query).await {
+                Ok(copy) => copy,
+                Err(error) => {
+                    tracing::warn!(
+                        image = %query.name,
+                        error = %chain(&error),
+                        "could not look for an image"
+                    );
+                    None
+                }
+            }
         })
     }
 
@@ -88,11 +97,13 @@ impl ImageServer for Images {
                 |error| tracing::warn!(error = %chain(error), "could not list the images"),
             );
             let mut list = list.unwrap_or_default();
+
             for (name, id) in images.tag_times.pins() {
                 if let Some(image) = list.0.iter_mut().find(|image| image.id == id) {
                     image.repo_digests.get_or_insert_default().push(name.into());
                 }
             }
+
             let mut bytes = 0;
             list.0.retain(|image| {
                 bytes += serde_json::json!(image).to_string().len();
@@ -106,7 +117,11 @@ impl ImageServer for Images {
         let images = self.clone();
         Box::pin(async move {
             if let Err(error) = images.send_part(&call, &request).await {
-                tracing::info!(image = %request.query.name, error = %chain(&error), "could not send a part of an image");
+                tracing::info!(
+                    image = %request.query.name,
+                    error = %chain(&error),
+                    "could not send a part of an image"
+                );
             }
         })
     }
@@ -118,11 +133,13 @@ impl Images {
         query: &ImageQuery,
     ) -> Result<Option<ImageCopy>, ImageError> {
         let Some(image) = self.find_image(query).await? else { return Ok(None) };
+
         let pulled = format!("{}@", query.name.repository());
         // The containerd store lists a digest for every tag.
         let is_in_registry = image.references().any(|reference| reference.starts_with(&pulled))
             && !self.engine.store().await?.is_containerd;
         let has_name = image.references().any(|reference| *reference == query.name.to_string());
+
         Ok(Some(ImageCopy {
             has_name,
             is_in_registry,
@@ -145,10 +162,9 @@ impl Images {
                 .any(|name| name.repository() == query.name.repository())
                 || self.tag_times.pins().get(&query.name) == Some(&image.id)
         };
-        Ok(self
-            .find_in_any_repository(query)
-            .await?
-            .filter(|image| !query.requires_repository || is_in_repository(image)))
+
+        let image = self.find_in_any_repository(query).await?;
+        Ok(image.filter(|image| !query.requires_repository || is_in_repository(image)))
     }
 
     async fn find_in_any_repository(
@@ -160,8 +176,13 @@ impl Images {
         {
             return Ok(Some(image));
         }
+
         let tagged = self.engine.inspect(&name.agent_tag()).await?;
-        let (None, Some(digest)) = (&tagged, name.digest()) else { return Ok(tagged) };
+        if tagged.is_some() {
+            return Ok(tagged);
+        }
+        let Some(digest) = name.digest() else { return Ok(None) };
+
         // Only the classic store knows an image by the digest of its config.
         match (self.engine.inspect(digest).await?, self.tag_times.pins().get(name)) {
             (Some(image), _) if !self.engine.store().await?.is_containerd => Ok(Some(image)),
@@ -187,23 +208,32 @@ impl Images {
     ) -> Result<ImageManifest, ImageError> {
         let manifest = self.describe(&image.id).await?;
         let pinned = ImageConfig::parse(manifest.clone())?.pinned_name(name);
+
         let tag = pinned.agent_tag();
-        match (needs_agent_tag(image, &pinned), image.tags().any(|present| *present == tag)) {
+        let needs_tag = needs_agent_tag(image, &pinned);
+        let has_tag = image.tags().any(|present| *present == tag);
+        match (needs_tag, has_tag) {
             (true, false) => self.engine.tag(&image.id, &tag).await?,
             // The operator has given the tag back to an earlier build.
             (false, true) if name.digest().is_none() => self.engine.remove(&tag).await?,
             _ => {}
         }
-        if !needs_agent_tag(image, &pinned) {
+
+        if !needs_tag {
             let kept = async {
                 self.tag_times.record_pin(pinned, image).await?;
                 // Some builders report no event when they move a tag.
                 self.tag_times.ensure_pins_are_tagged(&self.engine).await
             };
             if let Err(error) = kept.await {
-                tracing::warn!(image = %name, error = %chain(&error), "could not protect the pinned builds from a prune");
+                tracing::warn!(
+                    image = %name,
+                    error = %chain(&error),
+                    "could not protect the pinned builds from a prune"
+                );
             }
         }
+
         image.diff_ids().for_each(|diff_id| {
             cache(&self.outgoing.offered_layers, &format!("{name} {diff_id}"), image.id.clone())
         });
@@ -216,24 +246,10 @@ impl Images {
         {
             return Ok(manifest.clone());
         }
+
         let outgoing = Arc::clone(&self.outgoing);
         let stored = self.read_store(id, move |image| {
-            let size = |layer: &StoredLayer| {
-                let cached = outgoing
-                    .layer_sizes
-                    .lock()
-                    .expect("the lock is not poisoned")
-                    .get(&layer.diff_id)
-                    .copied();
-                cached.map_or_else(
-                    || {
-                        layer
-                            .archive_size()
-                            .inspect(|size| cache(&outgoing.layer_sizes, &layer.diff_id, *size))
-                    },
-                    Ok,
-                )
-            };
+            let size = |layer: &StoredLayer| layer_size(&outgoing.layer_sizes, layer);
             Ok(ImageManifest {
                 layer_sizes: image.layers.iter().map(size).collect::<io::Result<_>>()?,
                 config: image.config,
@@ -243,6 +259,7 @@ impl Images {
             Some(manifest) => manifest,
             None => self.export(id).await?.manifest.clone(),
         };
+
         cache(&self.outgoing.manifests, id, manifest.clone());
         Ok(manifest)
     }
@@ -254,13 +271,20 @@ impl Images {
         read: impl FnOnce(StoredImage) -> io::Result<T> + Send + 'static,
     ) -> Result<Option<T>, ImageError> {
         let store = self.engine.store().await?;
-        let id = id.to_owned();
-        let Some(root) = store.root.filter(|_| !store.is_containerd && store.driver == "overlay2")
-        else {
+        if store.is_containerd || store.driver != "overlay2" {
             return Ok(None);
-        };
+        }
+        let Some(root) = store.root else { return Ok(None) };
+
+        let id = id.to_owned();
         let result = blocking(move || read(StoredImage::open(&root, &id)?)).await;
-        Ok(result.inspect_err(|error| tracing::info!(%error, "could not read an image from the engine's files; saving it instead")).ok())
+        if let Err(error) = &result {
+            tracing::info!(
+                %error,
+                "could not read an image from the engine's files; saving it instead"
+            );
+        }
+        Ok(result.ok())
     }
 
     /// Concurrent callers share one export.
@@ -272,6 +296,7 @@ impl Images {
             exports.insert(id.to_owned(), Arc::downgrade(&cell));
             cell
         };
+
         let export = cell.get_or_try_init(|| async {
             let archive = StreamReader::new(
                 self.engine.save(id).await?.into_data_stream().map_err(io::Error::other),
@@ -283,6 +308,8 @@ impl Images {
             ))
         });
         let export = Arc::clone(export.await?);
+
+        // The map has only a weak reference, so this one keeps the files for later requests.
         tokio::spawn(async move {
             tokio::time::sleep(EXPORT_LIFETIME).await;
             drop(cell);
@@ -294,11 +321,13 @@ impl Images {
     async fn send_part(&self, call: &StreamCall, request: &ImageRequest) -> Result<(), ImageError> {
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let until_read = self.managers()?.accept_call(call, chunks_rx).await?;
+
         let permit = self.outgoing.layer_permits.try_acquire();
         let content = match permit {
             Err(_) if request.part != ImagePart::Manifest => Err(ImageError::Busy),
             _ => self.open_part(request).await,
         };
+
         let sent = write_chunks(chunks_tx, move |output| write_part(content, output)).await;
         until_read.await;
         Ok(sent?)
@@ -311,6 +340,7 @@ impl Images {
         let ImagePart::Layer { diff_id, forces_export } = part else {
             return self.pin_here(query).await.map(PartContent::Manifest);
         };
+
         let image = self
             .find_image(query)
             .await?
@@ -325,20 +355,30 @@ impl Images {
                 .cloned()
         };
         let id = image.map(|image| image.id).or_else(offered).ok_or_else(missing)?;
+
         if !forces_export
             && let Some(image) = self.read_store(&id, Ok).await?
             && let Some(layer) = image.layers.into_iter().find(|layer| layer.diff_id == *diff_id)
         {
             return Ok(PartContent::Stored(layer));
         }
-        self.export(&id)
-            .await?
-            .layers
-            .get(diff_id)
-            .cloned()
-            .map(PartContent::Exported)
-            .ok_or_else(missing)
+
+        let export = self.export(&id).await?;
+        let file = export.layers.get(diff_id).cloned().ok_or_else(missing)?;
+        Ok(PartContent::Exported(file))
     }
+}
+
+/// Blocks.
+fn layer_size(sizes: &Mutex<HashMap<String, u64>>, layer: &StoredLayer) -> io::Result<u64> {
+    let cached = sizes.lock().expect("the lock is not poisoned").get(&layer.diff_id).copied();
+    if let Some(size) = cached {
+        return Ok(size);
+    }
+
+    let size = layer.archive_size()?;
+    cache(sizes, &layer.diff_id, size);
+    Ok(size)
 }
 
 fn write_part(
@@ -353,6 +393,7 @@ fn write_part(
                 .write_all(&[&[TransferStatus::Failed as u8], chain(&error).as_bytes()].concat());
         }
     };
+
     output.write_all(&[TransferStatus::Data as u8])?;
     match content {
         PartContent::Manifest(manifest) => Ok(serde_json::to_writer(output, &manifest)?),

@@ -35,6 +35,7 @@ impl LayerFile {
         let mut hasher = Context::new(&SHA256);
         let mut size = 0;
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+
         while (&mut content).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? > 0 {
             if DiskUsage::of(dir)?.bytes.available < FREE_BYTES_MIN {
                 return Err(io::Error::new(
@@ -42,11 +43,13 @@ impl LayerFile {
                     format!("{} has no space for the image's layers", dir.display()),
                 ));
             }
+
             hasher.update(&chunk);
             file.write_all(&chunk)?;
             size += chunk.len() as u64;
             chunk.clear();
         }
+
         Ok(Self {
             layer: Layer { diff_id: format_digest(hasher.finish()), size },
             file: Arc::new(file),

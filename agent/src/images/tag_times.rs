@@ -41,12 +41,18 @@ pub(super) struct TagTimes {
 impl TagTimes {
     /// Starts empty if the file is missing or damaged. Blocks.
     pub(super) fn load(path: PathBuf) -> Self {
-        let tags = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(|error| {
+        let stored = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        let tags = stored.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(%error, path = %path.display(), "could not read the times of the image tags");
+                tracing::warn!(
+                    %error,
+                    path = %path.display(),
+                    "could not read the times of the image tags"
+                );
             }
             BTreeMap::new()
         });
+
         Self { path, save_lock: tokio::sync::Mutex::default(), tags: Mutex::new(tags) }
     }
 
@@ -73,14 +79,14 @@ impl TagTimes {
     fn record(&self, event: &Value) -> Option<Vec<u8>> {
         let tag = event["Actor"]["Attributes"]["name"].as_str()?;
         let name = match ImageName::from_agent_tag(tag) {
-            Some(name) => name.digest().is_some().then_some(name)?,
+            Some(name) if name.digest().is_some() => name,
+            Some(_) => return None,
             None => ImageName::parse(tag)?,
         };
-        self.insert(
-            name,
-            Timestamp::from_nanos(event["timeNano"].as_i64()?),
-            event["Actor"]["ID"].as_str()?,
-        )
+        let time = Timestamp::from_nanos(event["timeNano"].as_i64()?);
+        let id = event["Actor"]["ID"].as_str()?;
+
+        self.insert(name, time, id)
     }
 
     fn insert(&self, name: ImageName, time: Timestamp, id: &str) -> Option<Vec<u8>> {
@@ -88,11 +94,13 @@ impl TagTimes {
         if tags.get(&name).is_some_and(|(known, _)| *known >= time) {
             return None;
         }
+
         tags.insert(name, (time, id.to_owned()));
         if tags.len() > TAGS_MAX {
             let oldest = tags.values().map(|(time, _)| *time).min();
             tags.retain(|_, (time, _)| Some(*time) != oldest);
         }
+
         Some(serde_json::to_vec(&*tags).expect("the keys are texts"))
     }
 
@@ -112,9 +120,11 @@ impl TagTimes {
         if pins.is_empty() {
             return Ok(());
         }
+
         let mut untagged = engine.list().await?.0;
         untagged
             .retain(|image| image.repo_tags.iter().flatten().all(|tag| tag.starts_with("<none>")));
+
         for (name, id) in
             pins.iter().filter(|(_, id)| untagged.iter().any(|image| image.id == **id))
         {
@@ -125,6 +135,7 @@ impl TagTimes {
 
     async fn save(&self, content: Option<Vec<u8>>) -> io::Result<()> {
         let Some(content) = content else { return Ok(()) };
+
         let path = self.path.clone();
         tokio::task::spawn_blocking(move || {
             replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)
@@ -143,17 +154,17 @@ impl TagTimes {
     }
 
     async fn follow_events(&self, engine: &ImageEngine) -> Result<(), ImageError> {
-        let mut lines = StreamReader::new(
-            engine.tag_events().await?.into_data_stream().map_err(io::Error::other),
-        )
-        .lines();
+        let events = engine.tag_events().await?.into_data_stream().map_err(io::Error::other);
+        let mut lines = StreamReader::new(events).lines();
         self.ensure_pins_are_tagged(engine).await?;
+
         while let Some(line) = lines.next_line().await? {
             let saving = self.save_lock.lock().await;
             if let Err(error) = self.save(self.record(&serde_json::from_str(&line)?)).await {
                 tracing::warn!(%error, "could not store the times of the image tags");
             }
             drop(saving);
+
             self.ensure_pins_are_tagged(engine).await?;
         }
         Ok(())

@@ -117,10 +117,11 @@ impl Listener {
         let endpoint = Endpoint::Unix(path.to_owned());
         let access = Directory::open_parent(path, LinkPolicy::Protected)
             .and_then(|(directory, name)| set_access(&directory, name));
-        match access
+        let listener = access
             .and_then(|_| inherited.set_nonblocking(true))
-            .and_then(|()| UnixListener::from_std(inherited))
-        {
+            .and_then(|()| UnixListener::from_std(inherited));
+
+        match listener {
             Ok(listener) => {
                 Ok(Self { endpoint, transport: Transport::Unix { listener, file: None } })
             }
@@ -161,14 +162,15 @@ impl Listener {
         stop: CancellationToken,
     ) {
         tracing::info!(endpoint = %self.endpoint, "the API is served");
+
         let connections = TaskTracker::new();
         match self.transport {
             Transport::Unix { listener, file } => {
                 while let Some((stream, _)) = accept(|| listener.accept(), &stop).await {
-                    let client = stream.peer_cred().map_or_else(
-                        |error| format!("unknown ({error})"),
-                        |peer| format!("uid {}", peer.uid()),
-                    );
+                    let client = match stream.peer_cred() {
+                        Ok(peer) => format!("uid {}", peer.uid()),
+                        Err(error) => format!("unknown ({error})"),
+                    };
                     connections.spawn(serve(Box::new(stream), Caller::new(client)));
                 }
                 drop(file);
@@ -185,9 +187,14 @@ impl Listener {
                 }
             }
         }
+
         connections.close();
         if timeout(STOP_GRACE, connections.wait()).await.is_err() {
-            tracing::debug!(endpoint = %self.endpoint, open = connections.len(), "aborting open requests");
+            tracing::debug!(
+                endpoint = %self.endpoint,
+                open = connections.len(),
+                "aborting open requests"
+            );
         }
     }
 }
@@ -218,11 +225,13 @@ async fn accept_tls(
     tls: Option<Arc<ServerConfig>>,
 ) -> Option<(Box<dyn ByteStream>, Caller)> {
     let Some(tls) = tls else { return Some((Box::new(stream), Caller::new(from.to_string()))) };
+
     let handshake = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream))
         .await
         .unwrap_or_else(|elapsed| Err(elapsed.into()));
     let stream =
         handshake.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()?;
+
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let parsed = certificate.and_then(|der| x509_parser::parse_x509_certificate(der).ok());
     let name = parsed

@@ -52,9 +52,11 @@ pub fn server_tls(files: &TlsFiles) -> Result<ServerConfig, ServerTlsError> {
             verifier.map_err(|source| ServerTlsError::Clients { path: path.clone(), source })?
         }
     };
+
     let chain = certificates(&files.cert)?;
     let key = PrivateKeyDer::from_pem_file(&files.key)
         .map_err(|source| ServerTlsError::Pem { path: files.key.clone(), source })?;
+
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(ServerTlsError::Use)?

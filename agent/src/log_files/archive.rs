@@ -60,6 +60,7 @@ impl LogArchive {
             if io::copy(&mut lines, &mut encoder)? == 0 {
                 return Ok(());
             }
+
             let compressed = encoder.finish()?;
             archive.edit(|headers| archive.write(task, &compressed, headers))
         })
@@ -75,6 +76,7 @@ impl LogArchive {
         let archive = self.clone();
         let is_selected =
             move |header: &&KeptLogHeader| header.node == node && selector.matches(&header.log);
+
         run_blocking(move || {
             archive.edit(|headers| {
                 Ok(headers.iter().filter(is_selected).map(|header| header.log.clone()).collect())
@@ -112,7 +114,11 @@ impl LogArchive {
         loop {
             let archive = self.clone();
             if let Err(error) = run_blocking(move || archive.edit(|_| Ok(()))).await {
-                tracing::warn!(%error, dir = %self.dir.display(), "could not remove the old logs of removed tasks");
+                tracing::warn!(
+                    %error,
+                    dir = %self.dir.display(),
+                    "could not remove the old logs of removed tasks"
+                );
             }
             tokio::time::sleep(EXPIRY_INTERVAL).await;
         }
@@ -133,6 +139,7 @@ impl LogArchive {
             empty => empty.insert(load_headers(&self.dir)?),
         };
         let result = edit(headers);
+
         let now = Timestamp::from_system(SystemTime::now());
         while let Some(index) = plan_removal(headers, now) {
             remove_if_exists(&self.path(headers[index].log.task))?;
@@ -152,6 +159,7 @@ impl LogArchive {
         if DiskUsage::of(&self.dir)?.is_full(false) {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         let EndedTask { log, node, exit_code, ended_at } = task;
         let kept_at = Timestamp::from_system(SystemTime::now());
         let mut header = KeptLogHeader {
@@ -166,12 +174,14 @@ impl LogArchive {
         header.is_repetition = is_repetition(&header, headers);
         let content = [&serde_json::to_vec(&header)?[..], b"\n", compressed].concat();
         header.file_bytes = content.len() as u64;
+
         replace_file(
             &self.path(header.log.task),
             &content,
             FileMode::Private,
             Durability::Unsynced,
         )?;
+
         headers.retain(|old| old.log.task != header.log.task);
         headers.insert(headers.partition_point(|old| old.ended_at <= ended_at), header);
         Ok(())
@@ -191,6 +201,7 @@ fn load_headers(dir: &Path) -> io::Result<Vec<KeptLogHeader>> {
             _ => remove_if_exists(&entry.path())?,
         }
     }
+
     headers.sort_by_key(|header| header.ended_at);
     Ok(headers)
 }

@@ -19,9 +19,13 @@ pub(crate) struct EntryFilter {
 
 impl EntryFilter {
     pub(crate) fn new(options: &LogOptions) -> Result<Self, ExecutorError> {
-        let pattern =
-            (!options.grep.is_empty()).then(|| LogPattern::parse(&options.grep)).transpose();
+        let pattern = if options.grep.is_empty() {
+            Ok(None)
+        } else {
+            LogPattern::parse(&options.grep).map(Some)
+        };
         let pattern = pattern.map_err(|error| ExecutorError::Rejected(error.to_string()))?;
+
         Ok(Self {
             options: options.clone(),
             pattern,
@@ -49,6 +53,7 @@ impl EntryFilter {
             |pattern: &LogPattern| pattern.is_match(line.strip_suffix(b"\r").unwrap_or(line));
         let is_in_range = |time: Timestamp| time >= since && (until.is_zero() || time <= until);
         let is_wanted = if output == 2 { stderr } else { stdout };
+
         if is_wanted
             && self.pattern.as_ref().is_none_or(is_match)
             && Timestamp::parse(time).is_ok_and(is_in_range)

@@ -43,6 +43,7 @@ pub(crate) fn open_json_files(
 ) -> io::Result<JsonLines> {
     let mut lines: JsonLines = Box::new(io::empty());
     let mut inodes = BTreeSet::new();
+
     // A rotation moves each file to a higher number, so this order can meet a file twice, but
     // misses none.
     for number in 0..file_count.max(1) {
@@ -52,6 +53,7 @@ pub(crate) fn open_json_files(
             ignore_not_found(File::open(format!("{path}.{number}")))?
         };
         let Some(mut file) = file else { continue };
+
         let metadata = file.metadata()?;
         if inodes.insert(metadata.ino()) {
             let length = metadata.len().min(bytes_max);
@@ -92,6 +94,7 @@ impl JsonScanner {
         if (&mut self.input).take(BLOCK_BYTES).read_to_end(&mut self.block)? == 0 {
             return Ok(false);
         }
+
         let complete = memchr::memrchr(b'\n', &self.block).map_or(0, |feed| feed + 1);
         let lines = &self.block[..complete];
         if self.filter.may_match(lines) {
@@ -101,6 +104,7 @@ impl JsonScanner {
                 start = end + 1;
             }
         }
+
         self.block.drain(..complete);
         if self.block.len() > LINE_BYTES_MAX {
             self.block.clear();
@@ -117,25 +121,19 @@ impl JsonScanner {
         let Ok(JsonEntry { log, stream, attrs, time }) = serde_json::from_slice(line) else {
             return;
         };
+
         let attributes =
             if self.filter.options.details { format_attributes(&attrs) } else { String::new() };
-        self.filter.put(
-            if stream == "stderr" { 2 } else { 1 },
-            &pad_time(time),
-            attributes.as_bytes(),
-            log.as_bytes(),
-            chunk,
-        );
+        let output = if stream == "stderr" { 2 } else { 1 };
+        self.filter.put(output, &pad_time(time), attributes.as_bytes(), log.as_bytes(), chunk);
     }
 }
 
 fn format_attributes(attributes: &BTreeMap<String, String>) -> String {
     let encode = |text: &str| percent_encode(text).replace("%20", "+");
-    Vec::from_iter(
-        attributes.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))),
-    )
-    .join(",")
-        + " "
+    let pairs =
+        attributes.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value)));
+    Vec::from_iter(pairs).join(",") + " "
 }
 
 /// The file omits the trailing zeros, and the engine's API has all nine decimals.

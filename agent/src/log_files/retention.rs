@@ -47,8 +47,10 @@ pub(super) fn plan_removal(kept: &[KeptLogHeader], now: Timestamp) -> Option<usi
     if kept.iter().map(counted_bytes).sum::<u64>() <= TOTAL_BYTES_MAX {
         return None;
     }
+
     let of_stack = largest_group(kept, 0..kept.len(), |log| log.stack.as_deref())?;
     let indexes = largest_group(kept, of_stack, |log| Some(log.service_name.as_str()))?;
+
     // The newest log stays, so that the next one is known as a repetition.
     let (_, older) = indexes.split_last()?;
     older.iter().find(|index| kept[**index].is_repetition).or(indexes.first()).copied()
@@ -67,6 +69,7 @@ fn largest_group(
         *bytes += counted_bytes(&kept[index]);
         members.push(index);
     }
+
     groups
         .into_values()
         .max_by_key(|(bytes, members)| (*bytes, std::cmp::Reverse(members[0])))

@@ -63,6 +63,7 @@ where
     F: Future<Output = Result<LogChunks, ExecutorError>>,
 {
     let Some(tail) = tail else { return open().await };
+
     let mut count = 0;
     if tail > 0 {
         let mut chunks = open().await?;
@@ -73,6 +74,7 @@ where
     if count == 0 {
         return Ok(stream::empty().boxed());
     }
+
     let mut to_skip = count.saturating_sub(tail);
     // The log may have grown since the first pass.
     let mut to_send = count - to_skip;

@@ -37,8 +37,9 @@ impl AddressCheckTimer {
 
     /// Cancel-safe.
     pub(super) async fn until_due(&mut self) {
+        let event = OptionFuture::from(self.events.as_ref().map(AddressEvents::next));
         tokio::select! {
-            Some(Ok(())) = OptionFuture::from(self.events.as_ref().map(AddressEvents::next)) => self.due = Instant::now(),
+        Some(Ok(())) = event => self.due = Instant::now(),
             () = sleep_until(self.due) => {}
         }
     }
@@ -50,6 +51,7 @@ impl Member {
             return;
         }
         self.address_check.due = Instant::now() + CHECK_INTERVAL;
+
         let Ok(interfaces) = interfaces()
             .inspect_err(|error| tracing::warn!(%error, "could not check the host's addresses"))
         else {
@@ -57,6 +59,7 @@ impl Member {
         };
         let mut record = self.record.clone();
         relocation::follow_interfaces(&mut record, &interfaces);
+
         // DNS decides only behind a NAT, because it may lag behind the interfaces. The overlay
         // networks need one address family.
         if let (Some(name), Some(socket)) = (&record.advertise_name, record.advertised_socket())
@@ -66,11 +69,15 @@ impl Member {
         {
             record.advertise_addr = SocketAddr::new(ip, socket.port()).to_string();
         }
+
         if record != self.record {
             // The node must stay reachable with a full disk. The next start derives the same
             // addresses.
             if let Err(error) = self.file.save(&record) {
-                tracing::error!(error = %chain(&error), "could not save the addresses of this node");
+                tracing::error!(
+                    error = %chain(&error),
+                    "could not save the addresses of this node"
+                );
             }
             self.adopt_addresses(record).await;
         }
@@ -85,6 +92,7 @@ impl Member {
         if !request.advertise_addr.is_empty() {
             record.advertise_name = name;
         }
+
         let manager = request
             .remote_addrs
             .first()
@@ -101,10 +109,12 @@ impl Member {
                 record.set_alternate_addr(RemoteManager { node_id, addr: addr.clone() });
             }
         }
+
         if record != self.record {
             self.file.save(&record).map_err(|error| InitError::State(chain(&error)))?;
             self.adopt_addresses(record).await;
         }
+
         self.chosen_epoch = chosen_epoch;
         if let Some(addr) = manager {
             send_if_changed(&self.managers, self.record.manager_addrs());
@@ -119,8 +129,13 @@ impl Member {
         };
         let old = std::mem::replace(&mut self.record, record);
         self.publish_local_addresses();
+
         if addresses(&old) != addresses(&self.record) {
-            tracing::info!(from = ?addresses(&old), to = ?addresses(&self.record), "the addresses of this node changed");
+            tracing::info!(
+                from = ?addresses(&old),
+                to = ?addresses(&self.record),
+                "the addresses of this node changed"
+            );
             self.publish_addresses();
             // `ensure_manager` derives them again.
             self.local_manager_addrs.send_replace(Vec::new());

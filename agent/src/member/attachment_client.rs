@@ -49,6 +49,7 @@ impl AttachmentClient {
             ConnectOptions::AGENT,
         )
         .await?;
+
         connection.call_msgpack(path, request).await
     }
 
@@ -65,6 +66,7 @@ impl AttachmentClient {
             reason: "no manager is known".to_owned(),
             may_have_applied: false,
         };
+
         loop {
             for addr in self.manager_addresses() {
                 let response =
@@ -72,19 +74,24 @@ impl AttachmentClient {
                         Ok(response) => response,
                         Err(_) => Err(RpcError::Timeout { addr }),
                     };
-                match response.map(|response| (check(&response), response)) {
-                    Ok((Ok(()), response)) => return Ok(response),
-                    Ok((Err(reason), _)) => {
-                        failure = ManagersUnavailable { reason, may_have_applied: true }
-                    }
+
+                match response {
+                    Ok(response) => match check(&response) {
+                        Ok(()) => return Ok(response),
+                        Err(reason) => {
+                            failure = ManagersUnavailable { reason, may_have_applied: true }
+                        }
+                    },
                     Err(error) => {
-                        let may_have_applied = failure.may_have_applied
-                            || !matches!(error, RpcError::Connect { .. } | RpcError::Tls { .. });
+                        let is_unsent =
+                            matches!(error, RpcError::Connect { .. } | RpcError::Tls { .. });
+                        let may_have_applied = failure.may_have_applied || !is_unsent;
                         failure =
                             ManagersUnavailable { reason: error.to_string(), may_have_applied };
                     }
                 }
             }
+
             if Instant::now() + RETRY_INTERVAL >= deadline {
                 return Err(failure);
             }

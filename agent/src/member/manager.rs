@@ -29,6 +29,7 @@ impl RunningManager {
         let (state, state_rx) = watch::channel(ManagerState::Starting);
         let (stop, stopped) = watch::channel(None);
         let (addresses_tx, addresses_rx) = watch::channel(command.addresses.clone());
+
         let supervisor =
             tokio::spawn(Supervisor { command, addresses_rx, state, stop: stopped }.run());
         Self { state: state_rx, addresses_tx, stop, supervisor }
@@ -65,19 +66,19 @@ pub(crate) fn manager_command(
 
 pub(super) fn manager_addresses(record: &NodeRecord) -> ManagerAddresses {
     let socket = record.advertised_socket();
-    let named = record
-        .advertise_name
-        .as_ref()
-        .zip(socket)
-        .map(|(name, socket)| format!("{name}:{}", socket.port()));
+    let advertise = match (&record.advertise_name, socket) {
+        (Some(name), Some(socket)) => format!("{name}:{}", socket.port()),
+        _ => record.advertise_addr.clone(),
+    };
     let alternates = record.alternate_addrs.iter().filter_map(|alternate| {
         let manager =
             record.managers.iter().find(|manager| manager.node_id == alternate.node_id)?;
         Some((manager.addr.clone(), alternate.addr.clone()))
     });
+
     ManagerAddresses {
         listen: record.listen_addr.clone(),
-        advertise: named.unwrap_or_else(|| record.advertise_addr.clone()),
+        advertise,
         ip: socket.map(|socket| socket.ip()),
         contacts: record.other_manager_addrs(record.node_id),
         alternates: alternates.collect(),
@@ -113,6 +114,7 @@ pub(crate) fn local_manager_addresses(
     {
         addresses.push(record.advertise_addr.clone());
     }
+
     if let Ok(mut listen) = record.listen_addr.parse::<SocketAddr>() {
         if listen.ip().is_unspecified() {
             listen.set_ip(match listen {
@@ -124,6 +126,7 @@ pub(crate) fn local_manager_addresses(
             addresses.push(listen.to_string());
         }
     }
+
     addresses
 }
 
@@ -136,13 +139,14 @@ pub(crate) fn data_path_addr(
     role: Role,
     interfaces: Option<&[Interface]>,
 ) -> Option<IpAddr> {
-    let configured = record.data_path_addr.parse().ok();
-    let advertised = || record.advertise_addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-    let is_usable = |ip: &IpAddr| {
-        role == Role::Manager
-            || interfaces.is_none_or(|interfaces| address::is_local(*ip, interfaces))
-    };
-    configured.or_else(|| advertised().filter(is_usable))
+    if let Ok(configured) = record.data_path_addr.parse::<IpAddr>() {
+        return Some(configured);
+    }
+
+    let advertised = record.advertise_addr.parse::<SocketAddr>().ok()?.ip();
+    let is_usable = role == Role::Manager
+        || interfaces.is_none_or(|interfaces| address::is_local(advertised, interfaces));
+    is_usable.then_some(advertised)
 }
 
 #[cfg(test)]

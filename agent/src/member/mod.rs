@@ -123,6 +123,7 @@ impl Member {
         let seal = seal_of(&certificates);
         let chain = stored.credentials.chain_pem().to_owned();
         let identity = Arc::new(LiveIdentity::new(stored.credentials));
+
         let (roots, roots_rx) = watch::channel(stored.roots);
         let roots = Arc::new(roots);
         let (managers, managers_rx) = watch::channel(record.manager_addrs());
@@ -132,6 +133,7 @@ impl Member {
         let renewal_state = Arc::new(renewal_state);
         let (worker, worker_rx) = watch::channel(None);
         let (renewal_request_tx, request_rx) = watch::channel(RenewalRequest::default());
+
         let renewal = Renewal {
             certificates: certificates.clone(),
             identity: Arc::clone(&identity),
@@ -142,6 +144,7 @@ impl Member {
             request_rx,
             state: Arc::clone(&renewal_state),
         };
+
         let description = host.description.clone();
         let mut member = Self {
             file: RecordFile::new(&host.paths.state_dir),
@@ -198,9 +201,11 @@ impl Member {
             }
             Err(LoopExit("the manager's supervisor"))
         };
+
         let opened = subscriptions.worker.borrow().clone();
         let worker = OptionFuture::from(opened.as_ref().map(WorkerHandle::ended));
         let session = OptionFuture::from(self.session.as_mut().map(|(session, _)| session));
+
         tokio::select! {
             _ = &mut self.renewal => return Err(LoopExit("the certificate renewal")),
             Some(_) = session => return Err(LoopExit("the manager session")),
@@ -227,6 +232,7 @@ impl Member {
         self.ensure_manager().await;
         self.publish_addresses();
         self.publish_description().await;
+
         // Runs last, because it can take seconds and the session waits for the steps above.
         if matches!(self.manager, ManagerLifecycle::PossiblyOrphaned) {
             stop_orphaned_manager(&self.host.config, &self.host.paths).await;
@@ -234,6 +240,7 @@ impl Member {
             self.manager = ManagerLifecycle::PendingWipe;
             self.wipe_manager();
         }
+
         if self.is_ready_now() {
             self.was_ready = true;
         }
@@ -243,28 +250,34 @@ impl Member {
         let manager_state = self.manager.state();
         let session = self.session_state.borrow().clone();
         let renewal = self.renewal_state.borrow().clone();
+
         // The session's clock comparison takes precedence over that of the last renewal.
-        let clock_fault =
-            session.clock_fault.or(renewal.clock_fault().filter(|_| session.manager.is_none()));
+        let has_session = session.manager.is_some();
+        let renewal_fault = if has_session { None } else { renewal.clock_fault() };
+        let clock_fault = session.clock_fault.or(renewal_fault);
         let is_expired = clock_fault.is_none()
             && matches!(renewal, RenewalState::Failing { is_expired: true, .. });
+
         let error = match (&renewal, &manager_state) {
             _ if session.is_removed => session.error,
             (RenewalState::Removed(error), _) => error.clone(),
             (_, Some(ManagerState::Failed(error))) => error.clone(),
-            _ => clock_fault
-                .filter(|_| session.manager.is_none())
-                .map(|fault| fault.to_string())
-                .unwrap_or_default(),
+            _ if has_session => String::new(),
+            _ => clock_fault.map(|fault| fault.to_string()).unwrap_or_default(),
         };
-        let state = match () {
+
+        let state = if manager_state == Some(ManagerState::Locked) {
             // The clients unlock only in this state, and a locked manager renews no expired
             // certificate.
-            () if manager_state == Some(ManagerState::Locked) => LocalNodeState::Locked,
-            () if is_expired || !error.is_empty() => LocalNodeState::Error,
-            () if self.was_ready => LocalNodeState::Active,
-            () => LocalNodeState::Pending,
+            LocalNodeState::Locked
+        } else if is_expired || !error.is_empty() {
+            LocalNodeState::Error
+        } else if self.was_ready {
+            LocalNodeState::Active
+        } else {
+            LocalNodeState::Pending
         };
+
         NodeView {
             state,
             node_id: Some(self.node_id),
@@ -303,10 +316,12 @@ impl Member {
     pub(crate) async fn stop(mut self, mode: StopMode) {
         self.stop_session().await;
         self.renewal.abort();
+
         let worker = self.worker.borrow().clone();
         if let Some(worker) = worker {
             worker.shutdown().await;
         }
+
         if let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) {
             manager.stop(mode).await;
         }
@@ -320,16 +335,19 @@ impl Member {
         if self.manager.state() == Some(ManagerState::Locked) {
             return Err(InitError::Locked);
         }
+
         if self.manager.is_running() {
             self.reconnect(addresses).await?;
         }
         let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) else {
             return Err(InitError::NotManager);
         };
+
         manager.stop(StopMode::StopManager).await;
         let marked = self.host.paths.mark_new_cluster();
         self.ensure_manager().await;
         marked.map_err(|error| InitError::State(error.to_string()))?;
+
         // The session may be with a newer epoch, which superseded the local manager.
         if let Some(addr) = self.local_manager_addrs.borrow().first() {
             self.hint_tx.send_replace(addr.clone());
@@ -340,6 +358,7 @@ impl Member {
     /// Closes the session and removes all task containers. Restarts the session on failure.
     pub(crate) async fn clear(&mut self) -> Result<(), String> {
         self.stop_session().await;
+
         let opened = self.worker.borrow().clone();
         let worker = match opened {
             Some(worker) => Ok(worker),
@@ -352,6 +371,7 @@ impl Member {
             }
             Err(error) => Err(error),
         };
+
         if cleared.is_err() {
             self.start_session();
         }
@@ -363,13 +383,8 @@ impl Member {
     pub(crate) async fn announce_leave(&self) {
         let roots = self.roots.borrow().clone();
         for addr in self.record.other_manager_addrs(Some(self.node_id)) {
-            match crate::identity::manager_requests::leave(
-                &addr,
-                Arc::clone(&self.identity),
-                &roots,
-            )
-            .await
-            {
+            let identity = Arc::clone(&self.identity);
+            match crate::identity::manager_requests::leave(&addr, identity, &roots).await {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::info!(%error, "could not notify a manager that this node leaves")
@@ -391,6 +406,7 @@ impl Member {
         let Some(node_config) = self.subscriptions.node_config.borrow_and_update().clone() else {
             return;
         };
+
         let is_new = node_config.generation != self.record.config_generation
             || node_config.managers != self.record.managers;
         if is_new && !node_config.managers.is_empty() {
@@ -403,15 +419,19 @@ impl Member {
             }
             send_if_changed(&self.managers, self.record.manager_addrs());
         }
-        if self.adopt_roots(&node_config.root_ca) && self.manager.is_running() {
+
+        let has_new_roots = self.adopt_roots(&node_config.root_ca);
+        if has_new_roots && self.manager.is_running() {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;
         }
+
         let epoch = node_config.generation.epoch;
         // A worker's certificate would end the local manager. The operator may still want to read
         // its state, or to keep it.
         let would_replace_state =
             self.manager.is_running() && self.host.paths.manager.is_older_than(epoch);
-        if !would_replace_state || self.chosen_epoch == Some(epoch) {
+        let is_chosen_by_operator = self.chosen_epoch == Some(epoch);
+        if !would_replace_state || is_chosen_by_operator {
             let issuer = Some(node_config.issuer).filter(|issuer| !issuer.is_empty());
             let forced = self.renewal_request_tx.borrow().forced;
             send_if_changed(
@@ -419,6 +439,7 @@ impl Member {
                 RenewalRequest { role: Some(node_config.role), issuer, epoch, forced },
             );
         }
+
         if self.task_defaults != node_config.task_defaults {
             self.task_defaults = node_config.task_defaults;
             self.send_node_context().await;
@@ -431,6 +452,7 @@ impl Member {
         if pem.is_empty() || self.roots.borrow().pem() == pem {
             return false;
         }
+
         let verified = RootBundle::from_pem(pem).map_err(|error| chain(&error)).and_then(|roots| {
             let now = SystemTime::now();
             roots
@@ -439,9 +461,13 @@ impl Member {
             self.certificates.save_roots(&roots).map_err(|error| chain(&error))?;
             Ok(roots)
         });
+
         match verified {
             Ok(roots) => {
-                tracing::info!(digest = %roots.digest(), "the root certificates of the swarm changed");
+                tracing::info!(
+                    digest = %roots.digest(),
+                    "the root certificates of the swarm changed"
+                );
                 self.roots.send_replace(roots);
                 true
             }
@@ -458,9 +484,11 @@ impl Member {
         if current.chain_pem() == self.chain {
             return;
         }
+
         current.chain_pem().clone_into(&mut self.chain);
         // The renewal may have used a seal that was in force too briefly for this loop to observe.
         self.seal = seal_of(&self.certificates);
+
         self.manager.on_certificate_renewed();
         if self.manager.is_running() {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;
@@ -496,26 +524,30 @@ impl Member {
         let should_run = self.role() == Role::Manager;
         let next =
             if should_run { ManagerLifecycle::AwaitingRole } else { ManagerLifecycle::PendingWipe };
-        if (is_removed || !should_run)
-            && let Some(manager) = self.manager.take_running(next)
-        {
+
+        let must_stop = is_removed || !should_run;
+        if must_stop && let Some(manager) = self.manager.take_running(next) {
             manager.stop(StopMode::StopManager).await;
             self.stop_sealing();
             self.local_manager_addrs.send_replace(Vec::new());
+
+            // The manager was removed from the Raft membership, but the certificate still has the
+            // manager role. The next certificate decides.
             if should_run {
                 self.renewal_request_tx.send_modify(|request| request.forced += 1);
             }
         }
+
         self.wipe_manager();
         if should_run && matches!(self.manager, ManagerLifecycle::Stopped) {
             self.manager =
                 ManagerLifecycle::Running(start_manager(&self.host, &self.record, self.node_id));
         }
+
         if self.manager.is_running() && self.local_manager_addrs.borrow().is_empty() {
-            self.local_manager_addrs.send_replace(local_manager_addresses(
-                &self.record,
-                &interfaces().unwrap_or_default(),
-            ));
+            let interfaces = interfaces().unwrap_or_default();
+            let addresses = local_manager_addresses(&self.record, &interfaces);
+            self.local_manager_addrs.send_replace(addresses);
         }
     }
 
@@ -539,11 +571,13 @@ impl Member {
         let roots = self.subscriptions.roots.borrow_and_update().clone();
         let is_new_worker = self.subscriptions.worker.has_changed().unwrap_or(false);
         self.subscriptions.worker.mark_unchanged();
+
         let Some(mut description) = base else {
             // The engine is down. Clearing the description closes the session.
             self.description.send_if_modified(|current| current.take().is_some());
             return;
         };
+
         match roots.tls_info_of(self.identity.current().chain()) {
             Ok(info) => {
                 description.tls_info = TlsInfo {
@@ -556,6 +590,7 @@ impl Member {
                 tracing::warn!(%error, "the issuer of this node's certificate is not known")
             }
         }
+
         let is_new = send_if_changed(&self.description, Some(description));
         if is_new || is_new_worker {
             self.send_node_context().await;
@@ -565,6 +600,7 @@ impl Member {
     async fn send_node_context(&mut self) {
         let worker = self.subscriptions.worker.borrow_and_update().clone();
         let description = self.description.borrow().clone();
+
         if let (Some(worker), Some(description)) = (worker, description) {
             let context = NodeContext {
                 hostname: description.hostname,
@@ -577,6 +613,7 @@ impl Member {
 
     fn start_session(&mut self) {
         self.publish_local_addresses();
+
         let stop = CancellationToken::new();
         let run = SessionRunner {
             host: self.host.clone(),
@@ -604,6 +641,7 @@ impl Member {
         let Some((mut session, stop)) = self.session.take() else {
             return;
         };
+
         stop.cancel();
         if timeout(SESSION_STOP_TIMEOUT, &mut session).await.is_err() {
             tracing::debug!("the session did not end in time");

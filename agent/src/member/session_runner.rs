@@ -56,6 +56,7 @@ impl SessionRunner {
         let Some(worker) = stop.run_until_cancelled(self.open_worker()).await else {
             return;
         };
+
         let networks = self.host.networks.clone();
         let tunnel =
             tokio::task::spawn_blocking(move || networks.tunnel_end()).await.unwrap_or_default();
@@ -65,6 +66,7 @@ impl SessionRunner {
             managers: self.managers.clone(),
             session: self.state.subscribe(),
         };
+
         let (log_subscriptions_tx, log_subscriptions_rx) =
             mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
         let (stream_calls_tx, stream_calls_rx) = mpsc::channel(STREAM_CALLS_QUEUED_MAX);
@@ -80,6 +82,7 @@ impl SessionRunner {
             .host
             .images
             .join(ImageRpc { dialer: dialer.clone(), session: self.state.subscribe() });
+
         let hints = HintListener {
             listen_addr: self.listen_addr,
             node_id: self.node_id,
@@ -88,6 +91,7 @@ impl SessionRunner {
             session: self.state.subscribe(),
             hint_tx: self.hint_tx,
         };
+
         let manager_checks = ManagerChecks {
             identity: Arc::clone(&self.identity),
             roots: self.roots.clone(),
@@ -106,6 +110,7 @@ impl SessionRunner {
             roots: self.roots.clone(),
             session: self.state.subscribe(),
         });
+
         let epoch_guard = EpochGuard {
             manager_dir: self.host.paths.manager.clone(),
             managers: self.managers.clone(),
@@ -115,6 +120,7 @@ impl SessionRunner {
             self.host.networks.clone(),
             self.host.config.docker_host.clone(),
         );
+        let allows_streams = self.host.config.remote_access;
         let session = Session {
             tunnel,
             node_id: self.node_id,
@@ -123,7 +129,7 @@ impl SessionRunner {
             network_inspector: Some(Arc::clone(&checks) as _),
             tasks: worker,
             log_subscriptions_tx: Some(log_subscriptions_tx),
-            stream_calls_tx: self.host.config.remote_access.then(|| stream_calls_tx.clone()),
+            stream_calls_tx: if allows_streams { Some(stream_calls_tx.clone()) } else { None },
             usage_source: Some(Arc::new(sampler)),
             image_server: Some(Arc::new(self.host.images.clone())),
             dialer: Arc::new(TlsDialer {
@@ -141,9 +147,11 @@ impl SessionRunner {
             state: Arc::clone(&self.state),
             stop: self.stop,
         };
+
         let task_tunnels =
             serve_task_sockets(&self.host.task_sockets, dialer.clone(), self.state.subscribe());
         let accepted = notify_networks_of_sessions(self.state, Arc::new(calls), self.host.networks);
+
         // Streams survive a reconnect. They stop only with the session loop.
         tokio::select! {
             () = session.run() => {}
@@ -164,6 +172,7 @@ impl SessionRunner {
         if let Some(worker) = opened {
             return worker;
         }
+
         let mut backoff = WORKER_BACKOFF;
         loop {
             match open_worker(&self.host, self.node_id).await {
@@ -194,6 +203,7 @@ async fn notify_networks_of_sessions(
             networks.on_session_opened(Arc::clone(&calls) as Arc<dyn AttachmentApi>);
         }
         previous = manager;
+
         if state.changed().await.is_err() {
             return;
         }

@@ -56,14 +56,19 @@ pub(super) async fn serve_task_sockets(
         session,
         dial_permits: Semaphore::new(CONCURRENT_DIALS_MAX),
     });
+
     let mut tunnels = JoinSet::new();
     loop {
         // Both are cancel-safe.
         tokio::select! {
-            client = sockets.accept(), if tunnels.len() < TUNNELS_MAX => drop(tunnels.spawn(serve_client(Arc::clone(&dialer), client))),
+            client = sockets.accept(), if tunnels.len() < TUNNELS_MAX => {
+                tunnels.spawn(serve_client(Arc::clone(&dialer), client));
+            }
             Some(ended) = tunnels.join_next() => match ended {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::trace!(%error, "a connection to the socket of a task broke"),
+                Ok(Err(error)) => {
+                    tracing::trace!(%error, "a connection to the socket of a task broke");
+                }
                 Err(error) => tracing::error!(%error, "the tunnel of a task panicked"),
             },
         }
@@ -85,12 +90,13 @@ async fn serve_client(dialer: Arc<TunnelDialer>, mut client: TaskConnection) -> 
                 return to_task.write_all(error_response(status, &message).as_bytes()).await;
             }
         };
+
     let (mut from_manager, mut to_manager) = tokio::io::split(stream);
     let input = async {
         // The rest of the output must arrive, also if the manager has stopped reading.
-        if let Err(error) =
-            copy(&mut from_task, &mut to_manager).await.and(to_manager.shutdown().await)
-        {
+        let copied = copy(&mut from_task, &mut to_manager).await;
+        let closed = to_manager.shutdown().await;
+        if let Err(error) = copied.and(closed) {
             tracing::trace!(%error, "could not pass the input of a task to the manager");
         }
         std::future::pending().await
@@ -99,6 +105,7 @@ async fn serve_client(dialer: Arc<TunnelDialer>, mut client: TaskConnection) -> 
         copied = copy(&mut from_manager, &mut to_task) => copied?,
         never = input => never,
     };
+
     to_task.shutdown().await?;
     timeout(LINGER_TIMEOUT, copy(&mut from_task, &mut tokio::io::sink())).await?.map(drop)
 }
@@ -106,7 +113,8 @@ async fn serve_client(dialer: Arc<TunnelDialer>, mut client: TaskConnection) -> 
 fn error_response(status: StatusCode, message: &str) -> String {
     let body = serde_json::json!({"message": message}).to_string();
     format!(
-        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: \
+         close\r\n\r\n{body}",
         body.len()
     )
 }
@@ -125,10 +133,15 @@ impl TunnelDialer {
                         return Err((status, message));
                     }
                     Err(error) => {
-                        tracing::debug!(%task, %error, "could not open the tunnel of a task; retrying")
+                        tracing::debug!(
+                            %task,
+                            %error,
+                            "could not open the tunnel of a task; retrying"
+                        )
                     }
                 }
             }
+
             drop(permit);
             sleep(RETRY_DELAY).await;
         }
@@ -136,18 +149,14 @@ impl TunnelDialer {
 
     async fn dial(&self, addr: &str, task: TaskId) -> Result<Tunnel, RpcError> {
         let mut connection = self.dialer.connect_to(addr, ConnectOptions::NODE_STREAM).await?;
+
         let (outgoing_tx, outgoing_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let path = format!("{}?task={task}", paths::TASK_SOCKET);
         let response = connection
             .send(Method::POST, &path, "application/octet-stream", chunk_body(outgoing_rx))
             .await?;
-        Ok((
-            connection,
-            node_stream(
-                response.into_body().into_data_stream().map_err(io::Error::other),
-                outgoing_tx,
-                |_| (),
-            ),
-        ))
+
+        let incoming = response.into_body().into_data_stream().map_err(io::Error::other);
+        Ok((connection, node_stream(incoming, outgoing_tx, |_| ())))
     }
 }

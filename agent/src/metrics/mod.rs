@@ -62,6 +62,7 @@ impl Metrics {
         let mut out = Exposition::default();
         let version = LabelSet::new(&[("version", env!("CARGO_PKG_VERSION"))]);
         out.add_gauges("agent_info", "The version of the agent", [(version, 1_u64)]);
+
         let member = self.member.borrow().upgrade();
         let has_session =
             member.as_ref().is_some_and(|member| member.session.borrow().manager.is_some());
@@ -77,6 +78,7 @@ impl Metrics {
                 self.report_read_error("the usage of a task", &error);
             }
         }
+
         out.add_histogram(
             "image_pull_seconds",
             "The duration of successful image pulls",
@@ -87,8 +89,11 @@ impl Metrics {
             "Image pulls that failed or stalled",
             self.pulls.failures.get(),
         );
+
         self.add_network_metrics(&mut out);
         let proxy_metrics = self.read_proxy_metrics(&mut out);
+
+        // This counter comes last, so that it includes the errors of this scrape.
         out.add_counter(
             "metrics_read_errors",
             "Sources of metrics that the agent could not read",
@@ -103,6 +108,7 @@ impl Metrics {
         else {
             return String::new();
         };
+
         out.add_gauge(
             "proxy_up",
             "Whether the proxy of this node responds",
@@ -125,17 +131,16 @@ impl Metrics {
             "Networks and ports that the agent cannot configure",
             status.problems().count(),
         );
+
         let avoided = self.networks.avoided_peers();
         let avoided = avoided.iter().map(|avoided| {
             let transport = if avoided.is_encrypted { "wireguard" } else { "vxlan" };
-            (
-                LabelSet::new(&[
-                    ("peer", &avoided.peer.vtep.to_string()),
-                    ("transport", transport),
-                    ("peer_id", avoided.peer.node.as_str()),
-                ]),
-                1_u64,
-            )
+            let labels = LabelSet::new(&[
+                ("peer", &avoided.peer.vtep.to_string()),
+                ("transport", transport),
+                ("peer_id", avoided.peer.node.as_str()),
+            ]);
+            (labels, 1_u64)
         });
         out.add_gauges(
             "peer_avoided",
@@ -147,17 +152,16 @@ impl Metrics {
             "How often this node began to avoid another",
             self.networks.peers_rx.borrow().avoidances,
         );
+
         match self.networks.observe_port_connections() {
             Ok(ports) => {
                 let series = ports.into_iter().map(|((protocol, port), (service, count))| {
-                    (
-                        LabelSet::new(&[
-                            ("service", &service),
-                            ("protocol", &protocol.to_string()),
-                            ("port", &port.to_string()),
-                        ]),
-                        count,
-                    )
+                    let labels = LabelSet::new(&[
+                        ("service", &service),
+                        ("protocol", &protocol.to_string()),
+                        ("port", &port.to_string()),
+                    ]);
+                    (labels, count)
                 });
                 out.add_counters(
                     "published_port_connections",
@@ -189,6 +193,7 @@ impl MemberSources {
             (LabelSet::new(&[("certificate", certificate)]), days_until(end))
         });
         out.add_gauges("certificate_days_left", "Days until a certificate expires", days);
+
         let failed = self
             .checks
             .count_failed_paths()

@@ -11,7 +11,7 @@ use crate::{
     usage::{ContainerUsage, ReadError, UsageReader},
     worker::WorkerHandle,
 };
-use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_protocol::{
     proxy::RequestCount,
@@ -69,14 +69,18 @@ impl UsageSampler {
         if previous.host.is_none_or(|reading| reading.at.elapsed() > READING_AGE_MAX) {
             *previous = Counters::default();
         }
+
         let mut current = self.read_counters(None).await;
         let has_new_tasks = current.tasks.keys().any(|id| !previous.tasks.contains_key(id));
         let refresh = tokio::spawn(Arc::clone(&self.storage).refresh(has_new_tasks));
+
+        // A rate needs two readings.
         if has_new_tasks || previous.host.is_none() {
             previous.add_missing(current);
             sleep(FIRST_INTERVAL).await;
             current = self.read_counters(None).await;
         }
+
         if timeout(ENGINE_WAIT, refresh).await.is_err() {
             tracing::debug!("the engine did not list its volumes in time for this usage report");
         }
@@ -84,6 +88,7 @@ impl UsageSampler {
         let canaries = canaries.inspect_err(|error| {
             tracing::debug!(error = chain(error), "could not count the requests of canaries")
         });
+
         let report = UsageReport {
             disk: self.storage.disk(),
             canaries: canaries.unwrap_or_default(),
@@ -99,15 +104,18 @@ impl UsageSampler {
         if previous.as_ref().is_some_and(|(at, _)| at.elapsed() < FIRST_INTERVAL) {
             return None;
         }
+
         let current = self.read_counters(Some(&selection)).await;
-        let earlier = previous
-            .take()
-            .filter(|(at, _)| at.elapsed() <= READING_AGE_MAX)
-            .map(|(_, counters)| counters);
-        let mut report = current.report_since(&earlier.unwrap_or_default());
+        let earlier = match previous.take() {
+            Some((at, counters)) if at.elapsed() <= READING_AGE_MAX => counters,
+            _ => Counters::default(),
+        };
+
+        let mut report = current.report_since(&earlier);
         // The counters include all routes, or a newly selected one would report all its past
         // requests.
         report.requests.retain(|(service, _)| selection.routes_of.contains(service));
+
         *previous = Some((Instant::now(), current));
         Some(report)
     }
@@ -123,25 +131,23 @@ impl UsageSampler {
     async fn read_counters(&self, selection: Option<&UsageSelection>) -> Counters {
         let reads_host = selection.is_none();
         let reads_proxy = selection.is_none_or(|selection| !selection.routes_of.is_empty());
-        let requests =
-            OptionFuture::from(reads_proxy.then(|| self.count_requests())).await.flatten();
+        let requests = if reads_proxy { self.count_requests().await } else { None };
+
         let mut running = self.worker.running_tasks().await;
-        running.retain(|task| {
-            selection.is_none_or(|selection| {
+        if let Some(selection) = selection {
+            running.retain(|task| {
                 task.spec.service_id.is_some_and(|id| selection.tasks_of.contains(&id))
-            })
-        });
+            });
+        }
+
         run_blocking(move || {
             let reader = UsageReader::new("");
             let usages = running
                 .iter()
                 .map(|task| (task.id, reader.read_usage(task.status.pid, task.container.as_str())));
             let tasks = usages.filter_map(|(id, usage)| Some((id, Reading::of(usage)?))).collect();
-            Counters {
-                host: reads_host.then(|| reader.read_host_usage()).and_then(Reading::of),
-                tasks,
-                requests,
-            }
+            let host = if reads_host { Reading::of(reader.read_host_usage()) } else { None };
+            Counters { host, tasks, requests }
         })
         .await
     }
@@ -172,26 +178,27 @@ impl Counters {
     }
 
     fn report_since(&self, earlier: &Self) -> UsageReport {
-        let requests = earlier.requests.as_ref().zip(self.requests.as_ref());
+        let host = match (&self.host, &earlier.host) {
+            (Some(reading), Some(earlier)) => Some(reading.usage_since(earlier)),
+            _ => None,
+        };
+        let tasks = self.tasks.iter().filter_map(|(id, reading)| {
+            let earlier = earlier.tasks.get(id)?;
+            Some((*id, reading.usage_since(earlier)))
+        });
+        let requests = match (&earlier.requests, &self.requests) {
+            (Some((start, old)), Some((end, new))) => Some(compute_rates(old, new, *end - *start)),
+            _ => None,
+        };
+
         UsageReport {
-            host: self
-                .host
-                .zip(earlier.host)
-                .map(|(reading, earlier)| reading.usage_since(&earlier)),
+            host,
             disk: None,
             is_selection: false,
             has_requests: requests.is_some(),
             canaries: Vec::new(),
-            tasks: self
-                .tasks
-                .iter()
-                .filter_map(|(id, reading)| {
-                    Some((*id, reading.usage_since(earlier.tasks.get(id)?)))
-                })
-                .collect(),
-            requests: requests
-                .map(|((start, old), (end, new))| compute_rates(old, new, *end - *start))
-                .unwrap_or_default(),
+            tasks: tasks.collect(),
+            requests: requests.unwrap_or_default(),
         }
     }
 }
@@ -204,6 +211,7 @@ impl Reading {
                 tracing::debug!(error = chain(error), "the usage report is incomplete")
             })
             .ok()?;
+
         Some(Self {
             at: Instant::now(),
             cpu_seconds: usage.cpu_seconds?,
@@ -224,14 +232,17 @@ fn compute_rates(
 ) -> Vec<(ServiceId, RequestRates)> {
     let old: BTreeMap<_, _> = old.iter().map(|count| (&count.route, count)).collect();
     let per_minute = |count: u64| (count as f64 * 60.0 / interval.as_secs_f64()).round() as u32;
+
     let mut services = BTreeMap::<ServiceId, RequestRates>::new();
     for count in new {
-        // A counter decreases when the proxy restarts.
-        let increase = |old: &&RequestCount| {
-            count.requests.checked_sub(old.requests).zip(count.errors.checked_sub(old.errors))
+        let (requests, errors) = match old.get(&count.route) {
+            Some(old) if count.requests >= old.requests && count.errors >= old.errors => {
+                (count.requests - old.requests, count.errors - old.errors)
+            }
+            // The route is new, or a counter has decreased because the proxy restarted.
+            _ => (count.requests, count.errors),
         };
-        let (requests, errors) =
-            old.get(&count.route).and_then(increase).unwrap_or((count.requests, count.errors));
+
         if requests > 0 {
             let rates = services.entry(count.service).or_default();
             rates.requests_per_minute =
@@ -239,6 +250,7 @@ fn compute_rates(
             rates.errors_per_minute = rates.errors_per_minute.saturating_add(per_minute(errors));
         }
     }
+
     services.into_iter().collect()
 }
 

@@ -46,6 +46,7 @@ pub(crate) async fn serve(
         manager: Endpoint::Unix(manager_socket),
         scrape_permit: Arc::new(Semaphore::new(1)),
     });
+
     let mut connections = JoinSet::new();
     while let Some(stream) = listener.accept_plain(&stop).await {
         connections.spawn(Arc::clone(&server).serve_connection(stream));
@@ -65,12 +66,14 @@ impl MetricsServer {
                     (status, "text/plain; charset=utf-8", (message + "\n").into())
                 }
             };
+
             let response = Response::builder()
                 .status(status)
                 .header(header::CONTENT_TYPE, content_type)
                 .body(Full::new(body));
             Ok::<_, Infallible>(response.expect("the header is valid"))
         });
+
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).keep_alive(false);
         match timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(stream), service))
@@ -90,6 +93,7 @@ impl MetricsServer {
                     .await
                     .expect("the semaphore is never closed");
                 let metrics = Arc::clone(&self.metrics);
+
                 // The thread holds the permit, because it continues after the client has
                 // disconnected.
                 let scrape = tokio::task::spawn_blocking(move || {
@@ -123,6 +127,7 @@ impl MetricsServer {
         )
         .await;
         let response = response.map_err(|error| chain(&error))?;
+
         if response.status == StatusCode::OK {
             Ok(response.body)
         } else {

@@ -59,40 +59,45 @@ impl EngineStorage {
     /// they create their volumes.
     pub(super) async fn refresh(self: Arc<Self>, has_new_tasks: bool) {
         let Ok(mut progress) = self.progress.try_lock() else { return };
-        if !has_new_tasks && progress.started_at.is_some_and(|at| at.elapsed() < REFRESH_INTERVAL) {
+        let is_recent = progress.started_at.is_some_and(|at| at.elapsed() < REFRESH_INTERVAL);
+        if is_recent && !has_new_tasks {
             return;
         }
         progress.started_at = Some(Instant::now());
+
         let response = self.fetch("/volumes").await;
         let list = parse_volumes(response.as_ref());
-        if self.volumes().is_none_or(|old| {
+        let is_changed = self.volumes().is_none_or(|old| {
             old.volumes != list.volumes || old.is_incomplete != list.is_incomplete
-        }) {
-            self.volumes
-                .send_replace(Some(Arc::new(VolumeList { revision: rand::random(), ..list })));
+        });
+        if is_changed {
+            let revised = VolumeList { revision: rand::random(), ..list };
+            self.volumes.send_replace(Some(Arc::new(revised)));
         }
+
         if progress.root_dir.is_none() && matches!(self.engine, Endpoint::Unix(_)) {
             progress.root_dir = self
                 .fetch("/info")
                 .await
                 .and_then(|info| info["DockerRootDir"].as_str().map(PathBuf::from));
         }
+
         let root_dir =
             if response.is_some() { progress.root_dir.clone() } else { progress.root_dir.take() };
         self.disk.send_replace(run_blocking(move || root_dir.and_then(observe_disk)).await);
     }
 
     async fn fetch(&self, path: &str) -> Option<Value> {
-        let parsed =
-            match backend::fetch_from_engine(&self.engine, Method::GET, path, RESPONSE_BYTES_MAX)
-                .await
-            {
-                Ok(response) if response.status.is_success() => {
-                    serde_json::from_slice(&response.body).map_err(|error| error.to_string())
-                }
-                Ok(response) => Err(response.error_message()),
-                Err(error) => Err(chain(&error)),
-            };
+        let response =
+            backend::fetch_from_engine(&self.engine, Method::GET, path, RESPONSE_BYTES_MAX).await;
+        let parsed = match response {
+            Ok(response) if response.status.is_success() => {
+                serde_json::from_slice(&response.body).map_err(|error| error.to_string())
+            }
+            Ok(response) => Err(response.error_message()),
+            Err(error) => Err(chain(&error)),
+        };
+
         parsed
             .inspect_err(|error| {
                 tracing::debug!(path, error, "could not query the engine for the usage report")
@@ -117,6 +122,7 @@ fn parse_volumes(response: Option<&Value>) -> VolumeList {
     let Some(response) = response else {
         return VolumeList { is_incomplete: true, ..VolumeList::default() };
     };
+
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let volumes = response["Volumes"].as_array().into_iter().flatten().map(|volume| {
         let labels = &volume["Labels"];
@@ -131,6 +137,7 @@ fn parse_volumes(response: Option<&Value>) -> VolumeList {
     let is_named = |volume: &NamedVolume| {
         volume.name.len() != 64 || !volume.name.bytes().all(|byte| byte.is_ascii_hexdigit())
     };
+
     // A warning names a plugin that did not respond.
     let is_incomplete = response["Warnings"].get(0).is_some();
     let mut list =

@@ -45,6 +45,7 @@ pub(super) fn add_metrics(out: &mut Exposition, tasks: &[RunningTask]) -> Result
     let reader = UsageReader::new("");
     let mut slots = BTreeMap::<LabelSet, SlotContainers>::new();
     let mut result = Ok(());
+
     for task in tasks {
         let stack = task.spec.service_labels.get(STACK_LABEL).map_or("", String::as_str);
         let labels = LabelSet::new(&[
@@ -53,15 +54,17 @@ pub(super) fn add_metrics(out: &mut Exposition, tasks: &[RunningTask]) -> Result
             ("slot", &task.slot.to_string()),
         ]);
         let slot = slots.entry(labels).or_default();
-        slot.is_healthy = slot.is_healthy.max(
-            (task.status.health != Health::Unchecked)
-                .then_some(task.status.health == Health::Healthy),
-        );
+
+        if task.status.health != Health::Unchecked {
+            let is_healthy = task.status.health == Health::Healthy;
+            slot.is_healthy = Some(is_healthy || slot.is_healthy == Some(true));
+        }
         match reader.read_usage(task.status.pid, task.container.as_str()) {
             Ok(usage) => slot.usages.push(usage),
             Err(error) => result = Err(error),
         }
     }
+
     add_slots(out, &slots);
     result
 }
@@ -69,15 +72,18 @@ pub(super) fn add_metrics(out: &mut Exposition, tasks: &[RunningTask]) -> Result
 fn add_slots(out: &mut Exposition, slots: &BTreeMap<LabelSet, SlotContainers>) {
     let series = |value: fn(&ContainerUsage) -> Option<f64>, merge: fn(f64, f64) -> f64| {
         slots.iter().filter_map(move |(labels, slot)| {
-            Some((labels.clone(), slot.usages.iter().filter_map(value).reduce(merge)?))
+            let merged = slot.usages.iter().filter_map(value).reduce(merge)?;
+            Some((labels.clone(), merged))
         })
     };
+
     for (name, help, value) in COUNTERS {
         out.add_counters(name, help, series(value, f64::max));
     }
     for (name, help, value) in GAUGES {
         out.add_gauges(name, help, series(value, |sum, value| sum + value));
     }
+
     let health = slots
         .iter()
         .filter_map(|(labels, slot)| Some((labels.clone(), u64::from(slot.is_healthy?))));

@@ -56,11 +56,13 @@ impl AvoidedPeers {
         let in_service =
             || config.tasks.iter().filter(|(_, task)| task.readiness == Readiness::InService);
         let of_task = |task: &RoutedTask| self.reachability(task.node, task.is_encrypted);
+
         let mut best = BTreeMap::new();
         for (_, task) in in_service() {
             let best = best.entry(task.service).or_insert(Reachability::Unreachable);
             *best = of_task(task).min(*best);
         }
+
         in_service()
             .filter(|(_, task)| of_task(task) > best[&task.service])
             .map(|(id, _)| *id)
@@ -72,27 +74,25 @@ impl AvoidedPeers {
 /// because tracked flows may lead to them.
 pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarget> {
     let encrypts_all = view.encrypts_all();
+
     // By path and network: whether the node has a task in service there.
     let mut shared = BTreeMap::<(NodeId, bool), BTreeMap<&str, bool>>::new();
     let mut add = |path, network, in_service| {
         *shared.entry(path).or_default().entry(network).or_default() |= in_service
     };
+
     for (id, table) in &view.tables {
         for endpoint in table.endpoints.values() {
-            add(
-                (endpoint.node, encrypts_all || table.network.encrypted),
-                id.as_str(),
-                endpoint.in_service,
-            );
+            let path = (endpoint.node, encrypts_all || table.network.encrypted);
+            add(path, id.as_str(), endpoint.in_service);
         }
     }
     for task in view.proxy.tasks.values() {
-        add(
-            (task.node, encrypts_all || task.is_encrypted),
-            transit_id(task.is_encrypted),
-            task.readiness == Readiness::InService,
-        );
+        let path = (task.node, encrypts_all || task.is_encrypted);
+        let in_service = task.readiness == Readiness::InService;
+        add(path, transit_id(task.is_encrypted), in_service);
     }
+
     let ingress = view.tables.values().map(|table| &table.network).find(|network| network.ingress);
     let targets = shared.into_iter().filter_map(|((node, is_encrypted), networks)| {
         // Every node has the ingress network. It may lack the network of a task that is not in
@@ -102,12 +102,12 @@ pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarge
             .map(|ingress| ingress.id.as_str());
         let mut others = Vec::from_iter(networks.keys().copied().filter(|id| Some(*id) != ingress));
         others.sort_by_key(|id| !networks[id]);
+
         let has_backends = networks.values().any(|in_service| *in_service);
         let networks = ingress.into_iter().chain(others).map(str::to_owned).collect();
-        Some((
-            DataPath { node: index(view.nodes.get(&node)?)?, is_encrypted },
-            ProbeTarget { networks, has_backends },
-        ))
+        let peer = view.nodes.get(&node)?;
+        let path = DataPath { node: index(peer)?, is_encrypted };
+        Some((path, ProbeTarget { networks, has_backends }))
     });
     targets.collect()
 }

@@ -51,18 +51,13 @@ impl MemberConfig {
     #[must_use]
     pub fn from_view(node: NodeId, view: &AgentView) -> Self {
         let name_servers = view.tasks.values().filter_map(|task| {
-            let dns = view
-                .specs
-                .get(&task.spec)?
-                .template
-                .container_spec
-                .as_ref()?
-                .dns_config
-                .as_ref()?;
+            let container = view.specs.get(&task.spec)?.template.container_spec.as_ref()?;
+            let dns = container.dns_config.as_ref()?;
             let servers: Vec<IpAddr> =
                 dns.nameservers.iter().filter_map(|server| server.parse().ok()).collect();
-            (!servers.is_empty()).then_some((task.id, servers))
+            if servers.is_empty() { None } else { Some((task.id, servers)) }
         });
+
         let startable = view.tasks.values().filter(|task| {
             task.desired_state <= TaskState::Complete
                 || matches!(task.recorded_state, TaskState::Complete | TaskState::Failed)
@@ -71,6 +66,7 @@ impl MemberConfig {
             .flat_map(|task| &task.attachments)
             .map(|attachment| attachment.network)
             .collect();
+
         Self {
             node,
             tasks: Arc::clone(&view.tasks),

@@ -194,6 +194,7 @@ impl DataplaneLoop {
         let mut path_mtu_rx = self.path_mtu_tx.subscribe();
         let mut poll_timer = interval(POLL_INTERVAL);
         poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             let external_change = lock(&self.watch).changed();
             let has_mesh = self.plan.as_ref().is_some_and(|plan| plan.desired.mesh.is_some());
@@ -209,7 +210,8 @@ impl DataplaneLoop {
                     }
                 }
                 Ok(()) = self.peers_rx.changed() => {
-                    if self.observe_avoided().1 != self.avoided {
+                    let (_, avoided) = self.observe_avoided();
+                    if avoided != self.avoided {
                         self.apply_change().await;
                     }
                 }
@@ -218,7 +220,10 @@ impl DataplaneLoop {
                     Some(request) => self.serve(request).await,
                     None => return,
                 },
-                () = external_change => self.schedule_full_pass((Instant::now() + DEBOUNCE).max(self.last_pass_at + RECONCILE_INTERVAL_MIN)),
+                () = external_change => {
+                    let earliest = self.last_pass_at + RECONCILE_INTERVAL_MIN;
+                    self.schedule_full_pass((Instant::now() + DEBOUNCE).max(earliest));
+                }
                 () = sleep_until(self.next_full_pass_at) => self.full_pass().await,
                 _ = poll_timer.tick(), if has_mesh => self.poll().await,
             }
@@ -258,13 +263,12 @@ impl DataplaneLoop {
     /// it did.
     fn confirm_if_unchanged(&mut self) -> bool {
         let config = self.config.borrow_and_update().clone();
-        let (NetworkConfig::Member(member), Some((node, view))) = (config, &self.applied_view)
-        else {
-            return false;
-        };
+        let NetworkConfig::Member(member) = config else { return false };
+        let Some((node, view)) = &self.applied_view else { return false };
         if *node != member.node || !is_same(view, &member.view) {
             return false;
         }
+
         self.dns.publish(&self.config);
         self.applied_generation.send_replace(member.generation);
         self.status.send_modify(|status| status.generation = member.generation);
@@ -281,11 +285,22 @@ impl DataplaneLoop {
 
     fn set_avoided(&mut self, avoided: AvoidedPeers) {
         for AvoidedPeer { peer, is_encrypted, .. } in avoided.without(&self.avoided) {
-            tracing::warn!(node = %peer.node, address = %peer.vtep, is_encrypted, "a node is unreachable; new connections avoid its tasks");
+            tracing::warn!(
+                node = %peer.node,
+                address = %peer.vtep,
+                is_encrypted,
+                "a node is unreachable; new connections avoid its tasks"
+            );
         }
         for AvoidedPeer { peer, is_encrypted, .. } in self.avoided.without(&avoided) {
-            tracing::info!(node = %peer.node, address = %peer.vtep, is_encrypted, "a node is no longer avoided");
+            tracing::info!(
+                node = %peer.node,
+                address = %peer.vtep,
+                is_encrypted,
+                "a node is no longer avoided"
+            );
         }
+
         self.dns.avoid(avoided.clone());
         self.avoided = avoided;
     }
@@ -316,6 +331,7 @@ impl DataplaneLoop {
         self.has_repaired = false;
         let (avoided_paths, avoided_peers) = self.observe_avoided();
         self.set_avoided(avoided_peers);
+
         // A task that is out of service leaves DNS first, then the load balancers. Only then is the
         // generation confirmed.
         self.dns.publish(&self.config);
@@ -328,6 +344,7 @@ impl DataplaneLoop {
             self.maintain_forwarding().await;
         }
         self.reconciled_tx.send_replace(config);
+
         self.last_pass_at = Instant::now();
         let delay = self.next_delay(succeeded);
         self.last_pass_at + if self.has_repaired { RECONCILE_INTERVAL_MIN } else { delay }
@@ -338,6 +355,7 @@ impl DataplaneLoop {
         if succeeded && has_warnings {
             return self.backoff.next_delay();
         }
+
         self.backoff.reset();
         if succeeded { RECONCILE_INTERVAL } else { RETRY_AFTER }
     }
@@ -345,21 +363,20 @@ impl DataplaneLoop {
     async fn clear(&mut self) -> bool {
         self.plan = None;
         self.applied_view = None;
-        if !self.is_clear {
-            // Open sockets would keep the namespaces alive.
-            self.dns.close();
-            lock(&self.watch).close();
-            let monitor = Arc::clone(&self.monitor);
-            self.blocking(move |_| lock(&monitor).stop()).await;
-            let cleared = self.blocking(Dataplane::clear).await;
-            self.is_clear = cleared.is_ok();
-            let errors = cleared.err().unwrap_or_default();
-            self.publish(NetworkStatus {
-                errors,
-                is_clear: self.is_clear,
-                ..NetworkStatus::default()
-            });
+        if self.is_clear {
+            return true;
         }
+
+        // Open sockets would keep the namespaces alive.
+        self.dns.close();
+        lock(&self.watch).close();
+        let monitor = Arc::clone(&self.monitor);
+        self.blocking(move |_| lock(&monitor).stop()).await;
+
+        let cleared = self.blocking(Dataplane::clear).await;
+        self.is_clear = cleared.is_ok();
+        let errors = cleared.err().unwrap_or_default();
+        self.publish(NetworkStatus { errors, is_clear: self.is_clear, ..NetworkStatus::default() });
         self.is_clear
     }
 
@@ -413,9 +430,8 @@ impl DataplaneLoop {
                 .map(|plan| apply_plan(dataplane, plan, scope, &dns, &member, &mut lock(&monitor)));
 
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
-            if let Err(error) = lock(&watch).set_networks(
-                networks.iter().map(String::as_str).chain([false, true].map(transit_id)),
-            ) {
+            let watched = networks.iter().map(String::as_str).chain([false, true].map(transit_id));
+            if let Err(error) = lock(&watch).set_networks(watched) {
                 tracing::debug!(error = %chain(&error), "could not watch for external changes");
             }
             result
@@ -429,6 +445,7 @@ impl DataplaneLoop {
                 for repair in &report.repairs {
                     tracing::warn!(repair, "repaired an external change");
                 }
+
                 let succeeded = report.errors.is_empty();
                 status.generation = generation;
                 status.tunnel_error = report.tunnel_error.or_else(|| plan.key_error.clone());
@@ -443,6 +460,7 @@ impl DataplaneLoop {
                     .cloned()
                     .chain(report.warnings)
                     .collect();
+
                 status.repaired += u64::try_from(report.repairs.len()).unwrap_or(u64::MAX);
                 status.purged += u64::try_from(report.purged).unwrap_or(u64::MAX);
                 self.plan = Some(plan);
@@ -464,8 +482,10 @@ impl DataplaneLoop {
         // After an error a task may still receive connections. Without a confirmation the managers
         // wait the full drain timeout.
         self.applied_view = succeeded.then_some(target);
-        let applied = self.applied_view.as_ref().filter(|_| self.plan.is_some());
-        status.port_handovers = applied.map(|(_, view)| port_handovers(view)).unwrap_or_default();
+        status.port_handovers = match &self.applied_view {
+            Some((_, view)) if self.plan.is_some() => port_handovers(view),
+            _ => BTreeMap::new(),
+        };
         if succeeded {
             self.applied_generation.send_replace(generation);
         }
@@ -477,11 +497,13 @@ impl DataplaneLoop {
     /// Publishes the status and logs each new problem once.
     fn publish(&self, status: NetworkStatus) {
         let known = self.status.borrow().clone();
-        for problem in
-            status.problems().filter(|problem| !known.problems().any(|known| known == *problem))
-        {
-            tracing::warn!(problem, "could not fully configure the cluster networks");
+        for problem in status.problems() {
+            let is_known = known.problems().any(|known| known == problem);
+            if !is_known {
+                tracing::warn!(problem, "could not fully configure the cluster networks");
+            }
         }
+
         self.status.send_replace(status);
     }
 
@@ -502,6 +524,7 @@ impl DataplaneLoop {
 
     async fn compare(&self, network: Option<NetworkId>) -> BTreeMap<String, Comparison> {
         let Some(plan) = &self.plan else { return BTreeMap::new() };
+
         let mut desired = plan.desired.clone();
         desired.networks.retain(|id, _| network.is_none_or(|network| network.as_str() == id));
         self.blocking(move |dataplane| dataplane.compare(&desired)).await
@@ -510,6 +533,7 @@ impl DataplaneLoop {
     async fn create_link(&mut self, spec: LinkSpec) -> Result<ContainerLink, String> {
         let id = spec.network.to_string();
         self.links.retain(|link| (link.network, link.address) != (spec.network, spec.address));
+
         let is_planned = |plan: &Option<Plan>| {
             plan.as_ref().is_some_and(|plan| plan.desired.networks.contains_key(&id))
         };
@@ -521,6 +545,7 @@ impl DataplaneLoop {
         if !has_namespace.await || !is_planned(&self.plan) {
             self.full_pass().await;
         }
+
         // The task could reach no other node. Fail it, so that it is scheduled elsewhere.
         if let Some(reason) = self.status.borrow().refused.get(&id) {
             return Err(reason.clone());
@@ -528,15 +553,16 @@ impl DataplaneLoop {
         let Some(network) = self.plan.as_ref().and_then(|plan| plan.desired.networks.get(&id))
         else {
             let errors = self.status.borrow().problems().cloned().collect::<Vec<_>>().join("; ");
-            return Err(format!("this node does not have network {id} {errors}")
-                .trim_end()
-                .to_owned());
+            let reason = format!("this node does not have network {id} {errors}");
+            return Err(reason.trim_end().to_owned());
         };
+
         let routes = container_routes(network, spec.address, spec.ipv6)
             .map_err(|address| format!("address {address} is outside network {id}"))?;
         let mtu = network.mtu;
         let addresses = routes.addresses(spec.address, spec.ipv6);
         let (internal, ingress) = self.network_flags(spec.network);
+
         let endpoint = spec.endpoint.clone();
         let mac = spec.mac;
         let created = self
@@ -545,6 +571,7 @@ impl DataplaneLoop {
             })
             .await;
         self.after_own_change();
+
         let link = created.map_err(|error| chain(&error))?;
         self.links.push(spec);
         Ok(ContainerLink { name: link, routes, internal, ingress })
@@ -631,6 +658,7 @@ fn plan_pass(
     let underlay = observe_underlay(address, &member.view, once_local)?
         .unwrap_or(Underlay { address, mtu: MTU_DEFAULT });
     let tunnel = if needs_tunnel(&member.view) { tunnel.load() } else { Err(String::new()) };
+
     let mut plan = plan(member.node, &member.view, underlay, path_mtu, tunnel)?;
     plan.desired.avoid(avoided);
     Ok(plan)
@@ -652,13 +680,12 @@ fn apply_plan(
             report
         }
     };
+
     report.warnings.extend(dns.listen(&member.view));
-    report.warnings.extend(
-        monitor
-            .set_targets(&plan.desired, probe_targets(&member.view))
-            .err()
-            .map(|error| chain(&error)),
-    );
+    if let Err(error) = monitor.set_targets(&plan.desired, probe_targets(&member.view)) {
+        report.warnings.push(chain(&error));
+    }
+
     PassOutcome { plan, report }
 }
 

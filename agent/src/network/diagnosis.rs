@@ -24,11 +24,13 @@ impl Networks {
             Ok(()) => reply_rx.await.unwrap_or_default(),
             Err(_) => BTreeMap::new(),
         };
+
         let status = self.status.borrow().clone();
         let config = self.config.borrow().clone();
-        let diagnosis =
-            config.member().map(|member| diagnosis(member, network, &compared, &status, &self.dns));
-        diagnosis.unwrap_or_default()
+        match config.member() {
+            Some(member) => diagnosis(member, network, &compared, &status, &self.dns),
+            None => NodeDiagnosis::default(),
+        }
     }
 }
 
@@ -60,9 +62,11 @@ fn diagnosis(
                 NetworkDiagnosis { error, ..NetworkDiagnosis::default() }
             }
         };
+
         diagnosis.entries.insert("names".to_owned(), entries(&compare_dns(table, dns)));
         NetworkDiagnosis { id: Some(*id), name: table.network.name.clone(), ..diagnosis }
     });
+
     let problems = status.problems().cloned().collect();
     let port_handovers = status.port_handovers.clone();
     NodeDiagnosis {

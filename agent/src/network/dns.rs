@@ -67,6 +67,7 @@ impl DnsService {
         let mut zones = self.zones.lock().unwrap_or_else(PoisonError::into_inner);
         // Read under the lock, so that the later of two callers publishes the newer config.
         let config = config.borrow().clone();
+
         let tables = match &config {
             // The server's tables are still empty.
             NetworkConfig::Unknown => return,
@@ -79,6 +80,7 @@ impl DnsService {
                 tables(member, &zones, &self.servers.lock().unwrap_or_else(PoisonError::into_inner))
             }
         };
+
         self.server.publish(tables);
     }
 
@@ -90,6 +92,7 @@ impl DnsService {
         for id in self.server.listening().into_iter().filter(|id| !desired.contains(id)) {
             self.server.close(&id);
         }
+
         for (id, table) in &view.tables {
             let id = id.to_string();
             let listened =
@@ -117,12 +120,15 @@ impl DnsService {
         };
         let desired = known(&desired);
         let actual = tables.zones.get(&id).map(|zone| known(zone)).unwrap_or_default();
+
         let mut compared = EntryDiff {
             desired: desired.len(),
             actual: actual.len(),
             missing: desired.difference(&actual).cloned().collect(),
             unexpected: actual.difference(&desired).cloned().collect(),
         };
+
+        // Without a listener the server answers none of its names.
         if !self.server.listening().contains(&id) {
             compared.actual = 0;
             compared
@@ -158,8 +164,10 @@ fn gateways(table: &NetworkTable) -> Vec<IpAddr> {
 /// Rebuilds only the zones whose tables changed.
 fn refresh_zones(zones: &mut Zones, view: &NetworkView, avoided: &AvoidedPeers) {
     zones.retain(|id, _| view.tables.contains_key(id));
+
     for (id, table) in &view.tables {
-        if !zones.get(id).is_some_and(|(of, _)| Arc::ptr_eq(of, table)) {
+        let is_current = zones.get(id).is_some_and(|(source, _)| Arc::ptr_eq(source, table));
+        if !is_current {
             zones.insert(*id, (Arc::clone(table), Arc::new(zone(table, avoided))));
         }
     }
@@ -171,6 +179,7 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
     let mut zone = Zone::new(&table.network.name, subnets);
     let mut guests = Zone::default();
     let mut in_service = HashMap::<ServiceId, Vec<&NetworkEndpoint>>::new();
+
     // A task's hostname may equal the name of a service. The service takes precedence.
     let of_services = table.services.values().flat_map(|service| {
         std::iter::once(&service.name)
@@ -178,6 +187,7 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
             .map(|name| (service.is_guest, name.to_ascii_lowercase()))
     });
     let of_services: HashSet<_> = of_services.collect();
+
     for endpoint in table.endpoints.values() {
         match endpoint.service {
             Some(service) => {
@@ -200,18 +210,17 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
             }
         }
     }
+
     for service in table.services.values() {
         let names = std::iter::once(&service.name).chain(&service.aliases).map(String::as_str);
         let zone = if service.is_guest { &mut guests } else { &mut zone };
         let tasks = in_service.get(&service.service).into_iter().flatten();
         let tasks =
             most_reachable(tasks, |task| avoided.reachability(task.node, table.network.encrypted));
-        zone.add_service(
-            names,
-            &service.vips,
-            &Vec::from_iter(tasks.flat_map(|task| &task.addresses).copied()),
-        );
+        let addresses = Vec::from_iter(tasks.flat_map(|task| &task.addresses).copied());
+        zone.add_service(names, &service.vips, &addresses);
     }
+
     zone.add_guests(guests);
     zone
 }
@@ -225,6 +234,7 @@ fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<I
             ClientId::Container(name) => servers.get(name),
         };
         let forward = forward(&endpoints, servers);
+
         // Tasks do not reach each other on the ingress network, so its names would only hide those
         // of the upstream servers.
         let named = endpoints.iter().filter(|endpoint| !endpoint.table.network.ingress);
@@ -232,12 +242,14 @@ fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<I
             named.clone().map(|endpoint| endpoint.table.network.id.to_string()).collect();
         let own_names = own_names(&Vec::from_iter(named), &mut served);
         let client = Arc::new(Client { networks, forward, own_names });
+
         for endpoint in endpoints {
             let clients = clients.entry(endpoint.table.network.id.to_string()).or_default();
             clients
                 .extend(endpoint.addresses.iter().map(|address| (*address, Arc::clone(&client))));
         }
     }
+
     Tables {
         zones: zones.iter().map(|(id, (_, zone))| (id.to_string(), Arc::clone(zone))).collect(),
         clients,
@@ -258,26 +270,24 @@ fn own_names(
     if endpoints.iter().all(|endpoint| endpoint.in_service) {
         return names;
     }
+
     for ClientEndpoint { table, addresses, service, .. } in endpoints.iter().copied() {
         for name in service.iter().flat_map(|id| service_names(table, *id)) {
             names.entry(name).or_insert_with(|| addresses.to_vec());
         }
     }
+
     for table in endpoints.iter().map(|endpoint| endpoint.table) {
-        let served = served.entry(table.network.id).or_insert_with(|| {
-            let serving = table
-                .endpoints
-                .values()
-                .filter(|endpoint| endpoint.in_service)
-                .filter_map(|endpoint| endpoint.service);
-            BTreeSet::from_iter(serving)
-                .into_iter()
-                .flat_map(|id| service_names(table, id))
-                .collect()
-        });
+        let served = served.entry(table.network.id).or_insert_with(|| names_in_service(table));
         names.retain(|name, _| !served.contains(name));
     }
     names
+}
+
+fn names_in_service(table: &NetworkTable) -> HashSet<String> {
+    let in_service = table.endpoints.values().filter(|endpoint| endpoint.in_service);
+    let services = BTreeSet::from_iter(in_service.filter_map(|endpoint| endpoint.service));
+    services.into_iter().flat_map(|id| service_names(table, id)).collect()
 }
 
 /// Returns the name and the aliases in lower case, each also with the name of the network.
@@ -313,6 +323,7 @@ fn local_clients(
 ) -> BTreeMap<ClientId<'_>, Vec<ClientEndpoint<'_>>> {
     let mut tables: Vec<_> = view.tables.values().collect();
     tables.sort_by_key(|table| &table.network.name);
+
     let mut clients = BTreeMap::<ClientId<'_>, Vec<ClientEndpoint<'_>>>::new();
     for table in tables {
         for endpoint in table.endpoints.values().filter(|endpoint| endpoint.node == node) {
@@ -338,6 +349,7 @@ fn forward(endpoints: &[ClientEndpoint<'_>], servers: Option<&Vec<IpAddr>>) -> F
     if endpoints.iter().all(|endpoint| endpoint.table.network.internal) {
         return Forward::Disabled(servers.is_some());
     }
+
     match servers {
         Some(servers) => Forward::Servers(
             servers.iter().map(|server| SocketAddr::new(*server, DNS_PORT)).collect(),

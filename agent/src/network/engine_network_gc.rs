@@ -100,6 +100,7 @@ impl EngineNetworkGc {
         let mut collect_at = Instant::now();
         let mut needed = None;
         let mut endpoints_at_activation = self.driver.endpoints_at_activation();
+
         loop {
             tokio::select! {
                 // dockerd restarted. If it was killed, it did not delete its endpoints.
@@ -108,6 +109,7 @@ impl EngineNetworkGc {
                     if changed.is_err() {
                         return;
                     }
+
                     let (has_left, now_needed) = {
                         let config = self.config.borrow_and_update();
                         (matches!(*config, NetworkConfig::NoCluster), needed_networks(&config))
@@ -115,6 +117,7 @@ impl EngineNetworkGc {
                     if now_needed.as_ref().is_none_or(|needed| !needed.is_empty()) {
                         self.cleanup.send_replace(CleanupState::Pending);
                     }
+
                     // Leaving the cluster waits for a collection, so run one even if the needed
                     // networks did not change.
                     if has_left || now_needed != needed {
@@ -128,12 +131,18 @@ impl EngineNetworkGc {
                         Ok(true) => (true, CleanupState::Complete),
                         Ok(false) => (false, CleanupState::Pending),
                         Err(error) => {
-                            tracing::debug!(error = %chain(&error), "could not list the engine's networks");
+                            tracing::debug!(
+                                error = %chain(&error),
+                                "could not list the engine's networks"
+                            );
                             (false, CleanupState::EngineUnreachable)
                         }
                     };
-                    self.cleanup.send_replace(if has_left { cleanup } else { CleanupState::Pending });
-                    collect_at = Instant::now() + if is_settled { COLLECT_INTERVAL } else { RETRY_AFTER };
+
+                    let cleanup = if has_left { cleanup } else { CleanupState::Pending };
+                    self.cleanup.send_replace(cleanup);
+                    let pause = if is_settled { COLLECT_INTERVAL } else { RETRY_AFTER };
+                    collect_at = Instant::now() + pause;
                 }
             }
         }
@@ -147,8 +156,10 @@ impl EngineNetworkGc {
         let is_any_overdue = self.missing.values().any(|since| since.elapsed() >= START_GRACE);
         let have_starts_ended = is_any_overdue && !self.engine.has_busy_container().await?;
         let observed = self.engine.observe().await?;
+
         self.restore_networks(&observed);
         self.remove_stale_endpoints(known, &observed.endpoints, have_starts_ended).await;
+
         let mut is_settled = true;
         let mut remaining = observed.networks.len();
         for engine_network in observed.networks {
@@ -163,6 +174,7 @@ impl EngineNetworkGc {
             if is_needed() {
                 continue;
             }
+
             let force = matches!(*self.config.borrow(), NetworkConfig::NoCluster);
             match self.engine.remove_network(&engine_network.id, &is_needed, force).await {
                 Ok(true) => {
@@ -175,17 +187,27 @@ impl EngineNetworkGc {
                 Ok(false) => {}
                 Err(error) => {
                     is_settled = false;
-                    tracing::debug!(network = engine_network.id, error = %chain(&error), "a network is not needed and still in use");
+                    tracing::debug!(
+                        network = engine_network.id,
+                        error = %chain(&error),
+                        "a network is not needed and still in use"
+                    );
                 }
             }
         }
+
         let is_member = || !matches!(*self.config.borrow(), NetworkConfig::NoCluster);
         for bridge in &observed.egress_bridges {
             if let Err(error) = self.engine.remove_network(bridge, &is_member, false).await {
                 is_settled = false;
-                tracing::debug!(bridge, error = %chain(&error), "a bridge is not needed and still in use");
+                tracing::debug!(
+                    bridge,
+                    error = %chain(&error),
+                    "a bridge is not needed and still in use"
+                );
             }
         }
+
         if remaining == 0
             && matches!(*self.config.borrow(), NetworkConfig::NoCluster)
             && let Err(error) = self.driver.state().clear()
@@ -193,6 +215,7 @@ impl EngineNetworkGc {
             tracing::warn!(%error, "could not delete the network driver's state");
             is_settled = false;
         }
+
         Ok(is_settled)
     }
 
@@ -200,9 +223,10 @@ impl EngineNetworkGc {
     fn restore_networks(&self, observed: &ObservedNetworks) {
         let overlays =
             observed.networks.iter().filter(|engine_network| !engine_network.is_node_local);
-        for (id, network) in overlays
-            .filter_map(|engine_network| Some((&engine_network.id, engine_network.network?)))
-        {
+        for engine_network in overlays {
+            let Some(network) = engine_network.network else { continue };
+            let id = &engine_network.id;
+
             let mut state = self.driver.state();
             if state.network(id).is_none()
                 && let Err(error) = state.add_network(id, network)
@@ -221,13 +245,15 @@ impl EngineNetworkGc {
         let now = Instant::now();
         let endpoints_at_activation = self.driver.endpoints_at_activation().borrow().clone();
         self.missing.retain(|id, _| known.contains(id) && !listed.contains(id));
+
         for id in known.into_iter().filter(|id| !listed.contains(id)) {
             let since = *self.missing.entry(id.clone()).or_insert(now);
-            if (now - since < START_GRACE || !have_starts_ended)
-                && !endpoints_at_activation.contains(&id)
-            {
+            let may_be_starting = now - since < START_GRACE || !have_starts_ended;
+            let is_from_previous_engine = endpoints_at_activation.contains(&id);
+            if may_be_starting && !is_from_previous_engine {
                 continue;
             }
+
             tracing::info!(endpoint = id, "removing an endpoint whose container no longer exists");
             if let Err(error) = self.driver.delete_endpoint(&id).await {
                 tracing::warn!(error = %chain(&error), "could not remove an endpoint");

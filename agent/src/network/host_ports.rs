@@ -42,6 +42,7 @@ pub(crate) fn assign_host_ports(
     let mut taken: BTreeSet<u32> = known
         .filter_map(|port| Some(port.published_port.checked_sub(FIRST_PORT)? / PORTS_PER_BLOCK))
         .collect();
+
     // Addresses are allocated in ascending order, so tasks with lower addresses choose first.
     let starting = neighbours()
         .filter(|endpoint| endpoint.host_ports.iter().any(|port| port.published_port == 0));
@@ -50,6 +51,7 @@ pub(crate) fn assign_host_ports(
     for other in before {
         taken.insert(free_block(other, &taken));
     }
+
     let first = FIRST_PORT + free_block(address, &taken) * PORTS_PER_BLOCK;
     let number = |(index, port): (u32, PortConfig)| {
         let published_port = if port.published_port == 0 {

@@ -107,12 +107,13 @@ impl TaskIsolation {
         task: TaskId,
     ) -> Result<Option<Arc<Restriction>>, ExecutorError> {
         let config = self.config_rx.borrow();
-        let assigned = config.member().and_then(|member| member.tasks.get(&task));
-        let unassigned = || ExecutorError::Transient {
-            what: "the task is no longer assigned to this node".into(),
-            source: None,
-        };
-        Ok(assigned.ok_or_else(unassigned)?.restriction.clone())
+        match config.member().and_then(|member| member.tasks.get(&task)) {
+            Some(assigned) => Ok(assigned.restriction.clone()),
+            None => Err(ExecutorError::Transient {
+                what: "the task is no longer assigned to this node".into(),
+                source: None,
+            }),
+        }
     }
 
     /// Waits until the rules cover the container. Returns at once for a task that is not
@@ -128,21 +129,21 @@ impl TaskIsolation {
             permit.number = table.last_number;
             table.starts.insert(permit.number, TaskStart { task, joins_any_bridge });
         });
+
+        if self.restriction(task)?.is_none() {
+            return Ok(permit);
+        }
+
         let mut status_rx = self.status_rx.clone();
         let number = permit.number;
         let is_covered =
             async { status_rx.wait_for(|status| status.covered.contains(&number)).await.is_ok() };
-        if self.restriction(task)?.is_none()
-            || timeout(PERMIT_TIMEOUT, is_covered).await == Ok(true)
-        {
+        if timeout(PERMIT_TIMEOUT, is_covered).await == Ok(true) {
             return Ok(permit);
         }
-        let reason = self
-            .status_rx
-            .borrow()
-            .error
-            .clone()
-            .unwrap_or_else(|| "the host is too slow".to_owned());
+
+        let error = self.status_rx.borrow().error.clone();
+        let reason = error.unwrap_or_else(|| "the host is too slow".to_owned());
         Err(ExecutorError::Transient {
             what: format!("cannot isolate the task of a restricted stack: {reason}"),
             source: None,
@@ -193,22 +194,21 @@ impl IsolationLoop {
         // Only a power cut damages the file, and no container survives that.
         let tasks =
             saved.as_ref().and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default();
+
         let (status_tx, status_rx) = watch::channel(IsolationStatus::default());
         let starts_rx = starts.0.subscribe();
         let handle = TaskIsolation { config_rx: config_rx.clone(), starts, status_rx };
-        (
-            Self {
-                filter,
-                config_rx,
-                starts_rx,
-                status_tx,
-                tasks,
-                pending: BTreeMap::new(),
-                path,
-                saved,
-            },
-            handle,
-        )
+        let isolation_loop = Self {
+            filter,
+            config_rx,
+            starts_rx,
+            status_tx,
+            tasks,
+            pending: BTreeMap::new(),
+            path,
+            saved,
+        };
+        (isolation_loop, handle)
     }
 
     /// Runs until dropped, and leaves the rules in place.
@@ -216,16 +216,25 @@ impl IsolationLoop {
         loop {
             let config = self.config_rx.borrow_and_update().clone();
             let result = self.reconcile(&config, containers).await;
+
             let error = result.err().map(|error| chain(&error));
             if error.is_some() && error != self.status_tx.borrow().error {
                 tracing::warn!(
                     error,
-                    "could not update the isolation of restricted stacks; their tasks do not start meanwhile"
+                    "could not update the isolation of restricted stacks; their tasks do not start \
+                     meanwhile"
                 );
             }
+
             let is_clear = self.is_clear();
-            let covered = self.pending.keys().filter(|_| error.is_none()).copied().collect();
+            // After an error the loaded rules may lack the pending starts.
+            let covered = if error.is_none() {
+                self.pending.keys().copied().collect()
+            } else {
+                BTreeSet::new()
+            };
             self.status_tx.send_replace(IsolationStatus { covered, error, is_clear });
+
             // All are cancel-safe.
             tokio::select! {
                 changed = self.config_rx.changed() => if changed.is_err() { return },
@@ -252,18 +261,22 @@ impl IsolationLoop {
         if self.is_clear() || matches!(config, NetworkConfig::Unknown) {
             return Ok(());
         }
+
         self.update_pending(&starts).await?;
         self.observe_containers(member, containers).await?;
         // A host that has left its cluster keeps the last rules until the containers have stopped.
         if member.is_none() && !self.tasks.is_empty() {
             return Ok(());
         }
+
         let mut desired = member.map(|member| plan_filter(&self.tasks, member)).unwrap_or_default();
         desired.starts = self.pending.values().map(|(_, start)| start.clone()).collect();
+
         // A full disk must not keep the rules from the running tasks.
         let saved = self.save().await;
         let mut filter = self.filter.clone();
         self.filter = run_blocking(move || filter.ensure(&desired).map(|()| filter)).await?;
+
         if self.tasks.is_empty() {
             swarm_files::remove_file(&self.path)?;
             self.saved = None;
@@ -277,9 +290,15 @@ impl IsolationLoop {
     ) -> Result<(), IsolationError> {
         self.pending.retain(|number, (id, _)| {
             let Some(task) = self.tasks.get_mut(id) else { return false };
-            task.ports.take_if(|_| !starts.contains_key(number));
-            starts.contains_key(number)
+
+            let is_starting = starts.contains_key(number);
+            if !is_starting {
+                // The start has ended, so the container's real ports must be observed.
+                task.ports = None;
+            }
+            is_starting
         });
+
         for (number, &TaskStart { task, joins_any_bridge }) in starts {
             if self.tasks.contains_key(&task) && !self.pending.contains_key(number) {
                 let filter = self.filter.clone();
@@ -299,12 +318,14 @@ impl IsolationLoop {
     ) -> Result<(), IsolationError> {
         let mut ended = BTreeSet::new();
         for (id, task) in &mut self.tasks {
-            let may_start = member.is_some_and(|member| member.tasks.contains_key(id))
-                || self.pending.values().any(|(task, _)| task == id);
+            let is_assigned = member.is_some_and(|member| member.tasks.contains_key(id));
+            let may_start = is_assigned || self.pending.values().any(|(task, _)| task == id);
             if may_start && task.ports.is_some() {
                 continue;
             }
+
             match containers.observe_namespace(*id).await? {
+                // The task has left the assignment, but its container still runs.
                 Some(_) if task.ports.is_some() => {}
                 Some(path) => {
                     let filter = self.filter.clone();
@@ -315,22 +336,22 @@ impl IsolationLoop {
                 None => drop(ended.insert(*id)),
             }
         }
+
         self.tasks.retain(|id, _| !ended.contains(id));
         Ok(())
     }
 
     async fn save(&mut self) -> std::io::Result<()> {
         let content = serde_json::to_vec(&self.tasks)?;
-        if *self.saved.get_or_insert_default() != content {
-            let path = self.path.clone();
-            self.saved = Some(
-                run_blocking(move || {
-                    replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)
-                        .map(|()| content)
-                })
-                .await?,
-            );
+        if *self.saved.get_or_insert_default() == content {
+            return Ok(());
         }
+
+        let path = self.path.clone();
+        let write = move || {
+            replace_file(&path, &content, FileMode::Umask, Durability::Unsynced).map(|()| content)
+        };
+        self.saved = Some(run_blocking(write).await?);
         Ok(())
     }
 }
@@ -342,14 +363,15 @@ fn update_tasks(tasks: &mut BTreeMap<TaskId, RestrictedTask>, member: &MemberCon
             tasks.remove(id);
             continue;
         };
+
         let task = tasks.entry(*id).or_default();
         task.has_host_access = restriction.grants.has(GrantKind::HostAccess, "");
+
         // The managers release the addresses of an orphaned task while its container still runs.
-        if let Some(attachment) = assigned
-            .attachments
-            .iter()
-            .find(|it| Some(it.network) == ingress && !it.addresses.is_empty())
-        {
+        let on_ingress = assigned.attachments.iter().find(|attachment| {
+            Some(attachment.network) == ingress && !attachment.addresses.is_empty()
+        });
+        if let Some(attachment) = on_ingress {
             task.ingress_addresses = attachment.addresses.iter().map(ipnet::IpNet::addr).collect();
         }
     }
@@ -372,17 +394,19 @@ fn plan_filter(
     let holders: BTreeMap<_, _> = local
         .flat_map(|endpoint| endpoint.addresses.iter().map(|address| (address, endpoint.task)))
         .collect();
+
     let filtered = tasks.iter().map(|(id, task)| FilteredTask {
         has_host_access: task.has_host_access,
         // Another task may have the address of an ended one.
         ingress_addresses: task
             .ingress_addresses
             .iter()
-            .filter(|it| holders.get(it).is_none_or(|holder| holder == id))
+            .filter(|address| holders.get(address).is_none_or(|holder| holder == id))
             .copied()
             .collect(),
         ports: task.ports.clone().unwrap_or_default(),
     });
+
     let published =
         ingress.iter().flat_map(|table| table.services.values()).flat_map(|service| &service.ports);
     let mut config = TaskFilterConfig {
@@ -391,6 +415,7 @@ fn plan_filter(
         mesh_ports: published.filter_map(port_mapping).map(|(port, _)| port).collect(),
         ..TaskFilterConfig::default()
     };
+
     // A worker may claim the address of another host, so a port is open only if all nodes with the
     // address publish it.
     let mut ports_by_address = BTreeMap::new();
@@ -407,6 +432,7 @@ fn plan_filter(
             config.local_ports = ports;
         }
     }
+
     for (address, ports) in ports_by_address {
         config.hosts.insert(address);
         config

@@ -36,11 +36,9 @@ pub(super) fn restore_links(
     report: &mut Report,
 ) {
     for id in BTreeSet::from_iter(links.iter().map(|link| link.network)) {
-        let Some((network, table)) =
-            desired.networks.get(id.as_str()).zip(member.view.tables.get(&id))
-        else {
-            continue;
-        };
+        let Some(network) = desired.networks.get(id.as_str()) else { continue };
+        let Some(table) = member.view.tables.get(&id) else { continue };
+
         let failed = |error: Error| {
             format!("could not reconnect the containers of network {id}: {}", chain(&error))
         };
@@ -51,9 +49,10 @@ pub(super) fn restore_links(
                 continue;
             }
         };
-        for link in
-            links.iter().filter(|link| link.network == id && !present.contains(&link.address))
-        {
+
+        let missing =
+            links.iter().filter(|link| link.network == id && !present.contains(&link.address));
+        for link in missing {
             match restore_link(dataplane, network, table.network.ingress, link) {
                 Ok(true) => report.repairs.push(format!(
                     "network {id}: the link to {} was missing and is restored",
@@ -73,19 +72,22 @@ fn restore_link(
     is_ingress: bool,
     link: &LinkSpec,
 ) -> Result<bool, Error> {
-    let (Some(sandbox), Ok(routes)) =
-        (&link.sandbox, container_routes(network, link.address, link.ipv6))
-    else {
-        return Ok(false);
-    };
+    let Some(sandbox) = &link.sandbox else { return Ok(false) };
+    let Ok(routes) = container_routes(network, link.address, link.ipv6) else { return Ok(false) };
+
+    // Replies to routing mesh clients must leave through the ingress network.
+    let mut gateways = Vec::new();
+    if is_ingress {
+        gateways.push(IpAddr::from(routes.gateway));
+        gateways.extend(routes.gateway_ipv6.map(IpAddr::from));
+    }
+    let default_routes = gateways.into_iter().filter_map(|gateway| {
+        let everywhere = IpNet::new(gateway, 0).ok()?.trunc();
+        Some((everywhere, Some(gateway)))
+    });
+
     let with_prefix =
         |address: IpAddr| IpNet::new(address, network.subnet_of(address)?.range.prefix_len()).ok();
-    let gateways = [Some(routes.gateway.into()), routes.gateway_ipv6.map(IpAddr::from)]
-        .into_iter()
-        .flatten()
-        .filter(|_| is_ingress);
-    let default_routes =
-        gateways.filter_map(|gateway| Some((IpNet::new(gateway, 0).ok()?.trunc(), Some(gateway))));
     let interface = ContainerInterface {
         namespace: sandbox.clone(),
         name: link.interface.clone(),
@@ -103,6 +105,7 @@ fn restore_link(
             .chain(default_routes)
             .collect(),
     };
+
     dataplane.restore_link(
         link.network.as_str(),
         routes.addresses(link.address, link.ipv6),

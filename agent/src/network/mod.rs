@@ -101,6 +101,7 @@ const CLEAR_TIMEOUT: Duration = Duration::from_secs(10);
 const PORT_RECORD: &str = "published-ports.json";
 /// The subcommand that runs the userspace WireGuard tunnel.
 pub const TUNNEL_SUBCOMMAND: &str = "tunnel";
+
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     #[error("could not open this host's network namespace")]
@@ -178,23 +179,25 @@ impl NetworkLoops {
             self.config.clone(),
             peers_rx,
         );
+
+        // The previous agent's standby serves DNS until the first pass with a config.
         let mut reconciled_rx = self.dataplane_loop.reconciled_tx.subscribe();
         let takeover = async {
-            if reconciled_rx
-                .wait_for(|config| !matches!(config, NetworkConfig::Unknown))
-                .await
-                .is_ok()
-            {
+            let first_pass =
+                reconciled_rx.wait_for(|config| !matches!(config, NetworkConfig::Unknown));
+            if first_pass.await.is_ok() {
                 self.dns_standby.dismiss();
             }
         };
         let dataplane_loop = async { tokio::join!(biased; self.dataplane_loop.run(), takeover) };
+
         let driver = self.driver.serve(self.socket, socket);
         let gc = self.gc.run();
         let names = dns::publish_changes(self.dns, self.config);
         let redirects = self.redirects.run();
         let isolation = self.isolation_loop.run(&*containers);
         let attachments = self.attachments.run(&*containers);
+
         tokio::join!(
             dataplane_loop,
             self.proxy_loop.run(),
@@ -363,15 +366,13 @@ impl Networks {
     /// networks.
     #[must_use]
     pub fn tunnel_end(&self) -> Option<TunnelEndpoint> {
-        let key = self
-            .tunnel
-            .key
-            .ensure()
-            .inspect_err(
-                |error| tracing::error!(%error, "this host has no key for encrypted networks"),
-            )
-            .ok()?;
-        Some(TunnelEndpoint { public_key: key.public(), port: self.tunnel.port })
+        match self.tunnel.key.ensure() {
+            Ok(key) => Some(TunnelEndpoint { public_key: key.public(), port: self.tunnel.port }),
+            Err(error) => {
+                tracing::error!(%error, "this host has no key for encrypted networks");
+                None
+            }
+        }
     }
 
     /// Returns the UDP port of the tunnel if that runs or could start, and otherwise the reason.
@@ -381,7 +382,11 @@ impl Networks {
         crate::blocking::run_blocking(move || swarm_dataplane::check_tunnel_support(prefix, port))
             .await
             .map_err(|error| crate::chain(&error))?;
-        self.status.borrow().tunnel_error.clone().map_or(Ok(port), Err)
+
+        match &self.status.borrow().tunnel_error {
+            Some(error) => Err(error.clone()),
+            None => Ok(port),
+        }
     }
 
     /// The newest generation that DNS, the load balancers and the proxy reflect. Errors keep it
@@ -403,10 +408,8 @@ impl Networks {
     /// Starts a process that resolves names until the next agent does. The loops must still run.
     pub(crate) async fn hand_over_dns(&self) {
         let networks = self.clone();
-        if let Err(error) =
-            crate::blocking::run_blocking(move || networks.dns_standby.spawn(&networks.dns.server))
-                .await
-        {
+        let spawn = move || networks.dns_standby.spawn(&networks.dns.server);
+        if let Err(error) = crate::blocking::run_blocking(spawn).await {
             tracing::warn!(%error, "containers resolve no names until the agent returns");
         }
     }
@@ -423,22 +426,24 @@ impl Networks {
     pub async fn wait_until_cleared(&self) -> bool {
         let mut status = self.status.clone();
         let mut cleanup = self.cleanup.clone();
+        let mut proxy = self.proxy.status_rx.clone();
+        let mut isolation = self.isolation.status_rx.clone();
+
         let cleared = async {
-            let kernel = status.wait_for(|status| status.is_clear).await.is_ok();
-            kernel
-                && self
-                    .proxy
-                    .status_rx
-                    .clone()
-                    .wait_for(|status| status.is_desired == Some(false))
-                    .await
-                    .is_ok()
-                && cleanup
-                    .wait_for(|cleanup| *cleanup != CleanupState::Pending)
-                    .await
-                    .is_ok_and(|cleanup| *cleanup == CleanupState::Complete)
-                && self.isolation.status_rx.clone().wait_for(|status| status.is_clear).await.is_ok()
+            if status.wait_for(|status| status.is_clear).await.is_err() {
+                return false;
+            }
+            if proxy.wait_for(|status| status.is_desired == Some(false)).await.is_err() {
+                return false;
+            }
+
+            let is_engine_clear = cleanup
+                .wait_for(|cleanup| *cleanup != CleanupState::Pending)
+                .await
+                .is_ok_and(|cleanup| *cleanup == CleanupState::Complete);
+            is_engine_clear && isolation.wait_for(|status| status.is_clear).await.is_ok()
         };
+
         tokio::time::timeout(CLEAR_TIMEOUT, cleared).await.unwrap_or_default()
     }
 }

@@ -89,6 +89,7 @@ pub(super) fn plan(
         path_mtu,
         encrypts_all: view.encrypts_all(),
     };
+
     let peers = view.nodes.values().filter(|peer| peer.node != node);
     // Another agent on this host is unreachable, because its packets would arrive at this agent.
     let is_reachable =
@@ -100,6 +101,7 @@ pub(super) fn plan(
         .iter()
         .filter_map(|peer| Some((index(peer)?, Peer { vtep: peer.vtep })))
         .collect();
+
     let mut networks = BTreeMap::new();
     let mut refused = BTreeMap::new();
     let mut mesh = None;
@@ -113,7 +115,7 @@ pub(super) fn plan(
                         .options
                         .get(OPTION_PRESERVE_CLIENT_IP)
                         .is_none_or(|value| value != "false");
-                    let snat_address = (!keeps_clients).then_some(vtep);
+                    let snat_address = if keeps_clients { None } else { Some(vtep) };
                     mesh = Some(Mesh {
                         network: id.to_string(),
                         ports: ports(node, table, &backends),
@@ -127,6 +129,7 @@ pub(super) fn plan(
             }
         }
     }
+
     let data_port = vxlan_port(view);
     let (tunnel, key_error) = match tunnel {
         _ if !needs_tunnel(view) => (None, None),
@@ -135,6 +138,7 @@ pub(super) fn plan(
         }
         Err(reason) => (None, Some(reason)),
     };
+
     let mut desired = DesiredState {
         node: own,
         vtep: underlay.address,
@@ -146,17 +150,17 @@ pub(super) fn plan(
         checks_ingress_sources: !view.hosts.is_empty(),
     };
     for is_encrypted in [false, true] {
-        if let Some(transit) =
-            transit::plan_transit(node, view, is_encrypted, limits.of_transit(is_encrypted))
-        {
+        let mtu = limits.of_transit(is_encrypted);
+        if let Some(transit) = transit::plan_transit(node, view, is_encrypted, mtu) {
             desired.add_transit(transit);
         }
     }
     if view.encrypts_all() {
         desired.encrypt_all();
     }
+
     let unreachable_warning =
-        (!unreachable.is_empty()).then(|| describe_unreachable(vtep, &unreachable));
+        if unreachable.is_empty() { None } else { Some(describe_unreachable(vtep, &unreachable)) };
     Ok(Plan { desired, refused, key_error, unreachable_warning })
 }
 
@@ -172,11 +176,14 @@ fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
     if one == own {
         let node = others[0].node;
         return format!(
-            "cluster networks cannot reach node {node}, which has the same address {own}; remove that node if it is gone"
+            "cluster networks cannot reach node {node}, which has the same address {own}; remove \
+             that node if it is gone"
         );
     }
+
     format!(
-        "cluster networks on {own} cannot reach nodes with an address like {one} ({count} nodes): all need IPv4, or all IPv6"
+        "cluster networks on {own} cannot reach nodes with an address like {one} ({count} nodes): \
+         all need IPv4, or all IPv6"
     )
 }
 
@@ -201,24 +208,24 @@ fn tunnel_config(
         .nodes
         .values()
         .filter(|peer| peer.node != node && (needs_all_nodes || sharing.contains(&peer.node)));
+
     let is_behind_nat =
         view.nodes.get(&node).is_some_and(|own| own.is_behind_nat || own.vtep != local);
     let peers = others.filter_map(|peer| {
         let end = peer.tunnel?;
         let endpoint = SocketAddr::new(peer.vtep, end.port);
         // A manager at the same site sees no NAT.
-        let needs_keepalive =
-            is_behind_nat || is_public_address(peer.vtep) && !is_public_address(local);
-        Some((
-            index(peer)?,
-            TunnelPeer {
-                public_key: end.public_key,
-                endpoint,
-                is_behind_nat: peer.is_behind_nat,
-                needs_keepalive,
-            },
-        ))
+        let leaves_site = is_public_address(peer.vtep) && !is_public_address(local);
+
+        let tunnel_peer = TunnelPeer {
+            public_key: end.public_key,
+            endpoint,
+            is_behind_nat: peer.is_behind_nat,
+            needs_keepalive: is_behind_nat || leaves_site,
+        };
+        Some((index(peer)?, tunnel_peer))
     });
+
     TunnelConfig { key: end.key, port: end.port, mtu, peers: peers.collect() }
 }
 
@@ -238,7 +245,7 @@ fn network(
     let subnets: Vec<_> = spec
         .subnets
         .iter()
-        .map(|s| Subnet { range: s.subnet.trunc(), gateway: s.gateway })
+        .map(|subnet| Subnet { range: subnet.subnet.trunc(), gateway: subnet.gateway })
         .collect();
     if !subnets.iter().any(|subnet| subnet.gateway.is_ipv4()) {
         return Err(format!(
@@ -246,19 +253,21 @@ fn network(
         ));
     }
     let (mtu, tcp_mtu) = limits.of_network(spec)?;
+
     let mut local = BTreeSet::new();
     let mut remote = BTreeMap::new();
     for endpoint in table.endpoints.values() {
         for address in endpoint.addresses.iter().copied() {
             if endpoint.node == node {
                 local.insert(address);
-            } else if let Some(index) =
-                view.nodes.get(&endpoint.node).and_then(index).filter(|_| !endpoint.is_proxy_only)
+            } else if !endpoint.is_proxy_only
+                && let Some(index) = view.nodes.get(&endpoint.node).and_then(index)
             {
                 remote.insert(address, index);
             }
         }
     }
+
     let vips = table
         .services
         .values()
@@ -267,6 +276,7 @@ fn network(
         let tasks = backends.get(&service).into_iter().flatten();
         tasks.filter(|task| task.is_ipv4() == vip.is_ipv4()).copied().collect()
     };
+
     Ok(Network {
         vni: spec.vni,
         subnets,
@@ -285,12 +295,13 @@ fn network(
 type Backends = BTreeMap<ServiceId, BTreeSet<IpAddr>>;
 
 fn backends(table: &NetworkTable, unreachable: &BTreeSet<NodeId>) -> Backends {
-    let mut backends = Backends::new();
-    for endpoint in table
+    let usable = table
         .endpoints
         .values()
-        .filter(|endpoint| endpoint.in_service && !unreachable.contains(&endpoint.node))
-    {
+        .filter(|endpoint| endpoint.in_service && !unreachable.contains(&endpoint.node));
+
+    let mut backends = Backends::new();
+    for endpoint in usable {
         if let Some(service) = endpoint.service {
             backends.entry(service).or_default().extend(&endpoint.addresses);
         }
@@ -318,13 +329,14 @@ fn ports(
             }
         }
     }
+
     for service in table.services.values() {
-        let tasks = || backends.get(&service.service).cloned().unwrap_or_default();
         let overrides_docker = service.port_handover == Some(PortHandover::Override);
-        let open =
-            |(key, target)| (key, PublishedPort { target, backends: tasks(), overrides_docker });
-        published
-            .extend(service.active_ports().iter().filter_map(|port| port_mapping(port).map(open)));
+        for port in service.active_ports() {
+            let Some((key, target)) = port_mapping(port) else { continue };
+            let tasks = backends.get(&service.service).cloned().unwrap_or_default();
+            published.insert(key, PublishedPort { target, backends: tasks, overrides_docker });
+        }
     }
     published
 }
@@ -345,10 +357,9 @@ pub(super) fn port_handovers(view: &NetworkView) -> BTreeMap<String, PortHandove
 
 /// Returns the published protocol and port, and the target port.
 pub(super) fn port_mapping(port: &PortConfig) -> Option<((Protocol, u16), u16)> {
-    Some((
-        (protocol(port.protocol), u16::try_from(port.published_port).ok()?),
-        u16::try_from(port.target_port).ok()?,
-    ))
+    let published = u16::try_from(port.published_port).ok()?;
+    let target = u16::try_from(port.target_port).ok()?;
+    Some(((protocol(port.protocol), published), target))
 }
 
 pub(super) fn protocol(protocol: PortProtocol) -> Protocol {

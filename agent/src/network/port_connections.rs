@@ -21,6 +21,7 @@ impl Networks {
         let Some(ingress) = view.tables.values().find(|table| table.network.ingress) else {
             return Ok(PortConnections::new());
         };
+
         let counters = swarm_dataplane::PortCounters::observe(self.prefix)?;
         let local = ingress.endpoints.values().filter(|endpoint| endpoint.node == node);
         let host_ports = local.map(|endpoint| (&endpoint.service_name, &endpoint.host_ports));
@@ -28,9 +29,11 @@ impl Networks {
         let ports = host_ports
             .chain(mesh_ports)
             .flat_map(|(service, ports)| ports.iter().map(move |port| (service, port)));
+
         let connections = ports.filter_map(|(service, port)| {
             let ((protocol, number), _) = port_mapping(port)?;
-            Some(((protocol, number), (service.clone(), counters.connections(protocol, number)?)))
+            let count = counters.connections(protocol, number)?;
+            Some(((protocol, number), (service.clone(), count)))
         });
         Ok(connections.collect())
     }

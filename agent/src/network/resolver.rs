@@ -33,9 +33,12 @@ pub fn resolver(spec: &ContainerSpec, gateway: IpAddr, host_file: &str) -> Resol
     let host = HostResolvConf::read(host_file);
     let options = if dns.options.is_empty() { host.options } else { dns.options.clone() };
     let servers = vec![gateway.to_string()];
-    if spec.hostname.is_empty() && !options.iter().any(|option| is_ndots(option)) {
+
+    let needs_bypass = !spec.hostname.is_empty() || options.iter().any(|option| is_ndots(option));
+    if !needs_bypass {
         return Resolver { servers, search: dns.search, options: dns.options, file: None };
     }
+
     let search = match dns.search.as_slice() {
         [] => host.search,
         // `--dns-search .` means no search domains.
@@ -56,6 +59,7 @@ fn file(gateway: IpAddr, search: &[String], options: &[String]) -> String {
     if !search.is_empty() {
         let _ = writeln!(text, "search {}", search.join(" "));
     }
+
     let mut options = options.to_vec();
     // dockerd's default: try every name as an absolute name first.
     if !options.iter().any(|option| is_ndots(option)) {

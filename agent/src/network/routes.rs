@@ -42,12 +42,14 @@ pub(super) fn container_routes(
             Some((own, IpAddr::V4(gateway))) => (own, gateway),
             _ => return Err(ipv4.into()),
         };
+
     let others = |own: IpNet| {
         network.subnets.iter().map(|subnet| subnet.range).filter(move |range| is_other(own, range))
     };
     let mut routes: Vec<Route> = others(own)
         .map(|destination| Route { destination, next_hop: Some(gateway.into()) })
         .collect();
+
     let Some(ipv6) = ipv6 else {
         return Ok(ContainerRoutes { gateway, gateway_ipv6: None, routes });
     };
@@ -56,8 +58,10 @@ pub(super) fn container_routes(
             Some((own, IpAddr::V6(gateway))) => (own, gateway),
             _ => return Err(ipv6.into()),
         };
+
     let router = IpNet::from(IpAddr::from(gateway_ipv6));
     routes.push(Route { destination: router, next_hop: None });
+
     // The two halves are more specific than the connected route, which would use neighbour
     // discovery for every address.
     let halves =
@@ -67,6 +71,7 @@ pub(super) fn container_routes(
             .chain(others(own))
             .map(|destination| Route { destination, next_hop: Some(gateway_ipv6.into()) }),
     );
+
     Ok(ContainerRoutes { gateway, gateway_ipv6: Some(gateway_ipv6), routes })
 }
 

@@ -37,6 +37,7 @@ impl KeyFile {
         else {
             return Ok(None);
         };
+
         let key = <[u8; KEY_BYTES]>::try_from(bytes.as_slice());
         let key = key.map_err(|_| {
             io::Error::new(
@@ -58,6 +59,7 @@ impl KeyFile {
             }
             Err(error) => return Err(error),
         }
+
         let key = PrivateKey::random();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         replace_file(

@@ -71,6 +71,7 @@ impl NodeLoop {
         }
         let addresses =
             JoinRequest { listen_addr, advertise_addr, data_path_addr, ..JoinRequest::default() };
+
         let forced = async { self.require_member()?.force_new_cluster(addresses).await }.await;
         match forced {
             Ok(node_id) => {
@@ -103,11 +104,13 @@ impl NodeLoop {
         if !matches!(self.state, State::Inactive { .. }) {
             return Err(InitError::AlreadyInSwarm);
         }
+
         let default = &self.host.config.default_advertise_addr;
         let interfaces = interfaces()?;
         let advertise_name =
             host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
         let InitPlan { listen, advertise, request } = plan_init(request, default, &interfaces)?;
+
         let paths = &self.host.paths;
         let node_id = NodeId::from_random(
             swarm_pki::random_bytes().map_err(|error| InitError::State(error.to_string()))?,
@@ -121,18 +124,19 @@ impl NodeLoop {
             ..NodeRecord::new(Phase::Initializing)
         };
         let host_subnets = observe_host_subnets().await.map_err(InitError::State)?;
+
         wipe(paths).map_err(InitError::State)?;
         RecordFile::new(&paths.state_dir)
             .save(&record)
             .map_err(|error| InitError::State(chain(&error)))?;
-        let deadline = Instant::now()
-            + INIT_TIMEOUT
-            + Duration::from_secs(
-                backup.as_ref().map_or(0, Vec::len) as u64 / RESTORE_BYTES_PER_SECOND_MIN,
-            );
+
+        let backup_bytes = backup.as_ref().map_or(0, Vec::len) as u64;
+        let restore_time = Duration::from_secs(backup_bytes / RESTORE_BYTES_PER_SECOND_MIN);
+        let deadline = Instant::now() + INIT_TIMEOUT + restore_time;
         let restore_from = backup
             .map(|backup| serve_backup(&paths.restore_socket, backup, deadline))
             .transpose()?;
+
         let file = InitFile {
             node_id,
             request,
@@ -142,6 +146,7 @@ impl NodeLoop {
         };
         let text = serde_json::to_vec(&file).expect("a request is plain JSON");
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
+
         let command = manager_command(
             &self.host.config,
             &self.host.paths,
@@ -165,6 +170,7 @@ impl NodeLoop {
             return;
         };
         let InitAttempt { mut record, node_id, manager, started_at, deadline } = *init;
+
         let stored = load_certificates(&self.host, node_id);
         record.phase = Phase::Active;
         record.cluster_id = status.cluster_id;
@@ -175,27 +181,20 @@ impl NodeLoop {
                 .map_err(|error| chain(&error))?;
             Ok(stored)
         });
+
         match saved {
             Ok(stored) => {
                 if let PendingRequest::Init { until, .. } = &mut self.pending {
                     *until = Instant::now() + INIT_SESSION_TIMEOUT;
                 }
-                self.state = State::Member(Box::new(Member::start(
-                    self.host.clone(),
-                    record,
-                    node_id,
-                    stored,
-                    Some(manager),
-                )));
+                let member =
+                    Member::start(self.host.clone(), record, node_id, stored, Some(manager));
+                self.state = State::Member(Box::new(member));
             }
             Err(error) => {
-                self.state = State::Initializing(Box::new(InitAttempt {
-                    record,
-                    node_id,
-                    manager,
-                    started_at,
-                    deadline,
-                }));
+                // The rollback takes the manager from this state.
+                let attempt = InitAttempt { record, node_id, manager, started_at, deadline };
+                self.state = State::Initializing(Box::new(attempt));
                 self.roll_back_init(InitError::State(error)).await;
             }
         }
@@ -203,6 +202,7 @@ impl NodeLoop {
 
     pub(crate) async fn roll_back_init(&mut self, error: InitError) {
         tracing::error!(%error, "could not create the swarm");
+
         let state = std::mem::replace(&mut self.state, State::Inactive { error: String::new() });
         if let State::Initializing(init) = state {
             init.manager.stop(StopMode::StopManager).await;
@@ -210,6 +210,7 @@ impl NodeLoop {
                 tracing::error!(error, "could not remove the files of the failed attempt");
             }
         }
+
         if let PendingRequest::Init { reply, .. } =
             std::mem::replace(&mut self.pending, PendingRequest::None)
         {
@@ -235,17 +236,20 @@ impl NodeLoop {
         if !matches!(self.state, State::Inactive { .. }) {
             return Err(JoinError::AlreadyInSwarm);
         }
+
         let default = &self.host.config.default_advertise_addr;
         let interfaces = interfaces()?;
         let advertise_name =
             host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
         let plan = JoinPlan { advertise_name, ..plan_join(&request, default, &interfaces)? };
+
         let paths = &self.host.paths;
         let file = RecordFile::new(&paths.state_dir);
         let certificates = CertStore::new(&paths.state_dir);
         let record = bootstrap::initial_record(&plan);
         wipe(paths).map_err(JoinError::State)?;
         file.save(&record).map_err(|error| JoinError::State(chain(&error)))?;
+
         tracing::info!(remote = plan.remote, "joining a swarm");
         let task = tokio::spawn(async move {
             let joined = bootstrap::bootstrap(&plan).await?;
@@ -258,18 +262,14 @@ impl NodeLoop {
     pub(super) fn resume_if_unlocked(&mut self) {
         let State::Locked(locked) = &self.state else { return };
         let Some(stored) = locked.certificates(&self.host) else { return };
+
         if let State::Locked(locked) =
             std::mem::replace(&mut self.state, State::Inactive { error: String::new() })
         {
             let LockedMember { record, node_id, manager } = *locked;
             tracing::info!(node = %node_id, "this node's key is unsealed");
-            self.state = State::Member(Box::new(Member::start(
-                self.host.clone(),
-                record,
-                node_id,
-                stored,
-                Some(manager),
-            )));
+            let member = Member::start(self.host.clone(), record, node_id, stored, Some(manager));
+            self.state = State::Member(Box::new(member));
         }
     }
 
@@ -281,22 +281,23 @@ impl NodeLoop {
             let stored = load_certificates(&self.host, node_id).map_err(JoinError::State)?;
             Ok((record, node_id, stored))
         });
+
         match result {
             Ok((record, node_id, stored)) => {
-                tracing::info!(node = %node_id, role = %stored.credentials.identity().role, "joined a swarm");
-                self.state = State::Member(Box::new(Member::start(
-                    self.host.clone(),
-                    record,
-                    node_id,
-                    stored,
-                    None,
-                )));
+                tracing::info!(
+                    node = %node_id,
+                    role = %stored.credentials.identity().role,
+                    "joined a swarm"
+                );
+                let member = Member::start(self.host.clone(), record, node_id, stored, None);
+                self.state = State::Member(Box::new(member));
             }
             Err(error) => {
                 tracing::error!(%error, "could not join the swarm");
                 if let Err(error) = wipe(&self.host.paths) {
                     tracing::error!(error, "could not remove the files of the failed attempt");
                 }
+
                 // A waiting client receives the error. Otherwise `/info` shows it.
                 let reported_error =
                     match std::mem::replace(&mut self.pending, PendingRequest::None) {
@@ -317,6 +318,7 @@ impl NodeLoop {
 fn serve_backup(path: &Path, backup: Vec<u8>, deadline: Instant) -> Result<PathBuf, InitError> {
     let listener = UnixListener::bind(path)
         .map_err(|error| InitError::State(format!("{}: {error}", path.display())))?;
+
     tokio::spawn(timeout_at(deadline, async move {
         // The manager fails on an incomplete stream, and the client gets that error.
         if let Err(error) = async { listener.accept().await?.0.write_all(&backup).await }.await {
@@ -329,6 +331,7 @@ fn serve_backup(path: &Path, backup: Vec<u8>, deadline: Instant) -> Result<PathB
 fn load_certificates(host: &HostContext, node_id: NodeId) -> Result<StoredIdentity, String> {
     let stored = CertStore::new(&host.paths.state_dir).load().map_err(|error| chain(&error))?;
     let stored = stored.ok_or("the certificate is missing")?;
+
     if stored.credentials.identity().node_id == node_id.as_str() {
         Ok(stored)
     } else {

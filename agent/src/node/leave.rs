@@ -20,10 +20,11 @@ const LEAVE_REQUESTED: &str = "this node is leaving the swarm";
 
 const MANAGER_WARNING: &str =
     "You are attempting to leave the swarm on a node that is participating as a manager. ";
-const LAST_MANAGER_WARNING: &str = "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. ";
+const LAST_MANAGER_WARNING: &str = "Removing the last manager erases all current state of the \
+    swarm. Use `--force` to ignore this message. ";
 const CONSENSUS_WARNING: &str = "Doing so may lose the consensus of your cluster. ";
-const RECOVERY_HINT: &str = "The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use \
-     `--force` to suppress this message.";
+const RECOVERY_HINT: &str = "The only way to restore a swarm that has lost consensus is to \
+    reinitialize it with `--force-new-cluster`. Use `--force` to suppress this message.";
 
 impl NodeLoop {
     pub(crate) async fn leave(&mut self, force: bool) -> Result<(), LeaveError> {
@@ -44,6 +45,7 @@ impl NodeLoop {
                 {
                     self.reply(reply, Err(JoinError::Interrupted(LEAVE_REQUESTED)));
                 }
+
                 self.state = State::Inactive { error: String::new() };
                 wipe(&self.host.paths).map_err(LeaveError::State)
             }
@@ -57,6 +59,7 @@ impl NodeLoop {
         let State::Member(member) = &mut self.state else {
             return Err(LeaveError::NoSwarm);
         };
+
         let view = member.view();
         if view.manager == ManagerView::Locked && !force {
             return Err(LeaveError::Locked);
@@ -70,19 +73,23 @@ impl NodeLoop {
             };
             return Err(LeaveError::Manager(leave_warning(counts)));
         }
+
         if let Err(error) = member.clear().await {
             if !force {
                 return Err(LeaveError::Containers(error));
             }
             tracing::error!(
                 error,
-                "could not remove this node's task containers; they stop when this host joins a swarm again"
+                "could not remove this node's task containers; they stop when this host joins a \
+                 swarm again"
             );
         }
+
         // The saved record commits the leave. The agent resumes it after a crash.
         let record = NodeRecord { phase: Phase::Leaving, ..member.record().clone() };
         let saved = RecordFile::new(&self.host.paths.state_dir).save(&record);
         saved.map_err(|error| LeaveError::State(chain(&error)))?;
+
         // The announcement needs a leader, which may be the local manager, so it precedes the
         // manager's stop.
         if timeout(ANNOUNCE_TIMEOUT, member.announce_leave()).await.is_err() {
@@ -91,6 +98,7 @@ impl NodeLoop {
         if view.manager != ManagerView::None {
             supervisor::leave_raft(&self.host.paths.manager_socket).await;
         }
+
         let failed = State::Failed {
             record: Box::new(record),
             error: "this node is leaving its swarm".to_owned(),
@@ -106,6 +114,7 @@ impl NodeLoop {
         if !force {
             return Err(LeaveError::Locked);
         }
+
         if let State::Locked(locked) =
             std::mem::replace(&mut self.state, State::Inactive { error: String::new() })
         {
@@ -116,6 +125,7 @@ impl NodeLoop {
                 retry_at: None,
             };
         }
+
         self.leave_failed(force).await
     }
 
@@ -125,6 +135,7 @@ impl NodeLoop {
             return Err(LeaveError::NoSwarm);
         };
         let mut record = record.clone();
+
         if let Some(node_id) = record.node_id {
             let cleared = match open_worker(&self.host, node_id).await {
                 Ok(worker) => {
@@ -134,11 +145,16 @@ impl NodeLoop {
                 }
                 Err(error) => Err(error),
             };
+
             if let Err(error) = cleared
                 && !force
             {
-                let retry_at =
-                    (record.phase == Phase::Leaving).then(|| Instant::now() + LEAVE_RETRY_INTERVAL);
+                // The loop retries only a leave that the record has already committed.
+                let retry_at = if record.phase == Phase::Leaving {
+                    Some(Instant::now() + LEAVE_RETRY_INTERVAL)
+                } else {
+                    None
+                };
                 self.state = State::Failed {
                     record,
                     error: format!("this node cannot leave its swarm yet: {error}"),
@@ -147,6 +163,7 @@ impl NodeLoop {
                 return Err(LeaveError::Containers(error));
             }
         }
+
         record.phase = Phase::Leaving;
         RecordFile::new(&self.host.paths.state_dir)
             .save(&record)
@@ -162,12 +179,14 @@ impl NodeLoop {
             }
             return Err(LeaveError::State(error));
         }
+
         remove_task_files(&self.host).await;
         self.host.executor.local_data().protect_volumes(&[]);
         self.host.networks.leave_cluster();
         if !self.host.networks.wait_until_cleared().await {
             tracing::warn!("the cluster networks are not removed yet; retrying in the background");
         }
+
         tracing::info!("this host left its swarm");
         self.state = State::Inactive { error: String::new() };
         Ok(())
@@ -191,6 +210,7 @@ fn leave_warning(counts: Option<ManagerCounts>) -> String {
         return format!("{MANAGER_WARNING}{CONSENSUS_WARNING}{RECOVERY_HINT}");
     };
     let ManagerCounts { is_active, reachable, unreachable } = counts;
+
     // The remaining managers must be a majority.
     let loses_quorum = reachable <= unreachable + 2;
     if !is_active || !loses_quorum {
@@ -199,10 +219,12 @@ fn leave_warning(counts: Option<ManagerCounts>) -> String {
     if reachable == 1 && unreachable == 0 {
         return format!("{MANAGER_WARNING}{LAST_MANAGER_WARNING}");
     }
+
     let left = reachable.saturating_sub(1);
     let all = reachable + unreachable;
     format!(
-        "{MANAGER_WARNING}Removing this node leaves {left} managers out of {all}. Without a Raft quorum your swarm will be inaccessible. {RECOVERY_HINT}"
+        "{MANAGER_WARNING}Removing this node leaves {left} managers out of {all}. Without a Raft \
+         quorum your swarm will be inaccessible. {RECOVERY_HINT}"
     )
 }
 

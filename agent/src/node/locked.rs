@@ -29,7 +29,11 @@ pub(crate) struct LockedMember {
 
 impl LockedMember {
     pub(super) fn start(host: &HostContext, record: NodeRecord, node_id: NodeId) -> Self {
-        tracing::warn!(node = %node_id, "this node's key is sealed; unlock its manager to reconnect to the swarm");
+        tracing::warn!(
+            node = %node_id,
+            "this node's key is sealed; unlock its manager to reconnect to the swarm"
+        );
+
         // A later change of the listen address would restart the manager, and lock it again.
         let mut relocated = record.clone();
         relocation::follow_interfaces(&mut relocated, &interfaces().unwrap_or_default());
@@ -59,6 +63,7 @@ impl LockedMember {
                 (LocalNodeState::Pending, ManagerView::NotReady, String::new())
             }
         };
+
         NodeView {
             state,
             manager,

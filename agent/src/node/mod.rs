@@ -51,6 +51,7 @@ impl Node {
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
         let (view, view_rx) = watch::channel(NodeView::default());
         let paths = host.paths.clone();
+
         let state = startup::initial_state(&host).await?;
         let node_loop = NodeLoop::new(host, commands_rx, view, state);
         Ok((Self { commands, view: view_rx, paths }, node_loop.run()))
@@ -103,6 +104,7 @@ impl Membership for Node {
     fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>> {
         Box::pin(async move {
             supervisor::unlock(&self.paths.manager_socket, &key).await?;
+
             let mut view = self.view.clone();
             let ready = view.wait_for(|view| {
                 matches!(view.manager, ManagerView::Ready | ManagerView::None)

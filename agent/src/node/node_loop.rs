@@ -125,11 +125,15 @@ impl NodeLoop {
             self.publish();
             self.replies.drain(..).for_each(|reply| reply());
             self.complete_pending_request();
+
             match self.next_event().await {
                 Event::Changed => {}
                 // systemd restarts the agent, which then adopts the manager and all containers.
                 Event::Broken(ended) => {
-                    tracing::error!(%ended, "the agent stops because it cannot work without this loop");
+                    tracing::error!(
+                        %ended,
+                        "the agent stops because it cannot work without this loop"
+                    );
                     return;
                 }
                 Event::Joined(result) => self.finish_join(result),
@@ -177,6 +181,7 @@ impl NodeLoop {
                 None
             }
         };
+
         let change = async {
             match &mut self.state {
                 State::Inactive { .. } | State::Failed { .. } => std::future::pending().await,
@@ -200,6 +205,7 @@ impl NodeLoop {
                 }
             }
         };
+
         tokio::select! {
             command = self.commands.recv() => Event::Command(command),
             event = change => event,
@@ -220,12 +226,11 @@ impl NodeLoop {
                         self.roll_back_init(InitError::Manager(error)).await
                     }
                     ManagerState::NotMember => {
-                        self.roll_back_init(InitError::Manager(
-                            "the new manager is not a Raft member".to_owned(),
-                        ))
-                        .await;
+                        let error = "the new manager is not a Raft member".to_owned();
+                        self.roll_back_init(InitError::Manager(error)).await;
                     }
                     ManagerState::Starting if init.deadline <= Instant::now() => {
+                        // A manager that only lacks CPU time or waits for its disk gets more time.
                         let manager = crate::supervisor::ProcessIdentity::of_lock_holder(
                             &self.host.paths.manager_lock,
                         );
@@ -238,6 +243,7 @@ impl NodeLoop {
                             *until = init.deadline;
                             return;
                         }
+
                         let error = "the manager did not become ready in time".to_owned();
                         self.roll_back_init(InitError::Manager(error)).await;
                     }
@@ -254,6 +260,7 @@ impl NodeLoop {
                 }
             }
         }
+
         // This includes a member that was created above.
         if let State::Member(member) = &mut self.state {
             member.reconcile().await;
@@ -285,6 +292,7 @@ impl NodeLoop {
                 ..NodeView::default()
             },
         };
+
         send_if_changed(&self.view, view);
     }
 
@@ -292,6 +300,7 @@ impl NodeLoop {
     fn complete_pending_request(&mut self) {
         let is_active = self.view.borrow().state == LocalNodeState::Active;
         let now = Instant::now();
+
         match std::mem::replace(&mut self.pending, PendingRequest::None) {
             PendingRequest::None => {}
             PendingRequest::Init { node_id, until, reply } => match &self.state {
@@ -307,9 +316,8 @@ impl NodeLoop {
                     drop(reply.send(Ok(node_id)));
                 }
                 State::Member(_) if until <= now => {
-                    drop(reply.send(Err(InitError::Manager(
-                        "the manager failed after it became ready".to_owned(),
-                    ))));
+                    let reason = "the manager failed after it became ready".to_owned();
+                    drop(reply.send(Err(InitError::Manager(reason))));
                 }
                 _ => self.pending = PendingRequest::Init { node_id, until, reply },
             },
@@ -321,7 +329,8 @@ impl NodeLoop {
             PendingRequest::NewCluster { node_id, until, reply } => match &self.state {
                 State::Member(member) if member.is_manager_ready() => drop(reply.send(Ok(node_id))),
                 _ if self.view.borrow().manager == ManagerView::Locked => {
-                    let reason = "the manager has restarted locked; run `swarm unlock` to finish the new cluster";
+                    let reason = "the manager has restarted locked; run `swarm unlock` to finish \
+                        the new cluster";
                     drop(reply.send(Err(InitError::Manager(reason.to_owned()))));
                 }
                 _ if until <= now => {
@@ -349,6 +358,7 @@ impl NodeLoop {
                 drop(reply.send(Err(JoinError::Interrupted(STOPPING))))
             }
         }
+
         match std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
             State::Inactive { .. } | State::Failed { .. } => {}
             // The next start removes the files of an unfinished init or join.

@@ -36,11 +36,12 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
     let on_disk = record.clone();
     let certificates = CertStore::new(&host.paths.state_dir);
     let stored = certificates.recover().and_then(|()| certificates.load());
+
     // A sealed key cannot be loaded, so the node id comes from the record.
-    let locked = record
-        .as_ref()
-        .and_then(|record| record.node_id)
-        .filter(|_| matches!(stored, Err(StoreError::Locked { .. })));
+    let locked = match (&stored, &record) {
+        (Err(StoreError::Locked { .. }), Some(record)) => record.node_id,
+        _ => None,
+    };
     let (stored, damage) = match stored {
         Ok(stored) => (stored, "its certificate is missing".to_owned()),
         Err(error) => (None, chain(&error)),
@@ -49,6 +50,7 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
         .as_ref()
         .and_then(|stored| NodeId::parse(&stored.credentials.identity().node_id).ok())
         .or(locked);
+
     match (recover_membership(record, certificate_of), stored, certificate_of) {
         (StoredMembership::Member(record), Some(stored), Some(node_id)) => {
             save_recovered(&file, on_disk.as_ref(), &record);
@@ -62,9 +64,13 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
             {
                 Ok(config) => drop(host.networks.config_tx().send_replace(config)),
                 Err(error) => {
-                    tracing::warn!(error = %chain(&error), "cluster networks are unavailable until this node is unlocked")
+                    tracing::warn!(
+                        error = %chain(&error),
+                        "cluster networks are unavailable until this node is unlocked"
+                    )
                 }
             }
+
             Ok(State::Locked(Box::new(LockedMember::start(host, record, node_id))))
         }
         (StoredMembership::Member(record) | StoredMembership::CertificateMissing(record), ..) => {
@@ -77,21 +83,24 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
         }
         (StoredMembership::Leaving(record), stored, _) => {
             tracing::info!("resuming an interrupted leave");
+
             // With two managers the membership change needs both, so a running manager leaves Raft
             // before it is stopped.
-            if stored
+            let is_manager = stored
                 .as_ref()
-                .is_some_and(|s| role_of(s.credentials.identity().role) == Role::Manager)
-            {
+                .is_some_and(|stored| role_of(stored.credentials.identity().role) == Role::Manager);
+            if is_manager {
                 supervisor::leave_raft(&host.paths.manager_socket).await;
             }
             stop_orphaned_manager(&host.config, &host.paths).await;
             leave_raft(&record, stored).await;
+
             let error = "this node is leaving its swarm".to_owned();
             Ok(State::Failed { record: Box::new(record), error, retry_at: Some(Instant::now()) })
         }
         (StoredMembership::NotMember, ..) => {
             stop_orphaned_manager(&host.config, &host.paths).await;
+
             // A leave removes the record last, so a manager's state without a record was not given
             // up by the operator.
             if on_disk.is_none() && host.paths.manager.epoch().is_some() {
@@ -100,6 +109,7 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
                     .stage_identity()
                     .map_err(|error| NodeStartError::Wipe(error.to_string()))?;
             }
+
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
             remove_task_files(host).await;
             host.executor.local_data().protect_volumes(&[]);
@@ -115,6 +125,7 @@ fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &N
     if on_disk == Some(recovered) {
         return;
     }
+
     if let Err(error) = file.save(recovered) {
         tracing::error!(error = %chain(&error), "could not save the recovered node record");
     }
@@ -131,6 +142,7 @@ async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
     if role_of(credentials.identity().role) == Role::Worker {
         return;
     }
+
     let identity = Arc::new(LiveIdentity::new(credentials));
     let call = async {
         for addr in record.other_manager_addrs(Some(local_id)) {
@@ -138,7 +150,11 @@ async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
             {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::info!(addr, %error, "a manager did not remove this node from the Raft membership")
+                    tracing::info!(
+                        addr,
+                        %error,
+                        "a manager did not remove this node from the Raft membership"
+                    )
                 }
             }
         }

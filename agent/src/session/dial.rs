@@ -54,8 +54,8 @@ pub struct EpochGuard {
 
 impl EpochGuard {
     fn permits(&self, addr: &str, epoch: u64) -> bool {
-        self.managers.borrow().iter().any(|known| known.addr == addr)
-            || !self.manager_dir.is_older_than(epoch)
+        let is_known = self.managers.borrow().iter().any(|known| known.addr == addr);
+        is_known || !self.manager_dir.is_older_than(epoch)
     }
 }
 
@@ -80,26 +80,26 @@ impl Dialer for TlsDialer {
                 SessionEnd::TryAnotherManager(reason) => SessionEnd::Unreachable(reason),
                 other => other,
             })?;
+
             let epoch = connection.peer_identity().map_or(0, |manager| manager.epoch());
             if self.epoch_guard.as_ref().is_some_and(|guard| !guard.permits(addr, epoch)) {
                 return Err(SessionEnd::TryAnotherManager(format!(
-                    "the swarm at {addr} was restored or forced without this host's manager; to join it, run `swarm reconnect {addr}`"
+                    "the swarm at {addr} was restored or forced without this host's manager; to \
+                     join it, run `swarm reconnect {addr}`"
                 )));
             }
+
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
             let sent =
                 connection.send(Method::POST, paths::SESSION, headers::MSGPACK, chunk_body(queue));
             let response = sent.await.map_err(failed)?;
+
             let incoming = BodyStream::new(response.into_body()).filter_map(move |frame| {
                 // Keeps the connection open as long as the stream exists.
                 let _open = &connection;
-                ready(
-                    frame
-                        .map_err(|error| error.to_string())
-                        .map(|frame| frame.into_data().ok())
-                        .transpose(),
-                )
+                let frame = frame.map_err(|error| error.to_string());
+                ready(frame.map(|frame| frame.into_data().ok()).transpose())
             });
             Ok(SessionStream { outgoing, incoming: incoming.boxed() })
         })

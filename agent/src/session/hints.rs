@@ -49,14 +49,19 @@ impl HintListener {
                     if self.should_follow(&addr).await {
                         tracing::info!(
                             addr,
-                            "the known managers failed, and a manager of this swarm announces a new address"
+                            "the known managers failed, and a manager of this swarm announces a \
+                             new address"
                         );
                         self.hint_tx.send_replace(addr);
                     }
                     sleep(HINT_INTERVAL_MIN).await;
                 }
                 Err(error) => {
-                    tracing::info!(self.listen_addr, %error, "could not listen on UDP; if all managers move, run `swarm reconnect` here");
+                    tracing::info!(
+                        self.listen_addr,
+                        %error,
+                        "could not listen on UDP; if all managers move, run `swarm reconnect` here"
+                    );
                     sleep(backoff.next_delay()).await;
                 }
             }
@@ -68,6 +73,7 @@ impl HintListener {
     async fn receive(&self) -> io::Result<String> {
         let socket = UdpSocket::bind(&self.listen_addr).await?;
         let mut datagram = [0; HINT_BYTES_MAX];
+
         loop {
             let length = socket.recv(&mut datagram).await?;
             if let Ok(hint) = serde_json::from_slice::<ManagerHint>(&datagram[..length])
@@ -83,16 +89,15 @@ impl HintListener {
         if !self.responds(addr).await {
             return false;
         }
+
         let known = self.managers.borrow().clone();
-        if join_all(known.iter().map(|manager| self.responds(&manager.addr))).await.contains(&true)
-        {
-            return timeout(
-                SESSION_TIMEOUT,
-                self.session.wait_for(|state| state.manager.is_some()),
-            )
-            .await
-            .is_err();
+        let responses = join_all(known.iter().map(|manager| self.responds(&manager.addr))).await;
+        if responses.contains(&true) {
+            // A known manager runs. It has failed only if it accepts no session.
+            let session_opens = self.session.wait_for(|state| state.manager.is_some());
+            return timeout(SESSION_TIMEOUT, session_opens).await.is_err();
         }
+
         // A new list shows that the session works.
         *self.managers.borrow() == known
     }

@@ -151,6 +151,7 @@ impl SessionMachine {
             has_images: services.has_images,
             accepts_large_frames: true,
         };
+
         let machine = Self {
             phase: Phase::AwaitingWelcome,
             config_generation,
@@ -265,6 +266,7 @@ impl SessionMachine {
             self.has_new_statuses = true;
             return vec![];
         }
+
         vec![Effect::CollectReports]
     }
 
@@ -274,12 +276,15 @@ impl SessionMachine {
         if reports.is_empty() {
             return vec![];
         }
+
         let fitting = count_fitting(&reports);
         self.has_new_statuses |= fitting < reports.len();
         reports.truncate(fitting);
+
         let seq = self.next_seq;
         self.next_seq += 1;
         self.batch = Some((seq, reports.clone()));
+
         // The spec chooses the ports and their names, and the managers store no name.
         for ports in reports.iter_mut().map(|report| &mut report.status.port_status.ports) {
             ports.truncate(STATUS_PORTS_MAX);
@@ -289,22 +294,22 @@ impl SessionMachine {
     }
 
     fn acknowledge(&mut self, seq: u64) -> Vec<Effect> {
-        match self.batch.take_if(|(sent, _)| *sent <= seq) {
-            Some((_, reports)) => {
-                let mut effects = vec![Effect::Acknowledged(reports)];
-                if std::mem::take(&mut self.has_new_statuses) {
-                    effects.push(Effect::CollectReports);
-                }
-                effects
-            }
-            None => vec![],
+        let Some((_, reports)) = self.batch.take_if(|(sent, _)| *sent <= seq) else {
+            return vec![];
+        };
+
+        let mut effects = vec![Effect::Acknowledged(reports)];
+        if std::mem::take(&mut self.has_new_statuses) {
+            effects.push(Effect::CollectReports);
         }
+        effects
     }
 
     fn describe(&mut self, description: NodeDescription) -> Vec<Effect> {
         if description == self.description {
             return vec![];
         }
+
         self.description = description.clone();
         vec![Effect::Send(FromAgent::Description(Box::new(description)))]
     }

@@ -26,6 +26,7 @@ impl FallbackRotation {
     pub fn next<'a>(&mut self, known: &'a [String], first: usize) -> Option<&'a str> {
         let tried = self.rounds.checked_sub(ROUNDS_BEFORE_FALLBACK);
         self.rounds += 1;
+
         let at = first.wrapping_add(tried?).checked_rem(known.len())?;
         known.get(at).map(String::as_str)
     }
@@ -56,13 +57,15 @@ pub fn dial_order(
     previous: Option<&str>,
     mut random: impl FnMut(usize) -> usize,
 ) -> Vec<String> {
-    let is_listed = managers.is_empty() || managers.iter().any(|m| m.node_id == local.node_id);
+    let is_listed =
+        managers.is_empty() || managers.iter().any(|manager| manager.node_id == local.node_id);
     let local = local.addrs;
+
     let mut addresses: Vec<String> = if is_listed { local.to_vec() } else { Vec::new() };
     let mut others: Vec<&str> = managers
         .iter()
-        .map(|m| m.addr.as_str())
-        .filter(|addr| !local.iter().any(|o| o == addr))
+        .map(|manager| manager.addr.as_str())
+        .filter(|addr| !local.iter().any(|own| own == addr))
         .collect();
     while !others.is_empty() {
         addresses.push(others.swap_remove(random(others.len())).to_owned());
@@ -70,12 +73,14 @@ pub fn dial_order(
     if !is_listed {
         addresses.extend_from_slice(local);
     }
-    if let Some(at) =
-        previous.and_then(|previous| addresses.iter().position(|addr| addr == previous))
+
+    if let Some(previous) = previous
+        && let Some(at) = addresses.iter().position(|addr| addr == previous)
     {
         let last = addresses.remove(at);
         addresses.push(last);
     }
+
     let has_later_entry =
         |at: usize| managers[at + 1..].iter().any(|later| later.node_id == managers[at].node_id);
     let is_alternate = |addr: &String| {

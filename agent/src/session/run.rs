@@ -145,7 +145,11 @@ impl ManagerClock {
     fn fault_of(&self, now: SystemTime, at: Instant) -> Option<ClockFault> {
         let manager = self.time + at.duration_since(self.at);
         let difference = now.duration_since(manager).unwrap_or_else(|error| error.duration());
-        (difference > CLOCK_DIFFERENCE_MAX).then(|| ClockFault::differs_from_managers(now, manager))
+        if difference <= CLOCK_DIFFERENCE_MAX {
+            return None;
+        }
+
+        Some(ClockFault::differs_from_managers(now, manager))
     }
 }
 
@@ -166,6 +170,7 @@ impl<T: TaskWorker> Session<T> {
         let mut hint_rx = self.hint_rx.take();
         let mut hint = None;
         let first = rand::random_range(0..usize::MAX);
+
         loop {
             if candidates.is_empty() {
                 candidates = self.dial_order(previous.take());
@@ -173,6 +178,7 @@ impl<T: TaskWorker> Session<T> {
                 candidates.extend(fallback.clone());
                 candidates.extend(hint.clone());
             }
+
             let mut is_fallback = false;
             let mut is_local = false;
             let ended = if candidates.is_empty() {
@@ -181,6 +187,7 @@ impl<T: TaskWorker> Session<T> {
                 let addr = candidates.remove(0);
                 is_fallback = fallback.as_ref() == Some(&addr);
                 is_local = self.local_manager_addrs.borrow().contains(&addr);
+
                 let (ended, was_open) = tokio::select! {
                     biased;
                     Some(hinted) = next_hint(&mut hint_rx, &addr) => {
@@ -191,14 +198,17 @@ impl<T: TaskWorker> Session<T> {
                     }
                     result = self.run_once(&addr) => result,
                 };
+
                 if was_open {
                     backoff.reset();
                     rotation.reset();
                     candidates.clear();
-                    (previous, hint) = (Some(addr), None);
+                    previous = Some(addr);
+                    hint = None;
                 }
                 ended
             };
+
             let delay = match &ended {
                 SessionEnd::Stopped => return,
                 // A failed fallback must not delay the next known manager.
@@ -218,17 +228,25 @@ impl<T: TaskWorker> Session<T> {
                 SessionEnd::Removed => REMOVED_DELAY,
             };
             self.publish_end(&ended);
+
+            let is_rejected = matches!(ended, SessionEnd::Removed | SessionEnd::Refused(_));
+            let needs_other_manager = matches!(
+                ended,
+                SessionEnd::TryAnotherManager(_)
+                    | SessionEnd::Unreachable(_)
+                    | SessionEnd::Clock(_)
+            );
             // All are cancel-safe.
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = sleep(delay) => {}
                 // A forced cluster may accept a node that another one has rejected.
-                Some(hinted) = next_hint(&mut hint_rx, ""), if matches!(ended, SessionEnd::Removed | SessionEnd::Refused(_)) => {
+                Some(hinted) = next_hint(&mut hint_rx, ""), if is_rejected => {
                     candidates = vec![hinted.clone()];
                     hint = Some(hinted);
                 }
                 // A new list of managers ends the delay, unless the cluster has rejected the node.
-                Ok(()) = self.managers.changed(), if matches!(ended, SessionEnd::TryAnotherManager(_) | SessionEnd::Unreachable(_) | SessionEnd::Clock(_)) => candidates.clear(),
+                Ok(()) = self.managers.changed(), if needs_other_manager => candidates.clear(),
             }
         }
     }
@@ -243,10 +261,10 @@ impl<T: TaskWorker> Session<T> {
     }
 
     fn fallback_addrs(&self) -> Vec<String> {
-        self.node_config.borrow().as_ref().map_or_else(
-            || self.stored_fallback_addrs.clone(),
-            |node_config| node_config.fallback_addrs.clone(),
-        )
+        match &*self.node_config.borrow() {
+            Some(node_config) => node_config.fallback_addrs.clone(),
+            None => self.stored_fallback_addrs.clone(),
+        }
     }
 
     fn publish_end(&self, end: &SessionEnd) {
@@ -259,11 +277,13 @@ impl<T: TaskWorker> Session<T> {
             SessionEnd::Clock(fault) => fault.to_string(),
             SessionEnd::Removed => {
                 format!(
-                    "rpc error: code = PermissionDenied desc = Permission denied: node {} was removed from swarm",
+                    "rpc error: code = PermissionDenied desc = Permission denied: node {} was \
+                     removed from swarm",
                     self.node_id
                 )
             }
         };
+
         tracing::info!(%error, "no session with a manager");
         self.state.send_modify(|state| {
             state.manager = None;
@@ -285,6 +305,7 @@ impl<T: TaskWorker> Session<T> {
                 Err(_) => return (SessionEnd::Stopped, false),
             },
         };
+
         let config_generation = self
             .node_config
             .borrow()
@@ -304,6 +325,7 @@ impl<T: TaskWorker> Session<T> {
             },
         );
         let Effect::Send(hello) = hello else { unreachable!("a session starts with a Hello") };
+
         let transport = tokio::select! {
             () = self.stop.cancelled() => return (SessionEnd::Stopped, false),
             transport = self.open(addr, &hello) => transport,
@@ -312,6 +334,7 @@ impl<T: TaskWorker> Session<T> {
             Ok(stream) => stream,
             Err(end) => return (end, false),
         };
+
         let end = self.drive(&mut machine, &mut stream, addr).await;
         let was_open = self.state.borrow().manager.as_deref() == Some(addr);
         (end, was_open)
@@ -320,10 +343,12 @@ impl<T: TaskWorker> Session<T> {
     async fn open(&self, addr: &str, hello: &FromAgent) -> Result<Stream, SessionEnd> {
         let welcome_deadline = Instant::now() + WELCOME_TIMEOUT;
         let hello = encode(hello).map_err(|error| SessionEnd::Refused(error.to_string()))?;
+
         let transport = timeout(OPEN_TIMEOUT, self.dialer.open(addr, hello)).await;
         let transport = transport.map_err(|_| {
             SessionEnd::Unreachable(format!("{addr} did not accept the session in time"))
         })??;
+
         Ok(Stream {
             transport,
             decoder: FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX),
@@ -345,6 +370,7 @@ impl<T: TaskWorker> Session<T> {
         let network_inspector = self.network_inspector.clone();
         let mut problems = Vec::new();
         let mut manager_clock = None;
+
         loop {
             if machine.is_open() && self.clock_fault_changed(manager_clock.as_ref()) {
                 for effect in machine.step(Event::Problems(self.with_clock_fault(&problems))) {
@@ -353,16 +379,21 @@ impl<T: TaskWorker> Session<T> {
                     }
                 }
             }
+
             // All are cancel-safe.
             let event = tokio::select! {
                 () = self.stop.cancelled() => Event::Stop("the agent stops".to_owned()),
                 received = receive(stream) => match received {
                     Ok(message) => Event::Received(message),
-                    Err(error) => return SessionEnd::TryAnotherManager(format!("the session with {addr} broke: {error}")),
+                    Err(error) => {
+                        let reason = format!("the session with {addr} broke: {error}");
+                        return SessionEnd::TryAnotherManager(reason);
+                    }
                 },
                 Ok(()) = reports.changed() => Event::ReportsChanged,
                 Ok(()) = copies_rx.changed(), if machine.is_open() => {
-                    Event::Copies(copies_rx.borrow_and_update().values().take(COPY_REPORTS_MAX).cloned().collect())
+                    let copies = copies_rx.borrow_and_update();
+                    Event::Copies(copies.values().take(COPY_REPORTS_MAX).cloned().collect())
                 }
                 () = sleep_until(heartbeat_at), if machine.is_open() => {
                     heartbeat_at = next_heartbeat(period);
@@ -371,18 +402,26 @@ impl<T: TaskWorker> Session<T> {
                 Ok(()) = self.description.changed() => {
                     match self.description.borrow_and_update().clone() {
                         Some(description) => Event::Description(Box::new(description)),
-                        None => return SessionEnd::TryAnotherManager("this host's container engine is unavailable".to_owned()),
+                        None => {
+                            let reason = "this host's container engine is unavailable".to_owned();
+                            return SessionEnd::TryAnotherManager(reason);
+                        }
                     }
                 }
-                new_problems = next_problems(network_inspector.as_deref(), &problems), if machine.is_open() => {
+                new_problems = next_problems(network_inspector.as_deref(), &problems),
+                    if machine.is_open() =>
+                {
                     problems.clone_from(&new_problems);
                     Event::Problems(self.with_clock_fault(&problems))
                 }
-                generation = next_applied_generation(&mut self.applied_generation), if machine.is_open() => Event::NetworksApplied(generation),
+                generation = next_applied_generation(&mut self.applied_generation),
+                    if machine.is_open() => Event::NetworksApplied(generation),
                 () = sleep_until(welcome_deadline), if !machine.is_open() => {
-                    return SessionEnd::TryAnotherManager(format!("{addr} did not accept the session in time"));
+                    let reason = format!("{addr} did not accept the session in time");
+                    return SessionEnd::TryAnotherManager(reason);
                 }
             };
+
             let mut effects: std::collections::VecDeque<Effect> = machine.step(event).into();
             while let Some(effect) = effects.pop_front() {
                 match effect {
@@ -426,11 +465,8 @@ impl<T: TaskWorker> Session<T> {
     }
 
     fn with_clock_fault(&self, problems: &[String]) -> Vec<String> {
-        problems
-            .iter()
-            .cloned()
-            .chain(self.state.borrow().clock_fault.map(|fault| fault.to_string()))
-            .collect()
+        let clock_problem = self.state.borrow().clock_fault.map(|fault| fault.to_string());
+        problems.iter().cloned().chain(clock_problem).collect()
     }
 
     async fn on_accepted(&mut self, addr: &str) {
@@ -438,6 +474,7 @@ impl<T: TaskWorker> Session<T> {
         if let Some(applied_generation) = &mut self.applied_generation {
             applied_generation.mark_changed();
         }
+
         tracing::info!(manager = addr, "a manager accepted the session");
         self.tasks.report_all_again().await;
         self.state.send_replace(SessionState {
@@ -479,10 +516,8 @@ impl<T: TaskWorker> Session<T> {
             }
             Effect::ReadLogs(subscription) => {
                 // A full queue drops the subscription. The manager resends it.
-                if let Some(Err(error)) = self
-                    .log_subscriptions_tx
-                    .as_ref()
-                    .map(|subscriptions_tx| subscriptions_tx.try_send(subscription))
+                if let Some(subscriptions_tx) = &self.log_subscriptions_tx
+                    && let Err(error) = subscriptions_tx.try_send(subscription)
                 {
                     tracing::debug!(%error, "dropped a log subscription");
                 }
@@ -498,10 +533,8 @@ impl<T: TaskWorker> Session<T> {
                     let outgoing = outgoing.clone();
                     // The response is not needed after the session has ended.
                     tokio::spawn(async move {
-                        drop(
-                            send(&outgoing, &FromAgent::ImageCopy { request_id, copy: copy.await })
-                                .await,
-                        )
+                        let response = FromAgent::ImageCopy { request_id, copy: copy.await };
+                        drop(send(&outgoing, &response).await);
                     });
                 }
                 Ok(None)
@@ -511,13 +544,8 @@ impl<T: TaskWorker> Session<T> {
                     let images = server.list();
                     let outgoing = outgoing.clone();
                     tokio::spawn(async move {
-                        drop(
-                            send(
-                                &outgoing,
-                                &FromAgent::ImageList { request_id, images: images.await },
-                            )
-                            .await,
-                        )
+                        let response = FromAgent::ImageList { request_id, images: images.await };
+                        drop(send(&outgoing, &response).await);
                     });
                 }
                 Ok(None)
@@ -539,10 +567,8 @@ impl<T: TaskWorker> Session<T> {
                     // A diagnosis is slow and must not block the session.
                     let outgoing = outgoing.clone();
                     tokio::spawn(async move {
-                        let response = diagnosis_message(
-                            request_id,
-                            network_inspector.diagnose(request).await,
-                        );
+                        let diagnosis = network_inspector.diagnose(request).await;
+                        let response = diagnosis_message(request_id, diagnosis);
                         // The response is not needed after the session has ended.
                         drop(send(&outgoing, &response).await);
                     });
@@ -563,11 +589,12 @@ async fn report_usage(
     volumes_revision: Option<u64>,
     outgoing: mpsc::WeakSender<Bytes>,
 ) {
-    let Some((mut report, outgoing)) = source.sample().await.zip(outgoing.upgrade()) else {
-        return;
-    };
+    let Some(mut report) = source.sample().await else { return };
+    let Some(outgoing) = outgoing.upgrade() else { return };
+
     report.enforce_limits();
     let volumes = source.volumes().filter(|list| Some(list.revision) != volumes_revision);
+
     // The response is not needed after the session has ended.
     drop(send(&outgoing, &FromAgent::Usage { report: Box::new(report), volumes }).await);
 }
@@ -577,13 +604,12 @@ async fn report_selected_usage(
     selection: UsageSelection,
     outgoing: mpsc::WeakSender<Bytes>,
 ) {
-    let Some((mut report, outgoing)) =
-        source.sample_selection(selection).await.zip(outgoing.upgrade())
-    else {
-        return;
-    };
+    let Some(mut report) = source.sample_selection(selection).await else { return };
+    let Some(outgoing) = outgoing.upgrade() else { return };
+
     report.is_selection = true;
     report.enforce_limits();
+
     // The response is not needed after the session has ended.
     drop(send(&outgoing, &FromAgent::Usage { report: Box::new(report), volumes: None }).await);
 }
@@ -624,6 +650,7 @@ fn diagnosis_message(request_id: u64, diagnosis: NodeDiagnosis) -> FromAgent {
     if encode(&response).is_ok_and(|frame| frame.len() <= NODE_MESSAGE_BYTES_MAX) {
         return response;
     }
+
     let error =
         "too many network entries differ to list them; diagnose one network at a time".to_owned();
     FromAgent::Diagnosis {
@@ -646,6 +673,7 @@ async fn send(outgoing: &mpsc::Sender<Bytes>, message: &FromAgent) -> Result<(),
             return Ok(());
         }
     };
+
     match timeout(SEND_TIMEOUT, outgoing.send(frame)).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => {
@@ -663,6 +691,7 @@ async fn receive(stream: &mut Stream) -> Result<FromManager, String> {
         if let Some(message) = stream.decoder.next_value().map_err(|error| error.to_string())? {
             return Ok(message);
         }
+
         let chunk =
             stream.transport.incoming.next().await.ok_or("the manager closed the stream")??;
         stream.decoder.extend(&chunk);
@@ -673,6 +702,7 @@ async fn receive(stream: &mut Stream) -> Result<FromManager, String> {
 async fn close_stream(stream: &mut Stream) {
     let (closed, _) = mpsc::channel(1);
     stream.transport.outgoing = closed;
+
     let ended = async { while let Some(Ok(_)) = stream.transport.incoming.next().await {} };
     if timeout(GOODBYE_TIMEOUT, ended).await.is_err() {
         tracing::debug!("the manager did not end the session after the goodbye");

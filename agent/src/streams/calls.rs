@@ -46,25 +46,37 @@ pub(crate) async fn serve_calls(
 ) {
     let mut loops = JoinSet::new();
     let mut idle = Vec::<ManagerConnection>::new();
+
     loop {
         let next_expiry = idle.iter().map(|idle| idle.reusable_until).min();
+        let wake_at = next_expiry.unwrap_or_else(Instant::now);
+
         // All are cancel-safe.
         tokio::select! {
             biased;
-            () = sleep_until(next_expiry.unwrap_or_else(Instant::now)), if next_expiry.is_some() => {
+            () = sleep_until(wake_at), if next_expiry.is_some() => {
                 idle.retain(|idle| Some(idle.reusable_until) > next_expiry);
             }
             Some(ended) = loops.join_next() => match ended {
                 Ok(Ok(connection)) => idle.push(connection),
-                Ok(Err(error)) => tracing::debug!(error = %chain(&error), "a stream to a manager failed"),
+                Ok(Err(error)) => {
+                    tracing::debug!(error = %chain(&error), "a stream to a manager failed");
+                }
                 Err(error) => tracing::error!(%error, "the loop of a stream panicked"),
             },
             call = calls_rx.recv() => match call {
                 None => return,
-                Some(_) if loops.len() >= STREAMS_MAX => tracing::warn!("too many remote clients use this node; another one has to wait"),
+                Some(_) if loops.len() >= STREAMS_MAX => {
+                    tracing::warn!(
+                        "too many remote clients use this node; another one has to wait"
+                    );
+                }
                 Some(call) => {
-                    let reusable = idle.iter().position(|idle| idle.manager == call.manager.node_id && !idle.connection.is_closed());
-                    loops.spawn(serve_call(dialer.clone(), call, reusable.map(|index| idle.swap_remove(index)), streams_tx.clone()));
+                    let reusable = idle.iter().position(|idle| {
+                        idle.manager == call.manager.node_id && !idle.connection.is_closed()
+                    });
+                    let reused = reusable.map(|index| idle.swap_remove(index));
+                    loops.spawn(serve_call(dialer.clone(), call, reused, streams_tx.clone()));
                 }
             },
         }
@@ -85,6 +97,7 @@ async fn serve_call(
             reusable_until: Instant::now() + REUSE_PERIOD,
         },
     };
+
     let (outgoing_tx, outgoing_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let (incoming_tx, incoming_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let path = format!("{}?id={}", paths::STREAM, call.id);
@@ -92,12 +105,14 @@ async fn serve_call(
         .connection
         .send(Method::POST, &path, "application/octet-stream", chunk_body(outgoing_rx))
         .await?;
+
     // Without a gateway the agent is stopping, and the caller sees a broken stream.
     drop(
         streams_tx
             .send(node_stream(ReceiverStream::new(incoming_rx).map(Ok), outgoing_tx, |_| ()))
             .await,
     );
+
     let mut incoming = response.into_body().into_data_stream();
     while let Some(bytes) = incoming.next().await {
         match bytes {

@@ -47,6 +47,7 @@ impl ManagerDialer {
         );
         addrs.retain(|addr| *addr != manager.addr);
         addrs.push(manager.addr.clone());
+
         let mut last_error = None;
         for addr in addrs {
             match self.connect_to(&addr, options).await {

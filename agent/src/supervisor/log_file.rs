@@ -44,6 +44,7 @@ impl LogFile {
         if fs::metadata(&self.path).map_or(0, |meta| meta.size()) <= BYTES_MAX {
             return;
         }
+
         let rotated = self.path.with_extension("log.1");
         let moved = fs::copy(&self.path, rotated)
             .and_then(|_| OpenOptions::new().write(true).open(&self.path)?.set_len(0));
@@ -60,16 +61,16 @@ impl LogFile {
         let mut file = File::open(&self.path).ok()?;
         let end = file.metadata().ok()?.size();
         let begin = self.begin.max(end.saturating_sub(TAIL_BYTES)).min(end);
+
         file.seek(SeekFrom::Start(begin)).ok()?;
         let mut bytes = Vec::new();
         file.take(TAIL_BYTES).read_to_end(&mut bytes).ok()?;
+
         let text = String::from_utf8_lossy(&bytes);
         let line = text.lines().rev().map(str::trim).find(|line| !line.is_empty())?;
-        Some(
-            line.trim_start_matches("swarm-manager: ")
-                .trim_start_matches("swarm-proxy: ")
-                .to_owned(),
-        )
+        let message =
+            line.trim_start_matches("swarm-manager: ").trim_start_matches("swarm-proxy: ");
+        Some(message.to_owned())
     }
 }
 

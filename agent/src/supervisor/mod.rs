@@ -95,6 +95,7 @@ impl ManagerCommand {
             "--log-format".into(),
             self.log_format.as_str().into(),
         ];
+
         match &self.start {
             StartMode::Init(file) => args.extend(["--init".into(), file.clone().into()]),
             StartMode::Join(managers) if managers.is_empty() => {}
@@ -153,6 +154,7 @@ impl Supervisor {
                     self.state.send_replace(ManagerState::Failed(error));
                 }
             }
+
             if started_at.elapsed() >= STABLE_AFTER {
                 backoff.reset();
             }
@@ -172,6 +174,7 @@ impl Supervisor {
             Ok(process) => process,
             Err(error) => return RunOutcome::Failed(crate::chain(&error)),
         };
+
         let mut poll_at = Instant::now();
         let mut silent_since = None;
         let mut replacement = Replacement::of(&process);
@@ -188,8 +191,14 @@ impl Supervisor {
                     process.remove_socket();
                     return match process.exit_code().await {
                         Some(code) if code == i32::from(EXIT_NOT_MEMBER) => RunOutcome::NotMember,
-                        Some(code) => RunOutcome::Failed(with_log(format!("the manager ended with exit code {code}"), &log)),
-                        None => RunOutcome::Failed(with_log("the manager was ended by a signal".to_owned(), &log)),
+                        Some(code) => {
+                            let what = format!("the manager ended with exit code {code}");
+                            RunOutcome::Failed(with_log(what, &log))
+                        }
+                        None => {
+                            let what = "the manager was ended by a signal".to_owned();
+                            RunOutcome::Failed(with_log(what, &log))
+                        }
                     };
                 }
                 Ok(()) = self.addresses_rx.changed() => {
@@ -199,19 +208,24 @@ impl Supervisor {
                 () = sleep_until(poll_at) => {
                     let sent_at = Instant::now();
                     let status = status(&self.command.socket).await;
-                    if status.is_some() || sent_at.elapsed() < STATUS_TIMEOUT {
+                    let is_silent = status.is_none() && sent_at.elapsed() >= STATUS_TIMEOUT;
+                    if !is_silent {
                         silent_since = None;
-                    } else if silent_since.is_none_or(|since: Instant| process.identity.is_starved(since.elapsed())) {
+                    } else if silent_since
+                        .is_none_or(|since: Instant| process.identity.is_starved(since.elapsed()))
+                    {
                         // The manager keeps its state. The first timeout may only mean that the
                         // agent itself was starved.
                         silent_since.get_or_insert(sent_at);
                         continue;
                     }
+
                     if !self.update_addresses(status.as_ref()).await {
                         tracing::info!("restarting the manager with its new addresses");
                         process.stop(STOP_TIMEOUT).await;
                         return RunOutcome::Restarted;
                     }
+
                     if let (Some(replacement), Some(status)) = (&mut replacement, &status)
                         && replacement.is_due(&self.command.socket, status).await
                     {
@@ -219,9 +233,12 @@ impl Supervisor {
                         process.stop(STOP_TIMEOUT).await;
                         return RunOutcome::Restarted;
                     }
+
                     let is_settled = self.publish_status(status);
                     log.rotate_if_large();
-                    poll_at = Instant::now() + if is_settled { POLL_INTERVAL_READY } else { POLL_INTERVAL_STARTING };
+                    let interval =
+                        if is_settled { POLL_INTERVAL_READY } else { POLL_INTERVAL_STARTING };
+                    poll_at = Instant::now() + interval;
                 }
             }
         }
@@ -233,25 +250,30 @@ impl Supervisor {
         let Some(ManagerStatus { addresses: Some(observed), state, .. }) = status else {
             return true;
         };
+
         let desired = &self.command.addresses;
-        if observed.listen != desired.listen
-            || (*state == ManagerPhase::Joining && observed.advertise != desired.advertise)
-        {
+        let joins_with_old_address =
+            *state == ManagerPhase::Joining && observed.advertise != desired.advertise;
+        if observed.listen != desired.listen || joins_with_old_address {
             return false;
         }
+
         if observed != desired {
             let endpoint = Endpoint::Unix(self.command.socket.clone());
             let body = serde_json::json!(desired);
-            if let Err(error) = backend::post_json(
+            let response = backend::post_json(
                 &endpoint,
                 paths::INTERNAL_ADDRESSES,
                 &body,
                 STATUS_TIMEOUT,
                 STATUS_BYTES_MAX,
             )
-            .await
-            {
-                tracing::warn!(%error, "could not send the addresses of this host to the manager; retrying");
+            .await;
+            if let Err(error) = response {
+                tracing::warn!(
+                    %error,
+                    "could not send the addresses of this host to the manager; retrying"
+                );
             }
         }
         true
@@ -272,6 +294,7 @@ impl Supervisor {
                 _ => ManagerState::Starting,
             },
         };
+
         let is_settled = matches!(state, ManagerState::Ready(_) | ManagerState::Locked);
         send_if_changed(&self.state, state);
         is_settled
@@ -314,8 +337,12 @@ pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     let response = response
         .inspect_err(|error| tracing::trace!(%error, "the manager does not respond"))
         .ok()?;
+
     let parsed = serde_json::from_slice::<ManagerStatus>(&response.body);
-    parsed.inspect_err(|error| tracing::warn!(%error, status = %response.status, "the manager's status cannot be read")).ok()
+    if let Err(error) = &parsed {
+        tracing::warn!(%error, status = %response.status, "the manager's status cannot be read");
+    }
+    parsed.ok()
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -334,6 +361,7 @@ pub async fn count_managers(socket: &std::path::Path, local_id: NodeId) -> Optio
             .await
             .ok()?;
     let nodes: Vec<Node> = serde_json::from_slice(&response.body).ok()?;
+
     let mut counts = ManagerCounts::default();
     for node in &nodes {
         match node.manager_status.as_ref().map(|status| status.reachability) {
@@ -361,11 +389,16 @@ pub async fn leave_raft(socket: &std::path::Path) {
         STATUS_BYTES_MAX,
     )
     .await;
+
     match result {
         Ok(response) if response.status.is_success() => {}
         Ok(response) => {
             let reason = String::from_utf8_lossy(&response.body).into_owned();
-            tracing::warn!(status = %response.status, reason, "this manager could not leave the Raft membership");
+            tracing::warn!(
+                status = %response.status,
+                reason,
+                "this manager could not leave the Raft membership"
+            );
         }
         Err(error) => tracing::warn!(%error, "this manager could not leave the Raft membership"),
     }
@@ -383,6 +416,7 @@ pub async fn unlock(socket: &std::path::Path, key: &str) -> Result<(), UnlockErr
     )
     .await;
     let response = response.map_err(|error| UnlockError::Unavailable(crate::chain(&error)))?;
+
     if response.status.is_success() {
         return Ok(());
     }
@@ -403,6 +437,7 @@ pub async fn certificates_changed(socket: &std::path::Path) {
         STATUS_BYTES_MAX,
     )
     .await;
+
     match result {
         Ok(response) if response.status.is_success() => {}
         Ok(response) => {

@@ -57,7 +57,8 @@ impl ProcessIdentity {
     pub(crate) fn of(pid: i32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let (state, start_time) = read_stat(&stat)?;
-        (!matches!(state, "Z" | "X")).then_some(Self { pid, start_time })
+        let has_exited = matches!(state, "Z" | "X");
+        if has_exited { None } else { Some(Self { pid, start_time }) }
     }
 
     pub(crate) fn is_alive(&self) -> bool {
@@ -79,6 +80,7 @@ impl ProcessIdentity {
         if !self.is_alive() {
             return;
         }
+
         if let Err(errno) = kill(Pid::from_raw(self.pid), signal) {
             tracing::debug!(pid = self.pid, %errno, "a process could not be signalled");
         }
@@ -88,9 +90,12 @@ impl ProcessIdentity {
 /// Parses the state and the start time from `/proc/PID/stat`. The command name may contain
 /// parentheses.
 fn read_stat(stat: &str) -> Option<(&str, u64)> {
-    let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace();
+    let name_end = stat.rfind(')')?;
+    let mut fields = stat.get(name_end + 1..)?.split_ascii_whitespace();
+
     let state = fields.next()?;
-    Some((state, fields.nth(18)?.parse().ok()?))
+    let start_time = fields.nth(18)?.parse().ok()?;
+    Some((state, start_time))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -133,15 +138,14 @@ impl ManagerProcess {
             return Ok(found);
         }
         let Some(unit) = &command.unit else { return Self::start(command, log) };
+
         // The unit appends its output to the same file.
         log.open().map_err(|source| StartError::Open { path: command.log_file.clone(), source })?;
         let pid = unit.start(&command.args()).await?;
         tracing::info!(pid, "started the manager's unit");
-        Ok(Self::of(
-            ProcessIdentity::of(pid).unwrap_or(ProcessIdentity { pid, start_time: 0 }),
-            None,
-            command,
-        ))
+
+        let identity = ProcessIdentity::of(pid).unwrap_or(ProcessIdentity { pid, start_time: 0 });
+        Ok(Self::of(identity, None, command))
     }
 
     /// Returns the process that holds the manager's lock. Only the owner of the state directory can
@@ -169,6 +173,7 @@ impl ManagerProcess {
             .mode(0o600)
             .open(&command.lock);
         let lock = lock.map_err(failed(&command.lock))?;
+
         let mut process = Command::new(&command.bin);
         process
             .args(command.args())
@@ -179,6 +184,7 @@ impl ManagerProcess {
             .env_remove("NOTIFY_SOCKET")
             .env_remove("WATCHDOG_USEC")
             .env_remove("WATCHDOG_PID");
+
         let begin = move || -> io::Result<()> {
             nix::unistd::setsid()?;
             // The manager takes this lock when it starts. The lock is taken here already, so that
@@ -192,12 +198,14 @@ impl ManagerProcess {
         unsafe {
             process.pre_exec(begin);
         }
+
         let spawn = |source| StartError::Spawn { bin: command.bin.clone(), source };
         let child = process.spawn().map_err(spawn)?;
         let pid = child
             .id()
             .and_then(|pid| i32::try_from(pid).ok())
             .ok_or_else(|| spawn(io::Error::other("the process exited immediately")))?;
+
         // The child is not reaped yet, so its id cannot have been reused. A zombie gets the start
         // time zero.
         let start_time = ProcessIdentity::of(pid).map_or(0, |identity| identity.start_time);
@@ -250,6 +258,7 @@ impl ManagerProcess {
             self.identity.signal(Signal::SIGKILL);
             self.wait_for_exit().await;
         }
+
         // systemd ignores a start until it has noticed the exit.
         let code = self.exit_code().await;
         tracing::info!(code, after_ms = started_at.elapsed().as_millis(), "the manager stopped");
@@ -268,14 +277,24 @@ impl ManagerProcess {
 }
 
 fn lock_holder(lock: &Path) -> Option<i32> {
-    let opened = swarm_files::ignore_not_found(File::open(lock));
-    let file =
-        opened.inspect_err(|error| tracing::warn!(%error, path = %lock.display(), "could not check whether a manager runs")).ok()??;
+    let file = match swarm_files::ignore_not_found(File::open(lock)) {
+        Ok(file) => file?,
+        Err(error) => {
+            tracing::warn!(
+                %error,
+                path = %lock.display(),
+                "could not check whether a manager runs"
+            );
+            return None;
+        }
+    };
+
     let mut held = WHOLE_FILE;
     if let Err(errno) = fcntl(&file, FcntlArg::F_GETLK(&mut held)) {
         tracing::warn!(%errno, path = %lock.display(), "could not check whether a manager runs");
         return None;
     }
+
     // Zero means that no process holds the lock, or a process of another PID namespace. In the
     // second case the new manager refuses to run.
     (held.l_pid != 0).then_some(held.l_pid)

@@ -22,7 +22,11 @@ impl Replacement {
     /// Called once per process. An upgrade restarts the agent after it has installed all files, so
     /// a later check could see half of them.
     pub(super) fn of(process: &ManagerProcess) -> Option<Self> {
-        process.is_program_replaced().then(|| Self { next_attempt: Instant::now(), obstacle: None })
+        if !process.is_program_replaced() {
+            return None;
+        }
+
+        Some(Self { next_attempt: Instant::now(), obstacle: None })
     }
 
     /// Returns whether the manager must restart now.
@@ -31,6 +35,7 @@ impl Replacement {
             return false;
         }
         let Err(obstacle) = prepare_restart(socket, status).await else { return true };
+
         if self.obstacle.as_ref() != Some(&obstacle) {
             tracing::info!(reason = obstacle, "the manager keeps running its previous build");
         }
@@ -46,6 +51,7 @@ async fn prepare_restart(socket: &Path, status: &ManagerStatus) -> Result<(), St
     if matches!(status.state, ManagerPhase::Locked | ManagerPhase::Error) {
         return Ok(());
     }
+
     let endpoint = Endpoint::Unix(socket.to_owned());
     let response = backend::fetch(
         &endpoint,
@@ -56,6 +62,7 @@ async fn prepare_restart(socket: &Path, status: &ManagerStatus) -> Result<(), St
     )
     .await;
     let response = response.map_err(|error| crate::chain(&error))?;
+
     match response.status {
         StatusCode::OK => Ok(()),
         StatusCode::CONFLICT => Err(String::from_utf8_lossy(&response.body).into_owned()),

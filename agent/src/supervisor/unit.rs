@@ -55,6 +55,7 @@ impl Unit {
         let written = fs::create_dir_all(directory)
             .and_then(|()| fs::write(&self.args_file, text.as_encoded_bytes()));
         written.map_err(|source| UnitError::Args { path: self.args_file.clone(), source })?;
+
         self.systemctl(&["start"]).await?;
         Ok(self.main_process().await?.0)
     }
@@ -85,6 +86,7 @@ impl Unit {
     async fn main_process(&self) -> Result<(i32, i32, i32), UnitError> {
         let properties =
             self.systemctl(&["show", "--property=ExecMainPID,ExecMainCode,ExecMainStatus"]).await?;
+
         let value = |key: &str| {
             properties
                 .lines()
@@ -99,6 +101,7 @@ impl Unit {
         let mut command = Command::new("systemctl");
         command.args(args).arg(&self.name).stdin(Stdio::null()).kill_on_drop(true);
         let output = command.output().await.map_err(UnitError::Run)?;
+
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }

@@ -101,27 +101,27 @@ impl TaskSockets {
         if sockets.contains_key(&task) {
             return Ok(());
         }
+
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let path = self.path(task);
         let was_bound = ignore_not_found(fs::remove_file(&path))?.is_some();
+
         // The address of a socket has at most 107 bytes, and the path of the state directory may be
         // long.
         let dir = fs::File::open(&self.dir)?;
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/{task}", dir.as_raw_fd()))?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o666))?;
+
         let sibling =
             sockets.values().find(|socket| stack.is_some() && socket.stack.as_deref() == stack);
-        let stack_permits = sibling.map_or_else(
-            || Arc::new(Semaphore::new(STACK_CONNECTIONS_MAX)),
-            |socket| Arc::clone(&socket.stack_permits),
-        );
+        let stack_permits = match sibling {
+            Some(socket) => Arc::clone(&socket.stack_permits),
+            None => Arc::new(Semaphore::new(STACK_CONNECTIONS_MAX)),
+        };
+
         let permits = [&stack_permits, &self.shared_permits].map(Arc::clone);
-        let _accept_loop = AbortOnDropHandle::new(tokio::spawn(accept_connections(
-            task,
-            listener,
-            permits,
-            self.connections_tx.clone(),
-        )));
+        let accepting = accept_connections(task, listener, permits, self.connections_tx.clone());
+        let _accept_loop = AbortOnDropHandle::new(tokio::spawn(accepting));
         sockets.insert(
             task,
             TaskSocket {
@@ -159,9 +159,8 @@ impl TaskSockets {
         let sockets = self.lock();
         for entry in ignore_not_found(fs::read_dir(&self.dir))?.into_iter().flatten() {
             let entry = entry?;
-            if TaskId::parse(&entry.file_name().to_string_lossy())
-                .is_ok_and(|task| !tasks.contains(&task) && !sockets.contains_key(&task))
-            {
+            let Ok(task) = TaskId::parse(&entry.file_name().to_string_lossy()) else { continue };
+            if !tasks.contains(&task) && !sockets.contains_key(&task) {
                 remove_if_exists(&entry.path())?;
             }
         }
@@ -185,33 +184,34 @@ async fn accept_connections(
     [of_stack, shared]: [Arc<Semaphore>; 2],
     connections_tx: mpsc::Sender<TaskConnection>,
 ) {
-    let [all, reserved] =
-        [TASK_CONNECTIONS_MAX, RESERVED_CONNECTIONS].map(|count| Arc::new(Semaphore::new(count)));
+    let all = Arc::new(Semaphore::new(TASK_CONNECTIONS_MAX));
+    let reserved = Arc::new(Semaphore::new(RESERVED_CONNECTIONS));
+
     loop {
         let task_permit = acquire(&all).await;
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%task, %error, "could not accept a connection on the socket of a task");
+                tracing::warn!(
+                    %task,
+                    %error,
+                    "could not accept a connection on the socket of a task"
+                );
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
+
         let stack_permit = acquire(&of_stack).await;
         let node_permit = tokio::select! {
             biased;
             permit = acquire(&reserved) => permit,
             permit = acquire(&shared) => permit,
         };
-        if connections_tx
-            .send(TaskConnection {
-                task,
-                stream,
-                _permits: [task_permit, stack_permit, node_permit],
-            })
-            .await
-            .is_err()
-        {
+
+        let connection =
+            TaskConnection { task, stream, _permits: [task_permit, stack_permit, node_permit] };
+        if connections_tx.send(connection).await.is_err() {
             return;
         }
     }

@@ -39,6 +39,7 @@ pub(super) async fn remount(socket: PathBuf, container_id: &str, pid: i64) -> io
     if !String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/cgroup"))?).contains(container_id) {
         return Err(io::Error::other(format!("process {pid} does not belong to the container")));
     }
+
     let (result_tx, result_rx) = oneshot::channel();
     // The thread never leaves the namespace, so it must not belong to a pool. After the timeout the
     // result has no receiver.
@@ -50,8 +51,10 @@ pub(super) async fn remount(socket: PathBuf, container_id: &str, pid: i64) -> io
 fn replace_mount(socket: &Path, namespace: &File) -> io::Result<()> {
     let mount = detached_bind_mount(socket)?;
     let new = mount.metadata()?;
+
     unshare(CloneFlags::CLONE_FS)?;
     setns(namespace, CloneFlags::CLONE_NEWNS)?;
+
     let old = fs::symlink_metadata(TASK_SOCKET_TARGET)?;
     if old.dev() == new.dev() && old.ino() == new.ino() {
         return Ok(());
@@ -62,6 +65,7 @@ fn replace_mount(socket: &Path, namespace: &File) -> io::Result<()> {
             "{TASK_SOCKET_TARGET} is not the socket of a previous agent process"
         )));
     }
+
     // The kernel mounts nothing on top of a deleted file.
     umount2(TASK_SOCKET_TARGET, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
     let target = CString::new(TASK_SOCKET_TARGET)?;
@@ -82,10 +86,12 @@ fn replace_mount(socket: &Path, namespace: &File) -> io::Result<()> {
 fn detached_bind_mount(source: &Path) -> io::Result<File> {
     let source = CString::new(source.as_os_str().as_bytes())?;
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
+
     // SAFETY: the string outlives the call.
     let descriptor = Errno::result(unsafe {
         libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, source.as_ptr(), flags)
     })?;
+
     let descriptor = RawFd::try_from(descriptor).map_err(io::Error::other)?;
     // SAFETY: the kernel has just opened the descriptor, and nothing else owns it.
     Ok(unsafe { File::from_raw_fd(descriptor) })

@@ -54,9 +54,13 @@ impl CommandOutput {
     ) -> Result<Self, VolumeError> {
         let marker = format!("{:032x}", rand::random::<u128>());
         let arguments = ["sh", "-c", SCRIPT, "sh", command, &marker];
-        let id = create_exec(
-            &json!({"Cmd": arguments, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true}),
-        )?;
+        let id = create_exec(&json!({
+            "Cmd": arguments,
+            "AttachStdin": true,
+            "AttachStdout": true,
+            "AttachStderr": true,
+        }))?;
+
         let request = Request::post(format!("/exec/{id}/start"))
             .header(header::HOST, "localhost")
             .header(header::CONTENT_TYPE, "application/json")
@@ -75,6 +79,7 @@ impl CommandOutput {
         let stream = stream.map_err(|cause| {
             VolumeError::Interrupted(format!("could not start the dump command: {cause}"))
         })?;
+
         let frames = LengthDelimitedCodec::builder()
             .length_field_offset(4)
             .length_adjustment(HEADER_BYTES as isize)
@@ -101,7 +106,8 @@ impl CommandOutput {
                 }
                 None if self.receive_frame().await? => {}
                 None => {
-                    let reason = "the dump command did not finish: its container has stopped, or has no \"sh\"";
+                    let reason = "the dump command did not finish: its container has stopped, or \
+                                  has no \"sh\"";
                     return Err(io::Error::other(VolumeError::Interrupted(reason.to_owned())));
                 }
             }
@@ -122,16 +128,18 @@ impl CommandOutput {
     }
 
     fn exit_code(&self) -> Option<u8> {
-        let digits = self
-            .unread
-            .strip_prefix(self.marker.as_bytes())
-            .filter(|_| self.unread.len() == TRAILER_BYTES)?;
+        if self.unread.len() != TRAILER_BYTES {
+            return None;
+        }
+
+        let digits = self.unread.strip_prefix(self.marker.as_bytes())?;
         str::from_utf8(digits).ok()?.parse().ok()
     }
 
     /// Returns `false` at the end of the stream.
     async fn receive_frame(&mut self) -> io::Result<bool> {
         let Some(frame) = self.frames.next().await.transpose()? else { return Ok(false) };
+
         if frame[0] == STDOUT {
             self.unread.extend_from_slice(&frame[HEADER_BYTES..]);
         } else {

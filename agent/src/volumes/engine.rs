@@ -79,19 +79,7 @@ impl Engine for VolumeEngine {
     fn list_users(&self, volume: &str) -> Result<Vec<Container>, VolumeError> {
         let containers: Vec<Value> =
             self.list("/containers/json?all=1&", &json!({"volume": [volume]}).to_string())?;
-        let describe = |container: &Value| {
-            let name = container["Names"][0].as_str().unwrap_or_default().trim_start_matches('/');
-            Container {
-                id: container["Id"].as_str().unwrap_or_default().to_owned(),
-                name: name.to_owned(),
-                // A standalone container inherits the label from a committed image.
-                is_task: container["Labels"][LABEL_TASK_ID]
-                    .as_str()
-                    .is_some_and(|task| name.ends_with(&format!(".{task}"))),
-                is_running: is_running(container),
-            }
-        };
-        Ok(containers.iter().map(describe).collect())
+        Ok(containers.iter().map(describe_user).collect())
     }
 
     fn list_compose_mounts(
@@ -101,27 +89,30 @@ impl Engine for VolumeEngine {
         if request.sources.iter().any(|source| is_bind_path(source)) {
             self.require_local()?;
         }
+
         // A task inherits the label of the project from an image that Compose has built, but not
         // this one.
         let containers: Vec<Value> = self
             .list("/containers/json?all=1&", r#"{"label":["com.docker.compose.oneoff=False"]}"#)?;
+
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let mut mounts = Vec::new();
         for container in &containers {
             let label = |name: &str| &container["Labels"][format!("com.docker.compose.{name}")];
-            if *label("project") == request.project
-                || *label("project.working_dir") == request.folder
-            {
-                mounts.extend(container["Mounts"].as_array().into_iter().flatten().map(|mount| {
-                    ComposeMount {
-                        service: text(label("service")),
-                        source: text(
-                            &mount[if mount["Type"] == "volume" { "Name" } else { "Source" }],
-                        ),
-                        target: text(&mount["Destination"]),
-                        has_running_writer: is_running(container) && mount["RW"] == true,
-                    }
-                }));
+            let is_of_project = *label("project") == request.project
+                || *label("project.working_dir") == request.folder;
+            if !is_of_project {
+                continue;
+            }
+
+            for mount in container["Mounts"].as_array().into_iter().flatten() {
+                let source_key = if mount["Type"] == "volume" { "Name" } else { "Source" };
+                mounts.push(ComposeMount {
+                    service: text(label("service")),
+                    source: text(&mount[source_key]),
+                    target: text(&mount["Destination"]),
+                    has_running_writer: is_running(container) && mount["RW"] == true,
+                });
             }
         }
         Ok(mounts)
@@ -133,11 +124,8 @@ impl Engine for VolumeEngine {
     }
 
     fn list_mounts(&self) -> Result<Vec<ContainerMounts>, VolumeError> {
-        Ok(self
-            .list::<Vec<Value>>("/containers/json?all=1&", "")?
-            .iter()
-            .map(describe_mounts)
-            .collect())
+        let containers: Vec<Value> = self.list("/containers/json?all=1&", "")?;
+        Ok(containers.iter().map(describe_mounts).collect())
     }
 
     #[expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
@@ -145,8 +133,9 @@ impl Engine for VolumeEngine {
         let container: Value = self
             .fetch(Method::GET, &format!("/containers/{}/json", percent_encode(id)))?
             .unwrap_or_default();
-        let found = UsageReader::new("")
-            .find_freezer(container["State"]["Pid"].as_i64().unwrap_or_default(), id);
+        let pid = container["State"]["Pid"].as_i64().unwrap_or_default();
+        let found = UsageReader::new("").find_freezer(pid, id);
+
         let missing = || {
             VolumeError::Interrupted(format!(
                 "container {id:.12} has ended, or the agent cannot see its cgroup"
@@ -163,6 +152,7 @@ impl Engine for VolumeEngine {
             "/containers/json?",
             &json!({"label": [format!("{LABEL_TASK_ID}={task}")]}).to_string(),
         )?;
+
         let is_task = |container: &ContainerMounts| {
             container.name.ends_with(&format!(".{task}"))
                 && container.state != ContainerState::Paused
@@ -172,10 +162,10 @@ impl Engine for VolumeEngine {
                 "task {task} does not run, so it cannot run the dump command"
             ))
         };
-        let path = format!(
-            "/containers/{}/exec",
-            containers.iter().map(describe_mounts).find(is_task).ok_or_else(has_ended)?.id
-        );
+        let container =
+            containers.iter().map(describe_mounts).find(is_task).ok_or_else(has_ended)?;
+        let path = format!("/containers/{}/exec", container.id);
+
         let create_exec = |config: &Value| {
             let request = backend::post_json(
                 &self.endpoint,
@@ -184,10 +174,8 @@ impl Engine for VolumeEngine {
                 backend::ENGINE_REQUEST_TIMEOUT,
                 RESPONSE_BYTES_MAX,
             );
-            wait_for_json::<Value>(request)?.ok_or_else(has_ended)?["Id"]
-                .as_str()
-                .map(percent_encode)
-                .ok_or_else(invalid_response)
+            let exec = wait_for_json::<Value>(request)?.ok_or_else(has_ended)?;
+            exec["Id"].as_str().map(percent_encode).ok_or_else(invalid_response)
         };
         Ok(Box::new(CommandOutput::start(&self.endpoint, command, create_exec)?))
     }
@@ -212,6 +200,21 @@ impl Engine for VolumeEngine {
     }
 }
 
+fn describe_user(container: &Value) -> Container {
+    let name = container["Names"][0].as_str().unwrap_or_default().trim_start_matches('/');
+
+    // A standalone container inherits the label from a committed image.
+    let task = container["Labels"][LABEL_TASK_ID].as_str();
+    let is_task = task.is_some_and(|task| name.ends_with(&format!(".{task}")));
+
+    Container {
+        id: container["Id"].as_str().unwrap_or_default().to_owned(),
+        name: name.to_owned(),
+        is_task,
+        is_running: is_running(container),
+    }
+}
+
 fn describe_mounts(container: &Value) -> ContainerMounts {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let state = match container["State"].as_str() {
@@ -219,6 +222,7 @@ fn describe_mounts(container: &Value) -> ContainerMounts {
         Some("running") => ContainerState::Running,
         _ => ContainerState::Stopped,
     };
+
     let mounts =
         container["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["RW"] == true);
     // The list omits the source of some volumes.
@@ -226,6 +230,7 @@ fn describe_mounts(container: &Value) -> ContainerMounts {
         .flat_map(|mount| [&mount["Name"], &mount["Source"]])
         .map(text)
         .filter(|source| !source.is_empty());
+
     let name = text(&container["Names"][0]).trim_start_matches('/').to_owned();
     ContainerMounts {
         id: text(&container["Id"]),
@@ -246,6 +251,7 @@ fn wait_for_json<T: DeserializeOwned>(
     let response = Handle::current()
         .block_on(request)
         .map_err(|error| VolumeError::Interrupted(chain(&error)))?;
+
     match response.status {
         StatusCode::NOT_FOUND | StatusCode::NO_CONTENT => Ok(None),
         status if status.is_success() => {

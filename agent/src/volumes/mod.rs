@@ -48,12 +48,12 @@ impl Volumes {
     /// The operation ends when the stream breaks.
     pub(crate) async fn serve(self, stream: impl ByteStream + 'static) {
         let _permit = self.permits.acquire().await.expect("the semaphore stays open");
+
         let (input, output) = tokio::io::split(stream);
-        if let Err(error) = run_blocking(move || {
+        let serve = move || {
             self.node.serve(SyncIoBridge::new(input), SyncIoBridge::new(output), SystemTime::now())
-        })
-        .await
-        {
+        };
+        if let Err(error) = run_blocking(serve).await {
             self.operation_failed.notify_one();
             tracing::warn!(error = error.to_string(), "an operation on a volume failed");
         }
@@ -67,6 +67,7 @@ impl Volumes {
     async fn remove_abandoned_staging(&self) {
         loop {
             tokio::time::sleep(CLEAN_UP_INTERVAL).await;
+
             let node = Arc::clone(&self.node);
             if let Err(error) =
                 run_blocking(move || node.remove_abandoned_staging(SystemTime::now())).await
@@ -85,7 +86,10 @@ impl Volumes {
                 // here.
                 Ok(true) => tokio::time::sleep(THAW_INTERVAL).await,
                 Err(error) => {
-                    tracing::warn!(%error, "could not resume the containers that a backup has paused; trying again");
+                    tracing::warn!(
+                        %error,
+                        "could not resume the containers that a backup has paused; trying again"
+                    );
                     tokio::time::sleep(THAW_INTERVAL).await;
                 }
             }
@@ -99,6 +103,7 @@ pub fn run_freezer(docker_host: &str, state_dir: &Path) -> Result<(), VolumeErro
         endpoint: Endpoint::parse(docker_host, 0).map_err(io::Error::other)?,
         state_dir: state_dir.into(),
     };
+
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let _context = runtime.enter();

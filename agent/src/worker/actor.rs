@@ -136,16 +136,20 @@ impl Actor {
             first_stop_at: None,
             reloaded: None,
         };
+
         loop {
             let directive = self.directives.borrow_and_update().clone();
             if directive.halt || self.directives.has_changed().is_err() {
                 return;
             }
-            if let Some(((_, spec), assigned)) = self.template.as_mut().zip(directive.spec) {
-                *spec = assigned;
-            }
-            if let Some(((task, _), volumes)) = self.template.as_mut().zip(directive.volumes) {
-                (task.awaits_volumes, task.existing_volumes) = volumes;
+
+            if let Some((task, spec)) = &mut self.template {
+                if let Some(assigned) = directive.spec {
+                    *spec = assigned;
+                }
+                if let Some(volumes) = directive.volumes {
+                    (task.awaits_volumes, task.existing_volumes) = volumes;
+                }
             }
             if self.record.catch_up(directive.recorded) {
                 self.report_record().await;
@@ -154,10 +158,10 @@ impl Actor {
                 progress.change_count = directive.change_count;
                 self.observed = Observation::Stale;
             }
-            self.record.primary_pid = self
-                .record
-                .primary_pid
-                .or(directive.role.primary().and_then(|primary| primary.pid));
+            if self.record.primary_pid.is_none() {
+                self.record.primary_pid = directive.role.primary().and_then(|primary| primary.pid);
+            }
+
             let has_assignment = self.context.payloads.borrow().complete;
             let input = StepInput {
                 goal: directive.goal,
@@ -169,6 +173,7 @@ impl Actor {
                 has_assignment,
                 is_job: self.template.as_ref().is_some_and(|(task, _)| task.is_job),
             };
+
             match directive.role.step(&self.record, &input) {
                 Action::Wait if self.is_reload_due(&progress) => self.reload(&mut progress).await,
                 Action::Wait => {
@@ -204,7 +209,8 @@ impl Actor {
             (Action::Create, _) => self.create(progress).await,
             (Action::Start, Some(id)) => self.start(id).await,
             (Action::Stop, Some(id)) => {
-                self.stop(id, *progress.first_stop_at.get_or_insert_with(Instant::now)).await
+                let since = *progress.first_stop_at.get_or_insert_with(Instant::now);
+                self.stop(id, since).await
             }
             (Action::Remove, Some(id)) => self.remove(id).await,
             (Action::Start | Action::Stop | Action::Remove, None) => {
@@ -213,6 +219,7 @@ impl Actor {
             }
             _ => self.inspect().await,
         };
+
         match result {
             // Every retry starts with an inspection, so a successful one must not reset the
             // back-off.
@@ -227,7 +234,11 @@ impl Actor {
                 self.report_record().await;
             }
             Err(StepError::Temporary { error, is_reported }) => {
-                tracing::debug!(task = %self.id, error = %crate::error_chain::chain(&error), "retrying a container operation");
+                tracing::debug!(
+                    task = %self.id,
+                    error = %crate::error_chain::chain(&error),
+                    "retrying a container operation"
+                );
                 self.observed = Observation::Stale;
                 if is_reported {
                     self.report_transient_error(error.to_string()).await;
@@ -242,6 +253,7 @@ impl Actor {
         let config = self.container_config()?;
         let executor = Arc::clone(&self.context.executor);
         let mut ensured = executor.ensure_image(&config);
+
         loop {
             let cancelled = wait_for_directive(&mut self.directives, |directive| {
                 directive.halt || directive.goal >= TaskGoal::Stopped
@@ -257,19 +269,20 @@ impl Actor {
                 }
                 () = tokio::time::sleep(PROGRESS_INTERVAL) => {}
             }
-            if let Some(message) = executor
-                .image_progress(&config)
-                .filter(|message| *message != self.record.status.message)
+
+            if let Some(message) = executor.image_progress(&config)
+                && message != self.record.status.message
             {
                 self.record.status.message = message;
                 self.report_record().await;
             }
         }
-        let checked = if self.awaits_volumes() {
-            self.check_before_move(progress, &config).await
-        } else {
-            Ok(())
-        };
+
+        if !self.awaits_volumes() {
+            return Ok(());
+        }
+
+        let checked = self.check_before_move(progress, &config).await;
         // A temporary error must repeat the checks.
         checked.inspect_err(|_| progress.image = ImageState::Unknown)
     }
@@ -285,16 +298,16 @@ impl Actor {
         progress: &LoopState,
         config: &ContainerConfig,
     ) -> Result<(), StepError> {
-        if let Some(failure) = progress
-            .pull_failure
-            .as_ref()
-            .filter(|it| !it.has_local_copy && !self.credentials_may_help(progress))
+        if let Some(failure) = &progress.pull_failure
+            && !failure.has_local_copy
+            && !self.credentials_may_help(progress)
         {
             return Err(StepError::Final {
                 message: None,
                 text: failure.describe(&format!("No such image: {}", config.spec.image)),
             });
         }
+
         self.files(config)?;
         self.context.executor.check_host(config).await.map_err(StepError::classify)
     }
@@ -310,11 +323,14 @@ impl Actor {
         if self.record.primary.is_some() && config.primary.is_none() {
             return Ok(()); // The primary has been removed since the step.
         }
+
         config.files = self.files(&config)?;
         self.require_volumes().await?;
+
         let created = self.context.executor.create(&config).await;
-        let describe = |text: String| {
-            progress.pull_failure.as_ref().map(|failure| failure.describe(&text)).unwrap_or(text)
+        let describe = |text: String| match &progress.pull_failure {
+            Some(failure) => failure.describe(&text),
+            None => text,
         };
         let created = created.map_err(|error| match error {
             ExecutorError::NoImage(text) if self.credentials_may_help(progress) => {
@@ -329,6 +345,7 @@ impl Actor {
             }
             error => StepError::classify(error),
         })?;
+
         self.record.set_container(Some(&created));
         // An adopted container that has already run needs an inspection of its ports and health.
         self.observed = match created.phase {
@@ -342,10 +359,12 @@ impl Actor {
         self.require_volumes().await?;
         self.ensure_files().await?;
         self.reload_before_start().await?;
+
         let priority =
             self.template.as_ref().map(|(task, _)| task.start_priority).unwrap_or_default();
         let started = self.context.executor.start(self.id, &id, priority).await;
         self.observed = Observation::Stale;
+
         started.map_err(|error| match error {
             ExecutorError::Rejected(text) => StepError::Final {
                 message: None,
@@ -363,6 +382,7 @@ impl Actor {
         {
             return Ok(());
         }
+
         let config = self.container_config()?;
         let files = self.files(&config)?;
         self.context.executor.write_files(self.id, &files).await.map_err(StepError::classify)
@@ -373,6 +393,7 @@ impl Actor {
         let grace = self.record.grace;
         let primary_stays =
             self.directives.borrow().role.primary().is_some_and(|primary| !primary.has_ended);
+
         let stop = async {
             // An unhealthy task gets new requests until it has ended.
             if !self.record.unhealthy {
@@ -392,6 +413,7 @@ impl Actor {
                 executor.stop(&id, grace).await
             }
         };
+
         tokio::select! {
             biased;
             () = wait_for_directive(&mut self.directives, |directive| directive.halt) => Ok(()),
@@ -424,16 +446,20 @@ impl Actor {
                 None => executor.find(self.id).await,
             }
         };
+
         tokio::select! {
             biased;
             () = wait_for_directive(&mut self.directives, |directive| directive.halt) => Ok(()),
             observed = inspection => {
-                let observed = observed.map_err(|error| StepError::Temporary { error, is_reported: false })?;
-                self.record.set_container(observed.as_ref());
-                self.running_tx.send_replace(match observed.as_ref().map(|container| &container.phase) {
+                let observed = observed
+                    .map_err(|error| StepError::Temporary { error, is_reported: false })?;
+                let running = match observed.as_ref().map(|container| &container.phase) {
                     Some(Phase::Running(running)) => Some(running.clone()),
                     _ => None,
-                });
+                };
+
+                self.record.set_container(observed.as_ref());
+                self.running_tx.send_replace(running);
                 self.observed = observed.map_or(Observation::Missing, Observation::Present);
                 Ok(())
             }
@@ -446,6 +472,7 @@ impl Actor {
         let Some((task, shared)) = &self.template else {
             return Err(unresolved("the task's template is gone".into()));
         };
+
         let node = self.context.node.borrow().clone();
         let offline = self.context.prefer_offline_images;
         let network_config = self.context.networks.borrow().clone();
@@ -454,6 +481,7 @@ impl Actor {
         // The restriction of a task changes with the policy of its stack.
         let current =
             network_config.member().and_then(|member| member.tasks.get(&self.id)).unwrap_or(task);
+
         let config =
             ContainerConfig::new(task, shared, self.context.node_id, &node, &networks, offline);
         let mut config = config.map_err(|error| unresolved(error.to_string()))?;
@@ -464,6 +492,7 @@ impl Actor {
                 .join_primary(shared, primary, template, &node)
                 .map_err(|error| unresolved(error.to_string()))?;
         }
+
         Ok(ContainerConfig {
             registry_auth: self.registry_auth(),
             restriction: current.restriction.clone(),
@@ -486,6 +515,7 @@ impl Actor {
     fn files(&mut self, config: &ContainerConfig) -> Result<Vec<TaskFile>, StepError> {
         let Some((task, shared)) = &self.template else { return Ok(Vec::new()) };
         let node = self.context.node.borrow().clone();
+
         // Marks the value as seen, so that only new payloads end the retry delay.
         let held = self.context.payloads.borrow_and_update();
         task_files(task, shared, &config.spec, self.context.node_id, &node, &held).map_err(
@@ -521,13 +551,21 @@ impl Actor {
         if !self.needs_restart_files() || !self.context.payloads.borrow_and_update().complete {
             return;
         }
+
         let files = self.container_config().and_then(|config| self.files(&config)).ok();
-        if progress.has_restart_files.replace(files.is_some()) == Some(files.is_some()) {
+        let has_payloads = files.is_some();
+        if progress.has_restart_files == Some(has_payloads) {
             return;
         }
+        progress.has_restart_files = Some(has_payloads);
+
         let Some(files) = files else { return self.remove_files().await };
         if let Err(error) = self.context.executor.write_files(self.id, &files).await {
-            tracing::warn!(task = %self.id, error = %crate::error_chain::chain(&error), "could not write the files of an ended task");
+            tracing::warn!(
+                task = %self.id,
+                error = %crate::error_chain::chain(&error),
+                "could not write the files of an ended task"
+            );
             progress.has_restart_files = None;
         }
     }
@@ -541,7 +579,11 @@ impl Actor {
     /// After a failure, the next agent start removes the files.
     async fn remove_files(&self) {
         if let Err(error) = self.context.executor.remove_files(self.id).await {
-            tracing::warn!(task = %self.id, error = %crate::error_chain::chain(&error), "could not remove the files of a task");
+            tracing::warn!(
+                task = %self.id,
+                error = %crate::error_chain::chain(&error),
+                "could not remove the files of a task"
+            );
         }
     }
 
@@ -577,6 +619,7 @@ impl Actor {
         let name = &self.record.name;
         let status = &self.record.status;
         let state = status.state;
+
         match state {
             TaskState::Failed | TaskState::Rejected => {
                 tracing::warn!(%task, %name, %state, error = %status.err, "task ended");
@@ -593,7 +636,10 @@ impl Actor {
 
     async fn report(&self, report: Report) {
         if self.context.reports.send(report).await.is_err() {
-            tracing::debug!(task = %self.id, "dropped a task report because the reconciler has exited");
+            tracing::debug!(
+                task = %self.id,
+                "dropped a task report because the reconciler has exited"
+            );
         }
     }
 }

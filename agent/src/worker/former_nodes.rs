@@ -28,9 +28,13 @@ pub(super) async fn remove_former_containers(
             // The watcher reports an unreachable engine.
             Err(ExecutorError::Unreachable { .. }) => {}
             Err(error) => {
-                tracing::warn!(error = %chain(&error), "could not remove the tasks of a former node of this host; retrying")
+                tracing::warn!(
+                    error = %chain(&error),
+                    "could not remove the tasks of a former node of this host; retrying"
+                )
             }
         }
+
         // Both are cancel-safe.
         tokio::select! {
             Ok(()) = engine_connections_rx.changed() => {}
@@ -53,6 +57,7 @@ async fn remove_listed(
             "stopping the tasks of a former node of this host; new tasks wait for them"
         ),
     }
+
     stop_and_remove_all(executor, &containers).await?;
     Ok(containers.len())
 }

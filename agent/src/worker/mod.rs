@@ -112,6 +112,7 @@ impl WorkerHandle {
         let (requests, received) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let (reconciler, generation, changed) = Reconciler::open(config, executor).await?;
         let copy_reports_rx = reconciler.context.copies.reports_rx.clone();
+
         tokio::spawn(reconciler.run(received));
         Ok(Self { requests, generation, changed, copy_reports_rx })
     }
@@ -203,12 +204,12 @@ pub(crate) async fn load_last_assignment(
         record_store::RecordStore::open(&dir, node).map(|(_, stored)| stored.view)
     });
     let view = loading.await.map_err(|_| WorkerError::Stopped)??;
-    Ok(if view.generation == Generation::default() {
-        NetworkConfig::Unknown
-    } else {
-        executor.local_data().protect_volumes(&view.claims);
-        NetworkConfig::Member(MemberConfig::from_view(node, &view))
-    })
+    if view.generation == Generation::default() {
+        return Ok(NetworkConfig::Unknown);
+    }
+
+    executor.local_data().protect_volumes(&view.claims);
+    Ok(NetworkConfig::Member(MemberConfig::from_view(node, &view)))
 }
 
 #[cfg(test)]

@@ -106,19 +106,27 @@ impl Reconciler {
     ) -> Result<(Self, watch::Receiver<Generation>, watch::Receiver<u64>), WorkerError> {
         let WorkerConfig { dir, node_id, hostname, prefer_offline_images, networks } = config;
         let (records, stored) = persistence::open_records(dir.clone(), node_id).await?;
-        let default_node = || NodeContext {
-            hostname: hostname.clone(),
-            platform: Platform { architecture: std::env::consts::ARCH.into(), os: "linux".into() },
-            ..NodeContext::default()
+
+        let initial_node = match stored.node {
+            Some(node) => NodeContext { hostname, ..node },
+            None => NodeContext {
+                hostname,
+                platform: Platform {
+                    architecture: std::env::consts::ARCH.into(),
+                    os: "linux".into(),
+                },
+                ..NodeContext::default()
+            },
         };
-        let known_node = stored.node.map(|node| NodeContext { hostname: hostname.clone(), ..node });
-        let (node, node_rx) = watch::channel(known_node.unwrap_or_else(default_node));
+
+        let (node, node_rx) = watch::channel(initial_node);
         let (payloads, payloads_rx) = watch::channel(PayloadCache::default());
         let (generation, generation_rx) = watch::channel(stored.view.generation);
         let (changed, changed_rx) = watch::channel(0);
         let (connections, engine) = watch::channel(0);
         let (reports_tx, reports) = mpsc::channel(QUEUED_UPDATES_MAX);
         let (engine_updates_tx, engine_updates_rx) = mpsc::channel(QUEUED_UPDATES_MAX);
+
         let list_now = Arc::new(Notify::new());
         let watcher = watch_engine(
             Arc::clone(&executor),
@@ -128,6 +136,7 @@ impl Reconciler {
             Arc::clone(&list_now),
         );
         tokio::spawn(watcher);
+
         let (former_stopped_tx, former_stopped_rx) = watch::channel(false);
         let mut cleanups = JoinSet::new();
         cleanups.spawn(remove_former_containers(
@@ -136,6 +145,7 @@ impl Reconciler {
             engine.clone(),
             former_stopped_tx,
         ));
+
         let context = ActorContext {
             copies: NodeCopies::start(Arc::clone(&executor), &mut cleanups),
             executor,
@@ -147,9 +157,10 @@ impl Reconciler {
             payloads: payloads_rx,
             reports: reports_tx,
         };
+
+        let must_reopen = dir.is_some() && !records.is_persistent();
         let mut reconciler = Self {
-            disk_job_due: (dir.is_some() && !records.is_persistent())
-                .then(|| Instant::now() + REOPEN_DELAY),
+            disk_job_due: if must_reopen { Some(Instant::now() + REOPEN_DELAY) } else { None },
             records,
             records_dir: dir,
             view: stored.view,
@@ -177,6 +188,7 @@ impl Reconciler {
             changed,
             networks,
         };
+
         reconciler.publish_networks(true);
         reconciler.resume(stored.records);
         reconciler.publish_open_jobs();
@@ -186,7 +198,9 @@ impl Reconciler {
     /// Runs until the worker is shut down or the last handle is dropped.
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         loop {
-            let disk_job_due = self.disk_job_due.filter(|_| self.disk_jobs.is_empty());
+            // A due disk job waits for the previous one.
+            let disk_job_due = if self.disk_jobs.is_empty() { self.disk_job_due } else { None };
+
             tokio::select! {
                 request = requests.recv() => match request {
                     Some(Request::Shutdown(reply_tx)) => {
@@ -219,11 +233,17 @@ impl Reconciler {
                     }
                 }
                 Ok(()) = self.former_stopped_rx.changed() => self.update_start_permissions(),
-                Some(Ok((task, pid))) = self.process_exits.join_next() => self.on_process_exit(task, pid),
+                Some(Ok((task, pid))) = self.process_exits.join_next() => {
+                    self.on_process_exit(task, pid);
+                }
                 Some(_) = self.cleanups.join_next() => {}
                 Some(done) = self.disk_jobs.join_next() => self.on_disk_job_done(done),
-                Some(()) = OptionFuture::from(disk_job_due.map(sleep_until)) => self.start_disk_job(),
-                Some(()) = OptionFuture::from(self.interim_statuses_due.map(sleep_until)) => self.release_interim_statuses(),
+                Some(()) = OptionFuture::from(disk_job_due.map(sleep_until)) => {
+                    self.start_disk_job();
+                }
+                Some(()) = OptionFuture::from(self.interim_statuses_due.map(sleep_until)) => {
+                    self.release_interim_statuses();
+                }
             }
         }
     }
@@ -243,10 +263,8 @@ impl Reconciler {
             }
             Request::Acknowledge(reports, reply_tx) => {
                 for report in reports {
-                    if let Some(entry) = self
-                        .tasks
-                        .get_mut(&report.task_id)
-                        .filter(|entry| entry.status() == report.status)
+                    if let Some(entry) = self.tasks.get_mut(&report.task_id)
+                        && entry.status() == report.status
                     {
                         entry.reporting = Reporting::Acknowledged;
                     }
@@ -271,14 +289,15 @@ impl Reconciler {
                 let _ = reply_tx.send(tasks.into_iter().filter_map(container).collect());
             }
             Request::RunningTasks(reply_tx) => {
-                let _ = reply_tx
-                    .send(self.tasks.values().filter_map(TaskEntry::running_task).collect());
+                let running = self.tasks.values().filter_map(TaskEntry::running_task).collect();
+                let _ = reply_tx.send(running);
             }
             Request::Clear(reply_tx) => {
                 let _ = reply_tx.send(self.clear().await);
             }
             Request::Shutdown(_) => unreachable!("the run loop handles a shutdown"),
         }
+
         self.publish_open_jobs();
     }
 
@@ -292,9 +311,10 @@ impl Reconciler {
             .tasks
             .values()
             .filter(|task| task.is_job && !task.recorded_state.is_terminal());
-        self.context.executor.watch_jobs(
-            jobs.map(|task| task.id).filter(|id| self.tasks.get(id).is_some_and(is_open)).collect(),
-        );
+        let open_jobs =
+            jobs.map(|task| task.id).filter(|id| self.tasks.get(id).is_some_and(is_open));
+
+        self.context.executor.watch_jobs(open_jobs.collect());
     }
 
     /// Starts the actors of the tasks that the previous agent process stored.
@@ -310,11 +330,13 @@ impl Reconciler {
             let recorded = task.recorded_state;
             self.add(id, record, Some((task, shared)), goal, recorded);
         }
+
         // The remaining records belong to tasks that were being removed.
         for (id, record) in records {
             let recorded = record.status.state;
             self.add(id, record, None, TaskGoal::Removed, recorded);
         }
+
         self.publish_claims();
         self.update_group_roles();
         for id in self.tasks.keys().copied().collect::<Vec<_>>() {
@@ -326,25 +348,30 @@ impl Reconciler {
         let complete = assign.from.is_none();
         let has_claims = assign.claims.is_some();
         let payloads = std::mem::take(&mut assign.payloads);
+
         let mut view = self.view.clone();
         let mut applied = view.apply(assign)?;
         self.schedule_flush(self.records.save_view(&self.view, &view));
         self.view = view;
         self.payloads.send_if_modified(|held| held.apply(complete, payloads));
+
         // Comes before any actor starts, so that the networks exist when a container needs them.
         self.publish_networks(complete || applied.changes_tasks());
         if complete || has_claims || applied.changes_tasks() {
             self.publish_claims();
         }
         self.generation.send_replace(self.view.generation);
+
         if !complete && !applied.changes_tasks() {
             return Ok(());
         }
+
         // A sidecar must know that its primary stops before it gets its own goal.
         self.update_group_roles();
         for id in &applied.removed {
             self.update_goal(*id, TaskGoal::Removed, TaskState::New);
         }
+
         applied.changed.sort_by_key(|id| self.view.tasks.get(id).map(|task| task.start_priority));
         let (known, new): (Vec<TaskId>, Vec<TaskId>) =
             applied.changed.into_iter().partition(|id| self.tasks.contains_key(id));
@@ -362,11 +389,13 @@ impl Reconciler {
             }
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
+
         let added: Vec<(TaskId, Observation)> =
             new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
         self.has_full_assignment |= complete;
         self.update_group_roles();
         self.update_start_permissions();
+
         for (id, observed) in added {
             self.start_actor(id, observed);
         }
@@ -383,6 +412,7 @@ impl Reconciler {
         let record = TaskRecord::new(&task, &shared, self.context.node_id);
         let goal = TaskGoal::from_desired(task.desired_state);
         let recorded = task.recorded_state;
+
         // An unreported task needs no inspection, because `create` adopts an existing container. A
         // task that must stop does need one: its container may have started before a crash that
         // lost both the record and the report.
@@ -403,6 +433,7 @@ impl Reconciler {
             record.written_data.get_or_insert_with(|| written_data(task, spec, &self.view));
         }
         self.has_sidecars |= record.primary.is_some();
+
         let mut entry = TaskEntry::new(record, template, goal, recorded);
         entry.watch_process(&*self.context.executor, &mut self.process_exits);
         self.tasks.insert(id, entry);
@@ -415,6 +446,7 @@ impl Reconciler {
         if self.halting {
             return;
         }
+
         entry.directives.send_modify(|directive| directive.halt = false);
         let actor = Actor {
             id,
@@ -425,6 +457,7 @@ impl Reconciler {
             running_tx: entry.running_tx.clone(),
             context: self.context.clone(),
         };
+
         let started = self.actors.spawn(actor.run()).id();
         entry.actor = Some(started);
         self.actor_tasks.insert(started, id);
@@ -447,17 +480,20 @@ impl Reconciler {
                 let Some(entry) = self.tasks.get_mut(&id) else {
                     return;
                 };
+
                 entry.record = *record;
                 entry.watch_process(&*self.context.executor, &mut self.process_exits);
                 let is_interim = entry.has_interim_status();
                 entry.reporting = if is_interim { Reporting::Delayed } else { Reporting::Due };
                 let has_ended = entry.record.status.state.is_terminal();
+
                 let saved = self.records.save_record(id, &entry.record);
                 self.schedule_flush(saved);
                 if has_ended {
                     self.publish_claims();
                     self.update_start_permissions();
                 }
+
                 if is_interim {
                     self.interim_statuses_due
                         .get_or_insert_with(|| Instant::now() + INTERIM_STATUS_DELAY);
@@ -468,10 +504,11 @@ impl Reconciler {
             Report::Forgotten(id) => {
                 self.tasks.remove(&id);
                 self.schedule_flush(self.records.delete_record(id));
-                self.listed_as_running
-                    .iter_mut()
-                    .for_each(|running| running.retain(|task| *task != id));
+                if let Some(running) = &mut self.listed_as_running {
+                    running.remove(&id);
+                }
                 self.publish_claims();
+
                 // The task may have been assigned again during its removal.
                 if let Some(observed) = self.add_assigned(id) {
                     self.start_actor(id, observed);
@@ -479,13 +516,14 @@ impl Reconciler {
                 self.update_start_permissions();
             }
         }
+
         self.update_group_roles();
     }
 
     /// Takes the task out of service. Its state waits for the engine, which knows the exit code.
     fn on_process_exit(&mut self, task: TaskId, pid: i64) {
-        if let Some(entry) =
-            self.tasks.get_mut(&task).filter(|entry| entry.goal() == TaskGoal::Running)
+        if let Some(entry) = self.tasks.get_mut(&task)
+            && entry.goal() == TaskGoal::Running
         {
             entry.exited_pid = Some(pid);
             entry.reporting = Reporting::Due;
@@ -510,15 +548,18 @@ impl Reconciler {
                 let Some(entry) = self.tasks.get(&task) else {
                     return;
                 };
+
                 // The managers may give up the task and reassign its devices or its data before the
                 // next list.
                 let has_data =
                     entry.record.written_data.as_ref().is_none_or(|names| !names.is_empty());
                 if matches!(kind, ContainerEventKind::Started)
                     && (has_data || !entry.record.devices.is_empty())
+                    && let Some(running) = &mut self.listed_as_running
                 {
-                    self.listed_as_running.iter_mut().for_each(|running| running.extend([task]));
+                    running.insert(task);
                 }
+
                 let state = entry.record.status.state;
                 match kind {
                     ContainerEventKind::Died { exit_code } => entry.wake(Some(exit_code)),
@@ -530,12 +571,9 @@ impl Reconciler {
                 }
             }
             EngineUpdate::Listed(list) => {
-                self.listed_as_running = Some(
-                    list.iter()
-                        .filter(|container| container.running)
-                        .map(|container| container.task)
-                        .collect(),
-                );
+                let running = list.iter().filter(|container| container.running);
+                self.listed_as_running = Some(running.map(|container| container.task).collect());
+
                 self.update_start_permissions();
                 self.reconcile_containers(&list);
                 self.remove_stale_files(&list);
@@ -553,6 +591,7 @@ impl Reconciler {
                 self.remove_orphan(container);
                 continue;
             };
+
             let matches_record = match entry.record.status.state {
                 TaskState::Running => container.running && !container.unhealthy,
                 TaskState::Starting => false, // A health event may have been lost.
@@ -563,6 +602,7 @@ impl Reconciler {
                 entry.wake(None);
             }
         }
+
         for id in unlisted {
             let Some(entry) = self.tasks.get(&id) else {
                 continue;
@@ -573,6 +613,7 @@ impl Reconciler {
                 entry.wake(None);
             }
         }
+
         let lost: Vec<TaskId> = self
             .tasks
             .iter()
@@ -589,16 +630,16 @@ impl Reconciler {
         if !self.has_full_assignment {
             return;
         }
+
         let live = self
             .tasks
             .iter()
             .filter(|(_, entry)| !entry.record.status.state.is_terminal())
             .map(|(id, _)| *id);
-        let known: BTreeSet<TaskId> = live
-            .chain(
-                list.iter().filter(|container| container.running).map(|container| container.task),
-            )
-            .collect();
+        let running =
+            list.iter().filter(|container| container.running).map(|container| container.task);
+        let known: BTreeSet<TaskId> = live.chain(running).collect();
+
         let executor = Arc::clone(&self.context.executor);
         self.cleanups.spawn(async move {
             if let Err(error) = executor.remove_stale_files(&known).await {
@@ -611,13 +652,22 @@ impl Reconciler {
         if !self.has_full_assignment || !self.removing.insert(container.id.clone()) {
             return;
         }
-        tracing::warn!(task = %container.task, container = ?container.id, "removing a container of a task that this node does not have");
+
+        tracing::warn!(
+            task = %container.task,
+            container = ?container.id,
+            "removing a container of a task that this node does not have"
+        );
         let executor = Arc::clone(&self.context.executor);
         let container = container.clone();
         self.removals.spawn(async move {
             let removed = stop_and_remove(&*executor, &container).await;
             if let Err(error) = &removed {
-                tracing::warn!(container = ?container.id, error = %chain(error), "could not remove a container");
+                tracing::warn!(
+                    container = ?container.id,
+                    error = %chain(error),
+                    "could not remove a container"
+                );
             }
             (container, removed.is_ok())
         });
@@ -636,12 +686,16 @@ impl Reconciler {
         let Some(task) = self.actor_tasks.remove(&id) else {
             return;
         };
+
         if let Some(panic) = panic {
             // The next container list replaces the actor. An immediate restart could panic in a
             // busy loop.
             tracing::error!(%task, error = %panic, "the loop of a task panicked");
         }
-        if let Some(entry) = self.tasks.get_mut(&task).filter(|entry| entry.actor == Some(id)) {
+
+        if let Some(entry) = self.tasks.get_mut(&task)
+            && entry.actor == Some(id)
+        {
             entry.actor = None;
         }
     }
@@ -652,6 +706,7 @@ impl Reconciler {
         if self.view.generation == Generation::default() {
             return;
         }
+
         self.networks.send_modify(|config| match config {
             NetworkConfig::Member(member) if !tasks_changed => member.update_networks(&self.view),
             config => {

@@ -125,12 +125,14 @@ impl TaskRecord {
         now: Timestamp,
     ) {
         debug_assert!(transition.state >= self.status.state, "states only go forward");
+
         self.status.timestamp = now;
         self.status.state = transition.state;
         if let Some(message) = transition.message {
             self.status.message = message.to_owned();
         }
         self.status.err = transition.err;
+
         if transition.state == TaskState::Failed {
             self.status.cause = self.failure_cause(observed).into_field();
         } else if let (TaskState::Complete, Some(Container { phase: Phase::Exited(exit), .. })) =
@@ -140,6 +142,7 @@ impl TaskRecord {
             self.status.cause = TaskCause { client_stopped, ..TaskCause::default() }.into_field();
         }
         self.status.truncate_texts();
+
         // As in Docker, the status includes the container from `Starting` on.
         if transition.state >= TaskState::Starting {
             self.update_container_status(observed);
@@ -159,6 +162,7 @@ impl TaskRecord {
 
     fn update_container_status(&mut self, observed: Option<&Container>) {
         let Some(id) = &self.container else { return };
+
         let mut status =
             ContainerStatus { container_id: id.as_str().to_owned(), ..ContainerStatus::default() };
         self.status.port_status = PortStatus::default();
@@ -172,6 +176,7 @@ impl TaskRecord {
             Some(Phase::Exited(ended)) => status.exit_code = ended.exit_code,
             Some(Phase::Created) | None => {}
         }
+
         self.status.container_status = Some(status);
     }
 }

@@ -109,6 +109,7 @@ impl RecordStore {
             source,
         };
         make_private(dir).map_err(|error| refused(error.into()))?;
+
         match Self::read_unlocked(dir, owner) {
             Ok(opened) => return Ok(opened),
             Err(LoadError::Locked(source)) => {
@@ -117,10 +118,15 @@ impl RecordStore {
             Err(LoadError::Io(error)) => return Err(refused(error.into())),
             Err(LoadError::Corrupt(why)) => {
                 let destination = dir.with_extension("broken");
-                tracing::error!(error = %why, destination = %destination.display(), "task records are unreadable; starting with an empty database");
+                tracing::error!(
+                    error = %why,
+                    destination = %destination.display(),
+                    "task records are unreadable; starting with an empty database"
+                );
                 quarantine(dir, &destination).map_err(|error| refused(error.into()))?;
             }
         }
+
         Self::read(dir, owner).map_err(|error| match error {
             LoadError::Locked(error) | LoadError::Io(error) => refused(error.into()),
             LoadError::Corrupt(why) => refused(why.into()),
@@ -164,6 +170,7 @@ impl RecordStore {
     ) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         let mut batch = sled::Batch::default();
+
         let gone_specs = old.specs.keys().filter(|id| !new.specs.contains_key(id));
         gone_specs.for_each(|id| batch.remove(spec_key(*id).as_bytes()));
         for (id, spec) in &new.specs {
@@ -171,6 +178,7 @@ impl RecordStore {
                 batch.insert(spec_key(*id).as_bytes(), encode(spec)?);
             }
         }
+
         if !Arc::ptr_eq(&old.tasks, &new.tasks) {
             let gone_tasks = old.tasks.keys().filter(|id| !new.tasks.contains_key(id));
             gone_tasks.for_each(|id| batch.remove(task_key(*id).as_bytes()));
@@ -180,10 +188,12 @@ impl RecordStore {
                 }
             }
         }
+
         save_networks(&mut batch, &old.networks, &new.networks)?;
         if !Arc::ptr_eq(&old.claims, &new.claims) && old.claims != new.claims {
             batch.insert(CLAIMS, encode(&new.claims)?);
         }
+
         batch.insert(GENERATION, encode(&new.generation)?);
         Ok(db.apply_batch(batch)?)
     }
@@ -235,6 +245,7 @@ impl Disk {
             self.db.insert(OWNER, encode(&owner)?)?;
             return Ok(StoredState::default());
         }
+
         let view = AgentView {
             generation: self.value::<Generation>(GENERATION)?.unwrap_or_default(),
             specs: self.values::<Arc<SharedSpec>>(SPEC)?.map(|s| (s.id, s)).collect(),
@@ -245,6 +256,7 @@ impl Disk {
         if let Some(task) = view.tasks.values().find(|task| !view.specs.contains_key(&task.spec)) {
             return Err(LoadError::Corrupt(format!("the template of task {} is missing", task.id)));
         }
+
         let mut records = self.by_task::<TaskRecord>(RECORD)?;
         // Earlier versions stored errors of any length, which the managers reject.
         records.values_mut().for_each(|record| record.status.truncate_texts());
@@ -256,6 +268,7 @@ impl Disk {
             .values::<NodeNetwork>(NETWORK)?
             .map(|network| (network.id, NetworkTable::new(network)))
             .collect();
+
         let lost = |id| LoadError::Corrupt(format!("network {id} is missing"));
         for endpoint in self.values::<Arc<NetworkEndpoint>>(ENDPOINT)? {
             let table = tables.get_mut(&endpoint.network).ok_or_else(|| lost(endpoint.network))?;
@@ -265,6 +278,7 @@ impl Disk {
             let table = tables.get_mut(&service.network).ok_or_else(|| lost(service.network))?;
             table.services.insert(service.service, service);
         }
+
         Ok(NetworkView {
             tables: tables.into_iter().map(|(id, table)| (id, Arc::new(table))).collect(),
             nodes: self.value(DATA_PATH_NODES)?.unwrap_or_default(),
@@ -281,10 +295,8 @@ impl Disk {
         let read = |entry: sled::Result<(sled::IVec, sled::IVec)>| {
             let (key, value) = entry?;
             let id = std::str::from_utf8(&key[prefix.len()..]).ok().and_then(|id| id.parse().ok());
-            Ok((
-                id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?,
-                decode(&value)?,
-            ))
+            let id = id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?;
+            Ok((id, decode(&value)?))
         };
         self.db.scan_prefix(prefix).map(read).collect()
     }
@@ -313,9 +325,12 @@ fn save_networks(
     for id in ids {
         let before = old.tables.get(id);
         let after = new.tables.get(id);
-        if before.zip(after).is_some_and(|(a, b)| Arc::ptr_eq(a, b)) {
+        if let (Some(before), Some(after)) = (before, after)
+            && Arc::ptr_eq(before, after)
+        {
             continue;
         }
+
         if before.map(|table| &table.network) != after.map(|table| &table.network) {
             let key = format!("{NETWORK}{id}");
             match after {
@@ -323,12 +338,14 @@ fn save_networks(
                 None => batch.remove(key.as_bytes()),
             }
         }
+
         let endpoints = |table: Option<&Arc<NetworkTable>>| {
             table.map(|table| table.endpoints.clone()).unwrap_or_default()
         };
         save_map(batch, &endpoints(before), &endpoints(after), |task| {
             format!("{ENDPOINT}{id}/{task}")
         })?;
+
         let services = |table: Option<&Arc<NetworkTable>>| {
             table.map(|table| table.services.clone()).unwrap_or_default()
         };
@@ -336,9 +353,11 @@ fn save_networks(
             format!("{SERVICE}{id}/{service}")
         })?;
     }
+
     // The data plane needs the tasks after a restart. The routes and certificates have secrets, and
     // stay in memory.
     save_map(batch, &old.proxy.tasks, &new.proxy.tasks, |task| format!("{ROUTED_TASK}{task}"))?;
+
     if !Arc::ptr_eq(&old.nodes, &new.nodes) {
         batch.insert(DATA_PATH_NODES, encode(&new.nodes)?);
     }
@@ -348,6 +367,7 @@ fn save_networks(
     if old.data_path_port != new.data_path_port {
         batch.insert(DATA_PATH_PORT, encode(&new.data_path_port)?);
     }
+
     Ok(())
 }
 

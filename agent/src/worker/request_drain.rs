@@ -36,28 +36,40 @@ pub(super) async fn wait_for_requests(
         else {
             return;
         };
-        let routed = view.proxy.tasks.get(&primary.unwrap_or(task));
-        let Some(routed) =
-            routed.filter(|routed| primary.is_none() || routed.readiness != Readiness::InService)
-        else {
+        let Some(routed) = view.proxy.tasks.get(&primary.unwrap_or(task)) else { return };
+        if primary.is_some() && routed.readiness == Readiness::InService {
             return;
-        };
+        }
+
         match executor.count_proxy_connections(routed).await {
             Ok(0) => return,
             Ok(connections) if is_overdue(&view, routed.service, since.elapsed(), grace) => {
-                return tracing::info!(%task, connections, "the task gets its stop signal while requests or streams are open");
+                return tracing::info!(
+                    %task,
+                    connections,
+                    "the task gets its stop signal while requests or streams are open"
+                );
             }
             Ok(_) => sleep(POLL_INTERVAL).await,
             Err(error) => {
-                return tracing::warn!(%task, error = crate::chain(&error), "the task stops without a wait for its requests");
+                return tracing::warn!(
+                    %task,
+                    error = crate::chain(&error),
+                    "the task stops without a wait for its requests"
+                );
             }
         }
     }
 }
 
 fn is_overdue(view: &NetworkView, service: ServiceId, waited: Duration, grace: Duration) -> bool {
+    if waited >= grace {
+        return true;
+    }
+    if waited < LAST_TASK_WAIT_MAX {
+        return false;
+    }
+
     let mut endpoints = view.tables.values().flat_map(|table| table.endpoints.values());
-    waited >= grace
-        || (waited >= LAST_TASK_WAIT_MAX
-            && !endpoints.any(|endpoint| endpoint.in_service && endpoint.service == Some(service)))
+    !endpoints.any(|endpoint| endpoint.in_service && endpoint.service == Some(service))
 }

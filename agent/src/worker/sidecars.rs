@@ -51,16 +51,19 @@ impl PrimaryState {
             .as_ref()
             .map(|status| status.pid)
             .filter(|pid| *pid != 0);
+
         // Without the message the record may be new, and lack the process of a running container.
-        let has_ended = record.status.state.is_terminal()
-            || goal >= TaskGoal::Stopped && pid.is_none() && record.status.message == WAITING;
-        let template = template.filter(|_| record.container.is_some()).cloned();
+        let has_stopped =
+            goal >= TaskGoal::Stopped && pid.is_none() && record.status.message == WAITING;
+        let has_ended = record.status.state.is_terminal() || has_stopped;
+
         // A starting primary waits for its sidecars only once it is healthy.
         let state = record.status.state;
         let is_healthy = state == TaskState::Running
             || state == TaskState::Starting && record.status.message == WAITING;
+
         Self {
-            template,
+            template: if record.container.is_some() { template.cloned() } else { None },
             pid,
             awaits_health: needs_health && !is_healthy,
             is_stopping: goal >= TaskGoal::Stopped && !has_ended,
@@ -86,11 +89,10 @@ impl SidecarStates {
     pub(super) fn new(tasks: &[(&TaskRecord, TaskGoal)]) -> Self {
         let mut services = BTreeMap::<_, Vec<_>>::new();
         for (record, _) in tasks.iter().filter(|(_, goal)| *goal != TaskGoal::Removed) {
-            services
-                .entry(record.name.split('.').next().unwrap_or_default())
-                .or_default()
-                .push(&record.status);
+            let service_name = record.name.split('.').next().unwrap_or_default();
+            services.entry(service_name).or_default().push(&record.status);
         }
+
         let have_ended = tasks.iter().all(|(record, _)| record.status.state.is_terminal());
         let mut states = Self { reached: TaskState::Running, error: String::new(), have_ended };
         for (name, statuses) in services {
@@ -101,14 +103,18 @@ impl SidecarStates {
                 .max()
                 .unwrap_or_default();
             states.reached = states.reached.min(reached);
+
             let failed = statuses
                 .iter()
                 .filter(|status| !status.err.is_empty())
                 .max_by_key(|status| status.timestamp);
-            if let Some(failed) = failed.filter(|_| reached < TaskState::Running) {
+            if reached < TaskState::Running
+                && let Some(failed) = failed
+            {
                 states.error = format!("sidecar {name} does not start: {}", failed.err);
             }
         }
+
         truncate_status_text(&mut states.error);
         states
     }
@@ -131,14 +137,17 @@ impl GroupRole {
 
 fn step_sidecar(record: &TaskRecord, input: &StepInput<'_>, primary: &PrimaryState) -> Action {
     // A container that another client has restarted has a new namespace.
-    let has_restarted =
-        record.primary_pid.zip(primary.pid).is_some_and(|(joined, current)| joined != current);
+    let has_restarted = match (record.primary_pid, primary.pid) {
+        (Some(joined), Some(current)) => joined != current,
+        _ => false,
+    };
     let goal = if primary.has_ended || has_restarted {
         input.goal.max(TaskGoal::Stopped)
     } else {
         input.goal
     };
     let start_blocked = input.start_blocked || primary.pid.is_none() || primary.awaits_health;
+
     match step(record, &StepInput { goal, start_blocked, ..input.clone() }) {
         Action::Create if primary.template.is_none() => Action::Wait,
         Action::Stop if primary.is_stopping => Action::Wait,
@@ -170,6 +179,7 @@ fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarSt
         Action::Remove => String::new(),
         _ => return action,
     };
+
     let pid = match input.observed.container().map(|container| &container.phase) {
         Some(Phase::Running(running)) => running.pid,
         _ => 0,
@@ -177,9 +187,10 @@ fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarSt
     // The sidecars learn of the container and of its process from the record.
     let is_recorded = status.message == WAITING
         && status.err == err
-        && status.container_status.as_ref().is_none_or(|it| it.pid == pid);
+        && status.container_status.as_ref().is_none_or(|container| container.pid == pid);
     if is_recorded || status.state.is_terminal() {
         return Action::Wait;
     }
+
     Action::Transition(Transition { state: status.state, message: Some(WAITING), err })
 }

@@ -101,6 +101,7 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     if input.goal == TaskGoal::Removed {
         return stop_if_running(input.observed, Action::Remove, Action::Forget);
     }
+
     if record.status.state.is_terminal() {
         return match input.observed {
             // Avoids an inspection of every historic task at each agent start.
@@ -111,10 +112,12 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
             _ => Action::Wait,
         };
     }
+
     if input.goal == TaskGoal::Stopped {
         let shutdown = Action::Transition(Transition::to(TaskState::Shutdown, "shutdown"));
         return stop_if_running(input.observed, shutdown.clone(), shutdown);
     }
+
     match record.status.state {
         TaskState::Accepted => {
             Action::Transition(Transition::to(TaskState::Preparing, "preparing"))
@@ -215,7 +218,8 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
                 if unchanged {
                     Action::Wait
                 } else {
-                    Action::Transition(Transition::to(TaskState::Running, "started")) // Another client restarted the container.
+                    // Another client restarted the container.
+                    Action::Transition(Transition::to(TaskState::Running, "started"))
                 }
             }
         },

@@ -67,6 +67,7 @@ impl TaskEntry {
             spec: None,
             volumes: None,
         };
+
         Self {
             directives: watch::Sender::new(directive),
             running_tx: watch::Sender::default(),
@@ -82,8 +83,8 @@ impl TaskEntry {
     /// Returns the status for the managers.
     pub(super) fn status(&self) -> TaskStatus {
         let mut status = self.record.status.clone();
-        if let Some(container) =
-            status.container_status.as_mut().filter(|_| status.state == TaskState::Running)
+        if status.state == TaskState::Running
+            && let Some(container) = &mut status.container_status
         {
             container.has_exited = self.exited_pid == Some(container.pid);
         }
@@ -97,14 +98,17 @@ impl TaskEntry {
         executor: &dyn Executor,
         exits: &mut JoinSet<(TaskId, i64)>,
     ) {
-        if let Some((task, _)) =
-            self.template.as_ref().filter(|(task, _)| !task.attachments.is_empty())
-            && let TaskStatus {
-                state: TaskState::Running, container_status: Some(container), ..
-            } = &self.record.status
-            && self.watched_pid.replace(container.pid) != Some(container.pid)
-            && let Some(exit) = executor.watch_process(&container.container_id, container.pid)
-        {
+        let Some((task, _)) = &self.template else { return };
+        if task.attachments.is_empty() || self.record.status.state != TaskState::Running {
+            return;
+        }
+        let Some(container) = &self.record.status.container_status else { return };
+        if self.watched_pid == Some(container.pid) {
+            return;
+        }
+
+        self.watched_pid = Some(container.pid);
+        if let Some(exit) = executor.watch_process(&container.container_id, container.pid) {
             let process = (task.id, container.pid);
             exits.spawn(exit.map(move |()| process));
         }
@@ -123,8 +127,11 @@ impl TaskEntry {
     }
 
     pub(super) fn running_task(&self) -> Option<RunningTask> {
-        let (task, spec) =
-            self.template.as_ref().filter(|_| !self.record.status.state.is_terminal())?;
+        if self.record.status.state.is_terminal() {
+            return None;
+        }
+
+        let (task, spec) = self.template.as_ref()?;
         let container = self.record.container.clone()?;
         let status = self.running_tx.borrow().clone()?;
         Some(RunningTask {

@@ -48,18 +48,23 @@ pub(super) async fn watch_engine(
             disconnect = watched => disconnect,
             () = updates_tx.closed() => return,
         };
+
         match disconnect {
             Disconnect::WorkerStopped => return,
             Disconnect::EngineLost(error) if !was_lost => {
-                let error = error.map_or_else(
-                    || "it closed the connection".into(),
-                    |e| crate::error_chain::chain(&e),
+                let error = match error {
+                    Some(error) => crate::error_chain::chain(&error),
+                    None => "it closed the connection".to_owned(),
+                };
+                tracing::warn!(
+                    %error,
+                    "the container engine disconnected; task states stay unchanged until it returns"
                 );
-                tracing::warn!(%error, "the container engine disconnected; task states stay unchanged until it returns");
                 was_lost = true;
             }
             Disconnect::EngineLost(_) => {}
         }
+
         tokio::time::sleep(backoff.next_seeded_delay(0)).await;
     }
 }
@@ -83,6 +88,7 @@ async fn watch_connection(
     due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     // The list runs concurrently, so that it does not delay events.
     let mut listing: Option<ExecutorFuture<'_, Vec<ListedContainer>>> = None;
+
     loop {
         let list_due = async {
             tokio::select! {
@@ -111,6 +117,7 @@ async fn watch_connection(
                 Err(error) => return Disconnect::EngineLost(Some(error)),
             },
         };
+
         if updates_tx.send(update).await.is_err() {
             return Disconnect::WorkerStopped;
         }

@@ -37,6 +37,7 @@ pub(super) async fn pull(
     let lost = |error: Box<dyn Error + Send + Sync>| {
         PullError::EngineLost(Arc::new(client.connection_lost(engine, error)))
     };
+
     // `:` and `@` are the only characters of an image reference that need escaping.
     let name = image.replace(':', "%3A").replace('@', "%40");
     let request = Request::builder()
@@ -46,17 +47,21 @@ pub(super) async fn pull(
         .header(swarm_protocol::headers::REGISTRY_AUTH, auth.header())
         .body(Empty::<Bytes>::new())
         .map_err(|error| PullError::Rejected(error.to_string()))?;
+
     let stalled = |_| PullError::Stalled(idle_timeout);
     let sent =
         timeout(idle_timeout, backend::send(&client.endpoint, request)).await.map_err(stalled)?;
     let (head, body) = sent.map_err(|error| lost(Box::new(error)))?.into_parts();
+
     let mut body = body.into_data_stream();
     let mut rest = BytesMut::new();
     let mut time_limit = idle_timeout;
     while let Some(frame) = timeout(time_limit, body.next()).await.map_err(stalled)? {
         rest.extend_from_slice(&frame.map_err(|error| lost(Box::new(error)))?);
-        while let Some(end) =
-            rest.iter().position(|byte| *byte == b'\n').filter(|_| head.status.is_success())
+
+        // The body of a refusal is one message, which stays in `rest`.
+        while head.status.is_success()
+            && let Some(end) = rest.iter().position(|byte| *byte == b'\n')
         {
             let line: ProgressLine =
                 serde_json::from_slice(&rest.split_to(end + 1)).unwrap_or_default();
@@ -67,13 +72,16 @@ pub(super) async fn pull(
                 return Err(PullError::Rejected(error));
             }
         }
+
         if rest.len() > LINE_BYTES_MAX {
             return Err(PullError::Rejected("the engine's response is malformed".to_owned()));
         }
     }
+
     if head.status.is_success() {
         return Ok(());
     }
+
     let message = serde_json::from_slice::<ErrorBody>(&rest)
         .map_or_else(|_| head.status.to_string(), |refusal| refusal.message);
     Err(PullError::Rejected(message))

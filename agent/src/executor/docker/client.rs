@@ -70,14 +70,16 @@ type Negotiation = Shared<BoxFuture<'static, Result<Docker, Arc<BollardError>>>>
 
 impl EngineClient {
     pub(super) fn new(host: &str) -> Result<Self, InvalidEngineAddress> {
-        let known = ["unix://", "tcp://"]
+        let has_known_scheme = ["unix://", "tcp://"]
             .iter()
             .any(|scheme| host.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()));
-        let endpoint = Endpoint::parse(host, DEFAULT_PORT)
-            .ok()
-            .filter(|_| known)
-            .ok_or_else(|| InvalidEngineAddress(host.to_owned()))?;
-        Ok(Self { host: host.into(), endpoint, current: Arc::default() })
+
+        match Endpoint::parse(host, DEFAULT_PORT) {
+            Ok(endpoint) if has_known_scheme => {
+                Ok(Self { host: host.into(), endpoint, current: Arc::default() })
+            }
+            _ => Err(InvalidEngineAddress(host.to_owned())),
+        }
     }
 
     /// Whether the engine shares this host's file system.
@@ -90,9 +92,12 @@ impl EngineClient {
         if let Some(engine) = self.current().engine.clone() {
             return Ok(engine);
         }
+
         let negotiation =
             self.current().negotiation.get_or_insert_with(|| self.negotiate()).clone();
         let result = negotiation.clone().await;
+
+        // Of the callers that share the negotiation, only the first one stores the connection.
         let mut current = self.current();
         let is_first =
             current.negotiation.take_if(|pending| pending.ptr_eq(&negotiation)).is_some();
@@ -102,6 +107,7 @@ impl EngineClient {
             major_version.try_into().unwrap_or(u16::MAX),
             minor_version.try_into().unwrap_or(u16::MAX),
         );
+
         current.serial += u64::from(is_first);
         let engine = Engine { docker, api, serial: current.serial };
         if is_first {
@@ -157,6 +163,7 @@ impl EngineClient {
         if class == ErrorClass::ConnectionLost {
             self.drop_connection(engine);
         }
+
         match (class, error) {
             (ErrorClass::Rejected, BollardError::DockerResponseServerError { message, .. }) => {
                 ExecutorError::Rejected(message)

@@ -40,9 +40,9 @@ pub(super) fn is_of_former_node(
         .flatten()
         .map(|name| creator_text(driver, name.trim_start_matches('/')));
     let node = label(LABEL_NODE_ID).and_then(|id| NodeId::parse(id).ok());
-    creators.any(|creator| label(LABEL_CREATOR) == Some(&creator))
-        && node.is_some()
-        && node != current
+    let is_own = creators.any(|creator| label(LABEL_CREATOR) == Some(&creator));
+
+    is_own && node.is_some() && node != current
 }
 
 pub(super) fn stop_grace(inspected: &ContainerInspectResponse) -> Duration {
@@ -78,6 +78,7 @@ fn lacks_networks(inspected: &ContainerInspectResponse) -> bool {
         .as_ref()
         .and_then(|settings| settings.networks.as_ref())
         .map_or(0, |networks| networks.len());
+
     label.is_some_and(|required| connected < required)
 }
 
@@ -86,29 +87,12 @@ fn lacks_networks(inspected: &ContainerInspectResponse) -> bool {
 pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Container> {
     let id = ContainerId::new(inspected.id.clone()?);
     let state = inspected.state.as_ref()?;
-    let health = health(inspected, state);
+
     let phase = match state.status {
         Some(ContainerStateStatusEnum::REMOVING) => return None,
         Some(ContainerStateStatusEnum::CREATED) if lacks_networks(inspected) => return None,
         Some(ContainerStateStatusEnum::CREATED) => Phase::Created,
-        _ if state.running == Some(true) => Phase::Running(RunningStatus {
-            health,
-            health_output: last_check(state)
-                .filter(|_| health == Health::Unhealthy)
-                .and_then(|check| check.output.clone())
-                .unwrap_or_default(),
-            has_anonymous_volume: has_anonymous_volume(inspected),
-            pid: state.pid.unwrap_or_default(),
-            ports: inspected
-                .network_settings
-                .as_ref()
-                .and_then(|network| network.ports.as_ref())
-                .map(|ports| open_ports(ports, inspected))
-                .unwrap_or_default()
-                .into_iter()
-                .chain(labelled_ports(inspected))
-                .collect(),
-        }),
+        _ if state.running == Some(true) => Phase::Running(running_status(inspected, state)),
         _ => Phase::Exited(ExitStatus {
             exit_code: state.exit_code.unwrap_or_default(),
             error: state.error.clone().unwrap_or_default(),
@@ -117,6 +101,26 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
         }),
     };
     Some(Container { id, phase })
+}
+
+fn running_status(inspected: &ContainerInspectResponse, state: &ContainerState) -> RunningStatus {
+    let health = health(inspected, state);
+    let health_output = match last_check(state) {
+        Some(check) if health == Health::Unhealthy => check.output.clone().unwrap_or_default(),
+        _ => String::new(),
+    };
+
+    let port_map = inspected.network_settings.as_ref().and_then(|network| network.ports.as_ref());
+    let mut ports = port_map.map(|map| open_ports(map, inspected)).unwrap_or_default();
+    ports.extend(labelled_ports(inspected));
+
+    RunningStatus {
+        health,
+        health_output,
+        has_anonymous_volume: has_anonymous_volume(inspected),
+        pid: state.pid.unwrap_or_default(),
+        ports,
+    }
 }
 
 /// Whether the container never ran and no start has failed.
@@ -138,6 +142,7 @@ pub(super) fn listed_container(summary: &ContainerSummary) -> Option<ListedConta
     if state == Some(ContainerSummaryStateEnum::REMOVING) {
         return None;
     }
+
     let running = matches!(
         state,
         Some(ContainerSummaryStateEnum::RUNNING | ContainerSummaryStateEnum::PAUSED)
@@ -157,6 +162,7 @@ fn health(inspected: &ContainerInspectResponse, state: &ContainerState) -> Healt
         .filter(|retries| *retries > 0);
     let failures =
         state.health.as_ref().and_then(|health| health.failing_streak).unwrap_or_default();
+
     match state.health.as_ref().and_then(|health| health.status) {
         None | Some(HealthStatusEnum::EMPTY | HealthStatusEnum::NONE) => Health::Unchecked,
         Some(HealthStatusEnum::STARTING) => Health::Starting,
@@ -192,6 +198,7 @@ fn open_ports(map: &PortMap, inspected: &ContainerInspectResponse) -> Vec<PortCo
         let (Ok(target_port), Ok(parsed)) = (target.parse(), protocol.parse()) else {
             continue;
         };
+
         let requested = requested.and_then(|ports| ports.get(name)?.as_deref()).unwrap_or_default();
         let is_bound = |binding: &PortBinding| {
             binding.host_ip.as_ref().is_some_and(|ip| !ip.is_empty())
@@ -205,6 +212,7 @@ fn open_ports(map: &PortMap, inspected: &ContainerInspectResponse) -> Vec<PortCo
         let Some((_, published_port)) = numbers.min_by_key(|(ipv6, _)| *ipv6) else {
             continue;
         };
+
         let port = PortConfig {
             name: String::new(),
             protocol: parsed,
@@ -214,6 +222,7 @@ fn open_ports(map: &PortMap, inspected: &ContainerInspectResponse) -> Vec<PortCo
         };
         open.insert((target_port, protocol), port);
     }
+
     open.into_values().collect()
 }
 

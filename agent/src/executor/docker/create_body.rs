@@ -45,15 +45,14 @@ pub(super) fn create_body(
     api: ApiVersion,
 ) -> Result<ContainerCreateBody, ExecutorError> {
     let spec = &config.spec;
+    let exposed_ports = engine_ports(config)
+        .map(|(_, port)| port_name(&port))
+        .chain(config.mesh_ports.iter().map(port_name));
+
     let mut body = ContainerCreateBody {
         hostname: text(&spec.hostname),
         user: text(&spec.user),
-        exposed_ports: list(
-            engine_ports(config)
-                .map(|(_, port)| port_name(&port))
-                .chain(config.mesh_ports.iter().map(port_name))
-                .collect(),
-        ),
+        exposed_ports: list(exposed_ports.collect()),
         tty: flag(spec.tty),
         open_stdin: flag(spec.open_stdin),
         env: list(spec.env.clone()),
@@ -71,6 +70,7 @@ pub(super) fn create_body(
         networking_config: networking(config, &setup.names, api),
         ..ContainerCreateBody::default()
     };
+
     host_access::add_host_settings(&mut body, &config.host_settings);
     Ok(body)
 }
@@ -98,6 +98,7 @@ pub(super) fn endpoints(
     });
     let extra =
         config.extra_engine_network().map(|name| (name.to_owned(), EndpointSettings::default()));
+
     networks
         .iter()
         .cloned()
@@ -120,7 +121,7 @@ fn endpoint(attachment: &Attachment) -> EndpointSettings {
 /// System labels override the user's labels.
 fn labels(config: &ContainerConfig) -> HashMap<String, String> {
     let service_id = config.service_id.map(|id| id.to_string()).unwrap_or_default();
-    let system = [
+    let mut system = vec![
         ("com.docker.swarm.task", String::new()),
         (LABEL_TASK_ID, config.task_id.to_string()),
         ("com.docker.swarm.task.name", config.name.clone()),
@@ -128,17 +129,18 @@ fn labels(config: &ContainerConfig) -> HashMap<String, String> {
         ("com.docker.swarm.service.id", service_id),
         ("com.docker.swarm.service.name", config.service_name.clone()),
     ];
-    let network_count =
-        (config.network_count() > 1).then(|| (LABEL_NETWORKS, config.network_count().to_string()));
-    let ports =
-        (!config.mesh_ports.is_empty()).then(|| (LABEL_PORTS, ports_text(&config.mesh_ports)));
-    let stack = config.stack.as_ref().map(|stack| (LABEL_STACK, stack_text(config.task_id, stack)));
-    let system = system
-        .into_iter()
-        .chain(network_count)
-        .chain(ports)
-        .chain(stack)
-        .map(|(key, value)| (key.to_owned(), value));
+
+    if config.network_count() > 1 {
+        system.push((LABEL_NETWORKS, config.network_count().to_string()));
+    }
+    if !config.mesh_ports.is_empty() {
+        system.push((LABEL_PORTS, ports_text(&config.mesh_ports)));
+    }
+    if let Some(stack) = &config.stack {
+        system.push((LABEL_STACK, stack_text(config.task_id, stack)));
+    }
+
+    let system = system.into_iter().map(|(key, value)| (key.to_owned(), value));
     config.spec.labels.clone().into_iter().chain(system).collect()
 }
 
@@ -148,14 +150,15 @@ fn host_config(
     api: ApiVersion,
 ) -> Result<HostConfig, ExecutorError> {
     let spec = &config.spec;
-    let mut dns = spec.dns_config.clone().unwrap_or_default();
-    if let Some(resolver) = &setup.resolver {
-        dns = DnsConfig {
+    let dns = match &setup.resolver {
+        Some(resolver) => DnsConfig {
             nameservers: resolver.servers.clone(),
             search: resolver.search.clone(),
             options: resolver.options.clone(),
-        };
-    }
+        },
+        None => spec.dns_config.clone().unwrap_or_default(),
+    };
+
     let tmpfs: HashMap<_, _> = spec
         .mounts
         .iter()
@@ -168,13 +171,12 @@ fn host_config(
         .map(|m| mount(m, api))
         .collect();
     let mut mounts = mounts?;
-    mounts.extend(
-        setup
-            .resolv_conf
-            .as_deref()
-            .filter(|_| spec.mounts.iter().all(|m| m.target != RESOLV_CONF))
-            .map(resolv_conf),
-    );
+    if let Some(file) = &setup.resolv_conf
+        && spec.mounts.iter().all(|mount| mount.target != RESOLV_CONF)
+    {
+        mounts.push(resolv_conf(file));
+    }
+
     let mut host = HostConfig {
         port_bindings: port_bindings(config),
         network_mode: setup
@@ -205,6 +207,7 @@ fn host_config(
         security_opt: list(security_options(spec.privileges.as_ref())?),
         ..HostConfig::default()
     };
+
     limits(config, &mut host);
     Ok(host)
 }
@@ -214,11 +217,13 @@ fn limits(config: &ContainerConfig, host: &mut HostConfig) {
     let Some(resources) = &config.resources else {
         return;
     };
+
     if let Some(limits) = &resources.limits {
         host.nano_cpus = number(limits.nano_cpus);
         host.memory = number(limits.memory_bytes);
         host.pids_limit = number(limits.pids);
     }
+
     // `MemorySwap` is memory plus swap, and requires a memory limit.
     host.memory_swap = match (host.memory, resources.swap_bytes) {
         (Some(_), Some(-1)) => Some(-1),
@@ -245,7 +250,10 @@ fn engine_ports(config: &ContainerConfig) -> impl Iterator<Item = (Option<String
 fn port_bindings(config: &ContainerConfig) -> Option<PortMap> {
     let mut bindings = PortMap::new();
     for (host_ip, port) in engine_ports(config) {
-        let host_port = (port.published_port != 0).then(|| port.published_port.to_string());
+        let host_port = match port.published_port {
+            0 => None,
+            published => Some(published.to_string()),
+        };
         let binding = PortBinding { host_ip, host_port };
         bindings.entry(port_name(&port)).or_default().get_or_insert_default().push(binding);
     }
@@ -263,6 +271,7 @@ fn mount(mount: &swarm_types::Mount, api: ApiVersion) -> Result<Mount, ExecutorE
             "mount {target}: {what} needs Docker API {required}, the engine of this node has {api}"
         )))
     };
+
     if let Some(bind) = &mount.bind_options {
         let recursive = bind.read_only_non_recursive || bind.read_only_force_recursive;
         needs(recursive, 44, "a choice of recursive read-only")?;
@@ -273,6 +282,7 @@ fn mount(mount: &swarm_types::Mount, api: ApiVersion) -> Result<Mount, ExecutorE
     if let Some(tmpfs) = &mount.tmpfs_options {
         needs(!tmpfs.options.is_empty(), 46, "tmpfs options")?;
     }
+
     Ok(Mount {
         target: text(target),
         source: text(&mount.source),
@@ -312,6 +322,7 @@ fn bind_options(options: &swarm_types::BindOptions) -> Result<MountBindOptions, 
         options.propagation.parse().map_err(|_| {
             ExecutorError::Rejected(format!("invalid propagation mode: {}", options.propagation))
         })?;
+
     Ok(MountBindOptions {
         propagation: (!options.propagation.is_empty()).then_some(propagation),
         non_recursive: flag(options.non_recursive),
@@ -382,6 +393,7 @@ fn security_options(privileges: Option<&Privileges>) -> Result<Vec<String>, Exec
     let Some(privileges) = privileges else {
         return Ok(options);
     };
+
     if let Some(credentials) = &privileges.credential_spec {
         let sources = [
             ("file", &credentials.file),
@@ -391,8 +403,11 @@ fn security_options(privileges: Option<&Privileges>) -> Result<Vec<String>, Exec
         let named = sources.iter().find(|(_, name)| !name.is_empty());
         options.extend(named.map(|(scheme, name)| format!("credentialspec={scheme}://{name}")));
     }
+
     if let Some(labels) = &privileges.selinux_context {
-        options.extend(labels.disable.then(|| "label=disable".to_owned()));
+        if labels.disable {
+            options.push("label=disable".to_owned());
+        }
         let parts = [
             ("user", &labels.user),
             ("role", &labels.role),
@@ -402,6 +417,7 @@ fn security_options(privileges: Option<&Privileges>) -> Result<Vec<String>, Exec
         let named = parts.iter().filter(|(_, value)| !value.is_empty());
         options.extend(named.map(|(part, value)| format!("label={part}:{value}")));
     }
+
     if let Some(seccomp) = &privileges.seccomp {
         match seccomp.mode.as_str() {
             "unconfined" => options.push("seccomp=unconfined".into()),
@@ -409,6 +425,7 @@ fn security_options(privileges: Option<&Privileges>) -> Result<Vec<String>, Exec
             _ => {} // The engine's own profile.
         }
     }
+
     if privileges.app_armor.as_ref().is_some_and(|armor| armor.mode == "disabled") {
         options.push("apparmor=unconfined".into());
     }
@@ -426,7 +443,7 @@ fn seccomp_profile(base64: &str) -> Result<String, ExecutorError> {
 }
 
 fn text(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
+    if text.is_empty() { None } else { Some(text.to_owned()) }
 }
 
 fn list<T>(items: Vec<T>) -> Option<Vec<T>> {
@@ -435,7 +452,7 @@ fn list<T>(items: Vec<T>) -> Option<Vec<T>> {
 
 fn map(entries: &std::collections::BTreeMap<String, String>) -> Option<HashMap<String, String>> {
     let pairs = entries.iter().map(|(key, value)| (key.clone(), value.clone()));
-    (!entries.is_empty()).then(|| pairs.collect())
+    if entries.is_empty() { None } else { Some(pairs.collect()) }
 }
 
 fn flag(set: bool) -> Option<bool> {

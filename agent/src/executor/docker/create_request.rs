@@ -25,27 +25,30 @@ pub(super) async fn create_from_image(
     let options = CreateContainerOptionsBuilder::new().name(&config.name).build();
     let is_missing =
         |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
-    let created = docker
-        .create_container(
-            Some(options.clone()),
-            quick_health::with_quick_health(engine, body.clone()).await,
-        )
-        .await;
-    let copy = if is_missing(&created) && config.restriction.is_none() {
-        images.reference_of_copy(&config.spec.image).await?
-    } else {
-        None
+
+    let request = quick_health::with_quick_health(engine, body.clone()).await;
+    let created = docker.create_container(Some(options.clone()), request).await;
+    if !is_missing(&created) || config.restriction.is_some() {
+        return Ok(created);
+    }
+
+    let Some(copy) = images.reference_of_copy(&config.spec.image).await? else {
+        return Ok(created);
     };
-    let Some(copy) = copy else { return Ok(created) };
     let reference = body.image.replace(copy).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), reference);
-    let from_copy = docker
-        .create_container(Some(options), quick_health::with_quick_health(engine, body).await)
-        .await;
+    let request = quick_health::with_quick_health(engine, body).await;
+    let from_copy = docker.create_container(Some(options), request).await;
+
+    // The first error names the image of the spec, and not the agent's copy.
     Ok(if is_missing(&from_copy) { created } else { from_copy })
 }
 
 /// The status alone is ambiguous, because a volume of another driver is also a conflict.
 pub(super) fn is_name_taken(error: &BollardError) -> bool {
-    matches!(error, BollardError::DockerResponseServerError { status_code: 409, message } if message.contains("container name"))
+    matches!(
+        error,
+        BollardError::DockerResponseServerError { status_code: 409, message }
+            if message.contains("container name")
+    )
 }

@@ -45,8 +45,9 @@ struct PluginInterface {
 impl ManagedPlugin {
     /// Returns one description per capability of an enabled plugin.
     fn descriptions(&self) -> impl Iterator<Item = PluginDescription> {
-        let types = self.config.interface.types.iter().flatten().filter(|_| self.enabled);
-        types.filter_map(|of_type| {
+        let types = if self.enabled { self.config.interface.types.as_ref() } else { None };
+
+        types.into_iter().flatten().filter_map(|of_type| {
             let kind = match of_type.strip_prefix("docker.")?.split('/').next()? {
                 "volumedriver" => "Volume",
                 "logdriver" => "Log",
@@ -70,6 +71,7 @@ pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> V
         let plugins: Option<Vec<ManagedPlugin>> = serde_json::from_slice(&response.body)?;
         Ok::<_, Box<dyn Error + Send + Sync>>(plugins.unwrap_or_default())
     };
+
     request.await.unwrap_or_else(|error| {
         tracing::debug!(error = %chain(&*error), "could not list the engine's managed plugins");
         Vec::new()
@@ -89,6 +91,7 @@ impl DiskState {
         let is_full = run_blocking(move || DiskUsage::of(dir.as_ref()))
             .await
             .is_ok_and(|disk| disk.is_full(was_full));
+
         match (self.0.swap(is_full, Ordering::Relaxed), is_full) {
             (false, true) => tracing::error!(
                 "the engine's disk is full; this host gets no new tasks until it has space"
@@ -109,6 +112,7 @@ pub(super) async fn devices(info: &SystemInfo) -> Vec<NodeDevice> {
         .filter(|device| device.source.as_deref() == Some("cdi"));
     let listed = discovered.filter_map(|device| device.id.clone()).collect();
     let spec_folders = info.cdi_spec_dirs.clone().unwrap_or_default();
+
     run_blocking(move || observe_devices(&listed, &spec_folders)).await
 }
 
@@ -155,6 +159,7 @@ fn plugins(info: PluginsInfo, managed: &[ManagedPlugin]) -> Vec<PluginDescriptio
     let of_kind = |kind: &'static str, names: Vec<String>| {
         names.into_iter().map(move |name| PluginDescription { kind: kind.into(), name })
     };
+
     // The set sorts and deduplicates, so that equal hosts have equal descriptions.
     of_kind("Network", network.collect())
         .chain(of_kind("Volume", info.volume.unwrap_or_default()))
@@ -170,6 +175,7 @@ fn generic_resource(resource: GenericResourcesInner) -> Option<GenericResource> 
     if let Some(named) = resource.named_resource_spec {
         return Some(GenericResource::Named { kind: named.kind?, value: named.value? });
     }
+
     let discrete = resource.discrete_resource_spec?;
     Some(GenericResource::Discrete { kind: discrete.kind?, value: discrete.value? })
 }

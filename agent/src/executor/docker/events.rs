@@ -16,6 +16,7 @@ pub(super) fn events_options(node: NodeId) -> bollard::query_parameters::EventsO
     let since = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
+
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
     let filters: HashMap<String, Vec<String>> = HashMap::from([
         ("type".to_owned(), words(&["container"])),
@@ -28,6 +29,7 @@ pub(super) fn events_options(node: NodeId) -> bollard::query_parameters::EventsO
 pub(super) fn container_event(message: &EventMessage) -> Option<ContainerEvent> {
     let attributes = message.actor.as_ref()?.attributes.as_ref()?;
     let task = TaskId::parse(attributes.get(LABEL_TASK_ID)?).ok()?;
+
     let kind = match message.action.as_deref()? {
         "start" => ContainerEventKind::Started,
         "die" => {

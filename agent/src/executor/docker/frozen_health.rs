@@ -17,7 +17,9 @@ pub(super) async fn discount_checks(
     else {
         return Ok(());
     };
-    let Some((journal, id)) = journal.cloned().zip(inspected.id.clone()) else { return Ok(()) };
+    let Some(journal) = journal.cloned() else { return Ok(()) };
+    let Some(id) = inspected.id.clone() else { return Ok(()) };
+
     let freezes = run_blocking(move || journal.list_freezes(&id)).await.map_err(|error| {
         ExecutorError::Transient {
             what: "could not read the freezes of backups".to_owned(),
@@ -30,18 +32,20 @@ pub(super) async fn discount_checks(
 
 fn count_failures(health: &Health, freezes: &[Range<SystemTime>]) -> i64 {
     let was_frozen = |check: &HealthcheckResult| {
-        let [start, end] =
-            [&check.start, &check.end].map(|time| Timestamp::parse(time.as_ref()?).ok());
+        let start = check.start.as_ref().and_then(|time| Timestamp::parse(time).ok());
+        let end = check.end.as_ref().and_then(|time| Timestamp::parse(time).ok());
         freezes.iter().any(|freeze| {
             start <= Some(Timestamp::from_system(freeze.end))
                 && end >= Some(Timestamp::from_system(freeze.start))
         })
     };
+
     let later_checks = health.log.iter().flatten().rev().position(was_frozen);
-    health
-        .failing_streak
-        .unwrap_or_default()
-        .min(later_checks.map_or(i64::MAX, |count| count as i64))
+    let failures = health.failing_streak.unwrap_or_default();
+    match later_checks {
+        Some(count) => failures.min(count as i64),
+        None => failures,
+    }
 }
 
 #[cfg(test)]

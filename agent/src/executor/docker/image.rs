@@ -123,14 +123,16 @@ impl ImagePuller {
         if is_image_id(&image) {
             return Ok(None); // An image id cannot be pulled.
         }
+
         let engine = client.engine().await?;
         let has_copy = has_copy(client, &engine, &image).await?;
         let avoids_registry = image.contains('@') || config.prefer_offline_image;
         if has_copy && avoids_registry {
             return Ok(None);
         }
-        let fetch = async || match (&self.shared, ImageName::parse(&image).filter(|_| !has_copy)) {
-            (Some(shared), Some(name)) => {
+
+        let fetch = async || match (&self.shared, ImageName::parse(&image)) {
+            (Some(shared), Some(name)) if !has_copy => {
                 shared.ensure(&FindImageRequest::new(&name, SearchKind::ForTask)).await
             }
             _ => Ok(false),
@@ -139,9 +141,10 @@ impl ImagePuller {
         if matches!(fetched, Some(Ok(true))) {
             return Ok(None);
         }
+
         let pull = async {
-            self.pull(client, &engine, (image.clone(), self.credentials(config).await?), has_copy)
-                .await
+            let auth = self.credentials(config).await?;
+            self.pull(client, &engine, (image.clone(), auth), has_copy).await
         };
         let error = match pull.await {
             Ok(()) => return Ok(None),
@@ -154,14 +157,21 @@ impl ImagePuller {
             }
             Err(error) => error,
         };
+
+        // The pull has failed, but another node may have the image.
         let failure = PullFailure::new(error.to_string());
-        let fetched = match if let Some(fetched) = fetched { fetched } else { fetch().await } {
+        let fetched = match fetched {
+            Some(fetched) => fetched,
+            None => fetch().await,
+        };
+        let fetched = match fetched {
             Ok(true) => Ok(true),
             earlier => self
                 .fetch_from_service(config, SearchKind::ForTask)
                 .await
                 .and_then(|found| if found { Ok(true) } else { earlier }),
         };
+
         let failure = match fetched {
             Ok(true) => return Ok(None),
             Ok(false) if !has_copy && self.shared.is_some() => {
@@ -182,6 +192,7 @@ impl ImagePuller {
             ) => failure.with_cause(chain(&error)),
             Err(error) => failure.with_note(&chain(&error)),
         };
+
         let task = config.task_id;
         if has_copy {
             tracing::warn!(%task, %image, %error, "image pull failed; using the local copy");
@@ -197,9 +208,11 @@ impl ImagePuller {
         config: &ContainerConfig,
     ) -> Result<Option<Arc<RegistryAuth>>, PullError> {
         let has_helper = config.registry_auth.as_ref().is_some_and(|auth| auth.helper().is_some());
-        let Some(shared) = self.shared.as_ref().filter(|_| has_helper) else {
-            return Ok(config.registry_auth.clone());
+        let shared = match &self.shared {
+            Some(shared) if has_helper => shared,
+            _ => return Ok(config.registry_auth.clone()),
         };
+
         let auth = shared.request_credentials(&CredentialsRequest::Pull(config.task_id)).await;
         auth.map(|auth| auth.map(Arc::new)).map_err(|error| PullError::Rejected(chain(&error)))
     }
@@ -210,11 +223,8 @@ impl ImagePuller {
         config: &ContainerConfig,
         kind: SearchKind,
     ) -> Result<bool, ImageError> {
-        match (
-            &self.shared,
-            ImageName::parse(&config.spec.image).filter(|name| name.digest().is_some()),
-            config.service_id,
-        ) {
+        let pinned = ImageName::parse(&config.spec.image).filter(|name| name.digest().is_some());
+        match (&self.shared, pinned, config.service_id) {
             (Some(shared), Some(name), Some(service)) => {
                 shared.ensure_from_service(&name, kind, service).await
             }
@@ -228,9 +238,9 @@ impl ImagePuller {
         &self,
         image: &str,
     ) -> Result<Option<String>, ExecutorError> {
-        let Some((shared, name)) = self.shared.as_ref().zip(ImageName::parse(image)) else {
-            return Ok(None);
-        };
+        let Some(shared) = &self.shared else { return Ok(None) };
+        let Some(name) = ImageName::parse(image) else { return Ok(None) };
+
         shared
             .container_reference(&name, SearchKind::ForTask)
             .await
@@ -250,12 +260,14 @@ impl ImagePuller {
                 PullState::InProgress(pull) => pull.upgrade().is_some_and(|p| p.peek().is_none()),
                 PullState::Failed { at, .. } => at.elapsed() < FAILURE_CACHE_TTL,
             });
-            match pulls.get(&key) {
+
+            let in_progress = match pulls.get(&key) {
                 Some(PullState::Failed { error, .. }) => return Err(error.clone()),
                 Some(PullState::InProgress(pull)) => pull.upgrade(),
                 None => None,
-            }
-            .unwrap_or_else(|| {
+            };
+
+            in_progress.unwrap_or_else(|| {
                 let idle_timeout =
                     if has_copy { IDLE_TIMEOUT_WITH_COPY } else { IDLE_TIMEOUT_WITHOUT_COPY };
                 let client = client.clone();
@@ -272,10 +284,12 @@ impl ImagePuller {
                 pull
             })
         };
+
         let result = pull.await;
         if let (Ok(()), Some(shared)) = (&result, &self.shared) {
             shared.record_fetch(&key.0, has_copy).await;
         }
+
         if let Err(error @ (PullError::Rejected(_) | PullError::Stalled(_))) = &result {
             let failed = PullState::Failed { at: Instant::now(), error: error.clone() };
             let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
@@ -332,10 +346,12 @@ async fn pull(
     if let Some(auth) = auth {
         return authenticated_pull::pull(&client, &engine, &image, &auth, idle_timeout).await;
     }
+
     let docker = engine.slow_client(idle_timeout);
     let options = CreateImageOptionsBuilder::new().from_image(&image).build();
     let mut progress = std::pin::pin!(docker.create_image(Some(options), None, None));
     let mut time_limit = idle_timeout;
+
     loop {
         match tokio::time::timeout(time_limit, progress.next()).await {
             Err(_) => return Err(PullError::Stalled(idle_timeout)),

@@ -103,6 +103,7 @@ impl EngineData {
         if !self.client.is_local() {
             return Ok(CopyObservation::Hidden);
         }
+
         let hangs = || ExecutorError::Transient {
             what: format!("the file system of {name} does not respond"),
             source: None,
@@ -113,6 +114,7 @@ impl EngineData {
                 return Err(hangs());
             }
         }
+
         let busy = Arc::clone(&self.busy_paths);
         let path = name.to_owned();
         let reading = tokio::task::spawn_blocking(move || {
@@ -120,6 +122,7 @@ impl EngineData {
             busy.lock().expect("the lock is not poisoned").remove(&path);
             observed
         });
+
         let Ok(Ok(observed)) = timeout(BIND_TIMEOUT, reading).await else { return Err(hangs()) };
         observed.map_err(|error| check_failure(name, error))
     }
@@ -140,6 +143,7 @@ impl LocalData for EngineData {
                 .inspect_volume(name)
                 .await?
                 .ok_or_else(|| check_failure(name, "it was removed"))?;
+
             run_blocking(move || marker.write(Path::new(&volume.mountpoint)))
                 .await
                 .map_err(|error| check_failure(name, error))
@@ -157,13 +161,14 @@ impl LocalData for EngineData {
         ]);
         let options =
             EventsOptionsBuilder::new().since(&since.to_string()).filters(&filters).build();
+
         let names = async move {
             let Ok(engine) = self.client.engine().await else {
                 return stream::empty::<String>().boxed();
             };
             let events = engine.docker().events(Some(options));
             tokio_stream::StreamExt::map_while(events, |event| {
-                Some(event.ok()?.actor.and_then(|it| it.id).unwrap_or_default())
+                Some(event.ok()?.actor.and_then(|actor| actor.id).unwrap_or_default())
             })
             .boxed()
         };
@@ -196,6 +201,7 @@ fn read_volume(volume: &Volume) -> Result<CopyObservation, VolumeError> {
     let Some(directory) = VolumeDirectory::read(mountpoint)? else {
         return Ok(CopyObservation::Hidden);
     };
+
     Ok(if import?.is_some() {
         CopyObservation::Importing
     } else {

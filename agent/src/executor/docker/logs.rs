@@ -55,13 +55,14 @@ pub(super) async fn until_started(
     let mut started_or_removed = started_or_removed.subscribe();
     loop {
         let engine = client.engine().await?;
-        if !client
+        let awaits_start = client
             .inspect_container(&engine, id.as_str())
             .await?
-            .is_some_and(|container| container_state::awaits_start(&container))
-        {
+            .is_some_and(|container| container_state::awaits_start(&container));
+        if !awaits_start {
             return Ok(());
         }
+
         // A lagging receiver may have missed the id, so it also inspects again.
         let this_one = async {
             while started_or_removed
@@ -85,12 +86,14 @@ pub(super) async fn read(
     let mut socket = backend::connect(&endpoint)
         .await
         .map_err(|error| client.connection_lost(&engine, Box::new(error)))?;
+
     let request = format!(
         "GET /v{}/containers/{id}/logs?{} HTTP/1.0\r\nHost: docker\r\n\r\n",
         engine.api,
         query(options)
     );
     socket.write_all(request.as_bytes()).await.map_err(lost)?;
+
     let mut raw = BytesMut::new();
     let head = timeout(RESPONSE_TIMEOUT, head(&mut socket, &mut raw))
         .await
@@ -101,6 +104,7 @@ pub(super) async fn read(
         404 | 409 => return Ok(stream::empty().boxed()),
         status => return Err(read_error(status, &mut socket, raw).await),
     }
+
     let log = LogStream {
         client: client.clone(),
         id: id.clone(),
@@ -122,8 +126,10 @@ pub(super) async fn read(
 }
 
 fn query(options: &LogOptions) -> String {
-    let [follow, stdout, stderr, details] =
-        [options.follow, options.stdout, options.stderr, options.details].map(u8::from);
+    let follow = u8::from(options.follow);
+    let stdout = u8::from(options.stdout);
+    let stderr = u8::from(options.stderr);
+    let details = u8::from(options.details);
     let tail = options.tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
     let nanos = options.since.as_nanos();
     let since = if nanos <= 0 {
@@ -131,8 +137,10 @@ fn query(options: &LogOptions) -> String {
     } else {
         format!("&since={}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000)
     };
+
     format!(
-        "timestamps=1&follow={follow}&stdout={stdout}&stderr={stderr}&details={details}&tail={tail}{since}"
+        "timestamps=1&follow={follow}&stdout={stdout}&stderr={stderr}&details={details}\
+         &tail={tail}{since}"
     )
 }
 
@@ -147,6 +155,7 @@ async fn head(socket: &mut Box<dyn ByteStream>, raw: &mut BytesMut) -> io::Resul
                 .and_then(|status| std::str::from_utf8(status).ok()?.parse().ok());
             return status.ok_or_else(|| io::ErrorKind::InvalidData.into());
         }
+
         if raw.len() > HEAD_BYTES_MAX {
             return Err(io::ErrorKind::InvalidData.into());
         }
@@ -168,6 +177,7 @@ async fn read_error(
         {}
     };
     let _ = timeout(RESPONSE_TIMEOUT, rest).await;
+
     let message = serde_json::from_slice::<ErrorBody>(&text)
         .map_or_else(|_| format!("status {status}"), |refusal| refusal.message);
     match status {
@@ -200,6 +210,7 @@ impl LogStream {
             if self.is_eof {
                 return self.check_end().await.map(|()| None);
             }
+
             self.raw.reserve(CHUNK_BYTES);
             let mut spare = (&mut self.raw).limit(CHUNK_BYTES);
             let read = self.socket.read_buf(&mut spare);
@@ -212,6 +223,7 @@ impl LogStream {
                     Err(_) => return Ok(Some(self.chunk.split().freeze())),
                 }
             };
+
             match read {
                 Ok(0) => self.is_eof = true,
                 Ok(_) => {}
@@ -223,6 +235,7 @@ impl LogStream {
     /// Moves complete entries into the chunk. Returns whether the chunk is full.
     fn fill(&mut self) -> Result<bool, ExecutorError> {
         while let Some((output, text)) = self.peek_entry()? {
+            // Any stream other than stdout (1) and stderr (2) carries an error of the engine.
             if output == 0 || output > 2 {
                 if !self.chunk.is_empty() {
                     return Ok(true); // Earlier entries precede the error.
@@ -235,6 +248,7 @@ impl LogStream {
             if !self.chunk.is_empty() && self.chunk.len() + text.end > CHUNK_BYTES {
                 return Ok(true);
             }
+
             let end = text.end;
             put_entry(output, &[&self.raw[text]], &mut self.chunk);
             self.raw.advance(end);
@@ -254,6 +268,7 @@ impl LogStream {
             let is_failure = self.raw.starts_with(ENGINE_ERROR_PREFIX.as_bytes());
             return Ok(end.map(|end| (if is_failure { 3 } else { 1 }, 0..end)));
         }
+
         let mut rest = &self.raw[..];
         let entry = Entry::take(&mut rest).map_err(|_| unreadable())?;
         Ok(entry.map(|Entry { output, text }| {
@@ -269,12 +284,14 @@ impl LogStream {
         if !self.raw.is_empty() {
             return Err(truncated("the engine closed the log in the middle of an entry"));
         }
+
         let engine = self.client.engine().await?;
         let container = self.client.inspect_container(&engine, self.id.as_str()).await?;
         let runs = container
             .as_ref()
             .and_then(container_state::container)
             .is_some_and(|container| matches!(container.phase, Phase::Running(_)));
+
         if self.options.follow && runs {
             Err(truncated("the engine closed the log of a running container"))
         } else {
@@ -295,12 +312,14 @@ struct EntryTooLong;
 /// Returns the length of the first TTY entry: a line or a part of a long line. Each entry starts
 /// with a timestamp.
 fn tty_entry(raw: &[u8], details: bool, is_eof: bool) -> Result<Option<usize>, EntryTooLong> {
+    let prefix_fields = if details { 2 } else { 1 };
     let mut text = 0;
-    for _ in 0..if details { 2 } else { 1 } {
+    for _ in 0..prefix_fields {
         text += raw[text..].iter().position(|byte| *byte == b' ').map_or(0, |space| space + 1);
     }
     let cut = text + TTY_CUT_BYTES;
     let line = raw.iter().position(|byte| *byte == b'\n').map(|feed| feed + 1);
+
     match line {
         Some(end) if end <= cut => Ok(Some(end)),
         _ if raw.get(cut..).is_some_and(is_time) => Ok(Some(cut)),

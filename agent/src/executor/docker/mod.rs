@@ -129,6 +129,7 @@ impl DockerExecutor {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let client = EngineClient::new(docker_host)?;
         let load = LoadProbe::new(client.endpoint.clone());
+
         Ok(Self {
             local_data: local_data::EngineData::new(client.clone()),
             client,
@@ -239,6 +240,7 @@ impl DockerExecutor {
         if !self.client.is_local() {
             return Ok(());
         }
+
         for mount in config.spec.mounts.iter().filter(|mount| mount.kind == MountType::Bind) {
             let may_create = mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint);
             let source = mount.source.clone();
@@ -258,6 +260,7 @@ impl DockerExecutor {
         restricted::check_task(&self.client, config).await?;
         self.ensure_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;
+
         let engine = self.client.engine().await?;
         let setup = self.ensure_network_setup(&engine, config).await?;
         Ok((engine, setup))
@@ -266,12 +269,14 @@ impl DockerExecutor {
     async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
         let (engine, setup) = self.prepare_host(config).await?;
         let names = &setup.names;
+
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels
             .get_or_insert_default()
             .insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
         restricted::restrict_body(self.image_sources(), config, &mut body).await?;
         self.log_limit.apply(&self.client, &engine, &mut body).await?;
+
         if let Some(primary) = &config.primary {
             let inspected = self.client.inspect_container(&engine, &primary.name).await?;
             create_body::sidecar::join_primary(
@@ -282,16 +287,23 @@ impl DockerExecutor {
                 &self.resolver_dir,
             )?;
         }
+
         let mut files = self.file_mounts(config).await?;
         files.extend(mounts::service_account::socket_mount(self, config)?);
         if !files.is_empty() {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
         }
+
         match create_from_image(&engine, &self.images, config, body).await? {
             Ok(created) => {
                 for warning in &created.warnings {
-                    tracing::warn!(task = %config.task_id, %warning, "the engine created a container with a warning");
+                    tracing::warn!(
+                        task = %config.task_id,
+                        %warning,
+                        "the engine created a container with a warning"
+                    );
                 }
+
                 let id = ContainerId::new(created.id);
                 if engine.api < create_body::MULTI_NETWORK_CREATE_API && config.network_count() > 1
                 {
@@ -300,13 +312,8 @@ impl DockerExecutor {
                         what: format!("the container {} vanished", config.name),
                         source: None,
                     };
-                    self.connect_remaining_networks(
-                        &engine,
-                        config,
-                        names,
-                        &inspected.ok_or_else(vanished)?,
-                    )
-                    .await?;
+                    let inspected = inspected.ok_or_else(vanished)?;
+                    self.connect_remaining_networks(&engine, config, names, &inspected).await?;
                 }
                 Ok(Container { id, phase: super::Phase::Created })
             }
@@ -336,6 +343,7 @@ impl DockerExecutor {
         if container_state::task_of(&present) != Some(config.task_id) {
             return Err(self.client.classify_error(engine, conflict));
         }
+
         let gone = || ExecutorError::Transient {
             what: format!("the old container {} is being removed", config.name),
             source: None,
@@ -344,6 +352,7 @@ impl DockerExecutor {
         let present =
             self.client.inspect_container(engine, &config.name).await?.ok_or_else(gone)?;
         let container = container_state::container(&present).ok_or_else(gone)?;
+
         tracing::info!(task = %config.task_id, container = ?container.id, "adopted a container");
         Ok(container)
     }
@@ -356,6 +365,7 @@ impl DockerExecutor {
         let engine = self.client.unless_hanging(self.client.engine()).await?;
         let filters = HashMap::from([("label".to_owned(), vec![label])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+
         let list = engine
             .docker()
             .list_containers(Some(options))
@@ -392,13 +402,13 @@ impl Executor for DockerExecutor {
                 .await
                 .map_err(|error| self.client.classify_error(&engine, error))?;
             self.live_restore.record(info.live_restore_enabled == Some(true));
+
             let devices =
                 if self.client.is_local() { describe::devices(&info).await } else { Vec::new() };
             let disk_full = self.client.is_local() && self.disk_state.observe(&info).await;
-            let mut description = describe::description(
-                info,
-                &describe::managed_plugins(&self.client, &engine).await,
-            );
+            let plugins = describe::managed_plugins(&self.client, &engine).await;
+
+            let mut description = describe::description(info, &plugins);
             description.engine.disk_full = disk_full;
             Ok(NodeDescription { devices, ..description })
         })
@@ -450,6 +460,7 @@ impl Executor for DockerExecutor {
                 .prepare_host(&without_volumes)
                 .await
                 .map_err(|error| self.driver.detect_fault(error))?;
+
             create_body::create_body(config, &setup, engine.api).map(drop)
         })
     }
@@ -472,13 +483,10 @@ impl Executor for DockerExecutor {
             let _permit =
                 restricted::networks::permit_start(&self.client, self.isolation.get(), task, id)
                     .await?;
-            let started = self
-                .start_with_files(
-                    &engine,
-                    id,
-                    docker.start_container(id.as_str(), None::<StartContainerOptions>),
-                )
-                .await?;
+
+            let start = docker.start_container(id.as_str(), None::<StartContainerOptions>);
+            let started = self.start_with_files(&engine, id, start).await?;
+
             self.notify_log_readers(id);
             started.map_err(|error| {
                 self.driver.detect_fault(self.client.classify_error(&engine, error))
@@ -508,6 +516,7 @@ impl Executor for DockerExecutor {
             let engine = self.client.engine().await?;
             let seconds = i32::try_from(grace.as_secs()).unwrap_or(i32::MAX);
             let options = StopContainerOptionsBuilder::new().t(seconds).build();
+
             let docker = engine.slow_client(grace);
             let stopped = docker.stop_container(id.as_str(), Some(options)).await;
             self.ignore_not_found(&engine, stopped)
@@ -532,15 +541,18 @@ impl Executor for DockerExecutor {
             if let Some(archive) = &self.log_archive {
                 logs::stored::keep(&self.client, id, archive).await;
             }
+
             let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
             let docker = engine.docker();
             let mut removed = docker.remove_container(id.as_str(), Some(options.clone())).await;
+
             // Another client is removing the container. A second request reveals whether that
             // succeeded.
             if removed.as_ref().is_err_and(|error| status_of(error) == Some(409)) {
                 until_removed(docker, id).await;
                 removed = docker.remove_container(id.as_str(), Some(options)).await;
             }
+
             self.notify_log_readers(id);
             self.ignore_not_found(&engine, removed)
         }))
@@ -572,17 +584,16 @@ impl Executor for DockerExecutor {
     ) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             let Some(directory) = &self.files else { return Ok(()) };
-            if directory.overwrite(task, files).await?
-                && let Some((id, signal)) = signal
-            {
+
+            let has_changed = directory.overwrite(task, files).await?;
+            if has_changed && let Some((id, signal)) = signal {
                 let engine = self.client.engine().await?;
                 let options = KillContainerOptionsBuilder::new().signal(signal).build();
-                self.ignore_not_found(
-                    &engine,
-                    engine.docker().kill_container(id.as_str(), Some(options)).await,
-                )?;
+                let sent = engine.docker().kill_container(id.as_str(), Some(options)).await;
+                self.ignore_not_found(&engine, sent)?;
                 tracing::info!(%task, signal, "reloaded the secrets and configs of a task");
             }
+
             directory.confirm_signal(task).await
         })
     }
@@ -625,12 +636,14 @@ impl Executor for DockerExecutor {
             let engine = self.client.engine().await?;
             let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
             let Some(mut inspected) = inspected else { return Ok(None) };
+
             frozen_health::discount_checks(self.freeze_journal.as_ref(), &mut inspected).await?;
             networks::node_local::ensure_mesh_replies(&inspected).await;
             let Some(mut container) = self.api_sockets.container_with_health(&inspected) else {
                 return Ok(None);
             };
             mounts::service_account::restore_socket(self, &inspected, &mut container).await?;
+
             if let super::Phase::Exited(exit) = &mut container.phase {
                 exit.stopped_by = stop_origin::observe_stop_origin(
                     &self.client,
@@ -639,13 +652,16 @@ impl Executor for DockerExecutor {
                     &inspected,
                 )
                 .await?;
-                if let Some(journal) =
-                    self.job_journal.as_ref().filter(|_| exit.stopped_by.is_some())
+
+                // The standby saw the job complete by itself while the agent was down.
+                if exit.stopped_by.is_some()
+                    && let Some(journal) = &self.job_journal
                     && journal.has_completed(id).await?
                 {
                     exit.stopped_by = None;
                 }
             }
+
             self.check_files(&inspected, container).map(Some)
         })
     }
@@ -659,6 +675,7 @@ impl Executor for DockerExecutor {
             if options.follow {
                 logs::until_started(&self.client, &self.started_or_removed, id).await?;
             }
+
             if options.is_search() {
                 logs::stored::search(&self.client, id, options).await
             } else {

@@ -25,14 +25,16 @@ pub(super) async fn with_quick_health(
     if engine.api < START_INTERVAL_API {
         return body;
     }
+
     // The creation of the container reports a missing image and a lost engine.
     let image = engine.docker().inspect_image(body.image.as_deref().unwrap_or_default()).await.ok();
     // The containerd store shows an empty config for some images.
-    if let Some(image) = image.filter(|image| image.os.as_ref().is_some_and(|os| !os.is_empty())) {
+    if let Some(image) = image
+        && image.os.as_ref().is_some_and(|os| !os.is_empty())
+    {
         let of_image = image.config.and_then(|config| config.healthcheck).unwrap_or_default();
-        body.healthcheck =
-            plan_quick_checks(&body.healthcheck.clone().unwrap_or_default(), &of_image)
-                .or(body.healthcheck);
+        let of_spec = body.healthcheck.clone().unwrap_or_default();
+        body.healthcheck = plan_quick_checks(&of_spec, &of_image).or(body.healthcheck);
     }
     body
 }
@@ -44,16 +46,22 @@ fn plan_quick_checks(of_spec: &HealthConfig, of_image: &HealthConfig) -> Option<
     let setting = |field: fn(&HealthConfig) -> Option<Nanos>| {
         sources.into_iter().filter_map(field).find(|time| *time > 0)
     };
+
     let kind = sources.iter().find_map(|check| check.test.as_ref()?.first())?;
     if kind == "NONE" || setting(|check| check.start_interval).is_some() {
         return None;
     }
+
     let period = setting(|check| check.start_period)
         .or(setting(|check| check.interval))
         .unwrap_or(ENGINE_INTERVAL);
     let interval =
         (period / CHECKS_PER_START_PERIOD).clamp(START_INTERVAL_MIN, ENGINE_START_INTERVAL);
-    (interval < period).then(|| HealthConfig {
+    if interval >= period {
+        return None;
+    }
+
+    Some(HealthConfig {
         start_period: Some(period),
         start_interval: Some(interval),
         ..of_spec.clone()

@@ -43,6 +43,7 @@ impl StandaloneContainers for DockerExecutor {
                 .list_containers(Some(options))
                 .await
                 .map_err(|error| self.client.classify_error(&engine, error))?;
+
             for container in containers.iter().filter(|listed| !is_task(listed)) {
                 let may_lack_network = container.state == Some(ContainerSummaryStateEnum::EXITED)
                     || !released.is_empty();
@@ -53,6 +54,7 @@ impl StandaloneContainers for DockerExecutor {
                         .iter()
                         .flatten()
                         .any(|mount| self.api_sockets.source_of(mount).is_some());
+
                 if is_candidate && let Some(id) = &container.id {
                     self.recover_container(&engine, id, released).await?;
                 }
@@ -73,15 +75,22 @@ impl DockerExecutor {
             return Ok(());
         };
         let Some(fault) = self.fault_of(&inspected, released) else { return Ok(()) };
+
         let docker = engine.docker();
         let result = match fault {
             Fault::FailedStart => docker.start_container(id, None).await,
             Fault::ReleasedAddress | Fault::StaleSocket => docker.restart_container(id, None).await,
         };
+
         match result {
             Ok(()) => tracing::info!(container = inspected.name, ?fault, "restarted a container"),
             Err(error) => {
-                tracing::warn!(container = inspected.name, ?fault, error = %chain(&error), "could not restart a container; retrying")
+                tracing::warn!(
+                    container = inspected.name,
+                    ?fault,
+                    error = %chain(&error),
+                    "could not restart a container; retrying"
+                )
             }
         }
         Ok(())
@@ -95,9 +104,12 @@ impl DockerExecutor {
         released: &BTreeSet<String>,
     ) -> Option<Fault> {
         let policy = container.host_config.as_ref()?.restart_policy.as_ref()?.name?;
+        if matches!(policy, RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO) {
+            return None;
+        }
+
         let state = container.state.as_ref()?;
         match state.status? {
-            _ if matches!(policy, RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO) => None,
             ContainerStateStatusEnum::EXITED => {
                 // dockerd keeps the error of a failed start until a start succeeds.
                 let error = state.error.as_deref()?;
@@ -111,8 +123,9 @@ impl DockerExecutor {
                     .any(|source| error.contains(source));
                 let lacked_network =
                     error.contains(NETWORK_UNAVAILABLE) || error.contains(NETWORK_MODE_MISSING);
-                (lacked_socket || lacked_network || self.driver.is_unreachable_in(error))
-                    .then_some(Fault::FailedStart)
+                let lacked_driver = self.driver.is_unreachable_in(error);
+
+                (lacked_socket || lacked_network || lacked_driver).then_some(Fault::FailedStart)
             }
             ContainerStateStatusEnum::RUNNING if self.api_sockets.has_stale_mount(container) => {
                 Some(Fault::StaleSocket)

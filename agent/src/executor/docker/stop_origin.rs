@@ -64,20 +64,19 @@ pub(super) async fn observe_stop_origin(
     live_restore: &LiveRestore,
     inspected: &ContainerInspectResponse,
 ) -> Result<Option<StopOrigin>, ExecutorError> {
-    let Some((id, state)) = inspected.id.as_ref().zip(inspected.state.as_ref()) else {
-        return Ok(None);
-    };
-    let Some((started_at, finished_at)) =
-        parse_time(state.started_at.as_deref()).zip(parse_time(state.finished_at.as_deref()))
-    else {
-        return Ok(None);
-    };
+    let Some(id) = &inspected.id else { return Ok(None) };
+    let Some(state) = &inspected.state else { return Ok(None) };
+    let Some(started_at) = parse_time(state.started_at.as_deref()) else { return Ok(None) };
+    let Some(finished_at) = parse_time(state.finished_at.as_deref()) else { return Ok(None) };
+
     let run = ContainerRun { client, engine, id, started_at, finished_at };
     if run.has_ended_with_engine(live_restore).await? {
         return Ok(Some(StopOrigin::Engine));
     }
-    Ok((state.exit_code == Some(0) && run.has_received_stop_signal().await?)
-        .then_some(StopOrigin::Client))
+    if state.exit_code == Some(0) && run.has_received_stop_signal().await? {
+        return Ok(Some(StopOrigin::Client));
+    }
+    Ok(None)
 }
 
 struct ContainerRun<'a> {
@@ -107,22 +106,27 @@ impl ContainerRun<'_> {
         if engine_started_at.is_some_and(|at| at < self.finished_at) {
             return Ok(false);
         }
+
         let Some(info) = self.unless_rejected(docker.info().await)? else { return Ok(false) };
-        if let Some(root) =
-            info.docker_root_dir.filter(|_| engine_started_at.is_none() && self.client.is_local())
+        if engine_started_at.is_none()
+            && self.client.is_local()
+            && let Some(root) = info.docker_root_dir
         {
             let modified = tokio::fs::metadata(Path::new(&root).join("runtimes"))
                 .await
                 .and_then(|directory| directory.modified());
             engine_started_at = modified.ok().map(Timestamp::from_system);
         }
-        let booted_at = self.client.is_local().then(read_boot_time).flatten();
+
+        let booted_at = if self.client.is_local() { read_boot_time() } else { None };
         let could_outlive_engine = info.live_restore_enabled == Some(true)
             && live_restore.covers(self.started_at, booted_at);
+
         // A start in the future means that the clock was set back, and proves nothing.
         let engine_now = parse_time(info.system_time.as_deref()).unwrap_or_else(now);
-        Ok(!could_outlive_engine
-            && engine_started_at.is_some_and(|at| self.finished_at <= at && at <= engine_now))
+        let has_restarted_since =
+            engine_started_at.is_some_and(|at| self.finished_at <= at && at <= engine_now);
+        Ok(!could_outlive_engine && has_restarted_since)
     }
 
     /// The engine keeps only its last 256 events.
@@ -138,13 +142,10 @@ impl ContainerRun<'_> {
             .until(&unix_time(until))
             .filters(&filters)
             .build();
+
         let events = self.engine.docker().events(Some(options)).try_collect::<Vec<_>>().await;
-        Ok(self
-            .unless_rejected(events)?
-            .iter()
-            .flatten()
-            .filter_map(signal_of)
-            .any(|signal| !RELOAD_SIGNALS.contains(&signal)))
+        let events = self.unless_rejected(events)?.unwrap_or_default();
+        Ok(events.iter().filter_map(signal_of).any(|signal| !RELOAD_SIGNALS.contains(&signal)))
     }
 
     /// A request that the engine refuses gives no evidence, and must not keep the task from ending.

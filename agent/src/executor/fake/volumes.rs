@@ -85,8 +85,11 @@ impl<H: Hooks> FakeEngine<H> {
     #[must_use]
     pub fn written_volumes(&self, task: TaskId) -> Vec<String> {
         let state = self.state();
-        let mounts =
-            state.volumes.mounts.get(&task).filter(|_| state.containers.contains_key(&task));
+        if !state.containers.contains_key(&task) {
+            return Vec::new();
+        }
+
+        let mounts = state.volumes.mounts.get(&task);
         mounts
             .into_iter()
             .flatten()
@@ -105,6 +108,7 @@ impl<H: Hooks> FakeEngine<H> {
                 kept.extend(mounts.iter().map(|mount| mount.source.clone()));
             }
         }
+
         let pruned: Vec<String> =
             state.volumes.by_name.keys().filter(|name| !kept.contains(*name)).cloned().collect();
         pruned.iter().for_each(|name| state.volumes.remove(name));

@@ -73,6 +73,7 @@ impl EngineInfo {
                 .and_then(|value| value.to_str().ok())
                 .and_then(ApiVersion::parse_lenient)
         };
+
         let newest = field("ApiVersion").or_else(from_ping).unwrap_or(OLDEST).min(NEWEST);
         let kept = [EXPERIMENTAL, OS_TYPE, BUILDER_VERSION];
         Self {
@@ -89,6 +90,7 @@ impl EngineInfo {
     pub(crate) fn add_default_headers(&self, headers: &mut HeaderMap) {
         let version = HeaderValue::try_from(self.newest.to_string())
             .expect("digits and a dot are a header value");
+
         headers.reserve(2 + self.ping.len());
         headers.entry(API_VERSION).or_insert(version);
         headers.entry(header::SERVER).or_insert_with(|| self.server.clone());
@@ -177,14 +179,23 @@ impl Engine {
         if let Some(info) = self.current() {
             return Ok(info);
         }
+
+        // Another caller may complete its probe while this one waits for the lock.
         let one_at_a_time = Arc::clone(&self.probe_lock).lock_owned().await;
         if let Some(info) = self.current() {
             return Ok(info);
         }
+
         let engine = Arc::clone(self);
         let probe = tokio::spawn(async move {
             let _one_at_a_time = one_at_a_time;
-            engine.probe().await.inspect(|info| tracing::info!(endpoint = %engine.endpoint, api = %info.newest, "the engine responds"))
+            engine.probe().await.inspect(|info| {
+                tracing::info!(
+                    endpoint = %engine.endpoint,
+                    api = %info.newest,
+                    "the engine responds"
+                );
+            })
         });
         probe.await.map_err(|error| BackendError::broken(&self.endpoint, error))?
     }
@@ -219,6 +230,7 @@ impl Engine {
             cache.epoch += 1;
             cache.epoch
         };
+
         let engine = Arc::downgrade(self);
         let invalidate = move || {
             if let Some(engine) = engine.upgrade() {
@@ -226,10 +238,12 @@ impl Engine {
             }
         };
         let mut sender = backend::open::<Full<Bytes>>(&self.endpoint, invalidate).await?;
+
         let ping = self.fetch_for_probe(&mut sender, "/_ping").await?;
         self.write().last = Arc::new(EngineInfo::from_responses(&ping.headers, &Bytes::new()));
         let version = self.fetch_for_probe(&mut sender, "/version").await?;
         let info = Arc::new(EngineInfo::from_responses(&ping.headers, &version.body));
+
         let is_closed = sender.is_closed();
         {
             let mut cache = self.write();
@@ -240,6 +254,7 @@ impl Engine {
             // The close callback ran before the cache was filled.
             self.invalidate(epoch);
         }
+
         Ok(info)
     }
 
@@ -252,6 +267,7 @@ impl Engine {
         let request =
             Request::builder().method(Method::GET).uri(path).header(header::HOST, "docker");
         let request = request.body(Full::default()).expect("the paths are constants");
+
         sender.ready().await.map_err(broken)?;
         let response = sender.send_request(request).await.map_err(broken)?;
         backend::collect(&self.endpoint, response, VERSION_BYTES_MAX).await
@@ -263,6 +279,7 @@ impl Engine {
             let mut cache = self.write();
             if cache.epoch == epoch { cache.current.take() } else { None }
         };
+
         if previous.is_some() {
             tracing::info!(endpoint = %self.endpoint, "the engine disconnected");
             self.disconnects.send_modify(|count| *count += 1);
@@ -274,6 +291,7 @@ impl Engine {
         let Some(server) = headers.get(header::SERVER) else {
             return;
         };
+
         if self.current().is_some_and(|info| info.server != *server) {
             let epoch = self.read().epoch;
             self.invalidate(epoch);

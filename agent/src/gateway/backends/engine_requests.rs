@@ -31,15 +31,11 @@ impl Engine {
     ) -> Result<Response<Body>, ApiError> {
         let uri = self.uri(target).await?;
         let response = async {
-            proxy::forward_on(
-                self.endpoint(),
-                backend::connect(self.endpoint()).await?,
-                request,
-                uri,
-            )
-            .await
+            let stream = backend::connect(self.endpoint()).await?;
+            proxy::forward_on(self.endpoint(), stream, request, uri).await
         };
         let response = response.await.map_err(|error| self.failure(&error))?;
+
         self.detect_replacement(response.headers());
         Ok(response)
     }
@@ -58,11 +54,13 @@ impl Engine {
             .body(Full::new(bytes))
             .expect("the parts are valid");
         self.uri(target).await?.apply(&mut request);
+
         let call = async {
-            backend::collect(endpoint, backend::send(endpoint, request).await?, RESPONSE_BYTES_MAX)
-                .await
+            let response = backend::send(endpoint, request).await?;
+            backend::collect(endpoint, response, RESPONSE_BYTES_MAX).await
         };
         let response = call.await.map_err(|error| self.failure(&error))?;
+
         self.detect_replacement(&response.headers);
         Ok(response)
     }
@@ -71,12 +69,8 @@ impl Engine {
         self: &Arc<Self>,
         container: &str,
     ) -> Result<BufferedResponse, ApiError> {
-        self.fetch(
-            Method::GET,
-            &Target::unversioned(format!("/containers/{container}/json")),
-            Bytes::new(),
-        )
-        .await
+        let target = Target::unversioned(format!("/containers/{container}/json"));
+        self.fetch(Method::GET, &target, Bytes::new()).await
     }
 
     /// Uses the credentials in the headers of the client's request. Returns `None` after any
@@ -91,13 +85,13 @@ impl Engine {
         if let Some(auth) = headers.get(swarm_protocol::headers::REGISTRY_AUTH) {
             lookup = lookup.header(swarm_protocol::headers::REGISTRY_AUTH, auth);
         }
+
         let engine = self.endpoint();
-        let response = backend::send(
-            engine,
-            lookup.body(Full::<Bytes>::default()).expect("the parts are valid"),
-        );
+        let request = lookup.body(Full::<Bytes>::default()).expect("the parts are valid");
+        let response = backend::send(engine, request);
         let response = backend::unless_engine_hangs(engine, response).await.ok()?.ok()?;
-        parse_success(&backend::collect(engine, response, RESPONSE_BYTES_MAX).await.ok()?)
+        let response = backend::collect(engine, response, RESPONSE_BYTES_MAX).await.ok()?;
+        parse_success(&response)
     }
 
     /// Fails a request of another node, or one for the cluster, if the engine hangs. No time limit
@@ -129,12 +123,14 @@ impl Engine {
 
     fn failure(&self, error: &BackendError) -> ApiError {
         tracing::warn!(error = %chain(error), "the engine does not respond");
+
         let endpoint = self.endpoint();
         match error {
             BackendError::Connect { .. } => ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!(
-                    "Cannot connect to the Docker daemon at {endpoint}. Is the docker daemon running?"
+                    "Cannot connect to the Docker daemon at {endpoint}. Is the docker daemon \
+                     running?"
                 ),
             ),
             _ => ApiError::new(

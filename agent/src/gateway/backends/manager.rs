@@ -103,12 +103,15 @@ impl ManagerClient {
         if view.manager == ManagerView::NotReady && !self.is_ready_now().await {
             return Err(status::no_manager(&view));
         }
+
         // The manager upgrades no connection, and the pool cannot carry a tunnel.
         if request.method() == Method::CONNECT {
             return Err(status::page_not_found());
         }
+
         prepare_request(&mut request, target, caller)?;
         let mut response = self.send(request).await.map_err(|error| self.failure(&error))?;
+
         proxy::strip_hop_by_hop(response.headers_mut(), false);
         remove_server_headers(response.headers_mut());
         Ok(response)
@@ -124,12 +127,14 @@ impl ManagerClient {
         body: Bytes,
     ) -> Option<Response<Incoming>> {
         self.require_manager().ok()?;
+
         let request = Request::builder()
             .method(method)
             .header(header::CONTENT_TYPE, "application/json")
             .body(Full::new(body));
         let mut request = request.expect("the parts are valid");
         prepare_request(&mut request, target, caller).ok()?;
+
         backend::send(&self.endpoint, request).await.inspect_err(log_failure).ok()
     }
 
@@ -160,11 +165,13 @@ impl ManagerClient {
         // Only the first call after the loss of the leader waits.
         let mut pause =
             if self.is_leaderless.load(Ordering::Relaxed) { Duration::ZERO } else { LEADER_WAIT };
+
         loop {
             if let Ok(response) = timeout(pause, &mut call).await {
                 self.is_leaderless.store(false, Ordering::Relaxed);
                 return response;
             }
+
             let is_leaderless =
                 self.membership.manager_status().await.is_some_and(|status| !status.has_leader);
             self.is_leaderless.store(is_leaderless, Ordering::Relaxed);
@@ -202,12 +209,15 @@ impl ManagerClient {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BackendError> {
         let (mut head, body) = request.into_parts();
         let is_read = matches!(head.method, Method::GET | Method::HEAD) && body.is_end_stream();
-        let retry = is_read.then(|| head.clone());
+        let retry = if is_read { Some(head.clone()) } else { None };
+
         // The pool needs a scheme and an authority as its key. It sends neither.
         let mut uri = Uri::from_static("http://manager/").into_parts();
         uri.path_and_query = head.uri.into_parts().path_and_query;
         head.uri = Uri::from_parts(uri).expect("a routed request has a path");
-        let response = match (self.client.request(Request::from_parts(head, body)).await, retry) {
+
+        let result = self.client.request(Request::from_parts(head, body)).await;
+        let response = match (result, retry) {
             (Ok(response), _) => Ok(response),
             (Err(error), _) if error.is_connect() => Err(BackendError::Connect {
                 endpoint: self.endpoint.clone(),
@@ -215,7 +225,11 @@ impl ManagerClient {
             }),
             (Err(error), None) => Err(BackendError::broken(&self.endpoint, error)),
             (Err(error), Some(head)) => {
-                tracing::debug!(uri = %head.uri, %error, "a pooled connection broke; retrying the read on a new one");
+                tracing::debug!(
+                    uri = %head.uri,
+                    %error,
+                    "a pooled connection broke; retrying the read on a new one"
+                );
                 backend::send(&self.endpoint, Request::from_parts(head, Empty::<Bytes>::new()))
                     .await
             }
@@ -242,6 +256,7 @@ fn prepare_request<B>(
         .into_iter()
         .filter_map(|name| given.remove(&name).map(|value| (name, value)))
         .collect();
+
     given.insert(headers::CONNECTION, caller.connection.into());
     for (name, text) in [
         (headers::API_VERSION, target.version.unwrap_or(NEWEST).to_string()),
@@ -249,6 +264,7 @@ fn prepare_request<B>(
     ] {
         given.insert(name, HeaderValue::try_from(text).expect("the text is printable ASCII"));
     }
+
     proxy::prepare_request(request, target.manager_uri()?, false);
     Ok(())
 }

@@ -79,6 +79,7 @@ impl NodeClient {
         if !response.status.is_success() {
             return Err(error_of(&response));
         }
+
         serde_json::from_slice(&response.body).map_err(|error| manager_failure(&error))
     }
 
@@ -94,26 +95,27 @@ impl NodeClient {
         let request = Request::post(format!("{}?node={node}&wait={wait}", paths::INTERNAL_STREAM))
             .header(header::HOST, "localhost");
         let request = request.body(chunk_body(outgoing_rx)).expect("the parts are valid");
+
         let response = timeout(OPEN_TIMEOUT, backend::send(&self.manager, request))
             .await
             .map_err(|error| manager_failure(&error))?;
         let response = response.map_err(|error| manager_failure(&error))?;
         if !response.status().is_success() {
             let response = backend::collect(&self.manager, response, RESPONSE_BYTES_MAX).await;
-            return Err(response
-                .map_or_else(|error| manager_failure(&error), |response| error_of(&response)));
+            return Err(match response {
+                Ok(response) => error_of(&response),
+                Err(error) => manager_failure(&error),
+            });
         }
+
         let broken_execs = self.broken_execs.clone();
-        Ok(node_stream(
-            response.into_body().into_data_stream().map_err(io::Error::other),
-            outgoing_tx,
-            move |error| {
-                tracing::warn!(%node, error = %chain(error), "the stream to a node broke");
-                if let Some(id) = exec {
-                    broken_execs.insert(id);
-                }
-            },
-        ))
+        let incoming = response.into_body().into_data_stream().map_err(io::Error::other);
+        Ok(node_stream(incoming, outgoing_tx, move |error| {
+            tracing::warn!(%node, error = %chain(error), "the stream to a node broke");
+            if let Some(id) = exec {
+                broken_execs.insert(id);
+            }
+        }))
     }
 
     pub(crate) fn own_id(&self) -> Option<NodeId> {
@@ -133,6 +135,7 @@ impl NodeClient {
     ) -> Result<Response<Body>, ApiError> {
         let response = proxy::forward_on(&self.manager, stream, request, node_uri(target)?).await;
         let mut response = response.map_err(|error| node_failure(node, &error))?;
+
         super::engine::remove_server_headers(response.headers_mut());
         // A redirect would let a compromised worker choose the next request of the client.
         response.headers_mut().remove(header::LOCATION);
@@ -169,6 +172,7 @@ impl NodeClient {
             .header(header::CONTENT_TYPE, "application/json");
         let mut request = request.body(Full::new(body)).expect("the parts are valid");
         node_uri(target)?.apply(&mut request);
+
         backend::send_on(&self.manager, stream, request)
             .await
             .map_err(|error| node_failure(node, &error))
@@ -183,17 +187,19 @@ impl NodeClient {
         mut attributes: BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
         let Some(operation) = operation else { return Ok(()) };
+
         attributes.extend([
             ("operation".to_owned(), operation.to_owned()),
             ("client".to_owned(), caller.name().to_owned()),
         ]);
-        let container_id = container.container_id.clone();
-        let container_name = container.container_name.clone();
-        self.call_manager(
-            paths::INTERNAL_ACCESS_RECORD,
-            &AccessRecord { node: container.node, container_id, container_name, attributes },
-        )
-        .await
+
+        let record = AccessRecord {
+            node: container.node,
+            container_id: container.container_id.clone(),
+            container_name: container.container_name.clone(),
+            attributes,
+        };
+        self.call_manager(paths::INTERNAL_ACCESS_RECORD, &record).await
     }
 
     pub(crate) fn remember_created(&self, container: ContainerLocation) {
@@ -248,7 +254,8 @@ fn manager_failure(error: &(dyn std::error::Error + 'static)) -> ApiError {
 
 /// Keeps the version of the client. The gateway of the node clamps it to the range of its engine.
 fn node_uri(target: &Target) -> Result<BackendUri, ApiError> {
-    target.engine_uri(&target.version.map(|version| format!("/v{version}")).unwrap_or_default())
+    let prefix = target.version.map(|version| format!("/v{version}")).unwrap_or_default();
+    target.engine_uri(&prefix)
 }
 
 pub(crate) async fn read_json(response: Response<Body>) -> Result<Value, ApiError> {

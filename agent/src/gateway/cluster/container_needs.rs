@@ -45,18 +45,17 @@ impl HostObject {
     pub(super) fn bound_by_volume(options: &Value) -> Option<Self> {
         let is_bind =
             options["o"].as_str()?.split(',').any(|option| option == "bind" || option == "rbind");
-        options["device"].as_str().filter(|_| is_bind).map(Self::path)
+        if !is_bind {
+            return None;
+        }
+
+        options["device"].as_str().map(Self::path)
     }
 
     /// Drops a slash at the end, as the engine does.
     fn path(text: &str) -> Self {
-        Self::Path(
-            std::path::Path::new(text)
-                .components()
-                .collect::<std::path::PathBuf>()
-                .display()
-                .to_string(),
-        )
+        let normalized: std::path::PathBuf = std::path::Path::new(text).components().collect();
+        Self::Path(normalized.display().to_string())
     }
 
     /// Whether the engine would create an empty one in its place.
@@ -126,6 +125,7 @@ impl ContainerNeeds {
                 })?,
                 text => split_constraints(text),
             };
+
         let memory_bytes = ["MemoryReservation", "Memory"]
             .iter()
             .find_map(|field| host[field].as_i64().filter(|bytes| *bytes > 0));
@@ -136,27 +136,28 @@ impl ContainerNeeds {
                     .and_then(|(_, protocol)| protocol.parse().ok())
                     .unwrap_or_default();
                 items(bindings).filter_map(move |binding| {
-                    Some((
-                        protocol,
-                        binding["HostPort"].as_str()?.parse().ok().filter(|port| *port > 0)?,
-                    ))
+                    let host_port =
+                        binding["HostPort"].as_str()?.parse().ok().filter(|port| *port > 0)?;
+                    Some((protocol, host_port))
                 })
             });
         let reservation = ContainerReservation {
             memory_bytes: memory_bytes.unwrap_or(0),
             ports: bindings.collect(),
         };
+
+        let declares_volume =
+            config["Volumes"].as_object().is_some_and(|volumes| !volumes.is_empty());
+        let mounts_unnamed_volume = items(&host["Mounts"]).any(|mount| {
+            mount["Type"] == "volume" && mount["Source"].as_str().is_none_or(str::is_empty)
+        });
+
         Ok(Self {
             constraints,
             reservation,
             objects: objects_of(config),
             host_setting: host_setting(host),
-            has_anonymous_volume: config["Volumes"]
-                .as_object()
-                .is_some_and(|volumes| !volumes.is_empty())
-                || items(&host["Mounts"]).any(|mount| {
-                    mount["Type"] == "volume" && mount["Source"].as_str().is_none_or(str::is_empty)
-                }),
+            has_anonymous_volume: declares_volume || mounts_unnamed_volume,
             compose_service: ComposeService::of(&config["Labels"]),
             is_further_replica: config["Labels"][LABEL_COMPOSE_NUMBER]
                 .as_str()
@@ -166,23 +167,25 @@ impl ContainerNeeds {
 }
 
 fn host_setting(host: &Value) -> Option<&'static str> {
-    let settings = [
-        (published_addresses(host).any(|address| address.is_loopback()), "a port on the loopback"),
-        (
-            ["NetworkMode", "PidMode", "IpcMode", "UTSMode"]
-                .iter()
-                .any(|field| host[field] == "host"),
-            "a namespace of the host",
-        ),
-        (
-            items(&host["ExtraHosts"])
-                .filter_map(Value::as_str)
-                .any(|entry| entry.ends_with("host-gateway")),
-            "host-gateway",
-        ),
-        (items(&host["DeviceRequests"]).next().is_some(), "a device request"),
-    ];
-    settings.into_iter().find_map(|(is_set, name)| is_set.then_some(name))
+    let publishes_on_loopback = published_addresses(host).any(|address| address.is_loopback());
+    let shares_namespace =
+        ["NetworkMode", "PidMode", "IpcMode", "UTSMode"].iter().any(|field| host[field] == "host");
+    let uses_host_gateway = items(&host["ExtraHosts"])
+        .filter_map(Value::as_str)
+        .any(|entry| entry.ends_with("host-gateway"));
+    let requests_device = items(&host["DeviceRequests"]).next().is_some();
+
+    if publishes_on_loopback {
+        Some("a port on the loopback")
+    } else if shares_namespace {
+        Some("a namespace of the host")
+    } else if uses_host_gateway {
+        Some("host-gateway")
+    } else if requests_device {
+        Some("a device request")
+    } else {
+        None
+    }
 }
 
 fn published_addresses(host: &Value) -> impl Iterator<Item = IpAddr> {
@@ -201,7 +204,10 @@ fn objects_of(config: &Value) -> BTreeSet<HostObject> {
     let source = |name: String| {
         if name.starts_with('/') { HostObject::path(&name) } else { HostObject::Volume(name) }
     };
+
     let mut objects = BTreeSet::from_iter(HostObject::compose_replica(&config["Labels"]));
+
+    // A bind without a colon names only the path in the container.
     objects.extend(texts("Binds").filter(|bind| bind.contains(':')).map(first_part).map(source));
     let mounts =
         items(&host["Mounts"]).filter(|mount| mount["Type"] == "bind" || mount["Type"] == "volume");
@@ -217,11 +223,13 @@ fn objects_of(config: &Value) -> BTreeSet<HostObject> {
     objects.extend(items(&host["Mounts"]).filter_map(|mount| {
         HostObject::bound_by_volume(&mount["VolumeOptions"]["DriverConfig"]["Options"])
     }));
+
     objects.extend(
         published_addresses(host)
             .filter(|address| !address.is_loopback() && !address.is_unspecified())
             .map(HostObject::Address),
     );
+
     objects.extend(
         texts("VolumesFrom").chain(texts("Links")).map(first_part).map(HostObject::Container),
     );
@@ -229,9 +237,11 @@ fn objects_of(config: &Value) -> BTreeSet<HostObject> {
         .into_iter()
         .filter_map(|field| host[field].as_str()?.strip_prefix("container:"));
     objects.extend(modes.map(|name| HostObject::Container(name.to_owned())));
+
     let networks =
         networks_of(config).into_iter().filter(|name| !ENGINE_NETWORKS.contains(&name.as_str()));
     objects.extend(networks.map(HostObject::Network));
+
     objects
 }
 
@@ -245,12 +255,13 @@ fn split_constraints(text: &str) -> Vec<String> {
     let mut constraints: Vec<String> = Vec::new();
     let mut is_in_list = false;
     for part in text.split_terminator(',').map(str::trim) {
-        match constraints.last_mut().filter(|_| is_in_list) {
-            Some(constraint) => constraint.extend([", ", part]),
-            None => constraints.push(part.to_owned()),
+        match constraints.last_mut() {
+            Some(constraint) if is_in_list => constraint.extend([", ", part]),
+            _ => constraints.push(part.to_owned()),
         }
-        is_in_list =
-            (is_in_list || part.contains('(') && !part.contains('=')) && !part.ends_with(')');
+
+        let opens_list = part.contains('(') && !part.contains('=');
+        is_in_list = (is_in_list || opens_list) && !part.ends_with(')');
     }
     constraints
 }

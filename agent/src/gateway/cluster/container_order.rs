@@ -61,6 +61,7 @@ impl CreationTimes {
     ) -> Result<Response<Body>, ApiError> {
         let start = now_nanos();
         let mut response = list.await?;
+
         if let Some(mut body) = parse_success::<Value>(&response) {
             let ids = containers_of(&mut body)
                 .into_iter()
@@ -71,6 +72,7 @@ impl CreationTimes {
             if tokio::time::timeout(INSPECTIONS_TIMEOUT, inspections).await.is_err() {
                 tracing::debug!("the engine did not report all creation times in time");
             }
+
             for container in containers_of(&mut body) {
                 if let Some(nanos) = container["Id"].as_str().and_then(|id| self.get(id)) {
                     container[FIELD_CREATED] = nanos.into();
@@ -78,6 +80,7 @@ impl CreationTimes {
             }
             response.body = body.to_string().into();
         }
+
         let mut response = relay(response);
         let clock = HeaderValue::try_from(format!("{start} {}", now_nanos()))
             .expect("numbers are a header value");
@@ -111,11 +114,12 @@ pub(super) fn now_nanos() -> i64 {
 /// the times `sent` and `received`.
 pub(super) fn clock_offset(headers: &HeaderMap, sent: i64, received: i64) -> i64 {
     let readings = headers.get(HEADER_CLOCK).and_then(|value| value.to_str().ok()?.split_once(' '));
-    let readings =
-        readings.and_then(|(start, end)| start.parse::<i64>().ok().zip(end.parse::<i64>().ok()));
-    readings.map_or(0, |(start, end)| {
-        end.saturating_sub(received).max(0).saturating_add(start.saturating_sub(sent).min(0))
-    })
+    let Some((start, end)) = readings else { return 0 };
+    let (Ok(start), Ok(end)) = (start.parse::<i64>(), end.parse::<i64>()) else { return 0 };
+
+    let ahead = end.saturating_sub(received).max(0);
+    let behind = start.saturating_sub(sent).min(0);
+    ahead.saturating_add(behind)
 }
 
 /// Sets [`FIELD_CREATED`] of each container in a node's response to the time on this host's clock.

@@ -40,6 +40,7 @@ impl PlacementInput<'_> {
         can_have_image: impl Fn(NodeId, &NodeSurvey) -> bool,
     ) -> Result<Vec<ContainerPlacement>, ApiError> {
         self.check_silent_nodes()?;
+
         let (existing, missing): (Vec<_>, Vec<_>) =
             self.needs.objects.iter().partition(|object| self.exists(object));
         let needs_own_host = self.tie_to_own_host().is_some();
@@ -51,6 +52,7 @@ impl PlacementInput<'_> {
             .collect();
         nodes.retain(|(_, report)| existing.iter().all(|object| report.objects.contains(object)));
         self.check_copies(&nodes)?;
+
         let has_choice =
             nodes.iter().filter(|(node, _)| self.matching.contains(&node.id)).count() > 1;
         nodes.retain(|(node, report)| can_have_image(node.id, report));
@@ -59,9 +61,14 @@ impl PlacementInput<'_> {
             nodes.iter().copied().filter(|(node, _)| node.id == self.own_host).collect();
         let is_spread_on_request =
             self.needs.is_further_replica && !self.needs.constraints.is_empty();
-        let mut placements = if !has_choice && (needs_own_host || !existing.is_empty()) {
+        let is_tied_to_node = !has_choice && (needs_own_host || !existing.is_empty());
+        let creates_data =
+            self.needs.has_anonymous_volume || missing.iter().any(|object| object.holds_data());
+
+        let mut placements = if is_tied_to_node {
             vec![self.as_on_one_host(&nodes)]
         } else if self.needs.compose_service.is_some() && !is_spread_on_request {
+            // A project stays together, because its later containers may need the same host.
             let with_project: Vec<_> =
                 nodes.iter().copied().filter(|(_, report)| report.has_project).collect();
             vec![
@@ -69,26 +76,27 @@ impl PlacementInput<'_> {
                 self.as_on_one_host(&with_project),
                 self.by_load(&nodes),
             ]
-        } else if self.needs.has_anonymous_volume
-            || missing.iter().any(|object| object.holds_data())
-        {
+        } else if creates_data {
             // A later container may need the new volume together with a path.
             vec![self.by_load(&own), self.by_load(&nodes)]
         } else {
             vec![self.by_load(&nodes)]
         };
+
         placements.retain(|placement| !placement.candidates.is_empty());
         Ok(placements)
     }
 
     /// Describes what excludes a node, for an error.
     pub(super) fn describe_ties(&self) -> Vec<String> {
+        // An object that all nodes have, or that none has, excludes no node.
         let located = self.needs.objects.iter().map(|object| (object, self.survey.holders(object)));
         let located =
             located.filter(|(_, nodes)| (1..self.survey.nodes.len()).contains(&nodes.len()));
         let own = self.tie_to_own_host().map(|tie| {
             format!("{tie} means the host of this socket unless a constraint excludes it")
         });
+
         located
             .map(|(object, nodes)| format!("{object} is on {}", nodes.join(", ")))
             .chain(own)
@@ -104,6 +112,7 @@ impl PlacementInput<'_> {
         if !self.matching.contains(&self.own_host) {
             return None;
         }
+
         // `None` if the own host is silent. It may have the object then.
         let has = |object| {
             self.survey.report_of(self.own_host).map(|(_, report)| report.objects.contains(object))
@@ -115,6 +124,7 @@ impl PlacementInput<'_> {
             HostObject::Container(_) | HostObject::Network(_) => has(object) == Some(true),
             HostObject::Volume(_) | HostObject::ComposeReplica(_) => false,
         });
+
         object.map(HostObject::to_string).or(self.needs.host_setting.map(str::to_owned))
     }
 
@@ -122,9 +132,13 @@ impl PlacementInput<'_> {
         let data =
             self.needs.objects.iter().find(|object| object.holds_data() && !self.exists(object));
         let silent = self.survey.silent.iter().find(|node| self.matching.contains(&node.id));
-        let Some((data, NodeSummary { hostname, .. })) = data.zip(silent) else { return Ok(()) };
+        let (Some(data), Some(NodeSummary { hostname, .. })) = (data, silent) else {
+            return Ok(());
+        };
+
         let message = format!(
-            "node {hostname} does not respond, and may have {data}; exclude it with a constraint, or remove the node"
+            "node {hostname} does not respond, and may have {data}; exclude it with a constraint, \
+             or remove the node"
         );
         Err(ApiError::new(StatusCode::CONFLICT, message))
     }
@@ -139,6 +153,7 @@ impl PlacementInput<'_> {
                 .iter()
                 .filter(|(node, report)| self.matching.contains(&node.id) && has_copy(report));
             let names: Vec<_> = holders.map(|(node, _)| node.hostname.as_str()).collect();
+
             if names.len() > 1 {
                 let message = format!(
                     "{object} is on the nodes {}; choose one with a constraint",

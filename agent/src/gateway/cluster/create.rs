@@ -51,6 +51,7 @@ impl ClusterSocket<'_> {
         let config =
             serde_json::from_slice(&body::read(request.into_body()).await?).map(Value::Object);
         let mut config = config.map_err(|error| body::BodyError::Json(error.to_string()))?;
+
         let mut needs = ContainerNeeds::of(&config)?;
         let image = config["Image"].as_str().unwrap_or_default().to_owned();
         let container_name = requested_name(target);
@@ -58,33 +59,38 @@ impl ClusterSocket<'_> {
         let compose_service = needs.compose_service.clone();
         let mut request =
             SurveyRequest { container_name, image: image.clone(), objects, compose_service };
+
         let matching = self.matching_nodes(&needs.constraints).await?;
         let own_host =
             self.nodes.client.own_id().ok_or_else(|| {
                 ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node has left")
             })?;
+
         let origin = self.locate_image(&image).await?;
         let use_copy = |config: &mut Value, pinned: &ImageName| {
             config["Image"] = pinned.agent_tag().into();
             set_entry(config, "Labels", LABEL_IMAGE, &image);
         };
+
         // The builder is away, and the tag names older builds on the other nodes.
-        if let Some((deployed, _)) =
-            origin.as_ref().filter(|(name, _)| ImageName::parse(&image).as_ref() != Some(name))
+        if let Some((deployed, _)) = &origin
+            && ImageName::parse(&image).as_ref() != Some(deployed)
         {
             request.image = deployed.agent_tag();
             use_copy(&mut config, deployed);
         }
+
         let mut pinned = None::<ImageName>;
         let mut fetched_by = BTreeSet::new();
         loop {
             let queued_at = Instant::now();
             let mut lock = self.placement_lock.lock().await;
+
             // The requests in the queue do not each wait for the same silent node.
-            let skipped = lock
-                .as_ref()
-                .filter(|last| last.ended_at > queued_at)
-                .map_or(&[][..], |last| &last.silent);
+            let skipped: &[NodeId] = match lock.as_ref() {
+                Some(last) if last.ended_at > queued_at => &last.silent,
+                _ => &[],
+            };
             let survey = self.nodes.survey(&request, skipped).await?;
             if skipped.is_empty() {
                 *lock = Some(LastSurvey {
@@ -92,11 +98,13 @@ impl ClusterSocket<'_> {
                     silent: survey.silent.iter().map(|node| node.id).collect(),
                 });
             }
+
             check_name(&request.container_name, &survey)?;
             if self.add_paths_of_new_volumes(&mut needs, &survey).await? {
                 request.objects.clone_from(&needs.objects);
                 continue;
             }
+
             let origin_id = origin
                 .as_ref()
                 .and_then(|(_, source)| survey.report_of(source.node)?.1.image_id.as_ref());
@@ -105,6 +113,7 @@ impl ClusterSocket<'_> {
                     && (origin.is_none() || report.image_id.as_ref() == origin_id)
             };
             let can_fetch = origin.is_some() && fetched_by.len() < FETCHES_MAX;
+
             let input =
                 PlacementInput { needs: &needs, survey: &survey, own_host, matching: &matching };
             let mut placements = input.plan(|node, report| {
@@ -114,6 +123,7 @@ impl ClusterSocket<'_> {
                 placement.platform =
                     origin.as_ref().map(|(_, source)| source.copy.platform.clone());
             }
+
             let chosen = self
                 .choose_node(&placements, &input)
                 .await
@@ -126,23 +136,26 @@ impl ClusterSocket<'_> {
                 _ => error,
             })?;
             let (node, report) = survey.report_of(chosen).expect("the manager chooses a candidate");
-            if let Some(origin) =
-                origin.as_ref().filter(|_| !has_image(report) && !fetched_by.contains(&chosen))
+
+            // Other containers are placed during the fetch, so the choice starts again after it.
+            if let Some(origin) = &origin
+                && !has_image(report)
+                && !fetched_by.contains(&chosen)
             {
                 drop(lock);
                 pinned = Some(self.send_image(origin, pinned, node).await?);
                 fetched_by.insert(chosen);
                 continue;
             }
-            if let Some(pinned) = pinned.filter(|_| !has_image(report)) {
+
+            if let Some(pinned) = pinned
+                && !has_image(report)
+            {
                 use_copy(&mut config, &pinned);
             }
-            set_entry(
-                &mut config,
-                "Labels",
-                LABEL_RESERVATION,
-                &json!(needs.reservation).to_string(),
-            );
+            let reservation = json!(needs.reservation).to_string();
+            set_entry(&mut config, "Labels", LABEL_RESERVATION, &reservation);
+
             self.place_volumes(node, report, &survey).await?;
             return self.create_on_node(node, request.container_name, &config, target).await;
         }
@@ -164,18 +177,20 @@ impl ClusterSocket<'_> {
             survey.nodes.iter().filter(|(_, report)| !report.unplaced_volumes.is_empty())
         {
             // A worker could otherwise bind any directory of another node into the container.
-            if !self.nodes.client.is_this_node(node.id)
-                && !self
+            let is_manager = self.nodes.client.is_this_node(node.id)
+                || self
                     .matching_nodes(&["node.role==manager".to_owned()])
                     .await?
-                    .contains(&node.id)
-            {
+                    .contains(&node.id);
+            if !is_manager {
                 let message = format!(
-                    "the worker {} has the request for a volume; remove the volume and create it again",
+                    "the worker {} has the request for a volume; remove the volume and create it \
+                     again",
                     node.hostname
                 );
                 return Err(ApiError::new(StatusCode::CONFLICT, message));
             }
+
             needs.objects.extend(
                 report
                     .unplaced_volumes
@@ -183,6 +198,7 @@ impl ClusterSocket<'_> {
                     .filter_map(|request| HostObject::bound_by_volume(&request["DriverOpts"])),
             );
         }
+
         Ok(needs.objects.len() > count)
     }
 
@@ -200,10 +216,10 @@ impl ClusterSocket<'_> {
                 result => return Some(result),
             }
         }
-        Some(Err(ApiError::new(
-            StatusCode::CONFLICT,
-            [vec![refusal?], input.describe_ties()].concat().join("; "),
-        )))
+
+        let mut reasons = vec![refusal?];
+        reasons.extend(input.describe_ties());
+        Some(Err(ApiError::new(StatusCode::CONFLICT, reasons.join("; "))))
     }
 
     /// Returns `None` if the image cannot move: sharing is off, the client gave an id, or no node
@@ -215,6 +231,7 @@ impl ClusterSocket<'_> {
         let (Some(images), Some(name)) = (self.images, ImageName::parse(image)) else {
             return Ok(None);
         };
+
         let failure = |error| image_failure(&name, &error);
         let located = images.locate(&name, SearchKind::ForClient).await;
         let is_foreign = match &located {
@@ -223,17 +240,17 @@ impl ClusterSocket<'_> {
                 .is_some_and(|(_, source)| !self.nodes.client.is_this_node(source.node)),
             Err(error) => matches!(error, ImageError::OnlyOnWorker { .. }),
         };
-        // Another node must not decide what the name of a registry's image stands for.
-        if !is_foreign
-            || !(name.has_registry()
-                || self
-                    .engine
-                    .query_registry::<serde_json::Value>(&name, &HeaderMap::new())
-                    .await
-                    .is_some())
-        {
+        if !is_foreign {
             return located.map_err(failure);
         }
+
+        // Another node must not decide what the name of a registry's image stands for.
+        let is_in_registry = name.has_registry()
+            || self.engine.query_registry::<Value>(&name, &HeaderMap::new()).await.is_some();
+        if !is_in_registry {
+            return located.map_err(failure);
+        }
+
         if images.locate_here(&name).await.map_err(failure)?.is_none() {
             // Compose has found the image in the cluster, and does not pull it. After a failure
             // this host still lacks the image.
@@ -241,21 +258,21 @@ impl ClusterSocket<'_> {
                 .with_query(format!("?fromImage={}", percent_encoded(&name.to_string())));
             self.engine.fetch(Method::POST, &pull, Bytes::new()).await?;
         }
+
         // A 404 makes the client pull the image with its credentials.
         let own = images.locate_here(&name).await.map_err(failure)?;
-        Ok(Some((
-            name.clone(),
-            own.ok_or_else(|| {
-                ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}"))
-            })?,
-        )))
+        match own {
+            Some(source) => Ok(Some((name.clone(), source))),
+            None => Err(ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}"))),
+        }
     }
 
     /// Rejects a new name of a container that another node has.
     pub(crate) async fn check_new_name(&self, target: &Target) -> Result<(), ApiError> {
         let request =
             SurveyRequest { container_name: requested_name(target), ..SurveyRequest::default() };
-        check_name(&request.container_name, &self.nodes.survey(&request, &[]).await?)
+        let survey = self.nodes.survey(&request, &[]).await?;
+        check_name(&request.container_name, &survey)
     }
 
     /// Makes `node` fetch the image, and returns its pinned name.
@@ -270,6 +287,7 @@ impl ClusterSocket<'_> {
             Some(pinned) => pinned,
             None => images.pin(source, name).await.map_err(|error| image_failure(name, &error))?,
         };
+
         let grant = self
             .nodes
             .client
@@ -283,6 +301,7 @@ impl ClusterSocket<'_> {
         if response.status.is_success() {
             return Ok(pinned);
         }
+
         let message = format!(
             "node {} could not fetch {name}: {}",
             node.hostname,
@@ -304,6 +323,7 @@ impl ClusterSocket<'_> {
             container_name,
             task: None,
         };
+
         let image = config["Labels"]
             .get(LABEL_IMAGE)
             .unwrap_or(&config["Image"])
@@ -319,6 +339,7 @@ impl ClusterSocket<'_> {
                 [("image".to_owned(), image)].into(),
             )
             .await?;
+
         let response =
             self.nodes.fetch(node, Method::POST, target, config.to_string().into()).await?;
         if let Some(id) =
@@ -342,9 +363,10 @@ fn check_name(name: &str, survey: &ClusterSurvey) -> Result<(), ApiError> {
     else {
         return Ok(());
     };
+
     let message = format!(
-        "Conflict. The container name \"/{name}\" is already in use by container \"{id}\" on node {}. You have to remove (or rename) that \
-         container to be able to reuse that name.",
+        "Conflict. The container name \"/{name}\" is already in use by container \"{id}\" on node \
+         {}. You have to remove (or rename) that container to be able to reuse that name.",
         node.hostname
     );
     Err(ApiError::new(StatusCode::CONFLICT, message))
@@ -362,6 +384,7 @@ fn no_candidate(input: &PlacementInput<'_>, image: &str) -> ApiError {
     if survey.nodes.iter().all(|(_, report)| report.image_id.is_none()) {
         return ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}"));
     }
+
     let mut texts = input.describe_ties();
     texts.push(image_location(survey, image));
     ApiError::new(

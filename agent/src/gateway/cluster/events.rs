@@ -66,6 +66,7 @@ impl Nodes {
                 .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
             Some(seconds.is_some_and(|seconds| seconds.as_nanos() <= now.unsigned_abs().into()))
         };
+
         let (past, later) = match (is_past("since"), is_past("until")) {
             // The nodes connect after the client has received the head of the response.
             (None, None) => return self.events_by_arrival(&with_time(target, "since", now)).await,
@@ -73,15 +74,20 @@ impl Nodes {
             (_, Some(true)) => (target.clone(), None),
             _ => (with_time(target, "until", now), Some(with_time(target, "since", now + 1))),
         };
+
         let (head, past) = self.events_by_arrival(&past).await?.into_parts();
+        if !head.status.is_success() {
+            return Ok(Response::from_parts(head, past));
+        }
+
         let later = match later {
-            _ if !head.status.is_success() => return Ok(Response::from_parts(head, past)),
             Some(later) => match self.events_by_arrival(&later).await? {
                 response if response.status().is_success() => response.into_body(),
                 rejection => return Ok(rejection),
             },
             None => reply::empty(),
         };
+
         let events = stream::once(sorted_by_time(past))
             .flat_map(stream::iter)
             .map(Ok)
@@ -94,6 +100,7 @@ impl Nodes {
         let has_end = parameter(target, "until").is_some();
         let target = target.clone();
         let (nodes, at_nodes) = self.select(&target).await?;
+
         // This host's stream also has the events of the cluster, and its engine validates the
         // parameters.
         let own_id = self
@@ -110,6 +117,7 @@ impl Nodes {
         if !head.status.is_success() {
             return Ok(Response::from_parts(head, own_events.boxed_unsync()));
         }
+
         let (events_tx, events_rx) = mpsc::channel(QUEUED_EVENTS_MAX);
         let cluster = self.clone();
         tokio::spawn(async move {
@@ -126,17 +134,16 @@ impl Nodes {
                 }
                 .forward(own_events)
                 .await;
+
                 // As on one host, the end of the engine's stream ends the response.
-                forwarded.and(if has_end {
-                    Ok(())
-                } else {
-                    Err(io::ErrorKind::UnexpectedEof.into())
-                })
+                forwarded?;
+                if has_end { Ok(()) } else { Err(io::Error::from(io::ErrorKind::UnexpectedEof)) }
             };
             let others = async {
                 cluster.follow_nodes(nodes.clone(), &target, &at_nodes, &events_tx).await;
                 Ok(())
             };
+
             tokio::select! {
                 () = events_tx.closed() => {}
                 ended = futures_util::future::try_join(own, others) => if let Err(error) = ended {
@@ -144,11 +151,9 @@ impl Nodes {
                 },
             }
         });
-        Ok(Response::from_parts(
-            head,
-            StreamBody::new(ReceiverStream::new(events_rx).map(|line| Ok(Frame::data(line))))
-                .boxed_unsync(),
-        ))
+
+        let frames = ReceiverStream::new(events_rx).map(|line| Ok(Frame::data(line)));
+        Ok(Response::from_parts(head, StreamBody::new(frames).boxed_unsync()))
     }
 
     /// Returns only if the target has an `until`. `at_nodes` lacks the filters that select nodes.
@@ -164,6 +169,7 @@ impl Nodes {
         let mut subscriptions: HashMap<NodeId, Option<NodeEvents>> = HashMap::new();
         let mut poll = interval(NODE_POLL_INTERVAL);
         poll.reset();
+
         loop {
             for node in nodes.iter().filter(|node| !self.client.is_this_node(node.id)) {
                 let new = || {
@@ -179,18 +185,25 @@ impl Nodes {
                     loops.spawn(events.run(self.clone()));
                 }
             }
+
             if parameter(target, "until").is_some() {
-                return drop(loops.join_all().await);
+                loops.join_all().await;
+                return;
             }
+
             poll.tick().await;
             while let Some(ended) = loops.try_join_next() {
                 match ended {
                     Ok(events) => drop(subscriptions.insert(events.node.id, Some(events))),
                     Err(error) => {
-                        tracing::error!(%error, "the loop that follows the events of a node panicked")
+                        tracing::error!(
+                            %error,
+                            "the loop that follows the events of a node panicked"
+                        )
                     }
                 }
             }
+
             match self.select(target).await {
                 Ok((current, _)) => nodes = current,
                 Err(error) => tracing::debug!(
@@ -206,15 +219,10 @@ impl NodeEvents {
     /// Forwards events until the node's stream ends.
     async fn run(mut self, nodes: Nodes) -> Self {
         let response = async {
+            let stream = nodes.connect_to(&self.node).await?;
             nodes
                 .client
-                .send_on(
-                    self.node.id,
-                    nodes.connect_to(&self.node).await?,
-                    Method::GET,
-                    &self.target,
-                    Bytes::new(),
-                )
+                .send_on(self.node.id, stream, Method::GET, &self.target, Bytes::new())
                 .await
         };
         let error = match response.await {
@@ -225,6 +233,7 @@ impl NodeEvents {
             Ok(response) => Some(response.status().to_string()),
             Err(error) => Some(error.message),
         };
+
         if let Some(error) = error
             && !std::mem::replace(&mut self.has_failed, true)
         {
@@ -236,19 +245,22 @@ impl NodeEvents {
     async fn forward(&mut self, body: Incoming) -> io::Result<()> {
         let bytes = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
         let mut lines = FramedRead::new(bytes, LinesCodec::new_with_max_length(EVENT_BYTES_MAX));
+
         while let Some(line) = lines.try_next().await.map_err(io::Error::other)? {
             let mut event: Value = serde_json::from_str(&line)?;
             if let Some(time) = event["timeNano"].as_i64() {
                 self.target = with_time(&self.target, "since", time.saturating_add(1));
             }
+
             let is_of_engine = !self.is_own || event["scope"] != "swarm";
-            if let Some(scope) = event.get_mut("scope").filter(|_| is_of_engine) {
+            if is_of_engine && let Some(scope) = event.get_mut("scope") {
                 *scope = "local".into();
             }
-            if let Some(actor) = event.get_mut("Actor").filter(|_| is_of_engine) {
+            if is_of_engine && let Some(actor) = event.get_mut("Actor") {
                 set_entry(actor, "Attributes", "node.name", &self.node.hostname);
                 set_entry(actor, "Attributes", "node.id", self.node.id.as_str());
             }
+
             self.events_tx
                 .send(format!("{event}\n").into())
                 .await
@@ -265,15 +277,20 @@ async fn sorted_by_time(events: Body) -> Vec<Bytes> {
         std::pin::pin!(events.into_data_stream().take_until(tokio::time::sleep(NODE_TIMEOUT)));
     let mut lines = Vec::new();
     let mut bytes = 0;
-    while let Some(Ok(line)) = events.next().await.filter(|_| bytes < RESPONSE_BYTES_MAX) {
+    while let Some(Ok(line)) = events.next().await
+        && bytes < RESPONSE_BYTES_MAX
+    {
         bytes += line.len();
         lines.push(line);
     }
+
     if events.is_stopped() || bytes >= RESPONSE_BYTES_MAX {
         tracing::warn!(
-            "the past events of the cluster are incomplete, because a node is slow or sends too many"
+            "the past events of the cluster are incomplete, because a node is slow or sends too \
+             many"
         );
     }
+
     lines.sort_by_cached_key(|line| {
         serde_json::from_slice::<Value>(line).unwrap_or_default()["timeNano"].as_i64()
     });

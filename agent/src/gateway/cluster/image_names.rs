@@ -32,13 +32,13 @@ impl<'a> ImageNames<'a> {
             MergedRequest::Containers => (Vec::new(), "ancestor"),
             _ => return None,
         };
+
         let required: Vec<_> = required.into_iter().map(str::to_owned).collect();
-        (!required.is_empty() || !filters.words(selector).is_empty()).then_some(Self {
-            target,
-            filters,
-            required,
-            selector,
-        })
+        if required.is_empty() && filters.words(selector).is_empty() {
+            return None;
+        }
+
+        Some(Self { target, filters, required, selector })
     }
 
     /// Returns the request for a node with these images, or `None` if its list would be empty.
@@ -47,10 +47,12 @@ impl<'a> ImageNames<'a> {
         if let Some(missing) = self.required.iter().find(|name| images.id_of(name).is_none()) {
             return Err(ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {missing}")));
         }
+
         let words = self.filters.words(self.selector);
         if words.is_empty() {
             return Ok(Some(self.target.clone()));
         }
+
         let is_known = |word: &&str| {
             if self.selector == "reference" {
                 may_match(images, word)
@@ -58,12 +60,17 @@ impl<'a> ImageNames<'a> {
                 may_be_ancestor(images, word)
             }
         };
+        let known: Vec<_> = words.into_iter().filter(is_known).collect();
+        if known.is_empty() {
+            return Ok(None);
+        }
+
         let mut filters = self.filters.clone();
         filters.remove(self.selector);
-        let known: Vec<_> = words.into_iter().filter(is_known).collect();
-        known.iter().for_each(|word| filters.add(self.selector, word));
-        Ok((!known.is_empty())
-            .then(|| self.target.with_query(filters.replace_in(&self.target.query))))
+        for word in known {
+            filters.add(self.selector, word);
+        }
+        Ok(Some(self.target.with_query(filters.replace_in(&self.target.query))))
     }
 }
 
@@ -76,6 +83,7 @@ fn may_be_ancestor(images: &ImageList, reference: &str) -> bool {
         .flat_map(|image| image.repo_tags.iter().flatten())
         .filter_map(|tag| ImageName::from_agent_tag(tag));
     let has_copy = |name: ImageName| copies.any(|copy| copy.repository() == name.repository());
+
     images.id_of(reference).is_some() || ImageName::parse(reference).is_some_and(has_copy)
 }
 
@@ -83,6 +91,7 @@ fn may_be_ancestor(images: &ImageList, reference: &str) -> bool {
 /// match itself.
 fn may_match(images: &ImageList, pattern: &str) -> bool {
     let before_classes = pattern.split(['[', '\\']).next().unwrap_or_default();
+
     // Newer engines also match the full name.
     let forms = |name: &String| [format!("docker.io/{name}"), format!("docker.io/library/{name}")];
     let mut names = images
@@ -90,6 +99,7 @@ fn may_match(images: &ImageList, pattern: &str) -> bool {
         .iter()
         .flat_map(|image| image.repo_tags.iter().chain(&image.repo_digests).flatten())
         .flat_map(forms);
+
     names.any(|name| before_classes.split(['*', '?']).all(|literal| name.contains(literal)))
 }
 

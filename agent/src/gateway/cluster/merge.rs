@@ -29,27 +29,28 @@ impl MergedRequest {
             }
             add(&mut merged, response);
         }
+
         for pointer in self.lists() {
             let Some(items) = merged.pointer_mut(pointer).and_then(Value::as_array_mut) else {
                 continue;
             };
+
             // Containers and images are newest first. Volumes have only a name.
             items.sort_by_cached_key(|item| {
-                (
-                    Reverse(item[FIELD_CREATED].as_i64().or(item["Created"].as_i64())),
-                    item["Name"].as_str().map(str::to_owned),
-                )
+                let created = item[FIELD_CREATED].as_i64().or(item["Created"].as_i64());
+                (Reverse(created), item["Name"].as_str().map(str::to_owned))
             });
-            items
-                .iter_mut()
-                .filter_map(Value::as_object_mut)
-                .for_each(|fields| drop(fields.remove(FIELD_CREATED)));
+            for fields in items.iter_mut().filter_map(Value::as_object_mut) {
+                fields.remove(FIELD_CREATED);
+            }
+
             match self {
                 Self::Containers => items.truncate(limit),
                 Self::Images => *items = without_repeated_images(std::mem::take(items)),
                 _ => {}
             }
         }
+
         merged
     }
 
@@ -72,9 +73,8 @@ impl MergedRequest {
 
     fn name_node(self, response: &mut Value, node: &NodeSummary) {
         for pointer in self.lists() {
-            for item in
-                response.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
-            {
+            let items = response.pointer_mut(pointer).and_then(Value::as_array_mut);
+            for item in items.into_iter().flatten() {
                 show_as_requested(item);
                 set_entry(item, "Labels", LABEL_NODE_NAME, &node.hostname);
                 if self == Self::Containers {
@@ -98,10 +98,9 @@ pub(super) fn set_node_field(container: &mut Value, node: &NodeSummary) {
 /// Sets a key in the map `field` of an object. Tolerates every shape, because a node may send
 /// anything.
 pub(super) fn set_entry(object: &mut Value, field: &str, key: &str, text: &str) {
-    let Some(map) = object.as_object_mut().map(|fields| fields.entry(field).or_insert(Value::Null))
-    else {
-        return;
-    };
+    let Some(fields) = object.as_object_mut() else { return };
+
+    let map = fields.entry(field).or_insert(Value::Null);
     if map.is_object() || map.is_null() {
         map[key] = text.into();
     }
@@ -112,9 +111,11 @@ fn add(total: &mut Value, part: Value) {
     match (total, part) {
         (total @ Value::Null, part) => *total = part,
         (Value::Array(total), Value::Array(part)) => total.extend(part),
-        (Value::Object(total), Value::Object(part)) => part
-            .into_iter()
-            .for_each(|(key, part)| add(total.entry(key).or_insert(Value::Null), part)),
+        (Value::Object(total), Value::Object(part)) => {
+            for (key, part) in part {
+                add(total.entry(key).or_insert(Value::Null), part);
+            }
+        }
         (Value::Number(total), Value::Number(part)) => {
             *total = total
                 .as_i64()
@@ -139,6 +140,7 @@ fn without_repeated_images(images: Vec<Value>) -> Vec<Value> {
                     .map(|image| image["Labels"][LABEL_NODE_NAME].as_str().unwrap_or_default())
                     .join(",");
                 set_entry(first, "Labels", LABEL_NODE_NAME, &nodes);
+
                 for field in ["RepoTags", "RepoDigests"] {
                     let names = [&*first, &image]
                         .map(|image| image[field].as_array())
@@ -157,6 +159,7 @@ fn without_repeated_images(images: Vec<Value>) -> Vec<Value> {
             None => unique.push(image),
         }
     }
+
     unique
 }
 

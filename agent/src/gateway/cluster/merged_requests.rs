@@ -52,10 +52,10 @@ impl ClusterSocket<'_> {
             MergedRequest::Containers => reject_relative_filters(target)?,
             _ => {}
         }
-        match (
-            self.fetch_merged(request, method, target).await,
-            target.path.strip_prefix("/volumes/"),
-        ) {
+
+        let result = self.fetch_merged(request, method, target).await;
+        match (result, target.path.strip_prefix("/volumes/")) {
+            // A volume that has no node yet exists only as its placeholder.
             (Err(error), Some(name))
                 if error.status == StatusCode::NOT_FOUND
                     && request == MergedRequest::Inspection =>
@@ -75,11 +75,15 @@ impl ClusterSocket<'_> {
         target: &Target,
     ) -> Result<Response<Body>, ApiError> {
         let (nodes, _) = self.nodes.select(target).await?;
+        if !inspection.status().is_success() {
+            return Ok(inspection);
+        }
+
         let node_id =
             inspection.extensions().get::<NodeId>().copied().or(self.nodes.client.own_id());
-        let node =
-            nodes.iter().find(|node| Some(node.id) == node_id && inspection.status().is_success());
+        let node = nodes.iter().find(|node| Some(node.id) == node_id);
         let Some(node) = node else { return Ok(inspection) };
+
         let mut container = read_json(inspection).await?;
         set_node_field(&mut container, node);
         if let Some(config) = container.get_mut("Config") {
@@ -102,6 +106,7 @@ impl ClusterSocket<'_> {
                 of_engines.chain(warnings.iter().map(|warning| warning.as_str().into())).collect();
             fields.insert("Warnings".to_owned(), Value::Array(all));
         }
+
         Ok(reply_with_warnings(&merged, &warnings))
     }
 
@@ -119,8 +124,10 @@ impl ClusterSocket<'_> {
         };
         let mut results: Vec<_> =
             stream::iter(nodes).map(fetch).buffer_unordered(CONCURRENT_NODES_MAX).collect().await;
+
         results.sort_by(|(_, one), (_, other)| one.hostname.cmp(&other.hostname));
         if request == MergedRequest::Inspection {
+            // The first response counts: that of the builder if the ids differ, else this node's.
             let ids: BTreeSet<_> =
                 results.iter().filter_map(|(part, _)| part.as_ref().ok()?["Id"].as_str()).collect();
             let builder = if ids.len() > 1 { self.builder_of(target).await } else { None };
@@ -128,6 +135,7 @@ impl ClusterSocket<'_> {
                 Reverse((Some(node.id) == builder, self.nodes.client.is_this_node(node.id)))
             });
         }
+
         let mut parts = Vec::new();
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
@@ -161,6 +169,7 @@ impl ClusterSocket<'_> {
                 }
             }
         }
+
         if parts.is_empty() {
             // An engine's rejection of the request says more than the absence of a node.
             let error = errors
@@ -170,6 +179,7 @@ impl ClusterSocket<'_> {
                 ApiError::new(StatusCode::BAD_REQUEST, "the filters select no node")
             }));
         }
+
         let limit = parameter(target, "limit")
             .and_then(|text| text.parse().ok())
             .filter(|limit| *limit > 0);
@@ -180,8 +190,14 @@ impl ClusterSocket<'_> {
     async fn builder_of(&self, inspection: &Target) -> Option<NodeId> {
         let name =
             ImageName::parse(inspection.path.strip_prefix("/images/")?.strip_suffix("/json")?)?;
-        let located = self.images?.locate(&name, SearchKind::ForClient).await;
-        Some(located.inspect_err(|error| tracing::warn!(image = %name, %error, "could not look for the newest build")).ok()??.1.node)
+
+        match self.images?.locate(&name, SearchKind::ForClient).await {
+            Ok(located) => located.map(|(_, source)| source.node),
+            Err(error) => {
+                tracing::warn!(image = %name, %error, "could not look for the newest build");
+                None
+            }
+        }
     }
 
     /// Removes the copies that the agents keep of the build under a tag, unless the build has
@@ -190,16 +206,20 @@ impl ClusterSocket<'_> {
         let Some(name) = removal.path.strip_prefix("/images/").and_then(ImageName::parse) else {
             return Ok(());
         };
+
         let list = removal
             .at("/images/json")
             .with_query(Filters::default().query_with("reference", name.repository()));
         let (images, _) = self.merge_responses(MergedRequest::Images, &Method::GET, &list).await?;
+
         let mut copies = BTreeSet::new();
         for image in images.as_array().into_iter().flatten() {
             let tags =
                 || image["RepoTags"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            if tags().filter(|tag| ImageName::from_agent_tag(tag).is_none()).eq([name.to_string()])
-            {
+            let has_only_this_tag = tags()
+                .filter(|tag| ImageName::from_agent_tag(tag).is_none())
+                .eq([name.to_string()]);
+            if has_only_this_tag {
                 // A node may list anything.
                 copies.extend(
                     tags()
@@ -214,13 +234,18 @@ impl ClusterSocket<'_> {
                 );
             }
         }
-        let Some(images) = self.images.filter(|_| !copies.is_empty()) else { return Ok(()) };
+
+        if copies.is_empty() {
+            return Ok(());
+        }
+        let Some(images) = self.images else { return Ok(()) };
         let unneeded = images.without_needed(copies).await.map_err(|error| {
             ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("could not check whether a service needs {name}: {}", chain(&error)),
             )
         })?;
+
         for copy in unneeded {
             let target =
                 removal.at(format!("/images/{}", copy.agent_tag())).with_query(&removal.query);
@@ -241,11 +266,11 @@ impl ClusterSocket<'_> {
         request: MergedRequest,
         target: &Target,
     ) -> Result<Option<Target>, ApiError> {
-        let Some(names) = ImageNames::in_request(request, target)
-            .filter(|_| !self.nodes.client.is_this_node(node.id))
-        else {
-            return Ok(Some(target.clone()));
+        let names = match ImageNames::in_request(request, target) {
+            Some(names) if !self.nodes.client.is_this_node(node.id) => names,
+            _ => return Ok(Some(target.clone())),
         };
+
         let list = Target::unversioned("/images/json").with_query("?all=1");
         let list =
             timeout(NODE_TIMEOUT, self.nodes.fetch(node, Method::GET, &list, Bytes::new())).await;
@@ -263,6 +288,7 @@ impl ClusterSocket<'_> {
         let Some(target) = &self.hide_other_images(node, request, target).await? else {
             return Ok(Value::Array(Vec::new()));
         };
+
         let stream = self.nodes.connect_to(node).await?;
         if method != Method::GET {
             let operation = if request == MergedRequest::Prune { "prune" } else { "remove-image" };
@@ -281,14 +307,12 @@ impl ClusterSocket<'_> {
             };
             self.nodes.client.call_manager::<()>(paths::INTERNAL_ACCESS_RECORD, &record).await?;
         }
-        let limit = if Query::parse(&target.query).lenient_flag("size")
+
+        let walks_files = Query::parse(&target.query).lenient_flag("size")
             || method != Method::GET
-            || request == MergedRequest::DiskUsage
-        {
-            DISK_TIMEOUT
-        } else {
-            NODE_TIMEOUT
-        };
+            || request == MergedRequest::DiskUsage;
+        let limit = if walks_files { DISK_TIMEOUT } else { NODE_TIMEOUT };
+
         let sent = now_nanos();
         let response = timeout(
             limit,
@@ -297,14 +321,15 @@ impl ClusterSocket<'_> {
         .await
         .map_err(|_| timed_out(limit))??;
         let offset = clock_offset(&response.headers, sent, now_nanos());
+
         // A response of the wrong shape would displace those of the other nodes.
         let is_list = matches!(
             request,
             MergedRequest::Containers | MergedRequest::Images | MergedRequest::ImageRemoval
         );
-        match parse_success::<Value>(&response)
-            .filter(|part| if is_list { part.is_array() } else { part.is_object() })
-        {
+        let has_expected_shape =
+            |part: &Value| if is_list { part.is_array() } else { part.is_object() };
+        match parse_success::<Value>(&response).filter(has_expected_shape) {
             Some(mut part) => {
                 if matches!(request, MergedRequest::Containers | MergedRequest::DiskUsage) {
                     convert_creation_times(&mut part, offset);
@@ -336,13 +361,9 @@ pub(super) fn reply_with_warnings(merged: &Value, warnings: &[String]) -> Respon
 /// nodes.
 fn reject_relative_filters(target: &Target) -> Result<(), ApiError> {
     let filters = Filters::of(&target.query).unwrap_or_default();
-    ["before", "since"].into_iter().find(|key| !filters.words(key).is_empty()).map_or(
-        Ok(()),
-        |key| {
-            Err(ApiError::new(
-                StatusCode::NOT_IMPLEMENTED,
-                format!("the filter {key} is not supported on the cluster socket; use --last"),
-            ))
-        },
-    )
+    let relative = ["before", "since"].into_iter().find(|key| !filters.words(key).is_empty());
+    let Some(key) = relative else { return Ok(()) };
+
+    let message = format!("the filter {key} is not supported on the cluster socket; use --last");
+    Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, message))
 }

@@ -28,16 +28,19 @@ impl ClusterSocket<'_> {
         match spec["Driver"].as_str().unwrap_or_default() {
             _ if spec["Scope"] == "swarm" => {}
             "" | "bridge" | DRIVER_OVERLAY => {
-                (spec["Driver"], spec["Attachable"]) =
-                    (DRIVER_OVERLAY.into(), (spec["Ingress"] != true).into())
+                let is_attachable = spec["Ingress"] != true;
+                spec["Driver"] = DRIVER_OVERLAY.into();
+                spec["Attachable"] = is_attachable.into();
             }
             driver => {
                 let message = format!(
-                    "a network with the driver {driver} belongs to one node; use the socket of that node, or the scope swarm"
+                    "a network with the driver {driver} belongs to one node; use the socket of \
+                     that node, or the scope swarm"
                 );
                 return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, message));
             }
         }
+
         self.networks.create(spec.to_string().into(), target, self.remote.caller).await
     }
 
@@ -51,10 +54,13 @@ impl ClusterSocket<'_> {
         if !response.status().is_success() {
             return Ok(response);
         }
+
         let mut network = read_json(response).await?;
-        let Some(id) = network["Id"].as_str().filter(|_| network["Scope"] == "swarm") else {
-            return Ok(reply_with_warnings(&network, &[]));
+        let id = match network["Id"].as_str() {
+            Some(id) if network["Scope"] == "swarm" => id,
+            _ => return Ok(reply_with_warnings(&network, &[])),
         };
+
         let (mut merged, warnings) = self
             .merge_responses(
                 MergedRequest::Network,
@@ -74,6 +80,7 @@ impl ClusterSocket<'_> {
     ) -> Result<Response<Body>, ApiError> {
         let mut config: Value = body::read_json(request.into_body()).await?;
         let name = config["Container"].as_str().unwrap_or_default().to_owned();
+
         let mut node = self.nodes.client.own_id();
         if let Some(container) = self.remote.find_unless_local(&name).await? {
             let operation = target.path.rsplit('/').next();
@@ -86,13 +93,16 @@ impl ClusterSocket<'_> {
                     [("path".to_owned(), target.path.clone())].into(),
                 )
                 .await?;
-            (node, config["Container"]) = (Some(container.node), container.container_id.into());
+            node = Some(container.node);
+            config["Container"] = container.container_id.into();
         }
+
         let (nodes, _) = self.nodes.select(target).await?;
         let node = nodes.iter().find(|summary| Some(summary.id) == node);
         let node = node.ok_or_else(|| {
             ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {name}"))
         })?;
+
         self.nodes.fetch(node, Method::POST, target, config.to_string().into()).await.map(relay)
     }
 }

@@ -33,6 +33,7 @@ impl Nodes {
         let mut nodes: Vec<NodeSummary> =
             self.client.call_manager(paths::INTERNAL_NODES, &()).await?;
         nodes.sort_by(|one, other| one.hostname.cmp(&other.hostname));
+
         let mut filters = Filters::of(&target.query).unwrap_or_default();
         let prefix = format!("{LABEL_NODE_NAME}=");
         let selected = filters.take_words("label", &prefix);
@@ -40,16 +41,18 @@ impl Nodes {
         if selected.is_empty() && excluded.is_empty() {
             return Ok((nodes, target.clone()));
         }
-        if let Some(name) = selected
+
+        let unknown = selected
             .iter()
             .chain(&excluded)
-            .find(|name| nodes.iter().all(|node| node.hostname != **name))
-        {
+            .find(|name| nodes.iter().all(|node| node.hostname != **name));
+        if let Some(name) = unknown {
             return Err(ApiError::new(
                 StatusCode::BAD_REQUEST,
                 format!("no node has the name {name}"),
             ));
         }
+
         nodes.retain(|node| {
             (selected.is_empty() || selected.contains(&node.hostname))
                 && !excluded.contains(&node.hostname)
@@ -65,6 +68,7 @@ impl Nodes {
         if self.client.is_this_node(node.id) {
             return Ok((self.connect_in_process)(Socket::NodeStream));
         }
+
         timeout(NODE_TIMEOUT, self.client.open(node.id, false, None))
             .await
             .map_err(|_| timed_out(NODE_TIMEOUT))?

@@ -115,15 +115,17 @@ impl Nodes {
             let time_limit = if skipped.contains(&node.id) { Duration::ZERO } else { NODE_TIMEOUT };
             (tokio::time::timeout(time_limit, response).await, node)
         };
+
         let (nodes, _) = self.select(target).await?;
         let mut responses = stream::iter(nodes).map(ask).buffered(CONCURRENT_NODES_MAX);
         let mut survey = ClusterSurvey::default();
         while let Some((response, node)) = responses.next().await {
-            match response.map(|response| {
+            let result = response.map(|response| {
                 response.and_then(|response| {
                     parse_success(&response).ok_or_else(|| error_of(&response))
                 })
-            }) {
+            });
+            match result {
                 Ok(Ok(report)) => survey.nodes.push((node, report)),
                 Ok(Err(error))
                     if matches!(
@@ -133,6 +135,7 @@ impl Nodes {
                 _ => survey.silent.push(node),
             }
         }
+
         for (_, report) in &mut survey.nodes {
             report.image_id = report.images.id_of(&request.image).map(str::to_owned);
         }
@@ -154,16 +157,19 @@ impl NodeApi {
     ) -> Result<Response<Body>, ApiError> {
         let SurveyRequest { container_name, objects, compose_service, .. } =
             body::read_json(request.into_body()).await?;
+
         let listed = self
             .inspect_object(&Target::unversioned("/containers/json").with_query("?all=1"))
             .await?
             .unwrap_or_default();
+
         let mut survey = NodeSurvey::default();
         let name = Value::from(format!("/{container_name}"));
         for container in listed.as_array().into_iter().flatten() {
             if container["Names"].as_array().is_some_and(|names| names.contains(&name)) {
                 survey.name_holder = container["Id"].as_str().map(str::to_owned);
             }
+
             // The engine creates a missing directory only when the container starts.
             let sources = container["Mounts"]
                 .as_array()
@@ -175,34 +181,34 @@ impl NodeApi {
                     .map(|path| HostObject::Path(path.to_owned()))
                     .filter(|path| objects.contains(path)),
             );
+
+            // The new container replaces this replica, so its reservation does not count.
             if let Some(replica) = HostObject::compose_replica(&container["Labels"])
                 .filter(|replica| objects.contains(replica))
             {
                 survey.objects.insert(replica);
                 continue;
             }
-            if let Some((listed, requested)) =
-                ComposeService::of(&container["Labels"]).zip(compose_service.as_ref())
+
+            if let Some(listed) = ComposeService::of(&container["Labels"])
+                && let Some(requested) = &compose_service
             {
                 survey.has_project |= listed.project == requested.project;
                 if listed == *requested && !listed.is_one_off {
                     survey.replica_ports.extend(reservation_of(container).ports);
                 }
             }
-            if !is_task(container) && container["State"] != "exited" && container["State"] != "dead"
-            {
+
+            let has_ended = container["State"] == "exited" || container["State"] == "dead";
+            if !is_task(container) && !has_ended {
                 survey.containers.push(reservation_of(container));
             }
         }
-        let images = self
-            .engine
-            .fetch(
-                Method::GET,
-                &Target::unversioned("/images/json").with_query("?all=1"),
-                Bytes::new(),
-            )
-            .await?;
+
+        let image_list = Target::unversioned("/images/json").with_query("?all=1");
+        let images = self.engine.fetch(Method::GET, &image_list, Bytes::new()).await?;
         survey.images = parse_success(&images).ok_or_else(|| error_of(&images))?;
+
         for object in objects {
             if let HostObject::Volume(name) = &object
                 && let Some(placeholder) = self
@@ -211,25 +217,26 @@ impl NodeApi {
                         placeholder_name(name)
                     )))
                     .await?
+                && let Some(request) = requested_volume(&placeholder)
             {
-                survey
-                    .unplaced_volumes
-                    .extend(requested_volume(&placeholder).map(|request| (name.clone(), request)));
+                survey.unplaced_volumes.insert(name.clone(), request);
             }
+
             if let HostObject::Volume(name) = &object
                 && let Some(volume) =
                     self.inspect_object(&Target::unversioned(format!("/volumes/{name}"))).await?
             {
-                let is_local = volume["Driver"] == "local"
-                    && !["nfs", "nfs4", "cifs"]
-                        .iter()
-                        .any(|kind| volume["Options"]["type"] == *kind);
-                survey.local_volumes.extend(is_local.then(|| object.clone()));
+                let is_on_file_server =
+                    ["nfs", "nfs4", "cifs"].iter().any(|kind| volume["Options"]["type"] == *kind);
+                if volume["Driver"] == "local" && !is_on_file_server {
+                    survey.local_volumes.insert(object.clone());
+                }
                 survey.objects.insert(object);
             } else if self.has_object(&object).await? {
                 survey.objects.insert(object);
             }
         }
+
         Ok(reply::json(StatusCode::OK, &survey))
     }
 
@@ -242,10 +249,9 @@ impl NodeApi {
         let images = self.images.as_ref().ok_or_else(|| {
             ApiError::new(StatusCode::NOT_IMPLEMENTED, "this agent shares no images")
         })?;
-        match images
-            .ensure(&FindImageRequest { name, kind: SearchKind::Pinned, grant, service: None })
-            .await
-        {
+
+        let search = FindImageRequest { name, kind: SearchKind::Pinned, grant, service: None };
+        match images.ensure(&search).await {
             Ok(true) => Ok(reply::ok()),
             Ok(false) => Err(ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -268,6 +274,7 @@ impl NodeApi {
                 .is_some_and(|found| found.trim_start_matches('/') == name.trim_start_matches('/'))
                 || name.len() >= SHORT_ID_CHARS
         };
+
         Ok(match object {
             HostObject::Container(name) => inspect(format!("/containers/{name}/json"))
                 .await?
@@ -304,6 +311,7 @@ impl NodeApi {
 fn reservation_of(container: &Value) -> ContainerReservation {
     let label = container["Labels"][LABEL_RESERVATION].as_str().unwrap_or_default();
     let mut reservation: ContainerReservation = serde_json::from_str(label).unwrap_or_default();
+
     let published = container["Ports"].as_array().into_iter().flatten();
     reservation.ports.extend(published.filter_map(|port| {
         Some((port["Type"].as_str()?.parse().ok()?, port["PublicPort"].as_u64()?.try_into().ok()?))

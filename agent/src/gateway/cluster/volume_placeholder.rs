@@ -20,13 +20,11 @@ pub(super) fn requested_volume(volume: &Value) -> Option<Value> {
 /// Leaves other volumes unchanged.
 pub(super) fn show_as_requested(volume: &mut Value) {
     let Some(request) = requested_volume(volume) else { return };
+
     let driver = request["Driver"].as_str().filter(|driver| !driver.is_empty()).unwrap_or("local");
-    for (field, value) in [
-        ("Name", &request["Name"]),
-        ("Labels", &request["Labels"]),
-        ("Options", &request["DriverOpts"]),
-    ] {
-        volume[field] = value.clone();
-    }
-    (volume["Driver"], volume["Mountpoint"]) = (driver.into(), "".into());
+    volume["Name"] = request["Name"].clone();
+    volume["Labels"] = request["Labels"].clone();
+    volume["Options"] = request["DriverOpts"].clone();
+    volume["Driver"] = driver.into();
+    volume["Mountpoint"] = "".into();
 }

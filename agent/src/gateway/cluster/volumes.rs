@@ -35,6 +35,7 @@ impl ClusterSocket<'_> {
         let name = given.unwrap_or_else(|| {
             format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>())
         });
+
         let is_valid = name.bytes().enumerate().all(|(index, byte)| {
             byte.is_ascii_alphanumeric() || (index > 0 && b"_.-".contains(&byte))
         });
@@ -45,18 +46,15 @@ impl ClusterSocket<'_> {
             ));
         }
         request["Name"] = name.as_str().into();
+
         let _lock = self.placement_lock.lock().await;
-        let response = match self.find_volume(&name).await?.0.first() {
+        let (holders, _) = self.find_volume(&name).await?;
+        let response = match holders.first() {
             Some((node, stored)) => {
-                self.nodes
-                    .fetch(
-                        node,
-                        Method::GET,
-                        &target.at(format!("/volumes/{stored}")),
-                        Bytes::new(),
-                    )
-                    .await?
+                let inspection = target.at(format!("/volumes/{stored}"));
+                self.nodes.fetch(node, Method::GET, &inspection, Bytes::new()).await?
             }
+            // The first container that uses the volume decides its node.
             None => {
                 let mut placeholder =
                     json!({"Name": placeholder_name(&name), "Labels": request["Labels"]});
@@ -64,6 +62,7 @@ impl ClusterSocket<'_> {
                 self.engine.fetch(Method::POST, target, placeholder.to_string().into()).await?
             }
         };
+
         let mut volume: Value = parse_success(&response).ok_or_else(|| error_of(&response))?;
         show_as_requested(&mut volume);
         Ok(reply::json(StatusCode::CREATED, &volume))
@@ -105,6 +104,7 @@ impl ClusterSocket<'_> {
                         [("volume".to_owned(), name.to_owned())].into(),
                     )
                     .await?;
+
                 let target = target.at(format!("/volumes/{stored}")).with_query(&target.query);
                 self.nodes.fetch(node, Method::DELETE, &target, Bytes::new()).await.map(relay)
             }
@@ -117,7 +117,8 @@ impl ClusterSocket<'_> {
                 Err(ApiError::new(
                     StatusCode::CONFLICT,
                     format!(
-                        "volume {name} is on the nodes {nodes}; remove it on the socket of each node"
+                        "volume {name} is on the nodes {nodes}; remove it on the socket of each \
+                         node"
                     ),
                 ))
             }
@@ -137,19 +138,16 @@ impl ClusterSocket<'_> {
                 self.nodes.fetch(node, method, &Target::unversioned(path), body.into()).await?;
             if response.status.is_success() { Ok(()) } else { Err(error_of(&response)) }
         };
+
         for (holder, unplaced) in &survey.nodes {
             for (name, request) in &unplaced.unplaced_volumes {
                 if !report.objects.contains(&HostObject::Volume(name.clone())) {
                     call(node, Method::POST, "/volumes/create".to_owned(), request.to_string())
                         .await?;
                 }
-                call(
-                    holder,
-                    Method::DELETE,
-                    format!("/volumes/{}", placeholder_name(name)),
-                    String::new(),
-                )
-                .await?;
+
+                let placeholder = format!("/volumes/{}", placeholder_name(name));
+                call(holder, Method::DELETE, placeholder, String::new()).await?;
             }
         }
         Ok(())
@@ -166,17 +164,14 @@ impl ClusterSocket<'_> {
             ..SurveyRequest::default()
         };
         let ClusterSurvey { nodes, silent } = self.nodes.survey(&request, &[]).await?;
+
         let is_placed = nodes.iter().any(|(_, report)| !report.objects.is_empty());
         let holders = nodes.into_iter().filter(|(_, report)| {
             if is_placed { !report.objects.is_empty() } else { !report.unplaced_volumes.is_empty() }
         });
-        Ok((
-            holders
-                .map(|(node, _)| {
-                    (node, if is_placed { name.to_owned() } else { placeholder_name(name) })
-                })
-                .collect(),
-            silent,
-        ))
+
+        let stored_name = if is_placed { name.to_owned() } else { placeholder_name(name) };
+        let holders = holders.map(|(node, _)| (node, stored_name.clone())).collect();
+        Ok((holders, silent))
     }
 }

@@ -26,9 +26,12 @@ impl ContainerFilter {
             |words: [&str; 2]| filters.words("is-task").iter().any(|word| words.contains(word));
         let is_task = if has_word(["true", "1"]) {
             Some(true)
+        } else if has_word(["false", "0"]) {
+            Some(false)
         } else {
-            has_word(["false", "0"]).then_some(false)
+            None
         };
+
         let parse = |key, field| {
             filters.words(key).into_iter().map(move |word| PortFilter::parse(field, word))
         };
@@ -36,11 +39,13 @@ impl ContainerFilter {
             parse("publish", "PublicPort").chain(parse("expose", "PrivatePort")).collect();
         let volumes = filters.words("volume").into_iter().map(str::to_owned).collect();
         let networks = filters.words("network").into_iter().map(str::to_owned).collect();
+
         let mut own =
             Self { is_task, ports: ports.unwrap_or_default(), volumes, networks, limit: None };
         if own == Self::default() {
             return (own, query.to_owned());
         }
+
         filters.remove("network");
         if own.is_task.is_some() {
             filters.remove("is-task");
@@ -50,11 +55,13 @@ impl ContainerFilter {
             filters.remove("expose");
         }
         let mut query = filters.replace_in(query);
+
         own.limit = Query::parse(&query).get("limit").parse().ok().filter(|limit| *limit > 0);
         if own.limit.is_some() {
             // A limit applies after the filters, and includes stopped containers.
             query = with_parameter(&with_parameter(&query, "limit", "0"), "all", "1");
         }
+
         (own, query)
     }
 
@@ -79,11 +86,13 @@ impl ContainerFilter {
                     || endpoint["NetworkID"].as_str().is_some_and(|id| id.starts_with(network))
             })
         };
-        self.is_task.is_none_or(|expected| is_task(summary) == expected)
-            && (self.ports.is_empty()
-                || self.ports.iter().any(|filter| items("Ports").any(|port| filter.matches(port))))
-            && (self.networks.is_empty() || self.networks.iter().any(is_on))
-            && (self.volumes.is_empty() || self.volumes.iter().any(has_volume))
+
+        let matches_task = self.is_task.is_none_or(|expected| is_task(summary) == expected);
+        let matches_port = self.ports.is_empty()
+            || self.ports.iter().any(|filter| items("Ports").any(|port| filter.matches(port)));
+        let matches_network = self.networks.is_empty() || self.networks.iter().any(is_on);
+        let matches_volume = self.volumes.is_empty() || self.volumes.iter().any(has_volume);
+        matches_task && matches_port && matches_network && matches_volume
     }
 }
 

@@ -48,6 +48,7 @@ impl ContainerApi {
     pub(crate) async fn list(&self, target: &Target) -> Result<BufferedResponse, ApiError> {
         let (filter, query) =
             ContainerFilter::split_query(&self.with_copies_as_ancestors(&target.query).await?);
+
         self.fetch_edited(&target.with_query(query), |list, backing| {
             if let Some(list) = list.as_array_mut() {
                 edit_summaries(list, backing);
@@ -66,25 +67,20 @@ impl ContainerApi {
         if names.is_empty() {
             return Ok(query.to_owned());
         }
-        let all = self
-            .engine
-            .fetch(
-                Method::GET,
-                &Target::unversioned("/containers/json").with_query("?all=1"),
-                Bytes::new(),
-            )
-            .await?;
+
+        let list = Target::unversioned("/containers/json").with_query("?all=1");
+        let all = self.engine.fetch(Method::GET, &list, Bytes::new()).await?;
         for summary in parse_success::<Vec<Value>>(&all).unwrap_or_default() {
             let requested = summary["Labels"][LABEL_IMAGE]
                 .as_str()
                 .and_then(|image| ImageName::parse(image.split('@').next()?));
-            if let Some(copy) = summary["Image"]
-                .as_str()
-                .filter(|_| requested.is_some_and(|name| names.contains(&name)))
+            if let Some(copy) = summary["Image"].as_str()
+                && requested.is_some_and(|name| names.contains(&name))
             {
                 filters.add("ancestor", copy);
             }
         }
+
         Ok(filters.replace_in(query))
     }
 
@@ -118,9 +114,8 @@ impl ContainerApi {
         let mut query = target.query.clone();
         if let Some(container) = parameter(target, "container") {
             // The commit itself reports a missing container.
-            let inspected: Value =
-                serde_json::from_slice(&self.engine.inspect_container(&container).await?.body)
-                    .unwrap_or_default();
+            let inspection = self.engine.inspect_container(&container).await?;
+            let inspected: Value = serde_json::from_slice(&inspection.body).unwrap_or_default();
             if is_task(&inspected["Config"]) {
                 query = format!(
                     "{query}&changes={}",
@@ -128,6 +123,7 @@ impl ContainerApi {
                 );
             }
         }
+
         self.engine.forward(request, &target.with_query(query)).await
     }
 
@@ -176,6 +172,7 @@ impl EventEditor {
         } else {
             target.with_query(filters.replace_in(&target.query))
         };
+
         let backing =
             BackingNetworks { listed: Vec::new(), networks: network_api.networks.clone() };
         (Self { network_api: network_api.clone(), backing, networks }, target)
@@ -186,6 +183,7 @@ impl EventEditor {
         let mut edited = Vec::new();
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             self.look_up_network(line).await;
+
             let mut is_match = true;
             let line = edit_json(line, |event| {
                 task_containers::edit_event(event);
@@ -231,14 +229,16 @@ fn edit_json(bytes: &[u8], edit: impl FnOnce(&mut Value)) -> Vec<u8> {
     let rest = text.trim_start_matches('\x1e');
     let json = rest.trim_end();
     let Ok(original) = serde_json::from_str::<Value>(json) else { return bytes.to_vec() };
+
     let mut edited = original.clone();
     edit(&mut edited);
     if edited == original {
         return bytes.to_vec();
     }
-    [&text[..text.len() - rest.len()], &serialize_like(&edited, json), &rest[json.len()..]]
-        .concat()
-        .into_bytes()
+
+    let separator = &text[..text.len() - rest.len()];
+    let line_end = &rest[json.len()..];
+    [separator, &serialize_like(&edited, json), line_end].concat().into_bytes()
 }
 
 /// Serializes fields in the order that they have in `model`, because `docker inspect` prints them
@@ -255,6 +255,7 @@ fn serialize_like(value: &Value, model: &str) -> String {
             // Raw values are slices of `model`, so their addresses give their order.
             fields
                 .sort_by_key(|(.., model)| model.map_or(usize::MAX, |model| model.as_ptr().addr()));
+
             let texts = fields.into_iter().map(|(name, field, model)| {
                 format!(
                     "{}:{}",

@@ -22,6 +22,7 @@ impl ContainerApi {
         let Some(files) = self.task_files.clone().filter(|files| files.is_used()) else {
             return self.engine.forward(request, target).await;
         };
+
         // The start itself reports a missing container.
         let inspection = self.engine.inspect_container(name).await?;
         let inspected: Value = parse_success(&inspection).unwrap_or_default();
@@ -29,12 +30,14 @@ impl ContainerApi {
             .as_str()
             .and_then(|id| TaskId::parse(id).ok());
         let Some(task) = task else { return self.engine.forward(request, target).await };
+
         let engine = self.engine.clone();
         let target = target.clone();
         // The files must be concealed again even if the client disconnects.
         let start = tokio::spawn(async move {
             files.reveal_during(task, engine.forward(request, &target)).await
         });
+
         let started = start
             .await
             .map_err(|error| chain(&error))

@@ -50,6 +50,8 @@ pub(crate) async fn build_image(
     if tags.is_empty() {
         return Ok(reply::status(StatusCode::NO_CONTENT));
     }
+
+    // The first line describes the build, and the rest of the body is its context.
     let mut body =
         StreamReader::new(request.into_body().into_data_stream().map_err(io::Error::other));
     let mut line = Vec::new();
@@ -59,6 +61,7 @@ pub(crate) async fn build_image(
         .await
         .map_err(invalid_request)?;
     let build = serde_json::from_slice(&line).map_err(invalid_request)?;
+
     let (events_tx, events_rx) = mpsc::channel(QUEUED_EVENTS_MAX);
     let building = AbortOnDropHandle::new(tokio::spawn(async move {
         let (context_tx, context_rx) = mpsc::channel(1);
@@ -66,16 +69,20 @@ pub(crate) async fn build_image(
             build_and_pin(&images, &tags, build, context_rx, &events_tx),
             receive_context(body, context_tx)
         );
-        events_tx
-            .send(result.map_or_else(|error| BuildEvent::Error(chain(&error)), BuildEvent::Built))
-            .await
+        let last_event = match result {
+            Ok(built) => BuildEvent::Built(built),
+            Err(error) => BuildEvent::Error(chain(&error)),
+        };
+        events_tx.send(last_event).await
     }));
+
     let events = stream::unfold((events_rx, building), async |(mut events_rx, building)| {
         let event = timeout(KEEPALIVE_INTERVAL, events_rx.recv())
             .await
             .unwrap_or(Some(BuildEvent::Log(String::new())))?;
         Some((event, (events_rx, building)))
     });
+
     let mut response = Response::new(
         StreamBody::new(events.map(|event| Ok(Frame::data(format!("{}\n", json!(event)).into()))))
             .boxed_unsync(),
@@ -104,7 +111,10 @@ fn parse_tag(text: &str) -> Result<ImageName, ApiError> {
         name.digest().is_none() && !name.has_registry() && ImageName::from_agent_tag(text).is_none()
     };
     ImageName::parse(text).filter(is_usable).ok_or_else(|| {
-        invalid_request(format!("{text:?} must be the name of an image without a registry, a digest or a tag that the agents use"))
+        invalid_request(format!(
+            "{text:?} must be the name of an image without a registry, a digest or a tag that the \
+             agents use"
+        ))
     })
 }
 

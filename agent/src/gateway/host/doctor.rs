@@ -39,6 +39,7 @@ impl HostApi {
                 .map(|finding| finding.on_node(view.node_id, doctor.hostname()))
                 .collect()
         };
+
         let scope = query_pairs(query)
             .into_iter()
             .find(|(name, _)| name == "scope")
@@ -56,6 +57,7 @@ impl HostApi {
                 ));
             }
         };
+
         let manager = match view.manager {
             ManagerView::None | ManagerView::Locked => None,
             ManagerView::NotReady | ManagerView::Ready => self.membership.manager_status().await,
@@ -82,13 +84,15 @@ impl HostApi {
             }
             _ => Vec::new(),
         };
+
         // The leader has this host's results only if the agent has a session.
-        if !findings
+        let covers_this_host = findings
             .iter()
-            .any(|finding| finding.node_id == view.node_id && finding.check == "engine")
-        {
+            .any(|finding| finding.node_id == view.node_id && finding.check == "engine");
+        if !covers_this_host {
             findings.extend(on_this_node(doctor.check_node().await));
         }
+
         correct_quorum_advice(&mut findings);
         findings.extend(on_this_node(check_membership(&view, manager.unwrap_or_default())));
         Ok(reply::json(StatusCode::OK, &findings))
@@ -106,6 +110,7 @@ impl HostApi {
         if !response.status.is_success() {
             return Err(response.error_message());
         }
+
         serde_json::from_slice(&response.body).map_err(|error| error.to_string())
     }
 }
@@ -140,6 +145,7 @@ fn check_membership(view: &NodeView, manager: ManagerStatus) -> Vec<Finding> {
         LocalNodeState::Active => Finding::ok("node", "the node is active"),
         other => Finding::error("node", format!("the state of the node is {other}"), READ_LOG),
     };
+
     let clock =
         manager.clock_fault.map(|fault| Finding::error("clock", fault, "Enable NTP on all hosts"));
     std::iter::once(state).chain(clock).collect()

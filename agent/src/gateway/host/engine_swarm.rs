@@ -18,6 +18,7 @@ pub(super) async fn reject_engine_in_swarm_mode(
     if view.node_id.is_some() {
         return Ok(());
     }
+
     let endpoint = engine.endpoint();
     let read_info = async {
         let response =
@@ -27,7 +28,10 @@ pub(super) async fn reject_engine_in_swarm_mode(
     match read_info.await {
         Ok(info) => check_swarm_mode(&info["Swarm"], &endpoint.to_string()),
         Err(error) => {
-            tracing::warn!(error = %chain(&*error), "could not check whether dockerd is in swarm mode");
+            tracing::warn!(
+                error = %chain(&*error),
+                "could not check whether dockerd is in swarm mode"
+            );
             Ok(())
         }
     }
@@ -40,17 +44,21 @@ fn check_swarm_mode(swarm: &Value, endpoint: &str) -> Result<(), ApiError> {
     if matches!(state, "" | "inactive") {
         return Ok(());
     }
-    let (preparation, force) = if state == "active" && swarm["ControlAvailable"] != true {
+
+    let is_worker = state == "active" && swarm["ControlAvailable"] != true;
+    let (preparation, force) = if is_worker {
         ("drain this node in the Docker swarm.", "")
     } else {
         (
-            "drain and demote this node in the Docker swarm. If it is the last manager, leaving deletes all services and secrets.",
+            "drain and demote this node in the Docker swarm. If it is the last manager, leaving \
+             deletes all services and secrets.",
             " --force",
         )
     };
     let message = format!(
         "dockerd on this host is in swarm mode ({state}).\n\
-         To take over that swarm with its services, run \"swarm adopt plan\" on one of its managers.\n\
+         To take over that swarm with its services, run \"swarm adopt plan\" on one of its \
+         managers.\n\
          To move only this host: {preparation}\n\
          Then run \"docker --host {endpoint} swarm leave{force}\" and try again."
     );

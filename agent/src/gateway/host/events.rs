@@ -54,13 +54,16 @@ impl HostApi {
             }
             response => response.map(|response| lines(response.into_body().boxed_unsync()).boxed()),
         };
+
         let (editor, at_engine) = EventEditor::new(&self.networks, target);
         let response = self.engine.forward(request, &at_engine).await?;
         if !response.status().is_success() {
             return Ok(response);
         }
+
         let (mut head, engine) = response.into_parts();
         head.headers.remove(header::CONTENT_LENGTH);
+
         let engine_closed = CancellationToken::new();
         let cluster = ClusterEvents {
             host: self.clone(),
@@ -71,6 +74,7 @@ impl HostApi {
             sent: SentEvents::new(since_of(&target.query).unwrap_or(now)),
             engine_closed: engine_closed.clone(),
         };
+
         let engine = stream::try_unfold(
             (lines(engine).boxed(), editor),
             |(mut lines, mut editor)| async move {
@@ -84,6 +88,7 @@ impl HostApi {
             engine_closed.cancel();
             Poll::Ready(None)
         }));
+
         let cluster = stream::unfold(cluster, |mut cluster| async move {
             Some((Ok(cluster.next().await?), cluster))
         });
@@ -97,7 +102,11 @@ impl HostApi {
         target: &Target,
         caller: Option<&Caller>,
     ) -> Option<Response<Incoming>> {
-        let caller = caller.filter(|_| self.membership.view().manager == ManagerView::Ready)?;
+        let caller = caller?;
+        if self.membership.view().manager != ManagerView::Ready {
+            return None;
+        }
+
         let mut response = self.manager.request(Method::GET, target, caller, Bytes::new()).await?;
         proxy::strip_hop_by_hop(response.headers_mut(), false);
         Some(response)
@@ -131,15 +140,18 @@ impl ClusterEvents {
                 self.subscribe().await;
                 continue;
             };
+
             let received = tokio::select! {
                 received = lines.next() => received,
                 () = self.engine_closed.cancelled(), if !has_end => return None,
             };
             let Some(Ok(received)) = received else {
                 tracing::debug!("the manager closed its event stream; resubscribing");
-                (self.lines, self.is_resubscribed) = (None, true);
+                self.lines = None;
+                self.is_resubscribed = true;
                 continue;
             };
+
             let fresh = self.sent.record(&received, self.is_resubscribed);
             if !fresh.is_empty() {
                 return Some(fresh);
@@ -152,6 +164,7 @@ impl ClusterEvents {
         let since =
             format!("{}.{:09}", since.div_euclid(1_000_000_000), since.rem_euclid(1_000_000_000));
         let query = with_parameter(&self.target.query, "since", &since);
+
         let response =
             self.host.cluster_events(&self.target.with_query(query), self.caller.as_ref()).await;
         let response = response.filter(|response| response.status().is_success());
@@ -176,9 +189,11 @@ impl SentEvents {
 
     /// Returns the start time for a new subscription.
     fn since(&self, now: i64) -> i64 {
-        self.last
-            .map_or(self.from, |last| last.min(now).saturating_sub(OVERLAP_NANOS).max(self.from))
-            .max(0)
+        let start = match self.last {
+            Some(last) => last.min(now).saturating_sub(OVERLAP_NANOS).max(self.from),
+            None => self.from,
+        };
+        start.max(0)
     }
 
     /// Records events and returns those to send.
@@ -199,6 +214,7 @@ impl SentEvents {
             #[serde(rename = "ID")]
             id: String,
         }
+
         let mut fresh = BytesMut::with_capacity(lines.len());
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             let event = serde_json::from_slice::<Event>(line).ok();
@@ -215,6 +231,7 @@ impl SentEvents {
             if deduplicate && self.hashes.contains(&hash) {
                 continue;
             }
+
             self.last = self.last.max(event.map(|event| event.time_nano));
             if self.hashes.len() >= SENT_EVENTS_MAX {
                 self.hashes.pop_front();

@@ -47,7 +47,7 @@ impl ImagePinning {
         is_from_manager: bool,
     ) -> Result<Response<Body>, ApiError> {
         // A manager has already chosen the credentials by the rights of its client.
-        if let Some(name) = ImageName::parse(reference).filter(|_| !is_from_manager) {
+        if !is_from_manager && let Some(name) = ImageName::parse(reference) {
             let stack = query_pairs(&target.query)
                 .into_iter()
                 .find(|(key, _)| key == "stack")
@@ -56,16 +56,18 @@ impl ImagePinning {
                 return Ok(reply::json(StatusCode::OK, &distribution));
             }
         }
+
         let response = self.engine.unless_hanging(self.engine.forward(request, target)).await?;
         let may_pin = !response.status().is_success()
             && !query_pairs(&target.query).iter().any(|(key, _)| key == REGISTRY_ONLY_FLAG);
-        let Some(name) = ImageName::parse(reference).filter(|_| may_pin) else {
-            return Ok(response);
-        };
-        Ok(self
-            .pin_to_cluster(&name)
-            .await
-            .map_or(response, |distribution| reply::json(StatusCode::OK, &distribution)))
+        if may_pin
+            && let Some(name) = ImageName::parse(reference)
+            && let Some(distribution) = self.pin_to_cluster(&name).await
+        {
+            return Ok(reply::json(StatusCode::OK, &distribution));
+        }
+
+        Ok(response)
     }
 
     /// `POST /services/{id}/update`. Pins a changed image for the clients that omit it, whose
@@ -83,32 +85,40 @@ impl ImagePinning {
             .headers()
             .get(header::USER_AGENT)
             .and_then(|agent| DockerCli::of_user_agent(agent.as_bytes()));
-        let Some(client) =
-            client.filter(|_| !is_rollback && self.membership.view().manager == ManagerView::Ready)
-        else {
-            return self.manager.forward(request, target, caller).await;
+        let client = match client {
+            Some(client)
+                if !is_rollback && self.membership.view().manager == ManagerView::Ready =>
+            {
+                client
+            }
+            _ => return self.manager.forward(request, target, caller).await,
         };
+
         let (mut head, incoming) = request.into_parts();
         let mut bytes = body::read(incoming).await?;
         let mut spec = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
+
         let mut warning = None;
         let changed = self.changed_tag(&spec, target, caller).await;
-        if let Some((name, stored)) =
-            changed.filter(|(name, stored)| client.needs_lookup(&name.to_string(), stored))
+        if let Some((name, stored)) = changed
+            && client.needs_lookup(&name.to_string(), &stored)
         {
             let stack = spec["Labels"][STACK_LABEL].as_str().map(str::to_owned);
             let distribution = self.resolve_tag(&name, stack, &head.headers).await;
             warning = pin_image(client, &mut spec, &name.to_string(), &stored, distribution);
             bytes = spec.to_string().into();
         }
+
         head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
         let response = self
             .manager
             .forward_with_body(Request::from_parts(head, reply::full(bytes)), target, caller)
             .await?;
-        let Some(warning) = warning.filter(|_| response.status().is_success()) else {
-            return Ok(response);
+        let warning = match warning {
+            Some(warning) if response.status().is_success() => warning,
+            _ => return Ok(response),
         };
+
         let mut warnings =
             read_json(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
         warnings.push(warning.into());
@@ -125,6 +135,7 @@ impl ImagePinning {
     ) -> Option<(ImageName, String)> {
         let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
         let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
+
         let stored = self
             .manager
             .fetch_if_leader(Method::GET, &target.at(target.path.strip_suffix("/update")?), caller)
@@ -141,20 +152,24 @@ impl ImagePinning {
         name: &ImageName,
         stack: Option<String>,
     ) -> Option<T> {
-        let images = self
-            .images
-            .as_ref()
-            .filter(|_| self.membership.view().manager == ManagerView::Ready)?;
-        let auth = match images
-            .request_credentials(&CredentialsRequest::Lookup { image: name.clone(), stack })
-            .await
-        {
+        let images = self.images.as_ref()?;
+        if self.membership.view().manager != ManagerView::Ready {
+            return None;
+        }
+
+        let lookup = CredentialsRequest::Lookup { image: name.clone(), stack };
+        let auth = match images.request_credentials(&lookup).await {
             Ok(auth) => auth?,
             Err(error) => {
-                tracing::info!(image = %name, error = %chain(&error), "looking up an image without a stored login");
+                tracing::info!(
+                    image = %name,
+                    error = %chain(&error),
+                    "looking up an image without a stored login"
+                );
                 return None;
             }
         };
+
         let mut headers = HeaderMap::new();
         headers.insert(
             swarm_protocol::headers::REGISTRY_AUTH,
@@ -174,6 +189,7 @@ impl ImagePinning {
         {
             return Some(distribution);
         }
+
         match self.engine.query_registry::<Distribution>(name, headers).await {
             None => serde_json::from_value(self.pin_to_cluster(name).await?).ok(),
             distribution => distribution,
@@ -184,23 +200,39 @@ impl ImagePinning {
     /// each node, as in Docker.
     async fn pin_to_cluster(&self, name: &ImageName) -> Option<Value> {
         let is_manager = self.membership.view().manager == ManagerView::Ready;
-        let images = self
-            .images
-            .as_ref()
-            .filter(|_| is_manager && name.digest().is_none() && !name.has_registry())?;
+        let images = self.images.as_ref()?;
+        if !is_manager || name.digest().is_some() || name.has_registry() {
+            return None;
+        }
+
         let pinned = async {
             let Some((stored_name, source)) = images.locate(name, SearchKind::ForService).await?
             else {
                 return Ok(None);
             };
             let pinned = images.pin(&source, &stored_name).await?;
-            tracing::info!(image = %name, %pinned, source = source.hostname, "pinned an image without a registry");
-            let descriptor = json!({"mediaType": "application/vnd.oci.image.config.v1+json", "digest": pinned.digest(), "size": 0});
+            tracing::info!(
+                image = %name,
+                %pinned,
+                source = source.hostname,
+                "pinned an image without a registry"
+            );
+
+            let descriptor = json!({
+                "mediaType": "application/vnd.oci.image.config.v1+json",
+                "digest": pinned.digest(),
+                "size": 0,
+            });
             let Platform { architecture, os } = source.copy.platform;
-            Ok::<_, crate::images::ImageError>(Some(
-                json!({"Descriptor": descriptor, "Platforms": [{"architecture": architecture, "os": os}]}),
-            ))
+            Ok::<_, crate::images::ImageError>(Some(json!({
+                "Descriptor": descriptor,
+                "Platforms": [{"architecture": architecture, "os": os}],
+            })))
         };
-        pinned.await.inspect_err(|error| tracing::warn!(image = %name, error = %chain(error), "could not pin an image")).ok()?
+
+        pinned.await.unwrap_or_else(|error| {
+            tracing::warn!(image = %name, error = %chain(&error), "could not pin an image");
+            None
+        })
     }
 }

@@ -37,6 +37,7 @@ impl HostApi {
         } else {
             Response::new(reply::full(Bytes::from_static(b"OK")))
         };
+
         let headers = response.headers_mut();
         let constants = [
             (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
@@ -57,15 +58,17 @@ impl HostApi {
     ) -> Result<Response<Body>, ApiError> {
         let read = read_engine_info(Arc::clone(&self.engine), request, target.clone());
         let is_manager = self.membership.view().manager == ManagerView::Ready;
-        let (mut head, body) =
-            if is_manager { self.info_cache.read_or_recall(read).await } else { read.await? }
-                .into_parts();
+        let response =
+            if is_manager { self.info_cache.read_or_recall(read).await } else { read.await? };
+        let (mut head, body) = response.into_parts();
         if !head.status.is_success() {
             return Ok(Response::from_parts(head, reply::full(body)));
         }
+
         let mut info: serde_json::Map<String, serde_json::Value> =
             serde_json::from_slice(&body).map_err(|error| unreadable(&error.to_string()))?;
         let swarm = self.swarm_info().await;
+
         // `docker info` prints only the top-level warnings. dockerd also copies its swarm warnings
         // there.
         if !swarm.warnings.is_empty() {
@@ -74,6 +77,7 @@ impl HostApi {
             warnings.extend(swarm.warnings.iter().map(|warning| warning.as_str().into()));
             info.insert("Warnings".to_owned(), warnings.into());
         }
+
         let swarm = serde_json::to_value(swarm).map_err(|error| unreadable(&error.to_string()))?;
         info.insert("Swarm".to_owned(), swarm);
         let text = serde_json::to_vec(&info).map_err(|error| unreadable(&error.to_string()))?;
@@ -123,6 +127,7 @@ impl InfoCache {
         if self.overdue.borrow().as_ref().is_some_and(|overdue| !overdue.is_finished()) {
             return self.recall(SLOW);
         }
+
         let last = self.last.clone();
         let mut reading = tokio::spawn(async move {
             let response = read.await?;
@@ -131,6 +136,7 @@ impl InfoCache {
             }
             Ok(response)
         });
+
         match timeout(ENGINE_WAIT_MAX, &mut reading).await {
             Ok(Ok(Ok(response))) => response,
             Ok(Ok(Err(ApiError { message, .. }))) => self.recall(&message),
@@ -146,10 +152,12 @@ impl InfoCache {
         let mut info: serde_json::Map<_, _> =
             serde_json::from_slice(&self.last.borrow()).unwrap_or_default();
         let warning = format!(
-            "WARNING: only the section Swarm is current, because the Docker daemon does not respond: {reason}"
+            "WARNING: only the section Swarm is current, because the Docker daemon does not \
+             respond: {reason}"
         );
         info.insert("Warnings".to_owned(), [warning].into());
         info.insert("EngineError".to_owned(), reason.into());
+
         let mut response = Response::new(serde_json::Value::Object(info).to_string().into());
         response
             .headers_mut()
@@ -182,11 +190,12 @@ fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
         node_addr: view.node_addr.clone(),
         local_node_state: view.state,
         error: if view.is_expired { status::EXPIRED.to_owned() } else { view.error.clone() },
-        remote_managers: (!view.managers.is_empty()).then(|| view.managers.clone()),
+        remote_managers: if view.managers.is_empty() { None } else { Some(view.managers.clone()) },
         ..SwarmInfo::default()
     };
     let mut clock_fault =
         view.clock_fault.map(|fault| fault.to_string()).filter(|fault| *fault != info.error);
+
     if let Some(manager) = manager.filter(|manager| manager.state == ManagerPhase::Ready) {
         info.control_available = true;
         info.nodes = manager.nodes;
@@ -198,10 +207,12 @@ fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
         if !manager.remote_managers.is_empty() {
             info.remote_managers = Some(manager.remote_managers);
         }
+
         clock_fault = clock_fault.or(manager.clock_fault);
         if !manager.has_leader {
             info.error = clock_fault.take().unwrap_or_else(|| NO_LEADER.to_owned());
         }
+
         if manager.managers == 2
             && matches!(view.state, LocalNodeState::Active | LocalNodeState::Pending)
         {
@@ -215,6 +226,7 @@ fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
                 .map(|finding| format!("WARNING: {}. {}", finding.message, finding.advice)),
         );
     }
+
     info.warnings.extend(clock_fault.map(|fault| format!("WARNING: {fault}")));
     info
 }

@@ -39,6 +39,7 @@ impl HostApi {
         if !is_adoption {
             reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
         }
+
         let node_id = self.membership.init(params, None).await?;
         Ok(reply::json(StatusCode::OK, &node_id))
     }
@@ -67,12 +68,14 @@ impl HostApi {
         if self.membership.view().node_id.is_some() {
             return Err(InitError::AlreadyInSwarm.into());
         }
+
         let repository =
             Repository { target, key, path: STATE_REPOSITORY.to_owned(), is_read_only: true };
         let mut backup = download_state(repository).await.map_err(|error| match error {
             VolumeError::Refused(text) => ApiError::new(StatusCode::BAD_REQUEST, text),
             VolumeError::Interrupted(text) => ApiError::new(StatusCode::BAD_GATEWAY, text),
         })?;
+
         // The manager reads the request after the stream. The init file would put the key on the
         // disk.
         backup.extend_from_slice(&request);
@@ -86,13 +89,16 @@ impl HostApi {
     ) -> Result<Response<Body>, ApiError> {
         BackupHeader::read(&mut &backup[..])
             .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+
         let mut fields = serde_json::json!({"ListenAddr": format!("0.0.0.0:{CLUSTER_PORT}")});
         for (name, value) in query_pairs(query).into_iter().filter(|(_, value)| !value.is_empty()) {
             fields[&*name] = value.into();
         }
         let params: InitRequest = body::decode(fields.to_string().as_bytes())?;
+
         reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
-        Ok(reply::json(StatusCode::OK, &self.membership.init(params, Some(backup)).await?))
+        let node_id = self.membership.init(params, Some(backup)).await?;
+        Ok(reply::json(StatusCode::OK, &node_id))
     }
 
     pub(crate) async fn reconnect(
@@ -112,6 +118,7 @@ impl HostApi {
         if !is_adoption {
             reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
         }
+
         self.membership.join(params).await?;
         Ok(reply::ok())
     }

@@ -42,7 +42,8 @@ const MEASURE_TIME_MAX: Duration = Duration::from_secs(60);
 /// From this version on, a prune removes named volumes only with the filter `all`.
 const ALL_FILTER_API: ApiVersion = ApiVersion::new(1, 42);
 const LABEL_ANONYMOUS: &str = "com.docker.volume.anonymous";
-const UNKNOWN_CLAIMS: &str = "this node does not know which volumes its swarm needs: prune them when it has reached a manager";
+const UNKNOWN_CLAIMS: &str = "this node does not know which volumes its swarm needs: prune them \
+    when it has reached a manager";
 
 pub(crate) struct VolumeGuard {
     protected_rx: watch::Receiver<ProtectedVolumes>,
@@ -72,12 +73,16 @@ impl VolumeGuard {
         name: &str,
     ) -> Result<Response<Body>, ApiError> {
         let is_protected = self.wait_for_names().await.is_some_and(|names| names.contains(name));
-        if !is_protected
-            || engine.fetch(Method::GET, &target.with_query(""), Bytes::new()).await?.status
-                == StatusCode::NOT_FOUND
-        {
+        if !is_protected {
             return engine.forward(request, target).await;
         }
+
+        // A protected name may have no volume on this node. The engine then responds as usual.
+        let inspection = engine.fetch(Method::GET, &target.with_query(""), Bytes::new()).await?;
+        if inspection.status == StatusCode::NOT_FOUND {
+            return engine.forward(request, target).await;
+        }
+
         let advice =
             format!("to delete its data, run `swarm volume rm --node {} {name}`", self.hostname);
         Err(ApiError::new(
@@ -92,50 +97,49 @@ impl VolumeGuard {
         request: Request<Incoming>,
         target: &Target,
     ) -> Result<Response<Body>, ApiError> {
-        if self
-            .wait_for_names()
-            .await
-            .ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN_CLAIMS))?
-            .is_empty()
-        {
+        let Some(protected) = self.wait_for_names().await else {
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN_CLAIMS));
+        };
+        if protected.is_empty() {
             return engine.forward(request, target).await;
         }
+
         let filters = Filters::of(&target.query)
             .ok_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, "invalid filter"))?;
         let _lock = self.prune_lock.try_lock().map_err(|_| {
             ApiError::new(StatusCode::CONFLICT, "a prune operation is already running")
         })?;
+
         // No volume has both values. The engine only validates the filters and emits its event.
         let mut unmatchable = filters.clone();
         unmatchable.add("label", "swarm=0");
-        let validated = engine
-            .fetch(
-                Method::POST,
-                &target.with_query(unmatchable.query_with("label", "swarm=1")),
-                Bytes::new(),
-            )
-            .await?;
+        let empty_prune = target.with_query(unmatchable.query_with("label", "swarm=1"));
+        let validated = engine.fetch(Method::POST, &empty_prune, Bytes::new()).await?;
         if !validated.status.is_success() {
             return Ok(relay(validated));
         }
+
         let info = engine.info_or_last().await;
         let api = version::clamp(target.version.unwrap_or(info.newest), info.oldest, info.newest);
         let unused =
             target.at("/volumes").with_query(Filters::default().query_with("dangling", "true"));
         let response = engine.fetch(Method::GET, &unused, Bytes::new()).await?;
         let listed: Value = parse_success(&response).ok_or_else(|| error_of(&response))?;
+
         let mut deleted = Vec::new();
         let mut reclaimed = 0_u64;
         for volume in listed["Volumes"].as_array().cloned().unwrap_or_default() {
             if !is_selected(&volume, &filters, api) || self.protects(&volume) {
                 continue;
             }
+
             let mountpoint = PathBuf::from(volume["Mountpoint"].as_str().unwrap_or_default());
             let bytes = run_blocking(move || {
                 measure_volume(&mountpoint, Instant::now() + MEASURE_TIME_MAX)
             })
             .await
             .unwrap_or_default();
+
             let removal =
                 target.at(format!("/volumes/{}", volume["Name"].as_str().unwrap_or_default()));
             // A claim may have arrived during the measurement. The engine refuses to remove a
@@ -147,6 +151,7 @@ impl VolumeGuard {
                 reclaimed = reclaimed.saturating_add(bytes);
             }
         }
+
         Ok(reply::json(
             StatusCode::OK,
             &json!({"VolumesDeleted": deleted, "SpaceReclaimed": reclaimed}),
@@ -163,17 +168,15 @@ impl VolumeGuard {
     /// files that a move has set aside.
     fn protects(&self, volume: &Value) -> bool {
         let name = volume["Name"].as_str();
-        let mut names = [
-            name,
-            name.and_then(replaced_volume_origin),
-            volume["Labels"][LABEL_DESTINATION].as_str(),
-        ]
-        .into_iter()
-        .flatten();
-        self.protected_rx
-            .borrow()
-            .as_ref()
-            .is_none_or(|protected| names.any(|name| protected.contains(name)))
+        let origin = name.and_then(replaced_volume_origin);
+        let destination = volume["Labels"][LABEL_DESTINATION].as_str();
+        let mut names = [name, origin, destination].into_iter().flatten();
+
+        match self.protected_rx.borrow().as_ref() {
+            Some(protected) => names.any(|name| protected.contains(name)),
+            // The node does not know its claims, so the swarm may need any volume.
+            None => true,
+        }
     }
 }
 
@@ -183,11 +186,14 @@ fn is_selected(volume: &Value, filters: &Filters, api: ApiVersion) -> bool {
     let excluded = filters.words("label!");
     let includes_named = api < ALL_FILTER_API
         || matches!(filters.words("all")[..], ["1" | "t" | "T" | "true" | "True" | "TRUE"]);
-    volume["Driver"] == "local"
-        && volume["Options"].as_object().is_none_or(Map::is_empty)
-        && (includes_named || has_all(labels, &[LABEL_ANONYMOUS]))
-        && has_all(labels, &filters.words("label"))
-        && (excluded.is_empty() || !has_all(labels, &excluded))
+
+    let is_plain_local =
+        volume["Driver"] == "local" && volume["Options"].as_object().is_none_or(Map::is_empty);
+    let is_anonymous = has_all(labels, &[LABEL_ANONYMOUS]);
+    let has_required_labels = has_all(labels, &filters.words("label"));
+    let is_excluded = !excluded.is_empty() && has_all(labels, &excluded);
+
+    is_plain_local && (includes_named || is_anonymous) && has_required_labels && !is_excluded
 }
 
 #[cfg(test)]

@@ -17,5 +17,6 @@ pub(crate) fn accept_volume_stream(volumes: Volumes, request: Request<Incoming>)
             }
         }
     });
+
     reply::status(StatusCode::SWITCHING_PROTOCOLS)
 }

@@ -23,7 +23,8 @@ const KEYS: &[(&str, &str)] = &[
     ("", "HostConfig Hostname Image Labels NetworkingConfig Volumes"),
     (
         "HostConfig",
-        "Binds DeviceRequests Devices Dns DnsOptions DnsSearch ExtraHosts IpcMode Links Memory MemoryReservation Mounts",
+        "Binds DeviceRequests Devices Dns DnsOptions DnsSearch ExtraHosts IpcMode Links Memory \
+         MemoryReservation Mounts",
     ),
     ("HostConfig", "NetworkMode PidMode PortBindings Tmpfs UTSMode VolumesFrom"),
     ("HostConfig/Devices", "PathOnHost"),
@@ -76,6 +77,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BodyError> 
     if !value.is_object() {
         return Err(BodyError::Json("expected an object".to_owned()));
     }
+
     canonicalize(&mut value);
     decode_value(value).map_err(|error| BodyError::InvalidValue(error.to_string()))
 }
@@ -93,10 +95,12 @@ fn with_canonical_keys(bytes: Vec<u8>) -> Bytes {
 
 /// Returns whether it changed a key.
 fn canonicalize(body: &mut Value) -> bool {
-    let changed = KEYS
-        .iter()
-        .filter(|(path, names)| canonicalize_keys(body, path, &Vec::from_iter(names.split(' '))));
-    changed.count() > 0
+    let mut has_changed = false;
+    for (path, names) in KEYS {
+        let names: Vec<_> = names.split(' ').collect();
+        has_changed |= canonicalize_keys(body, path, &names);
+    }
+    has_changed
 }
 
 pub(crate) async fn read_up_to(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
@@ -106,6 +110,7 @@ pub(crate) async fn read_up_to(mut body: Incoming, bytes_max: usize) -> Result<V
         let Some(data) = frame.data_ref() else {
             continue;
         };
+
         if bytes.len() + data.len() > bytes_max {
             drop(timeout(DISCARD_TIMEOUT, discard(body)).await);
             return Err(BodyError::TooLarge(bytes_max));

@@ -26,6 +26,7 @@ pub(crate) async fn serve_connection<F: Future<Output = Response<Body>>>(
     let stop = stop.child_token();
     let (input, output) = tokio::io::split(stream);
     let stream = tokio::io::join(normalize_requests(input, responses_rx, stop.clone()), output);
+
     let service = service_fn(|request: Request<_>| async {
         let is_connect = request.method() == Method::CONNECT;
         let response = handle(request).await;
@@ -36,6 +37,7 @@ pub(crate) async fn serve_connection<F: Future<Output = Response<Body>>>(
         });
         Ok::<_, std::convert::Infallible>(response)
     });
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
@@ -44,6 +46,7 @@ pub(crate) async fn serve_connection<F: Future<Output = Response<Body>>>(
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
+
     let mut connection = std::pin::pin!(connection);
     let served = tokio::select! {
         served = connection.as_mut() => served,

@@ -40,9 +40,12 @@ pub(crate) async fn forward_on(
         request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
         request.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("tcp"));
     }
-    let client = wants_upgrade(request.headers()).then(|| upgrade::on(&mut request));
+
+    let client =
+        if wants_upgrade(request.headers()) { Some(upgrade::on(&mut request)) } else { None };
     prepare_request(&mut request, uri, client.is_some());
     let mut response = backend::send_on(endpoint, stream, request).await?;
+
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let server = upgrade::on(&mut response);
         if let Some(client) = client {
@@ -54,6 +57,7 @@ pub(crate) async fn forward_on(
         *response.status_mut() = StatusCode::OK;
         response.extensions_mut().clear();
     }
+
     if is_implicit_upgrade && response.status().is_success() {
         // A detached exec has an empty response, and its client must not reuse the connection.
         strip_hop_by_hop(response.headers_mut(), false);
@@ -61,6 +65,7 @@ pub(crate) async fn forward_on(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         return Ok(response.map(|_| reply::empty()));
     }
+
     strip_hop_by_hop(response.headers_mut(), false);
     Ok(response.map(|body| body.boxed_unsync()))
 }

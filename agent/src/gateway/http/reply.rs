@@ -51,5 +51,9 @@ pub(crate) fn relay(response: BufferedResponse) -> Response<Body> {
 pub(crate) fn parse_success<T: serde::de::DeserializeOwned>(
     response: &BufferedResponse,
 ) -> Option<T> {
-    serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())
+    if !response.status.is_success() {
+        return None;
+    }
+
+    serde_json::from_slice(&response.body).ok()
 }

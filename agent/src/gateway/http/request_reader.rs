@@ -51,9 +51,13 @@ pub fn normalize_requests(
         responses_rx,
         closing,
     };
+
     StreamReader::new(Box::pin(stream::try_unfold(reader, |mut reader| async move {
         let bytes = reader.read_part().await?;
-        Ok::<_, io::Error>((!bytes.is_empty()).then(|| (Bytes::from(bytes), reader)))
+        if bytes.is_empty() {
+            return Ok::<_, io::Error>(None);
+        }
+        Ok(Some((Bytes::from(bytes), reader)))
     })))
 }
 
@@ -72,26 +76,24 @@ impl MessagePart {
     fn following(self, bytes: &[u8]) -> Self {
         let length = bytes.len() as u64;
         match self {
-            Self::Head => match (
-                header_value(bytes, "transfer-encoding"),
-                header_value(bytes, "content-length"),
-            ) {
-                (Some(_), _) => Self::ChunkSize,
-                (None, Some(text)) => parse_number(text, 10)
-                    .map_or(Self::Unparsed, |total| Self::Body(total).following(&[])),
-                (None, None) => Self::Head,
+            Self::Head if header_value(bytes, "transfer-encoding").is_some() => Self::ChunkSize,
+            Self::Head => match header_value(bytes, "content-length") {
+                Some(text) => match parse_number(text, 10) {
+                    Some(total) => Self::Body(total).following(&[]),
+                    None => Self::Unparsed,
+                },
+                None => Self::Head,
             },
             Self::Body(rest) if rest > length => Self::Body(rest - length),
             Self::Body(_) => Self::Head,
-            Self::ChunkSize => match bytes
-                .split(|byte| *byte == b';')
-                .next()
-                .and_then(|text| parse_number(text, 16))
-            {
-                Some(0) => Self::Trailer,
-                Some(size) => Self::Chunk(size.saturating_add(2)),
-                None => Self::Unparsed,
-            },
+            Self::ChunkSize => {
+                let size_text = bytes.split(|byte| *byte == b';').next();
+                match size_text.and_then(|text| parse_number(text, 16)) {
+                    Some(0) => Self::Trailer,
+                    Some(size) => Self::Chunk(size.saturating_add(2)),
+                    None => Self::Unparsed,
+                }
+            }
             Self::Chunk(rest) if rest > length => Self::Chunk(rest - length),
             Self::Chunk(_) => Self::ChunkSize,
             Self::Trailer if is_empty_line(bytes) => Self::Head,
@@ -120,10 +122,12 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
                 self.expected = MessagePart::Unparsed;
             }
         }
+
         // An upgrade can also precede the end of the request's body.
         if self.responses_rx.borrow().is_upgraded {
             self.expected = MessagePart::Unparsed;
         }
+
         let bytes = match self.expected {
             MessagePart::Head => return self.read_head().await,
             MessagePart::ChunkSize | MessagePart::Trailer => self.read_line().await?,
@@ -137,18 +141,21 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
     async fn read_head(&mut self) -> io::Result<Vec<u8>> {
         let mut head = self.read_line().await?;
         if head.is_empty() && self.responses_rx.borrow().count < self.request_count {
+            // The client has closed its sending half, and may still await its response.
             self.closing.cancel();
             tokio::time::sleep(HALF_CLOSE_GRACE).await;
         }
         if is_empty_line(&head) {
             return Ok(head);
         }
+
         // An early return leaves the error response to hyper.
         self.expected = MessagePart::Unparsed;
         let fields_start = head.len();
         if head.splitn(3, |byte| *byte == b' ').count() < 3 {
             return Ok(head);
         }
+
         loop {
             let line_start = head.len();
             if self.append_line(&mut head).await? == 0 {
@@ -162,10 +169,13 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
                 head.truncate(line_start);
             }
         }
+
         let (request_line, fields) = head.split_at(fields_start);
         let mut words = request_line.splitn(3, |byte| *byte == b' ');
-        let [method, target, version] =
-            [(); 3].map(|()| words.next().expect("the line has three words"));
+        let method = words.next().expect("the line has three words");
+        let target = words.next().expect("the line has three words");
+        let version = words.next().expect("the line has three words");
+
         let target = encode_target(target);
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let has_upgrade = header_value(fields, "upgrade").is_some();
@@ -174,12 +184,15 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         } else {
             method
         };
+
         self.may_upgrade = has_upgrade || method == b"CONNECT";
         self.request_count += 1;
         self.expected = MessagePart::Head.following(fields);
-        let (target, query_field) = match query.len() > URI_QUERY_BYTES_MAX {
-            true => (path, format!("{}: {query}\r\n", headers::LONG_QUERY)),
-            false => (target.as_str(), String::new()),
+
+        let (target, query_field) = if query.len() > URI_QUERY_BYTES_MAX {
+            (path, format!("{}: {query}\r\n", headers::LONG_QUERY))
+        } else {
+            (target.as_str(), String::new())
         };
         Ok([method, b" ", target.as_bytes(), b" ", version, query_field.as_bytes(), fields]
             .concat())
@@ -213,7 +226,8 @@ fn is_empty_line(line: &[u8]) -> bool {
 fn header_value<'a>(fields: &'a [u8], name: &str) -> Option<&'a [u8]> {
     fields.split(|byte| *byte == b'\n').find_map(|line| {
         let (start, rest) = line.split_at_checked(name.len())?;
-        rest.strip_prefix(b":").filter(|_| start.eq_ignore_ascii_case(name.as_bytes()))
+        let value = rest.strip_prefix(b":")?;
+        start.eq_ignore_ascii_case(name.as_bytes()).then_some(value)
     })
 }
 

@@ -21,12 +21,15 @@ impl ApiError {
     }
 }
 
-const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this \
-     node to swarm and try again.";
-const WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run \
-     this command on a manager node or promote the current node to a manager.";
-const NOT_READY: &str = "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.";
-pub(crate) const EXPIRED: &str = "Swarm certificates have expired. To replace them, run `swarm ca --renew-expired` on a manager, or leave the swarm and join again.";
+const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker \
+    swarm join\" to connect this node to swarm and try again.";
+const WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or \
+    modify cluster state. Please run this command on a manager node or promote the current node \
+    to a manager.";
+const NOT_READY: &str = "This node is not a swarm manager. Manager is being prepared or has \
+    trouble connecting to the cluster.";
+pub(crate) const EXPIRED: &str = "Swarm certificates have expired. To replace them, run `swarm ca \
+    --renew-expired` on a manager, or leave the swarm and join again.";
 
 pub(crate) fn page_not_found() -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "page not found")
@@ -35,9 +38,10 @@ pub(crate) fn page_not_found() -> ApiError {
 /// Explains why this host cannot serve cluster requests.
 pub(crate) fn no_manager(view: &NodeView) -> ApiError {
     let has_trouble = view.state == LocalNodeState::Error || view.manager == ManagerView::NotReady;
-    if let Some(fault) = view.clock_fault.filter(|_| has_trouble) {
+    if has_trouble && let Some(fault) = view.clock_fault {
         return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, fault.to_string());
     }
+
     let message = match (view.state, view.manager) {
         (_, ManagerView::Locked) => LOCKED,
         _ if view.is_expired => EXPIRED,

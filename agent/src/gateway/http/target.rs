@@ -54,6 +54,7 @@ impl Target {
         let uri = request.uri();
         let decoded = decode_path(uri.path()).ok_or_else(invalid)?;
         let versioned = version::split(&decoded, oldest)?;
+
         let long_query =
             request.headers().get(headers::LONG_QUERY).and_then(|query| query.to_str().ok());
         let query = uri.query().or(long_query).map(|query| format!("?{query}")).unwrap_or_default();
@@ -78,6 +79,7 @@ impl Target {
         if self.query.len() <= URI_QUERY_BYTES_MAX {
             return self.uri(prefix, &self.query).map(BackendUri::Short);
         }
+
         Ok(BackendUri::LongForEngine(self.uri(prefix, "")?, LongQuery(self.query.clone())))
     }
 
@@ -85,10 +87,10 @@ impl Target {
         if self.query.len() <= URI_QUERY_BYTES_MAX {
             return self.uri("", &self.query).map(BackendUri::Short);
         }
-        Ok(BackendUri::LongForManager(
-            self.uri("", "")?,
-            self.query[1..].parse().map_err(|_| invalid())?,
-        ))
+
+        let uri = self.uri("", "")?;
+        let query = self.query[1..].parse().map_err(|_| invalid())?;
+        Ok(BackendUri::LongForManager(uri, query))
     }
 
     fn uri(&self, prefix: &str, query: &str) -> Result<Uri, ApiError> {

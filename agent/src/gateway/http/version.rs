@@ -11,7 +11,8 @@ pub const NEWEST: ApiVersion = ApiVersion::NEWEST;
 pub enum UnsupportedVersion {
     /// Also covers a malformed version.
     #[error(
-        "client version {0} is too old. Minimum supported API version is {1}, please upgrade your client to a newer version"
+        "client version {0} is too old. Minimum supported API version is {1}, please upgrade your \
+         client to a newer version"
     )]
     TooOld(String, ApiVersion),
     #[error("client version {0} is too new. Maximum supported API version is {NEWEST}")]
@@ -30,6 +31,7 @@ pub fn split(path: &str, oldest: ApiVersion) -> Result<VersionedPath<'_>, Unsupp
     let Some((text, rest)) = prefix(path) else {
         return Ok(VersionedPath { version: None, path });
     };
+
     match ApiVersion::parse_lenient(text) {
         Some(version) if version > NEWEST => Err(UnsupportedVersion::TooNew(text.to_owned())),
         Some(version) if version >= oldest => {
@@ -43,6 +45,7 @@ fn prefix(path: &str) -> Option<(&str, &str)> {
     let rest = path.strip_prefix("/v")?;
     let end = rest.find('/')?;
     let (version, path) = rest.split_at(end);
+
     let is_version =
         !version.is_empty() && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     is_version.then_some((version, path))

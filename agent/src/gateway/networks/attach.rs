@@ -55,6 +55,7 @@ impl NetworkApi {
         let Some(networks) = &self.networks else {
             return self.engine.forward(request, target).await;
         };
+
         let bytes = body::read(request.into_body()).await?;
         let Ok(mut config) = serde_json::from_slice::<Value>(&bytes) else {
             // The engine reports the error.
@@ -65,6 +66,7 @@ impl NetworkApi {
         } else {
             bytes
         };
+
         let mut reservations = Vec::new();
         let mut found = Vec::new();
         for requested in networks_of(&config) {
@@ -81,11 +83,14 @@ impl NetworkApi {
                 reservations.push(reservation);
             }
         }
+
         let Some((first, ..)) = found.first() else {
             let bytes = if reservations.is_empty() { bytes } else { config.to_string().into() };
             return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
         };
+
         let (name, query) = ensure_name(&target.query);
+
         // The DNS server of any one network answers for all networks of the container.
         let mode = text(&config["HostConfig"]["NetworkMode"]);
         let (requested, _, network) =
@@ -94,6 +99,7 @@ impl NetworkApi {
             .container_dns(network, &spec_of(&config))
             .await
             .map_err(|error| failure(requested, &error))?;
+
         let attachment = AttachRequest {
             container: format!("{:032x}", rand::random::<u128>()),
             name,
@@ -109,6 +115,7 @@ impl NetworkApi {
             network = first,
             "creating a container on a cluster network"
         );
+
         // A request may refer to one network both by name and by id.
         for name in found.iter().map(|(_, name, _)| name).collect::<BTreeSet<_>>() {
             let endpoint = &mut config["NetworkingConfig"]["EndpointsConfig"][name];
@@ -117,6 +124,7 @@ impl NetworkApi {
         if let Some(resolving) = resolving {
             set_dns(&mut config, resolving);
         }
+
         let response = self
             .engine
             .fetch(Method::POST, &target.with_query(query), config.to_string().into())
@@ -134,6 +142,7 @@ impl NetworkApi {
         let Some(networks) = &self.networks else {
             return self.engine.forward(request, target).await;
         };
+
         let bytes = body::read(request.into_body()).await?;
         let config = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
         let container = text(&config["Container"]);
@@ -143,20 +152,27 @@ impl NetworkApi {
         let Some(network) = network else {
             return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
         };
+
         let inspection = self.engine.inspect_container(&container).await?;
         if !inspection.status.is_success() {
             return Ok(relay(inspection));
         }
+
         let inspected: Value = serde_json::from_slice(&inspection.body).unwrap_or_default();
+        let resolver = match assigned_gateway(&inspected) {
+            Some(gateway) => Some(gateway),
+            None if is_task(&inspected["Config"]) => None,
+            None => Some(EMBEDDED_RESOLVER),
+        };
         let attachment = AttachRequest {
             container: text(&inspected["Id"]),
             name: text(&inspected["Name"]).trim_start_matches('/').to_owned(),
             servers: upstream_servers(&inspected, &network),
             hostname: text(&inspected["Config"]["Hostname"]),
-            resolver: assigned_gateway(&inspected)
-                .or((!is_task(&inspected["Config"])).then_some(EMBEDDED_RESOLVER)),
+            resolver,
             ..AttachRequest::default()
         };
+
         let reservation = networks
             .ensure_engine_network(&network)
             .await
@@ -169,6 +185,7 @@ impl NetworkApi {
                 format!("{} is already attached to network {}", attachment.name, network.name),
             ));
         }
+
         let endpoint = without_network_id(config["EndpointConfig"].clone());
         let endpoint = if network.node_local().is_some() {
             endpoint
@@ -177,9 +194,11 @@ impl NetworkApi {
         };
         let body =
             Bytes::from(json!({"Container": container, "EndpointConfig": endpoint}).to_string());
-        let [connect, disconnect] = ["connect", "disconnect"]
-            .map(|action| target.at(format!("/networks/{}/{action}", reservation.name)));
+
+        let connect = target.at(format!("/networks/{}/connect", reservation.name));
+        let disconnect = target.at(format!("/networks/{}/disconnect", reservation.name));
         let mut response = self.engine.fetch(Method::POST, &connect, body.clone()).await?;
+
         // Docker replaces the settings of a stopped container on a cluster network. For a backing
         // network the engine only validated them.
         if present.is_object() && !is_running {
@@ -202,11 +221,11 @@ impl NetworkApi {
     ) -> Result<Response<Body>, ApiError> {
         let bytes = body::read(request.into_body()).await?;
         let config = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
-        let inspected: Value =
-            parse_success(&self.engine.inspect_container(&text(&config["Container"])).await?)
-                .unwrap_or_default();
+        let inspection = self.engine.inspect_container(&text(&config["Container"])).await?;
+        let inspected: Value = parse_success(&inspection).unwrap_or_default();
         let is_connected =
             |name: &str| inspected["NetworkSettings"]["Networks"].get(name).is_some();
+
         let listed = self.engine_networks().await?;
         let is_engine_name = listed.iter().any(|network| network["Name"] == requested);
         let is_named = |backing: &BackingNetwork| cluster_name(&backing.engine_name) == requested;
@@ -214,9 +233,10 @@ impl NetworkApi {
         let matching = listed.iter().filter_map(BackingNetwork::of).filter(|backing| {
             is_named(backing) || (!is_engine_name && backing.cluster_id.starts_with(requested))
         });
-        let target = match matching
-            .max_by_key(|backing| (is_named(backing), is_connected(&backing.engine_name)))
-        {
+
+        let best_match =
+            matching.max_by_key(|backing| (is_named(backing), is_connected(&backing.engine_name)));
+        let target = match best_match {
             Some(backing) if !is_connected(requested) => {
                 target.at(format!("/networks/{}/disconnect", backing.engine_name))
             }
@@ -232,33 +252,26 @@ impl NetworkApi {
         networks: &Networks,
         requested: &str,
     ) -> Result<Option<NodeNetwork>, ApiError> {
-        let engine = self
-            .engine
-            .fetch(
-                Method::GET,
-                &Target::unversioned(format!("/networks/{requested}")),
-                Bytes::new(),
-            )
-            .await?;
+        let inspection = Target::unversioned(format!("/networks/{requested}"));
+        let engine = self.engine.fetch(Method::GET, &inspection, Bytes::new()).await?;
         let inspected: Value = parse_success(&engine).unwrap_or_default();
         let backing = BackingNetwork::of(&inspected);
+
         if !is_hidden_network(&inspected) && engine.status != StatusCode::NOT_FOUND {
             if inspected["Name"] == requested || inspected["Id"] == requested {
                 return Ok(None);
             }
             // A name such as `db` may also be the id prefix of a local network, which is the
             // fallback.
-            return Ok(networks
-                .find(requested)
-                .await
-                .ok()
-                .flatten()
-                .filter(|network| network.name == requested));
+            let found = networks.find(requested).await.ok().flatten();
+            return Ok(found.filter(|network| network.name == requested));
         }
+
         let found = networks.find(requested).await.map_err(|error| failure(requested, &error))?;
-        if let Some(backing) = backing.filter(|backing| {
-            found.as_ref().is_none_or(|found| found.id.as_str() != backing.cluster_id)
-        }) {
+        // The engine may still have the backing network of a removed cluster network.
+        if let Some(backing) = backing
+            && found.as_ref().is_none_or(|found| found.id.as_str() != backing.cluster_id)
+        {
             self.remove_if_orphaned(&backing).await;
         }
         Ok(found)
@@ -271,7 +284,8 @@ fn failure(network: &str, error: &NetworkSetupError) -> ApiError {
         NetworkSetupError::Refused(reason) => (
             StatusCode::FORBIDDEN,
             format!(
-                "Could not attach to network {network}: rpc error: code = PermissionDenied desc = {reason}"
+                "Could not attach to network {network}: rpc error: code = PermissionDenied desc = \
+                 {reason}"
             ),
         ),
         NetworkSetupError::Ambiguous(reason) => (StatusCode::BAD_REQUEST, reason.clone()),
@@ -306,6 +320,7 @@ fn ensure_name(query: &str) -> (String, String) {
     if let Some((_, name)) = given {
         return (name.trim_start_matches('/').to_owned(), query.to_owned());
     }
+
     let number: u32 = rand::random();
     let adjective = ADJECTIVES[number as usize % ADJECTIVES.len()];
     let bird = BIRDS[(number >> 8) as usize % BIRDS.len()];
@@ -361,6 +376,7 @@ fn rename_network(config: &mut Value, requested: &str, name: &str) {
     {
         endpoints[name] = without_network_id(endpoint);
     }
+
     if text(&config["HostConfig"]["NetworkMode"]) == requested {
         config["HostConfig"]["NetworkMode"] = name.into();
     }
@@ -382,10 +398,12 @@ fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
     let fields = endpoint.as_object_mut().expect("the value is an object");
     let aliases = fields.remove("Aliases").unwrap_or_default();
     let ipam = fields.remove("IPAMConfig").unwrap_or_default();
+
     let given = [&ipam["IPv4Address"], &ipam["IPv6Address"]];
     let addresses =
         given.into_iter().filter_map(|address| address.as_str()?.parse().ok()).collect();
     let attachment = AttachRequest { aliases: texts(&aliases), addresses, ..attachment };
+
     if ipam["LinkLocalIPs"].is_array() {
         endpoint["IPAMConfig"] = json!({"LinkLocalIPs": ipam["LinkLocalIPs"]});
     }
@@ -395,16 +413,20 @@ fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
 
 fn set_dns(config: &mut Value, resolving: ContainerDns) {
     object(config, "Labels")[LABEL_RESOLVER] = resolving.servers.first().cloned().into();
+
     let host = object(config, "HostConfig");
-    let mounted =
-        texts(&host["Binds"]).iter().any(|bind| bind.split(':').nth(1) == Some(RESOLV_CONF))
-            || host["Mounts"]
-                .as_array()
-                .is_some_and(|mounts| mounts.iter().any(|mount| mount["Target"] == RESOLV_CONF));
+    let binds_resolv_conf =
+        texts(&host["Binds"]).iter().any(|bind| bind.split(':').nth(1) == Some(RESOLV_CONF));
+    let mounts_resolv_conf = host["Mounts"]
+        .as_array()
+        .is_some_and(|mounts| mounts.iter().any(|mount| mount["Target"] == RESOLV_CONF));
+    let has_own_resolv_conf = binds_resolv_conf || mounts_resolv_conf;
+
     host["Dns"] = resolving.servers.into();
     host["DnsSearch"] = resolving.search.into();
     host["DnsOptions"] = resolving.options.into();
-    if let Some(file) = resolving.file.filter(|_| !mounted) {
+
+    if !has_own_resolv_conf && let Some(file) = resolving.file {
         let mount =
             json!({"Type": "bind", "Source": file, "Target": RESOLV_CONF, "ReadOnly": true});
         match host["Mounts"].as_array_mut() {

@@ -37,6 +37,7 @@ impl BackingNetwork {
             ipam: Ipam::deserialize(&network["IPAM"]).unwrap_or_default(),
             ..described
         });
+
         Some(Self {
             engine_id: text(&network["Id"]),
             engine_name: text(&network["Name"]),
@@ -84,13 +85,9 @@ impl NetworkApi {
     }
 
     pub(crate) async fn engine_networks(&self) -> Result<Vec<Value>, ApiError> {
-        read_list(
-            &self
-                .engine
-                .fetch(Method::GET, &Target::unversioned("/networks"), Bytes::new())
-                .await?
-                .body,
-        )
+        let list = Target::unversioned("/networks");
+        let response = self.engine.fetch(Method::GET, &list, Bytes::new()).await?;
+        read_list(&response.body)
     }
 
     /// Frees the name that a removed cluster network still has in the engine. That fails while a
@@ -99,7 +96,11 @@ impl NetworkApi {
         if let Some(networks) = &self.networks
             && let Err(error) = networks.remove_if_orphaned(&backing.engine_id).await
         {
-            tracing::info!(network = backing.engine_name, error = %chain(&error), "could not remove the engine's copy of a network");
+            tracing::info!(
+                network = backing.engine_name,
+                error = %chain(&error),
+                "could not remove the engine's copy of a network"
+            );
         }
     }
 }

@@ -22,10 +22,12 @@ pub(crate) fn show_cluster_networks(container: &mut Value, backing: &BackingNetw
     {
         container["HostConfig"]["Dns"] = servers;
     }
+
     let Some(networks) = container["NetworkSettings"]["Networks"].as_object() else { return };
     for engine_name in networks.keys().cloned().collect::<Vec<_>>() {
         let networks = &mut container["NetworkSettings"]["Networks"];
         let endpoint = &mut networks[&engine_name];
+
         // A container that never ran has no network id.
         let engine_id = endpoint["NetworkID"].as_str().unwrap_or_default();
         match backing.cluster_id(engine_id) {
@@ -35,6 +37,7 @@ pub(crate) fn show_cluster_networks(container: &mut Value, backing: &BackingNetw
             None => continue,
         }
         restore_settings(endpoint);
+
         let name = cluster_name(&engine_name);
         // The suffix stays if the container is also on a local network of this name.
         if networks.get(name).is_none() {
@@ -61,6 +64,7 @@ fn requested_dns(container: &Value, backing: &BackingNetworks) -> Option<Value> 
     if !endpoints.any(|endpoint| endpoint["DriverOpts"][OPTION_ADDRESS].is_string()) {
         return attach_request_of(container).map(|request| json!(request.servers));
     }
+
     let task = container["Config"]["Labels"][LABEL_TASK_ID].as_str()?.parse().ok()?;
     Some(json!(backing.networks.as_ref()?.name_servers_of(task)))
 }
@@ -83,6 +87,7 @@ fn restore_settings(endpoint: &mut Value) {
             endpoint["DriverOpts"] = Value::Null;
         }
     }
+
     if !aliases.is_empty() {
         insert_names(&mut endpoint["Aliases"], 0, &aliases);
         if endpoint["DNSNames"].is_array() {
@@ -90,12 +95,13 @@ fn restore_settings(endpoint: &mut Value) {
             insert_names(&mut endpoint["DNSNames"], 1, &aliases);
         }
     }
+
     // Docker also shows the addresses that the managers chose.
     let current = ["IPAddress", "GlobalIPv6Address"]
         .map(|field| endpoint[field].as_str()?.parse::<IpAddr>().ok());
     for address in addresses.into_iter().chain(current.into_iter().flatten()) {
-        endpoint["IPAMConfig"][if address.is_ipv4() { "IPv4Address" } else { "IPv6Address" }] =
-            json!(address);
+        let field = if address.is_ipv4() { "IPv4Address" } else { "IPv6Address" };
+        endpoint["IPAMConfig"][field] = json!(address);
     }
 }
 
@@ -109,7 +115,7 @@ fn insert_names(list: &mut Value, index: usize, names: &[String]) {
 
 /// Returns the engine's network id if this is a network event.
 pub(crate) fn network_of_event(event: &Value) -> Option<&str> {
-    event["Actor"]["ID"].as_str().filter(|_| event["Type"] == "network")
+    if event["Type"] == "network" { event["Actor"]["ID"].as_str() } else { None }
 }
 
 pub(crate) fn show_cluster_event(event: &mut Value, backing: &BackingNetworks) {
@@ -117,6 +123,7 @@ pub(crate) fn show_cluster_event(event: &mut Value, backing: &BackingNetworks) {
     let Some(cluster_id) = network_of_event(event).and_then(|id| backing.cluster_id(id)) else {
         return;
     };
+
     event["Actor"]["ID"] = cluster_id.into();
     let attributes = &mut event["Actor"]["Attributes"];
     if let Some(name) = attributes["name"].as_str() {

@@ -82,11 +82,13 @@ impl NetworkApi {
         if !engine.status.is_success() {
             return Ok(relay(engine));
         }
+
         let mut list = match self.manager.fetch_if_leader(Method::GET, target, caller).await {
             Some(response) if response.status.is_success() => read_list(&response.body)?,
             Some(response) if response.status == StatusCode::BAD_REQUEST => {
                 return Ok(relay(response));
             }
+            // On a worker, or without a leader, the node's own tables list the networks.
             _ => {
                 let filters = Filters::of(&target.query).unwrap_or_default();
                 let view = self.network_view();
@@ -97,6 +99,7 @@ impl NetworkApi {
                     .collect()
             }
         };
+
         list.extend(
             read_list(&engine.body)?.into_iter().filter(|network| !is_hidden_network(network)),
         );
@@ -119,33 +122,36 @@ impl NetworkApi {
         let is_local_only = scope.as_deref() == Some("local");
         let is_cluster_only = scope.as_deref() == Some("swarm");
         let is_delete = *request.method() == Method::DELETE;
+
         let engine = self
             .engine
             .unless_hanging(self.engine.fetch(Method::GET, &lookup, Bytes::new()))
             .await?;
         let native = parse_success::<Value>(&engine).filter(|network| !is_hidden_network(network));
+
+        // Only a network of the engine can have another scope, such as `global`.
         if let Some(scope) = scope
-            .filter(|scope| !(is_delete || is_local_only || is_cluster_only || scope.is_empty()))
+            && !(is_delete || is_local_only || is_cluster_only || scope.is_empty())
         {
-            let not_found =
-                ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"));
-            return native
-                .filter(|network| network["Scope"] == scope.as_str())
-                .map(|_| relay(engine))
-                .ok_or(not_found);
+            return match native {
+                Some(network) if network["Scope"] == scope.as_str() => Ok(relay(engine)),
+                _ => Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
+            };
         }
-        let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
+
+        let local = if is_cluster_only { None } else { native.as_ref().and_then(NetworkRef::of) };
         let view = self.network_view();
         // Without a manager, the name of a local network is never ambiguous.
-        let table = view
-            .find_table(name)
-            .filter(|_| !is_local_only && local.is_none_or(|local| local.name != name));
-        let response = match () {
-            () if is_local_only => None,
-            () if local.is_some() || (table.is_some() && !is_delete) => {
-                self.manager.fetch_if_leader(Method::GET, &lookup, caller).await
-            }
-            () => self.manager.fetch(Method::GET, &lookup, caller, Bytes::new()).await,
+        let is_local_name = local.is_some_and(|local| local.name == name);
+        let table = if is_local_only || is_local_name { None } else { view.find_table(name) };
+
+        let can_respond_without_leader = local.is_some() || (table.is_some() && !is_delete);
+        let response = if is_local_only {
+            None
+        } else if can_respond_without_leader {
+            self.manager.fetch_if_leader(Method::GET, &lookup, caller).await
+        } else {
+            self.manager.fetch(Method::GET, &lookup, caller, Bytes::new()).await
         };
         let cluster = match &response {
             Some(response) => parse_success::<NetworkInspection>(response),
@@ -159,6 +165,7 @@ impl NetworkApi {
         let global = cluster
             .as_ref()
             .map(|cluster| NetworkRef { id: &cluster.network.id, name: &cluster.network.name });
+
         match (owner(name, local, global), cluster, response) {
             (NetworkOwner::Ambiguous(reason), ..) => {
                 Err(ApiError::new(StatusCode::BAD_REQUEST, reason))
@@ -168,13 +175,8 @@ impl NetworkApi {
                 ..status::no_manager(&self.membership.view())
             }),
             (NetworkOwner::Cluster, Some(cluster), _) if is_delete => {
-                self.manager
-                    .forward(
-                        request,
-                        &target.at(format!("/networks/{}", cluster.network.id)),
-                        caller,
-                    )
-                    .await
+                let removal = target.at(format!("/networks/{}", cluster.network.id));
+                self.manager.forward(request, &removal, caller).await
             }
             (NetworkOwner::Cluster, Some(cluster), _) => {
                 Ok(reply::json(StatusCode::OK, &self.with_node_details(cluster, target).await?))
@@ -213,39 +215,39 @@ impl NetworkApi {
     ) -> Result<NetworkInspection, ApiError> {
         let mut backings = self.backing_networks().await?.listed;
         backings.retain(|backing| backing.cluster_id == cluster.network.id);
+
         let mut containers = Vec::new();
         // A restricted stack may have a backing network of its own.
         for backing in backings {
             cluster.network = backing.node_local.unwrap_or(cluster.network);
             // The list omits the attached containers.
-            let response = self
-                .engine
-                .fetch(
-                    Method::GET,
-                    &target.at(format!("/networks/{}", backing.engine_id)),
-                    Bytes::new(),
-                )
-                .await?;
+            let inspection = target.at(format!("/networks/{}", backing.engine_id));
+            let response = self.engine.fetch(Method::GET, &inspection, Bytes::new()).await?;
             let inspected: Value = parse_success(&response).unwrap_or_default();
             containers.extend(inspected["Containers"].as_object().cloned().unwrap_or_default());
-            cluster.network.containers =
-                (!containers.is_empty()).then(|| containers.iter().cloned().collect());
+            cluster.network.containers = if containers.is_empty() {
+                None
+            } else {
+                Some(containers.iter().cloned().collect())
+            };
         }
+
         let view = self.network_view();
-        if let Some(table) = view
-            .find_table(&cluster.network.id)
-            .filter(|_| cluster.network.driver == DRIVER_OVERLAY)
+        if cluster.network.driver == DRIVER_OVERLAY
+            && let Some(table) = view.find_table(&cluster.network.id)
         {
             cluster.network.containers.get_or_insert_default();
             cluster.peers = node_networks::peers(&view, table);
+
             let is_true = |value: &str| matches!(&*value.to_ascii_lowercase(), "1" | "t" | "true");
-            if query_pairs(&target.query)
+            let is_verbose = query_pairs(&target.query)
                 .iter()
-                .any(|(key, value)| key == "verbose" && is_true(value))
-            {
+                .any(|(key, value)| key == "verbose" && is_true(value));
+            if is_verbose {
                 cluster.services = node_networks::services(&view, table);
             }
         }
+
         Ok(cluster)
     }
 
@@ -263,6 +265,7 @@ impl NetworkApi {
     ) -> Result<Response<Body>, ApiError> {
         let spec: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
         let is = |key: &str, word: &str| spec.get(key).and_then(Value::as_str) == Some(word);
+
         // The backends reject predefined names with their own message.
         let name = spec
             .get("Name")
@@ -271,28 +274,27 @@ impl NetworkApi {
         let taken = |name: &str| {
             ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"))
         };
+
         let is_config_only = spec.get("ConfigOnly") == Some(&Value::Bool(true));
-        if let Some(driver) = spec.get("Driver").and_then(Value::as_str).filter(|_| !is_config_only)
-        {
+        if !is_config_only && let Some(driver) = spec.get("Driver").and_then(Value::as_str) {
             self.reject_global_plugin(driver, target).await?;
         }
-        if is_config_only || (!is("Driver", "overlay") && !is("Scope", "swarm")) {
+
+        let is_for_engine = is_config_only || (!is("Driver", "overlay") && !is("Scope", "swarm"));
+        if is_for_engine {
             if let Some(name) = name {
                 if self.is_name_in_cluster(name, target, caller).await {
                     return Err(taken(name));
                 }
-                if let Some(backing) = self
-                    .backing_networks()
-                    .await?
-                    .listed
-                    .iter()
-                    .find(|backing| backing.engine_name == name)
-                {
+
+                let listed = self.backing_networks().await?.listed;
+                if let Some(backing) = listed.iter().find(|backing| backing.engine_name == name) {
                     self.remove_if_orphaned(backing).await;
                 }
             }
             return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
         }
+
         let refused = || ApiError {
             status: StatusCode::FORBIDDEN,
             ..status::no_manager(&self.membership.view())
@@ -303,6 +305,7 @@ impl NetworkApi {
         {
             return Err(taken(name));
         }
+
         let response =
             self.manager.fetch(Method::POST, target, caller, bytes).await.ok_or_else(refused)?;
         Ok(relay(response))
@@ -316,7 +319,13 @@ impl NetworkApi {
         {
             return Ok(());
         }
-        let probe = json!({"Name": "swarm-scope-probe", "Driver": driver, "Scope": "local", "Ingress": true});
+
+        let probe = json!({
+            "Name": "swarm-scope-probe",
+            "Driver": driver,
+            "Scope": "local",
+            "Ingress": true,
+        });
         let response = self.engine.fetch(Method::POST, target, probe.to_string().into()).await?;
         match explain_global_plugin(driver, &String::from_utf8_lossy(&response.body)) {
             Some(text) => Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text)),
@@ -353,25 +362,31 @@ fn owner(
     let (Some(engine), Some(cluster)) = (engine, cluster) else {
         return if cluster.is_some() { NetworkOwner::Cluster } else { NetworkOwner::Engine };
     };
+
     let ambiguous = |by: &str| {
         NetworkOwner::Ambiguous(format!(
             "2 matches found based on {by}: network {input} is ambiguous"
         ))
     };
-    match () {
-        () if engine.id == input => NetworkOwner::Engine,
-        () if cluster.id == input => NetworkOwner::Cluster,
-        () if engine.name == input && cluster.name == input => ambiguous("name"),
-        () if engine.name == input => NetworkOwner::Engine,
-        () if cluster.name == input => NetworkOwner::Cluster,
-        () => ambiguous("ID prefix"),
+    if engine.id == input {
+        NetworkOwner::Engine
+    } else if cluster.id == input {
+        NetworkOwner::Cluster
+    } else if engine.name == input && cluster.name == input {
+        ambiguous("name")
+    } else if engine.name == input {
+        NetworkOwner::Engine
+    } else if cluster.name == input {
+        NetworkOwner::Cluster
+    } else {
+        ambiguous("ID prefix")
     }
 }
 
 fn not_for_services(name: &str) -> ApiError {
     let text = format!(
-        "The network {name} cannot be used with services. Only networks scoped to the swarm can be used, such as those created with \
-         the overlay driver."
+        "The network {name} cannot be used with services. Only networks scoped to the swarm can be \
+         used, such as those created with the overlay driver."
     );
     ApiError::new(StatusCode::FORBIDDEN, text)
 }

@@ -32,6 +32,7 @@ pub(super) fn list<'a>(
                 || filters.matches_exactly("dangling", "false"))
             && has_all(&json!(network.labels), &filters.words("label"))
     };
+
     view.tables
         .values()
         .filter_map(|table| table.network.api.as_deref())
@@ -48,8 +49,12 @@ pub(super) fn inspect(table: &NetworkTable, version: ApiVersion) -> Option<Netwo
         .chain(table.services.values().flat_map(|service| &service.vips))
         .copied()
         .collect();
-    let status = (version >= AddressUsage::SINCE)
-        .then(|| AddressUsage::count(&table.network.subnets, &held));
+    let status = if version >= AddressUsage::SINCE {
+        Some(AddressUsage::count(&table.network.subnets, &held))
+    } else {
+        None
+    };
+
     Some(NetworkInspection {
         network: *table.network.api.clone()?,
         status,
@@ -76,9 +81,11 @@ pub(super) fn services(view: &NetworkView, table: &NetworkTable) -> BTreeMap<Str
     let describe = |port: &PortConfig| {
         format!("Target: {}, Publish: {}", port.target_port, port.published_port)
     };
+
     let mut services = BTreeMap::<String, ServiceInfo>::new();
     for endpoint in table.endpoints.values().filter(|endpoint| endpoint.in_service) {
-        let name = endpoint.service.map(|_| endpoint.service_name.clone()).unwrap_or_default();
+        let name =
+            if endpoint.service.is_some() { endpoint.service_name.clone() } else { String::new() };
         let entry = services.entry(name).or_insert_with(|| {
             match endpoint.service.and_then(|id| table.services.get(&id)) {
                 Some(service) => ServiceInfo {
@@ -89,6 +96,7 @@ pub(super) fn services(view: &NetworkView, table: &NetworkTable) -> BTreeMap<Str
                 None => ServiceInfo::default(),
             }
         });
+
         entry.tasks.push(NetworkTaskInfo {
             name: endpoint.name.clone(),
             endpoint_id: endpoint.task.to_string(),

@@ -28,12 +28,14 @@ const UNMATCHABLE_LABEL: &str = "com.docker.swarm.network=";
 /// Parses `until`: a duration before now, a timestamp, or seconds since the Unix epoch.
 fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
     let Some(word) = filters.words("until").first().copied() else { return Ok(None) };
+
     let ago = swarm_template::duration::parse(word)
         .ok()
         .and_then(|span| now.as_nanos().checked_sub(span));
     let seconds = || word.parse().ok().and_then(|seconds: i64| seconds.checked_mul(1_000_000_000));
     let until =
         ago.or_else(seconds).map(Timestamp::from_nanos).or_else(|| Timestamp::parse(word).ok());
+
     until.map(Some).ok_or_else(|| {
         ApiError::new(StatusCode::BAD_REQUEST, format!("Invalid until filter: '{word}'"))
     })
@@ -44,10 +46,11 @@ fn is_selected(filters: &Filters, network: &Value, until: Option<Timestamp>) -> 
     let is_kept =
         is_hidden_network(network) || is_predefined(network) || network["ConfigOnly"] == true;
     let excluded = filters.words("label!");
-    !is_kept
-        && until.is_none_or(|until| created().is_some_and(|created| created <= until))
-        && has_all(&network["Labels"], &filters.words("label"))
-        && (excluded.is_empty() || !has_all(&network["Labels"], &excluded))
+    let is_excluded = !excluded.is_empty() && has_all(&network["Labels"], &excluded);
+    let is_old_enough = until.is_none_or(|until| created().is_some_and(|created| created <= until));
+    let has_required_labels = has_all(&network["Labels"], &filters.words("label"));
+
+    !is_kept && is_old_enough && has_required_labels && !is_excluded
 }
 
 impl NetworkApi {
@@ -62,6 +65,7 @@ impl NetworkApi {
             // The engine reports the error.
             return Ok(relay(self.engine.fetch(Method::POST, target, Bytes::new()).await?));
         };
+
         let prunes_itself = !filters.words("label!").is_empty()
             || self.engine_networks().await?.iter().any(is_of_docker_swarm);
         // With the unmatchable label the engine removes nothing, but still validates the filters.
@@ -75,20 +79,27 @@ impl NetworkApi {
         if !engine.status.is_success() {
             return Ok(relay(engine));
         }
+
         let mut all = if prunes_itself {
             self.prune_one_by_one(&filters, target).await?
         } else {
             deleted(&engine.body)
         };
+
         let cluster = self.manager.fetch_if_leader(Method::POST, target, caller).await;
         match cluster {
             Some(response) if response.status.is_success() => all.extend(deleted(&response.body)),
             Some(rejection) => {
                 let reason = String::from_utf8_lossy(&rejection.body);
-                tracing::warn!(status = %rejection.status, reason = %reason.trim_end(), "the cluster's networks were not pruned");
+                tracing::warn!(
+                    status = %rejection.status,
+                    reason = %reason.trim_end(),
+                    "the cluster's networks were not pruned"
+                );
             }
             None => {}
         }
+
         Ok(reply::json(StatusCode::OK, &json!({ "NetworksDeleted": all })))
     }
 
@@ -100,19 +111,15 @@ impl NetworkApi {
     ) -> Result<Vec<Value>, ApiError> {
         let until = parse_until(filters, Timestamp::from_system(SystemTime::now()))?;
         let listed = self.engine.fetch(Method::GET, &target.at("/networks"), Bytes::new()).await?;
+
         let mut removed = Vec::new();
         for network in
             read_list(&listed.body)?.iter().filter(|network| is_selected(filters, network, until))
         {
             let path = format!("/networks/{}", network["Id"].as_str().unwrap_or_default());
             // The engine refuses to remove a network that is in use.
-            if self
-                .engine
-                .fetch(Method::DELETE, &target.at(path), Bytes::new())
-                .await?
-                .status
-                .is_success()
-            {
+            let removal = self.engine.fetch(Method::DELETE, &target.at(path), Bytes::new()).await?;
+            if removal.status.is_success() {
                 removed.push(network["Name"].clone());
             }
         }

@@ -25,11 +25,14 @@ pub(super) async fn resolve_volumes_from(
         else {
             return Ok(false);
         };
+
         let count = items(&source["Mounts"]).count();
         edit_inspection(&mut source);
         has_agent_mounts |= items(&source["Mounts"]).count() < count;
-        sources.push((source, mode.split(',').any(|option| option == "ro")));
+        let is_read_only = mode.split(',').any(|option| option == "ro");
+        sources.push((source, is_read_only));
     }
+
     if has_agent_mounts {
         inherit_mounts(&mut config["HostConfig"], &sources);
     }
@@ -48,15 +51,16 @@ fn inherit_mounts(host: &mut Value, sources: &[(Value, bool)]) {
             );
         }
     }
+
     let binds = items(&host["Binds"])
         .map(|bind| bind.as_str().and_then(|bind| bind.split(':').take(2).last()));
     let tmpfs =
         host["Tmpfs"].as_object().into_iter().flatten().map(|(target, _)| Some(target.as_str()));
-    for target in
-        items(&host["Mounts"]).map(|mount| mount["Target"].as_str()).chain(binds).chain(tmpfs)
-    {
+    let mounts = items(&host["Mounts"]).map(|mount| mount["Target"].as_str());
+    for target in mounts.chain(binds).chain(tmpfs) {
         inherited.remove(&components(target));
     }
+
     host["Mounts"] = items(&host["Mounts"]).cloned().chain(inherited.into_values()).collect();
     host["VolumesFrom"] = Value::Null;
 }
@@ -68,13 +72,18 @@ fn mount_like(point: &Value, source: &Value, is_read_only: bool) -> Value {
     let requested = items(&source["HostConfig"]["Mounts"])
         .find(|mount| components(mount["Target"].as_str()) == target);
     let mut mount = requested.cloned().unwrap_or_else(|| {
-        let mut mount = json!({"Type": point["Type"], "Source": point["Source"], "Target": point["Destination"]});
+        let mut mount = json!({
+            "Type": point["Type"],
+            "Source": point["Source"],
+            "Target": point["Destination"],
+        });
         // The engine rejects an explicit `rprivate` for a source that contains its own directory.
         if point["Propagation"].as_str().is_some_and(|mode| !["", "rprivate"].contains(&mode)) {
             mount["BindOptions"] = json!({"Propagation": point["Propagation"]});
         }
         mount
     });
+
     mount["ReadOnly"] = (is_read_only || point["RW"] == false).into();
     if point["Type"] == "volume" {
         mount["Source"] = point["Name"].clone();

@@ -97,10 +97,12 @@ impl RemoteAccess<'_> {
             ),
             _ => error,
         })?;
+
         // The engine words the error for an unknown name.
         let Some(container) = container else {
             return Ok(Delivery::ThisHost(request.into(), target.clone()));
         };
+
         let target = target
             .at(format!("/containers/{}{}", container.container_id, suffix.trim_end_matches('/')))
             .with_query(&target.query);
@@ -113,6 +115,7 @@ impl RemoteAccess<'_> {
         if self.nodes.is_this_node(container.node) {
             return Ok(Delivery::ThisHost(request.into(), target));
         }
+
         let stream = self.nodes.open(container.node, true, None).await?;
         if suffix == "/exec" {
             let config = body::read(request.into_body()).await?;
@@ -121,6 +124,7 @@ impl RemoteAccess<'_> {
                 .await
                 .map(Delivery::Response);
         }
+
         let arguments = query_pairs(&target.query)
             .into_iter()
             .filter(|(key, _)| key == "path" || key == "signal");
@@ -141,13 +145,15 @@ impl RemoteAccess<'_> {
         };
         if self.nodes.is_exec_broken(id) {
             let message = format!(
-                "the connection to node {node} broke during the exec; the command may still be running"
+                "the connection to node {node} broke during the exec; the command may still be \
+                 running"
             );
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
         }
+
         let target = target.at(format!("/exec/{id}{suffix}")).with_query(&target.query);
-        let stream =
-            self.nodes.open(node, true, (suffix == "/start").then(|| id.to_owned())).await?;
+        let started_exec = if suffix == "/start" { Some(id.to_owned()) } else { None };
+        let stream = self.nodes.open(node, true, started_exec).await?;
         self.nodes.forward_on(node, stream, request, &target).await.map(Delivery::Response)
     }
 
@@ -160,6 +166,7 @@ impl RemoteAccess<'_> {
         if response.status == StatusCode::NOT_FOUND {
             return self.find_container(name).await;
         }
+
         let is_prefix = || {
             name.len() < SHORT_ID_CHARS
                 && parse_success::<Value>(&response).unwrap_or_default()["Name"]
@@ -168,6 +175,7 @@ impl RemoteAccess<'_> {
         if !self.is_cluster_socket || !is_prefix() {
             return Ok(None);
         }
+
         // On the cluster socket, as on one host, a name takes precedence over an id prefix.
         match self.find_container(name).await {
             Ok(Some(other)) if other.container_name != name => Err(ApiError::new(
@@ -184,6 +192,7 @@ impl RemoteAccess<'_> {
         if let Some(container) = self.nodes.created_container(name) {
             return Ok(Some(container));
         }
+
         let nodes = match self.nodes.call_manager(paths::INTERNAL_TASK_CONTAINER, &name).await {
             Ok(None) => self.nodes.call_manager(paths::INTERNAL_NODES, &()).await,
             Ok(container) => return Ok(container),
@@ -214,19 +223,13 @@ impl RemoteAccess<'_> {
         let deadline = Instant::now() + SEARCH_TIMEOUT;
         let inspect = |node: NodeSummary| async move {
             let inspection = async {
-                self.nodes
-                    .fetch_on(
-                        node.id,
-                        self.nodes.open(node.id, false, None).await?,
-                        Method::GET,
-                        target,
-                        Bytes::new(),
-                    )
-                    .await
+                let stream = self.nodes.open(node.id, false, None).await?;
+                self.nodes.fetch_on(node.id, stream, Method::GET, target, Bytes::new()).await
             };
             (timeout_at(deadline, inspection).await, node)
         };
         let mut responses = stream::iter(nodes).map(inspect).buffer_unordered(CONCURRENT_NODES_MAX);
+
         let mut named = Vec::new();
         let mut prefixed = Vec::new();
         let mut skipped = Vec::new();
@@ -243,12 +246,14 @@ impl RemoteAccess<'_> {
                     continue;
                 }
             };
+
             let inspection: Value = parse_success(&response).unwrap_or_default();
             let id = inspection["Id"].as_str().unwrap_or_default().to_owned();
             let container_name =
                 inspection["Name"].as_str().unwrap_or_default().trim_start_matches('/').to_owned();
             let container =
                 ContainerLocation { node: node.id, container_id: id, container_name, task: None };
+
             if name.len() >= SHORT_ID_CHARS && container.container_id.starts_with(name) {
                 return Ok(Some(container));
             } else if container.container_name == name {
@@ -261,7 +266,9 @@ impl RemoteAccess<'_> {
                 prefixed.push((node, container));
             }
         }
-        match &if named.is_empty() { prefixed } else { named }[..] {
+
+        let candidates = if named.is_empty() { prefixed } else { named };
+        match &candidates[..] {
             [] if skipped.is_empty() => Ok(None),
             [] => Err(not_found(
                 name,
@@ -289,28 +296,32 @@ impl RemoteAccess<'_> {
         container: &ContainerLocation,
         target: &Target,
     ) -> Result<Response<Body>, ApiError> {
-        let response = match self.nodes.is_this_node(container.node) {
-            true => self.containers.inspect(target).await,
-            false => match self.nodes.open(container.node, false, None).await {
+        let response = if self.nodes.is_this_node(container.node) {
+            self.containers.inspect(target).await
+        } else {
+            match self.nodes.open(container.node, false, None).await {
                 Ok(stream) => {
                     self.nodes
                         .fetch_on(container.node, stream, Method::GET, target, Bytes::new())
                         .await
                 }
                 Err(error) => Err(error),
-            },
+            }
         };
         let response =
             response.map_err(|error| not_found(&container.container_id, &error.message))?;
+
         let (Some(Value::Object(mut fields)), Value::Object(task)) =
             (parse_success(&response), json!(container.task))
         else {
             return Err(not_found(&container.container_id, &error_of(&response).message));
         };
+
         // Go ignores the case of names, so `Id` would replace the `ID` of the task.
         let id = fields.remove("Id").unwrap_or_default();
         fields.extend(task);
         let text = format!("{{\"Id\":{id},{}", &Value::Object(fields).to_string()[1..]);
+
         let mut response = relay(BufferedResponse { body: text.into(), ..response });
         response.extensions_mut().insert(container.node);
         Ok(response)
@@ -336,6 +347,7 @@ impl RemoteAccess<'_> {
             .flat_map(|(_, words)| words.as_array().into_iter().flatten())
             .filter_map(Value::as_str)
             .collect();
+
         self.nodes
             .record_access(
                 self.caller,
@@ -344,21 +356,15 @@ impl RemoteAccess<'_> {
                 [("command".to_owned(), command.join(" "))].into(),
             )
             .await?;
+
         let response = self
             .nodes
             .fetch_on(container.node, stream, Method::POST, target, config.to_string().into())
             .await?;
-        Ok(
-            match parse_success::<Value>(&response)
-                .as_ref()
-                .and_then(|created| created["Id"].as_str())
-            {
-                Some(id) => {
-                    reply::json(response.status, &json!({"Id": remote_exec_id(id, container.node)}))
-                }
-                None => relay(response),
-            },
-        )
+
+        let created: Value = parse_success(&response).unwrap_or_default();
+        let Some(id) = created["Id"].as_str() else { return Ok(relay(response)) };
+        Ok(reply::json(response.status, &json!({"Id": remote_exec_id(id, container.node)})))
     }
 }
 

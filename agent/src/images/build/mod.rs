@@ -34,22 +34,21 @@ pub(crate) async fn build_and_pin(
     context_rx: mpsc::Receiver<io::Result<Bytes>>,
     events_tx: &mpsc::Sender<BuildEvent>,
 ) -> Result<BuiltImage, ImageError> {
-    if let Some(tag) = tags.first()
-        && !images
-            .managers()?
-            .find(&FindImageRequest::new(tag, SearchKind::SettingsOnly))
-            .await?
-            .is_sharing_on
-    {
-        events_tx
-            .send(BuildEvent::Warning(SHARING_IS_OFF.to_owned()))
-            .await
-            .map_err(|_| ImageError::Broken)?;
+    if let Some(tag) = tags.first() {
+        let search = FindImageRequest::new(tag, SearchKind::SettingsOnly);
+        let settings = images.managers()?.find(&search).await?;
+        if !settings.is_sharing_on {
+            let warning = BuildEvent::Warning(SHARING_IS_OFF.to_owned());
+            events_tx.send(warning).await.map_err(|_| ImageError::Broken)?;
+        }
     }
+
     let session_id = format!("{:032x}", rand::random::<u128>());
     let query = engine_query(tags, &request, &session_id);
     let _session = session::open(&images.engine.0, &session_id, request).await?;
-    let id = follow_build(images.engine.build(&query, context_rx).await?, events_tx).await?;
+    let response = images.engine.build(&query, context_rx).await?;
+    let id = follow_build(response, events_tx).await?;
+
     let image = images.engine.inspect(&id).await?.ok_or(ImageError::Missing(id))?;
     let mut digest = String::new();
     for tag in tags {
@@ -72,6 +71,7 @@ fn engine_query(tags: &[ImageName], request: &BuildRequest, session_id: &str) ->
         pull,
         ..
     } = request;
+
     let mut pairs = vec![
         // Version 2 is BuildKit.
         ("version", "2".to_owned()),
@@ -88,6 +88,7 @@ fn engine_query(tags: &[ImageName], request: &BuildRequest, session_id: &str) ->
     ];
     pairs.extend(tags.iter().map(|tag| ("t", tag.to_string())));
     pairs.extend(extra_hosts.iter().map(|host| ("extrahosts", host.clone())));
+
     Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))))
         .join("&")
 }
@@ -101,11 +102,13 @@ async fn follow_build(
         StreamReader::new(response.into_data_stream().map_err(io::Error::other)).lines();
     let mut progress = BuildProgress::default();
     let mut id = None;
+
     while let Some(line) = lines.next_line().await? {
         let message: Value = serde_json::from_str(&line)?;
         if let Some(error) = message["errorDetail"]["message"].as_str() {
             return Err(ImageError::Engine(error.to_owned()));
         }
+
         match (message["id"].as_str(), &message["aux"]) {
             (Some("moby.image.id"), aux) => id = aux["ID"].as_str().map(str::to_owned),
             (Some("moby.buildkit.trace"), Value::String(status)) => {
@@ -117,5 +120,6 @@ async fn follow_build(
             _ => {}
         }
     }
+
     id.ok_or_else(|| ImageError::Engine("the engine ended the build without an image".to_owned()))
 }

@@ -59,6 +59,7 @@ pub(super) async fn open(
         request = request.header("x-docker-expose-session-grpc-method", method);
     }
     let request = request.body(Empty::<Bytes>::new()).expect("the parts are valid");
+
     let response =
         timeout(OPEN_TIMEOUT, backend::send(engine, request)).await.map_err(io::Error::from)??;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -67,6 +68,7 @@ pub(super) async fn open(
             response.status()
         )));
     }
+
     let connection = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
     let build = Arc::new(build);
     let service = service_fn(move |call| serve_call(call, Arc::clone(&build)));
@@ -88,16 +90,16 @@ async fn serve_call(
         Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
     let name = Vec::decode(body.get(PREFIX_BYTES..).unwrap_or_default())?;
     let result = respond(head.uri.path(), &String::from_utf8_lossy(&name), &build);
+
     let mut frames = Vec::new();
     if let Ok(message) = &result {
         let length = u32::try_from(message.len()).map_err(io::Error::other)?;
         frames.push(Ok(Frame::data([&[0][..], &length.to_be_bytes(), message].concat().into())));
     }
     let status = result.err().unwrap_or(GrpcStatus::Ok) as u16;
-    frames.push(Ok(Frame::trailers(HeaderMap::from_iter([(
-        HeaderName::from_static("grpc-status"),
-        status.into(),
-    )]))));
+    let trailers = HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), status.into())]);
+    frames.push(Ok(Frame::trailers(trailers)));
+
     Response::builder()
         .header(header::CONTENT_TYPE, "application/grpc")
         .body(StreamBody::new(stream::iter(frames)))

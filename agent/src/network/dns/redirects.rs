@@ -65,34 +65,35 @@ impl DnsRedirects {
     pub(in crate::network) async fn on_endpoint_changed(self: &Arc<Self>, id: &str) {
         let endpoint =
             self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().get(id).cloned();
-        let Some((resolver, container)) =
-            endpoint.and_then(|endpoint| resolver_of(&endpoint).zip(endpoint.sandbox))
-        else {
-            return;
-        };
+        let Some(endpoint) = endpoint else { return };
+        let Some(resolver) = resolver_of(&endpoint) else { return };
+        let Some(container) = endpoint.sandbox else { return };
+
         // The rules of a previous agent would keep the container from the embedded resolver.
-        if !self.reconcile((resolver == EMBEDDED_RESOLVER).then_some(container)).await {
+        let inherited = if resolver == EMBEDDED_RESOLVER { Some(container) } else { None };
+        let has_all_namespaces = self.reconcile(inherited).await;
+        if !has_all_namespaces {
             self.namespace_expected.notify_one();
         }
     }
 
     /// Runs until the config's channel closes.
     pub(in crate::network) async fn run(self: Arc<Self>) {
-        if self
-            .config
-            .clone()
-            .wait_for(|config| !matches!(config, NetworkConfig::Unknown))
-            .await
-            .is_err()
-        {
+        let mut config_rx = self.config.clone();
+        if config_rx.wait_for(|config| !matches!(config, NetworkConfig::Unknown)).await.is_err() {
             return;
         }
+
         let mut poll_until = Instant::now();
         loop {
             let is_waiting = !self.reconcile(None).await && Instant::now() < poll_until;
+            let pause = if is_waiting { NAMESPACE_POLL_INTERVAL } else { RECONCILE_INTERVAL };
+
             tokio::select! {
-                () = self.namespace_expected.notified() => poll_until = Instant::now() + NAMESPACE_TIMEOUT,
-                () = sleep(if is_waiting { NAMESPACE_POLL_INTERVAL } else { RECONCILE_INTERVAL }) => {}
+                () = self.namespace_expected.notified() => {
+                    poll_until = Instant::now() + NAMESPACE_TIMEOUT;
+                }
+                () = sleep(pause) => {}
             }
         }
     }
@@ -121,8 +122,13 @@ impl DnsRedirects {
             self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().values(),
             is_gateway,
         );
+
         let warn = |container: &Path, error: Error| {
-            tracing::warn!(namespace = %container.display(), error = %chain(&error), "could not change the DNS redirect of a container");
+            tracing::warn!(
+                namespace = %container.display(),
+                error = %chain(&error),
+                "could not change the DNS redirect of a container"
+            );
         };
         let obsolete: BTreeSet<_> = active
             .keys()
@@ -136,6 +142,7 @@ impl DnsRedirects {
                 Err(error) => warn(&container, error),
             }
         }
+
         let mut has_all_namespaces = true;
         for (container, redirect) in desired {
             if active.get(&container).is_some_and(|(loaded, _)| *loaded == redirect) {
@@ -179,15 +186,23 @@ fn plan_redirects<'a>(
             by_container.entry(container).or_default().push(endpoint);
         }
     }
-    let plan = |(container, endpoints): (&PathBuf, Vec<&Endpoint>)| {
-        let (resolver, first) =
-            endpoints.iter().find_map(|endpoint| Some((resolver_of(endpoint)?, endpoint)))?;
+
+    let mut redirects = BTreeMap::new();
+    for (container, endpoints) in by_container {
+        let with_resolver =
+            endpoints.iter().find_map(|endpoint| Some((resolver_of(endpoint)?, endpoint)));
+        let Some((resolver, first)) = with_resolver else { continue };
+
+        // The queries already reach the agent's server.
+        if endpoints.iter().any(|endpoint| is_gateway(endpoint.network, resolver)) {
+            continue;
+        }
+
         let redirect =
             Redirect { resolver, client: (first.network.to_string(), first.address.into()) };
-        (!endpoints.iter().any(|endpoint| is_gateway(endpoint.network, resolver)))
-            .then(|| (container.clone(), redirect))
-    };
-    by_container.into_iter().filter_map(plan).collect()
+        redirects.insert(container.clone(), redirect);
+    }
+    redirects
 }
 
 #[cfg(test)]

@@ -38,10 +38,8 @@ pub(in crate::network) struct DnsStandby {
 
 impl DnsStandby {
     pub(in crate::network) fn adopt(state_dir: &Path) -> Self {
-        Self {
-            state_dir: state_dir.to_owned(),
-            inherited: Mutex::new(File::open(state_dir.join(MARKER)).and_then(lock).ok()),
-        }
+        let marker = File::open(state_dir.join(MARKER)).and_then(lock).ok();
+        Self { state_dir: state_dir.to_owned(), inherited: Mutex::new(marker) }
     }
 
     /// Ends the standby of the previous agent, if there is one.
@@ -58,9 +56,11 @@ impl DnsStandby {
         if server.tables().clients.is_empty() || server.listening().is_empty() {
             return Ok(());
         }
+
         self.dismiss();
         // The lock must last as long as that of the state directory.
         std::mem::forget(lock(File::create(self.state_dir.join(MARKER))?)?);
+
         // An upgrade may have replaced the program's file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("swarm-agent").arg(DNS_STANDBY_SUBCOMMAND).arg(&self.state_dir);
@@ -76,14 +76,15 @@ pub fn run_dns_standby(state_dir: &Path) -> io::Result<()> {
         let server = Server::new(RESOLV_CONF.into());
         // SAFETY: only `DnsStandby::spawn` uses the subcommand, and it leads here once.
         let _loops = unsafe { server.take_over() }?;
+
         let mut checks = 0;
         while checks < CHECKS_BEFORE_EXIT {
             tokio::time::sleep(CHECK_INTERVAL).await;
             // An agent of 0.1 knows no marker, and needs the ports for itself.
             let has_older_agent =
                 is_locked(&state_dir.join(AGENT_LOCK)) && !is_locked(&state_dir.join(MARKER));
-            checks =
-                if has_older_agent || marker.metadata()?.nlink() == 0 { checks + 1 } else { 0 };
+            let is_dismissed = has_older_agent || marker.metadata()?.nlink() == 0;
+            checks = if is_dismissed { checks + 1 } else { 0 };
         }
         Ok(())
     })

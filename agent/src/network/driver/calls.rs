@@ -30,6 +30,7 @@ impl Driver {
     pub(super) async fn create_network(&self, call: CreateNetwork) -> Result<(), DriverError> {
         let named = call.option(OPTION_NETWORK).and_then(|id| NetworkId::parse(id).ok());
         let network = named.ok_or(DriverError::ForeignNetwork)?;
+
         // The write blocks on fsync.
         let state = Arc::clone(&self.state);
         let saved = tokio::task::spawn_blocking(move || {
@@ -52,27 +53,27 @@ impl Driver {
             .state()
             .network(&call.network_id)
             .ok_or_else(|| DriverError::NoNetwork(call.network_id.clone()))?;
+
         if let Some(address) = self.reused_address(call, network) {
             return Err(DriverError::AddressReused(address));
         }
-        if call
-            .option(OPTION_TASK)
-            .and_then(|task| task.parse().ok())
-            .is_some_and(|task| self.lacks_start_permit(task))
-        {
+        let task: Option<TaskId> = call.option(OPTION_TASK).and_then(|task| task.parse().ok());
+        if task.is_some_and(|task| self.lacks_start_permit(task)) {
             return Err(DriverError::RestrictedTask);
         }
+
         let (attachment, _attach_guard) = match call.option(OPTION_CONTAINER) {
-            Some(request) => self
-                .attachments
-                .attach(network, request)
-                .await
-                .map(|(attachment, guard)| (Some(attachment), Some(guard)))?,
+            Some(request) => {
+                let (attachment, guard) = self.attachments.attach(network, request).await?;
+                (Some(attachment), Some(guard))
+            }
             None => (None, None),
         };
+
         let is_attached = attachment.is_some();
         let created = self.record_endpoint(call, network, attachment);
         if created.is_err() && is_attached {
+            // The managers have allocated an address that the container will not use.
             self.attachments.request_report();
         }
         created
@@ -81,11 +82,9 @@ impl Driver {
     /// The packet filter does not know the new ports of a container that a client starts.
     fn lacks_start_permit(&self, task: TaskId) -> bool {
         let config = self.attachments.config();
-        config
-            .member()
-            .and_then(|member| member.tasks.get(&task))
-            .is_some_and(|task| task.restriction.is_some())
-            && !self.starts.contains(task)
+        let assigned = config.member().and_then(|member| member.tasks.get(&task));
+        let is_restricted = assigned.is_some_and(|assigned| assigned.restriction.is_some());
+        is_restricted && !self.starts.contains(task)
     }
 
     /// A client may start the container of an ended task. That container must not take the link of
@@ -95,6 +94,7 @@ impl Driver {
         let config = self.attachments.config();
         let endpoints = &config.member()?.view.tables.get(&network)?.endpoints;
         let others = || endpoints.values().filter(|endpoint| endpoint.task.as_str() != task);
+
         let addresses = [OPTION_ADDRESS, OPTION_ADDRESS_IPV6]
             .into_iter()
             .filter_map(|name| call.option(name)?.parse::<IpNet>().ok());
@@ -117,6 +117,7 @@ impl Driver {
                 .find(|address| is_kind(&address.addr()))
                 .map(|address| address.to_string())
         };
+
         let ipv4 = allocated(IpAddr::is_ipv4);
         let address = ipv4
             .as_deref()
@@ -124,10 +125,12 @@ impl Driver {
             .or_else(|| from_engine.map(|interface| interface.address.as_str()));
         let address: Ipv4Net =
             address.and_then(|text| text.parse().ok()).ok_or(DriverError::NoAddress)?;
+
         let mac = match from_engine.map_or("", |interface| &interface.mac_address) {
             "" => task_mac(address.addr()),
             text => parse_mac(text).ok_or_else(|| DriverError::Mac(text.to_owned()))?,
         };
+
         let allocated = allocated(IpAddr::is_ipv6);
         let ipv6 = allocated
             .as_deref()
@@ -137,6 +140,7 @@ impl Driver {
             Some(text) => Some(text.parse().map_err(|_| DriverError::NoAddress)?),
             None => None,
         };
+
         let interface = call.option(OPTION_INTERFACE_NAME).map(str::to_owned);
         let endpoint = Endpoint {
             network,
@@ -149,16 +153,20 @@ impl Driver {
             attachment,
         };
         self.state().add_endpoint(&call.endpoint_id, endpoint)?;
+
         let if_unset = |from_engine: Option<&str>, text: String| {
             if from_engine.unwrap_or_default().is_empty() { text } else { String::new() }
         };
         let interface = Interface {
-            address: if_unset(from_engine.map(|d| d.address.as_str()), address.to_string()),
+            address: if_unset(from_engine.map(|given| given.address.as_str()), address.to_string()),
             address_ipv6: if_unset(
-                from_engine.map(|d| d.address_ipv6.as_str()),
+                from_engine.map(|given| given.address_ipv6.as_str()),
                 ipv6.map(|net| net.to_string()).unwrap_or_default(),
             ),
-            mac_address: if_unset(from_engine.map(|d| d.mac_address.as_str()), format_mac(mac)),
+            mac_address: if_unset(
+                from_engine.map(|given| given.mac_address.as_str()),
+                format_mac(mac),
+            ),
         };
         Ok(CreateEndpointResponse { interface })
     }
@@ -180,6 +188,7 @@ impl Driver {
                 state.endpoints().get(id).ok_or_else(|| DriverError::NoEndpoint(id.to_owned()))?;
             queue.send(Request::CreateLink(endpoint.link_spec(id), reply));
         }
+
         let link = match reply_rx.await.map_err(|_| DriverError::Stopping)? {
             Ok(link) => link,
             Err(reason) => {
@@ -188,6 +197,7 @@ impl Driver {
             }
         };
         self.redirects.on_endpoint_changed(id).await;
+
         let routes = link.routes;
         let dst_name =
             self.state().endpoints().get(id).and_then(|endpoint| endpoint.interface.clone());
@@ -196,11 +206,10 @@ impl Driver {
             // Replies to routing mesh clients must leave through the ingress network. Other
             // containers use dockerd's default gateway.
             gateway: if link.ingress { routes.gateway.to_string() } else { String::new() },
-            gateway_ipv6: routes
-                .gateway_ipv6
-                .filter(|_| link.ingress)
-                .map(|gateway| gateway.to_string())
-                .unwrap_or_default(),
+            gateway_ipv6: match routes.gateway_ipv6 {
+                Some(gateway) if link.ingress => gateway.to_string(),
+                _ => String::new(),
+            },
             static_routes: routes.routes.iter().map(static_route).collect(),
             disable_gateway_service: link.internal,
         })
@@ -213,18 +222,25 @@ impl Driver {
     /// Only logs a failure, because dockerd ignores the errors of this call.
     pub(super) async fn ensure_interface_name(&self, id: &str) -> Result<(), DriverError> {
         let Some(endpoint) = self.state().link_of(id).cloned() else { return Ok(()) };
+
         // dockerd does not notice the new name. It would fail to give an `ethN` that is taken to
         // the next interface.
         let name = endpoint
             .interface
             .filter(|name| name.trim_end_matches(|c: char| c.is_ascii_digit()) != "eth");
-        let (Some(name), Some(sandbox)) = (name, endpoint.sandbox) else { return Ok(()) };
+        let Some(name) = name else { return Ok(()) };
+        let Some(sandbox) = endpoint.sandbox else { return Ok(()) };
+
         let mac = endpoint.mac;
         let renamed = tokio::task::spawn_blocking(move || {
             swarm_dataplane::rename_container_link(&sandbox, mac, &name)
         });
         if let Err(error) = renamed.await.map_err(|_| DriverError::Stopping)? {
-            tracing::warn!(endpoint = id, error = %chain(&error), "could not name an interface; that needs Docker 28 and Linux 6.2");
+            tracing::warn!(
+                endpoint = id,
+                error = %chain(&error),
+                "could not name an interface; that needs Docker 28 and Linux 6.2"
+            );
         }
         Ok(())
     }
@@ -238,6 +254,7 @@ impl Driver {
             let Some(endpoint) = state.link_of(id) else { return Ok(()) };
             queue.send(Request::RemoveLink(endpoint.network, endpoint.address, reply));
         }
+
         reply_rx.await.map_err(|_| DriverError::Stopping)?.map_err(DriverError::Link)?;
         Ok(self.state().leave(id)?)
     }
@@ -245,6 +262,7 @@ impl Driver {
     pub(in crate::network) async fn delete_endpoint(&self, id: &str) -> Result<(), DriverError> {
         self.leave(id).await?;
         self.redirects.on_endpoint_changed(id).await;
+
         if self.state().remove_endpoint(id)? {
             self.attachments.request_report();
         }

@@ -48,7 +48,8 @@ pub(in crate::network) enum DriverError {
     #[error("the swarm has not given this container an address")]
     NoAddress,
     #[error(
-        "address already in use: the task of this container has ended, and another task has the address {0}"
+        "address already in use: the task of this container has ended, and another task has the \
+         address {0}"
     )]
     AddressReused(std::net::IpAddr),
     #[error(
@@ -147,6 +148,7 @@ impl Driver {
             if !matches!(error, DriverError::ForeignNetwork) {
                 tracing::warn!(path, error = text, "a network driver call failed");
             }
+
             if error.is_temporary() { format!("{NETWORK_UNAVAILABLE}: {text}") } else { text }
         })
     }
@@ -161,6 +163,7 @@ impl Driver {
             let known = self.state().endpoints().keys().cloned().collect();
             self.endpoints_at_activation.send_replace(known);
         }
+
         let nothing = || json!({});
         match name.strip_prefix("NetworkDriver.").unwrap_or_default() {
             "CreateNetwork" => {
@@ -169,12 +172,15 @@ impl Driver {
             "DeleteNetwork" => {
                 self.delete_network(&read::<DeleteNetwork>(body)?.network_id).map(|()| nothing())
             }
-            "CreateEndpoint" => Ok(serde_json::to_value(
-                self.create_endpoint(&read::<CreateEndpoint>(body)?).await?,
-            )?),
+            "CreateEndpoint" => {
+                let call = read::<CreateEndpoint>(body)?;
+                let response = self.create_endpoint(&call).await?;
+                Ok(serde_json::to_value(response)?)
+            }
             "Join" => {
                 let call = read::<Endpoint>(body)?;
-                Ok(serde_json::to_value(self.join(&call.endpoint_id, call.sandbox_key).await?)?)
+                let response = self.join(&call.endpoint_id, call.sandbox_key).await?;
+                Ok(serde_json::to_value(response)?)
             }
             "Leave" => self.leave(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| nothing()),
             "DeleteEndpoint" => {
@@ -182,10 +188,11 @@ impl Driver {
                 self.attachments.wait_for_release().await;
                 Ok(nothing())
             }
-            "EndpointOperInfo" => self
-                .ensure_interface_name(&read::<Endpoint>(body)?.endpoint_id)
-                .await
-                .map(|()| json!({"Value": {}})),
+            "EndpointOperInfo" => {
+                let call = read::<Endpoint>(body)?;
+                self.ensure_interface_name(&call.endpoint_id).await?;
+                Ok(json!({"Value": {}}))
+            }
             _ => constant_response(path).ok_or_else(|| DriverError::UnknownCall(name.to_owned())),
         }
     }

@@ -158,11 +158,13 @@ pub(super) async fn serve_call<F: Future<Output = Result<Value, String>>>(
             .await
             .map_err(|error| error.to_string());
         let result = async { handle(path, body?.to_bytes()).await }.await;
+
         let text = result.unwrap_or_else(|error| json!({"Err": error})).to_string();
         Response::builder()
             .header(header::CONTENT_TYPE, MEDIA_TYPE)
             .body(Full::new(Bytes::from(text)))
     });
+
     if let Err(error) = http1::Builder::new()
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service)

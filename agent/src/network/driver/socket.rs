@@ -35,20 +35,34 @@ impl Driver {
     ) {
         let mut calls = JoinSet::new();
         let mut has_warned = false;
+
         loop {
             let is_owned = inherited.is_none();
-            match inherited.take().map_or_else(|| bind(&path), Ok).and_then(adopt) {
+            let bound = match inherited.take() {
+                Some(listener) => Ok(listener),
+                None => bind(&path),
+            };
+
+            match bound.and_then(adopt) {
                 Ok(listener) => {
                     let mut socket =
                         DriverSocket { listener, path: &path, driver: &self, is_owned };
                     self.replay_standby_journal().await;
                     socket.serve_until_removed(&mut calls).await;
-                    tracing::warn!(socket = %path.display(), "another program removed the network driver's socket; creating it again");
+
+                    tracing::warn!(
+                        socket = %path.display(),
+                        "another program removed the network driver's socket; creating it again"
+                    );
                     has_warned = false;
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut has_warned, true) {
-                        tracing::warn!(%error, socket = %path.display(), "could not bind the network driver's socket; retrying");
+                        tracing::warn!(
+                            %error,
+                            socket = %path.display(),
+                            "could not bind the network driver's socket; retrying"
+                        );
                     }
                     sleep(RETRY_AFTER).await;
                 }
@@ -74,7 +88,9 @@ impl DriverSocket<'_> {
                 accepted = self.listener.accept() => match accepted {
                     Ok((stream, _)) => {
                         let driver = self.driver.clone();
-                        calls.spawn(serve_call(stream, move |path, body| driver.clone().respond(path, body)));
+                        calls.spawn(serve_call(stream, move |path, body| {
+                            driver.clone().respond(path, body)
+                        }));
                     }
                     Err(error) => {
                         tracing::warn!(%error, "could not accept a connection from the engine");
@@ -85,6 +101,7 @@ impl DriverSocket<'_> {
                 () = sleep(RETRY_AFTER) => if is_dead(self.path).await { break },
             }
         }
+
         self.is_owned = false;
     }
 }
@@ -94,9 +111,11 @@ impl Drop for DriverSocket<'_> {
         if !self.is_owned {
             return;
         }
+
         let has_left = matches!(*self.driver.attachments.config(), NetworkConfig::NoCluster);
         let state = self.driver.state();
-        if !has_left && state.network_ids().next().is_some() {
+        let has_networks = state.network_ids().next().is_some();
+        if !has_left && has_networks {
             match standby::spawn(self.listener.as_fd(), self.path, &state) {
                 Ok(pid) => {
                     return tracing::info!(
@@ -109,8 +128,13 @@ impl Drop for DriverSocket<'_> {
                 }
             }
         }
+
         if let Err(error) = remove_if_exists(self.path) {
-            tracing::warn!(%error, socket = %self.path.display(), "could not remove the network driver's socket");
+            tracing::warn!(
+                %error,
+                socket = %self.path.display(),
+                "could not remove the network driver's socket"
+            );
         }
     }
 }
@@ -122,11 +146,16 @@ pub fn start_standby(state_dir: &Path, path: &Path) -> io::Result<()> {
     if state.network_ids().next().is_none() {
         return Ok(());
     }
+
     let listener = bind(path)?;
     let spawned = listener
         .set_nonblocking(true)
         .and_then(|()| standby::spawn(listener.as_fd(), path, &state));
-    spawned.map(drop).or_else(|error| remove_if_exists(path).and(Err(error)))
+    if let Err(error) = spawned {
+        remove_if_exists(path)?;
+        return Err(error);
+    }
+    Ok(())
 }
 
 fn adopt(inherited: std::os::unix::net::UnixListener) -> io::Result<UnixListener> {
@@ -141,6 +170,7 @@ fn bind(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
         fs::create_dir_all(dir)?;
     }
     remove_if_exists(path)?;
+
     let listener = std::os::unix::net::UnixListener::bind(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(SOCKET_MODE))?;
     Ok(listener)

@@ -42,6 +42,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Starts the standby and returns its process id.
 pub(super) fn spawn(listener: BorrowedFd<'_>, path: &Path, state: &DriverState) -> io::Result<u32> {
     let journal = File::options().create(true).append(true).open(state.standby_journal())?;
+
     // An upgrade may have replaced the program's file.
     let mut command = Command::new("/proc/self/exe");
     command
@@ -54,6 +55,7 @@ pub(super) fn spawn(listener: BorrowedFd<'_>, path: &Path, state: &DriverState) 
         .stdout(journal)
         .stderr(Stdio::null())
         .process_group(0);
+
     Ok(command.spawn()?.id())
 }
 
@@ -62,15 +64,18 @@ pub(super) fn spawn(listener: BorrowedFd<'_>, path: &Path, state: &DriverState) 
 pub fn run_standby(mut args: impl Iterator<Item = String>) -> io::Result<()> {
     let inode: u64 = args.next().unwrap_or_default().parse().map_err(io::Error::other)?;
     let networks = RefCell::new(args.collect::<BTreeSet<_>>());
+
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let listener = UnixListener::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?;
         let address = listener.local_addr()?;
         let socket =
             address.as_pathname().ok_or_else(|| io::Error::other("the socket has no path"))?;
+
         while fs::metadata(socket).is_ok_and(|file| file.ino() == inode) {
             if networks.borrow().is_empty() {
                 return fs::remove_file(socket);
             }
+
             if let Ok(accepted) = timeout(CHECK_INTERVAL, listener.accept()).await {
                 let call = serve_call(accepted?.0, |path, body| {
                     std::future::ready(respond(&path, &body, &mut networks.borrow_mut()))
@@ -94,6 +99,7 @@ fn respond(path: &str, body: &[u8], networks: &mut BTreeSet<String>) -> Result<V
                 .ok_or_else(|| format!("{NETWORK_UNAVAILABLE}: the swarm agent is stopped"));
         }
     }
+
     // A full disk must not fail a removal. The garbage collector finds the endpoints that the
     // journal lacks.
     writeln!(io::stdout(), "{path} {body}").ok();
@@ -118,8 +124,13 @@ impl Driver {
             }
             fs::remove_file(&journal)
         };
+
         if let Err(error) = swarm_files::ignore_not_found(replay.await) {
-            tracing::warn!(%error, path = %journal.display(), "could not replay the journal of the network driver's standby process");
+            tracing::warn!(
+                %error,
+                path = %journal.display(),
+                "could not replay the journal of the network driver's standby process"
+            );
         }
     }
 }

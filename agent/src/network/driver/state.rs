@@ -131,6 +131,7 @@ impl DriverState {
         if before == Some(network) {
             return Ok(());
         }
+
         let saved = save(&self.path, &self.durable, Durability::Synced);
         if saved.is_err() {
             // Roll back, so that a retry writes the file again.
@@ -144,6 +145,7 @@ impl DriverState {
 
     pub(in crate::network) fn remove_network(&mut self, id: &str) -> io::Result<()> {
         let Some(entry) = self.durable.networks.remove_entry(id) else { return Ok(()) };
+
         if self.durable.removed.len() >= REMOVED_NETWORKS_MAX {
             self.durable.removed.pop_front();
         }
@@ -175,6 +177,7 @@ impl DriverState {
                 .pending_detaches
                 .retain(|detach| detach.attachment.task != attachment.task);
         }
+
         self.volatile.endpoints.insert(id.to_owned(), endpoint);
         self.save()
     }
@@ -189,7 +192,8 @@ impl DriverState {
         self.volatile.joins += 1;
         let joins = self.volatile.joins;
         if let Some(endpoint) = self.volatile.endpoints.get_mut(id) {
-            (endpoint.joined, endpoint.sandbox) = (Some(joins), sandbox);
+            endpoint.joined = Some(joins);
+            endpoint.sandbox = sandbox;
         }
         self.save()
     }
@@ -204,17 +208,21 @@ impl DriverState {
     /// Returns whether the removal detached a standalone container.
     pub(in crate::network) fn remove_endpoint(&mut self, id: &str) -> io::Result<bool> {
         let Some(endpoint) = self.volatile.endpoints.remove(id) else { return Ok(false) };
+
         // After dockerd was killed, the restarted container may be using the same attachment.
         let is_taken = |attachment: &Attachment| {
             self.attachments().iter().any(|(_, other)| other.task == attachment.task)
         };
         let detach = endpoint.attachment.filter(|attachment| !is_taken(attachment));
         let is_detached = detach.is_some();
-        self.volatile.pending_detaches.extend(detach.map(|attachment| PendingDetach {
-            network: endpoint.network,
-            attachment,
-            may_have_applied: false,
-        }));
+        if let Some(attachment) = detach {
+            self.volatile.pending_detaches.push(PendingDetach {
+                network: endpoint.network,
+                attachment,
+                may_have_applied: false,
+            });
+        }
+
         self.save().map(|()| is_detached)
     }
 
@@ -241,11 +249,13 @@ impl DriverState {
     /// Records that the managers may have applied the pending detaches.
     pub(in crate::network) fn mark_detaches_sent(&mut self) -> io::Result<()> {
         let mut changed = false;
-        for detach in
-            self.volatile.pending_detaches.iter_mut().filter(|detach| !detach.may_have_applied)
-        {
-            (detach.may_have_applied, changed) = (true, true);
+        for detach in &mut self.volatile.pending_detaches {
+            if !detach.may_have_applied {
+                detach.may_have_applied = true;
+                changed = true;
+            }
         }
+
         if changed { self.save() } else { Ok(()) }
     }
 
@@ -273,12 +283,13 @@ impl DriverState {
     pub(in crate::network) fn link_of(&self, id: &str) -> Option<&Endpoint> {
         let endpoint = self.volatile.endpoints.get(id)?;
         let joined = endpoint.joined?;
-        let mut same = self
-            .volatile
-            .endpoints
-            .values()
-            .filter(|o| (o.network, o.address) == (endpoint.network, endpoint.address));
-        same.all(|other| other.joined.is_none_or(|at| at <= joined)).then_some(endpoint)
+
+        let mut same_address =
+            self.volatile.endpoints.values().filter(|other| {
+                other.network == endpoint.network && other.address == endpoint.address
+            });
+        let has_joined_last = same_address.all(|other| other.joined.is_none_or(|at| at <= joined));
+        has_joined_last.then_some(endpoint)
     }
 
     /// Returns the links of the joined endpoints, oldest first.
@@ -291,7 +302,9 @@ impl DriverState {
 
     /// Deletes the state and its files after the host has left the cluster.
     pub(in crate::network) fn clear(&mut self) -> io::Result<()> {
-        (self.durable, self.volatile) = Default::default();
+        self.durable = NetworksFile::default();
+        self.volatile = EndpointsFile::default();
+
         swarm_files::remove_file(&self.path)?;
         swarm_files::remove_file(&endpoints_path(&self.path))
     }
@@ -311,8 +324,13 @@ fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
         Err(error) => Err(error),
     };
+
     content.unwrap_or_else(|error| {
-        tracing::warn!(%error, path = %path.display(), "could not read the network driver's state; starting with an empty one");
+        tracing::warn!(
+            %error,
+            path = %path.display(),
+            "could not read the network driver's state; starting with an empty one"
+        );
         T::default()
     })
 }

@@ -26,21 +26,27 @@ impl Ipv6Egress {
         if marker.exists()
             && let Err(error) = prepare_outside_runtime(&forwarding)
         {
-            tracing::warn!(error = %crate::chain(&error), "the host may route IPv6 for its neighbours, or lose its advertised routes");
+            tracing::warn!(
+                error = %crate::chain(&error),
+                "the host may route IPv6 for its neighbours, or lose its advertised routes"
+            );
         }
+
         Self { marker, forwarding }
     }
 
     /// Returns whether the tasks need bridges with IPv6. Blocks.
     pub(crate) fn prepare_host(&self) -> io::Result<bool> {
         let is_needed = HostEgress::observe().map_err(io::Error::other)?.is_ipv6_only;
-        if is_needed {
-            if !self.marker.exists() {
-                std::fs::File::create(&self.marker)?.sync_all()?;
-            }
-            self.forwarding.prepare_ipv6_bridge().map_err(io::Error::other)?;
+        if !is_needed {
+            return Ok(false);
         }
-        Ok(is_needed)
+
+        if !self.marker.exists() {
+            std::fs::File::create(&self.marker)?.sync_all()?;
+        }
+        self.forwarding.prepare_ipv6_bridge().map_err(io::Error::other)?;
+        Ok(true)
     }
 }
 

@@ -24,7 +24,11 @@ pub(in crate::network) fn open_forwarding(
     let forwarding = HostForwarding::open(prefix, Path::new("/"), has_run_before && !has_marker)?;
 
     if !has_marker && let Err(error) = File::create(&marker) {
-        tracing::warn!(%error, path = %marker.display(), "could not create a marker; after a reboot the doctor may ask about forwarding");
+        tracing::warn!(
+            %error,
+            path = %marker.display(),
+            "could not create a marker; after a reboot the doctor may ask about forwarding"
+        );
     }
     Ok(forwarding)
 }

@@ -13,6 +13,10 @@ pub(crate) fn observe_underlay(
     view: &NetworkView,
     once_local: &BTreeSet<IpAddr>,
 ) -> Result<Option<Underlay>, Error> {
+    if once_local.contains(&address) {
+        return Underlay::observe(address, std::iter::empty());
+    }
+
     let beyond_nat = std::iter::once(address).chain(view.nodes.values().map(|node| node.vtep));
-    Underlay::observe(address, beyond_nat.filter(|_| !once_local.contains(&address)))
+    Underlay::observe(address, beyond_nat)
 }

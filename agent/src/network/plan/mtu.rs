@@ -41,8 +41,10 @@ impl MtuLimits {
                 network.name
             ));
         }
+
         let limit = self.between_hosts(underlay_mtu, network.encrypted);
-        Ok((limit.max(floor), (limit < own).then_some(limit)))
+        let tcp_mtu = if limit < own { Some(limit) } else { None };
+        Ok((limit.max(floor), tcp_mtu))
     }
 
     pub(super) fn of_transit(self, is_encrypted: bool) -> u32 {
@@ -55,10 +57,8 @@ impl MtuLimits {
     }
 
     fn between_hosts(self, underlay_mtu: u32, is_encrypted: bool) -> u32 {
-        self.subtract_overhead(
-            underlay_mtu.min(self.path_mtu.map_or(u32::MAX, u32::from)),
-            is_encrypted || self.encrypts_all,
-        )
+        let narrowest = underlay_mtu.min(self.path_mtu.map_or(u32::MAX, u32::from));
+        self.subtract_overhead(narrowest, is_encrypted || self.encrypts_all)
     }
 
     fn subtract_overhead(self, underlay_mtu: u32, is_encrypted: bool) -> u32 {

@@ -20,7 +20,9 @@ pub(super) fn plan_transit(
             transit.remote.insert(task.address.into(), index);
         }
     }
-    if !transit.local.is_empty() {
+
+    let has_routed_tasks = !transit.local.is_empty();
+    if has_routed_tasks {
         transit.proxies = view
             .nodes
             .values()
@@ -28,7 +30,8 @@ pub(super) fn plan_transit(
             .filter_map(super::index)
             .collect();
     }
-    (view.runs_proxy(node) || !transit.local.is_empty()).then_some(transit)
+
+    if view.runs_proxy(node) || has_routed_tasks { Some(transit) } else { None }
 }
 
 /// Returns the nodes that `node` exchanges packets with on a transit network. The result may
@@ -45,6 +48,8 @@ pub(crate) fn transit_peers(
         .filter(|task| task.is_encrypted == is_encrypted)
         .map(|task| task.node)
         .collect();
+
+    // The node has a routed task, which every proxy may call.
     if peers.contains(&node) {
         peers.extend(view.nodes.values().filter(|peer| peer.runs_proxy).map(|peer| peer.node));
     }

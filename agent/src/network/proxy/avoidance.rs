@@ -24,6 +24,7 @@ pub(in crate::network) async fn send_avoided_tasks(
             .member()
             .filter(|member| member.view.runs_proxy(member.node))
             .map(|member| member.view.clone());
+
         if let Some(view) = view {
             let message =
                 ToProxy::Avoid(AvoidedPeers::new(&view, &paths).select_routed_tasks(&view.proxy));
@@ -37,6 +38,7 @@ pub(in crate::network) async fn send_avoided_tasks(
                 );
             }
         }
+
         // Both are cancel-safe.
         tokio::select! {
             changed = peers_rx.changed() => if changed.is_err() { return },

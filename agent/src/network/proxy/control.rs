@@ -43,10 +43,9 @@ impl ControlClient {
     pub(super) async fn connect(socket: &Path) -> Result<(Self, String), ControlError> {
         let mut client =
             Self { stream: UnixStream::connect(socket).await?, decoder: FrameDecoder::default() };
-        match timeout(RESPONSE_TIMEOUT, client.receive())
-            .await
-            .map_err(|_| ControlError::Timeout)??
-        {
+
+        let greeting = timeout(RESPONSE_TIMEOUT, client.receive()).await;
+        match greeting.map_err(|_| ControlError::Timeout)?? {
             FromProxy::Hello { launch_id } => Ok((client, launch_id)),
             _ => Err(ControlError::Unexpected),
         }
@@ -54,9 +53,8 @@ impl ControlClient {
 
     pub(super) async fn send(&mut self, message: &ToProxy) -> Result<(), ControlError> {
         let frame = encode_with_max(message, LARGE_FRAME_BYTES_MAX)?;
-        Ok(timeout(RESPONSE_TIMEOUT, self.stream.write_all(&frame))
-            .await
-            .map_err(|_| ControlError::Timeout)??)
+        let written = timeout(RESPONSE_TIMEOUT, self.stream.write_all(&frame)).await;
+        Ok(written.map_err(|_| ControlError::Timeout)??)
     }
 
     /// Cancel-safe.
@@ -65,6 +63,7 @@ impl ControlClient {
             if let Some(message) = self.decoder.next_value()? {
                 return Ok(message);
             }
+
             let mut bytes = Vec::with_capacity(READ_BYTES);
             if self.stream.read_buf(&mut bytes).await? == 0 {
                 return Err(ControlError::Closed(io::ErrorKind::UnexpectedEof.into()));
@@ -109,10 +108,8 @@ async fn query(socket: &Path, request: &ToProxy) -> Result<FromProxy, ControlErr
 
 fn keep_proxy_lines(text: &str) -> String {
     let is_own = |line: &&str| {
-        line.strip_prefix("# HELP ")
-            .or(line.strip_prefix("# TYPE "))
-            .unwrap_or(line)
-            .starts_with("swarm_proxy_")
+        let described = line.strip_prefix("# HELP ").or(line.strip_prefix("# TYPE "));
+        described.unwrap_or(line).starts_with("swarm_proxy_")
     };
     text.lines().filter(is_own).flat_map(|line| [line, "\n"]).collect()
 }

@@ -87,7 +87,7 @@ impl ProxyHandle {
     /// should run no proxy.
     pub(crate) async fn read_metrics(&self) -> Option<Result<String, ControlError>> {
         let is_desired = self.status_rx.borrow().is_desired == Some(true);
-        OptionFuture::from(is_desired.then(|| control::read_metrics(&self.socket))).await
+        if is_desired { Some(control::read_metrics(&self.socket).await) } else { None }
     }
 }
 
@@ -143,6 +143,7 @@ impl ProxyLoop {
     pub(super) async fn run(mut self) {
         loop {
             self.reconcile().await;
+
             let interval = if self.connection.is_some() {
                 POLL_INTERVAL_CONNECTED
             } else {
@@ -151,12 +152,19 @@ impl ProxyLoop {
             // All are cancel-safe.
             tokio::select! {
                 changed = self.config_rx.changed() => if changed.is_err() { return },
-                Some(received) = OptionFuture::from(self.connection.as_mut().map(ProxyConnection::receive)) => {
+                Some(received) = OptionFuture::from(
+                    self.connection.as_mut().map(ProxyConnection::receive)
+                ) => {
                     self.responded_at = Instant::now();
                     self.check(received).await;
                 }
-                Some(exit) = OptionFuture::from(self.starting.as_mut().map(|(child, _)| child.wait())) => {
-                    let exit = exit.map_or_else(|error| error.to_string(), |status| status.to_string());
+                Some(exit) = OptionFuture::from(
+                    self.starting.as_mut().map(|(child, _)| child.wait())
+                ) => {
+                    let exit = match exit {
+                        Ok(status) => status.to_string(),
+                        Err(error) => error.to_string(),
+                    };
                     self.launch_error = Some(self.launcher.last_log_line().unwrap_or(exit));
                     self.starting = None;
                 }
@@ -174,23 +182,26 @@ impl ProxyLoop {
                 Some((member.generation, member.view.proxy.clone())),
             ),
         };
+
         if is_desired {
             self.launcher.rotate_logs();
         } else if self.is_desired != Some(false) {
             self.stop().await;
         }
         self.is_desired = Some(is_desired);
+
         if let Some((generation, config)) = update {
             if is_desired && config.spec.enabled {
                 let sent = self.send_update(&config, generation).await;
                 self.check(sent).await;
                 self.ensure_process(&config.spec);
             }
+
             // Without a proxy no request can reach a task.
-            let confirmed = self
-                .connection
-                .as_ref()
-                .map_or(Some(generation), |connection| connection.confirmed);
+            let confirmed = match &self.connection {
+                Some(connection) => connection.confirmed,
+                None => Some(generation),
+            };
             if let Some(confirmed) = confirmed {
                 send_if_changed(
                     &self.applied_tx,
@@ -198,6 +209,7 @@ impl ProxyLoop {
                 );
             }
         }
+
         self.publish_status();
     }
 
@@ -214,11 +226,14 @@ impl ProxyLoop {
             // A predecessor may still serve, so only the new process ends. `run` sees its exit.
             self.starting.iter_mut().try_for_each(|(child, _)| child.start_kill())?;
         }
+
         let connection = match &mut self.connection {
             Some(connection) => connection,
             None => self.connection.insert(ProxyConnection::open(&self.launcher.socket).await?),
         };
+        // A start is complete when the new process answers on the control socket.
         self.starting.take_if(|(_, launch_id)| *launch_id == connection.launch_id);
+
         let is_overdue = connection
             .unconfirmed
             .front()
@@ -226,12 +241,14 @@ impl ProxyLoop {
         // A missed heartbeat shows that the whole host was stalled. That time does not count
         // against the proxy.
         let was_stalled = connection.sent_at.elapsed() > 2 * HEARTBEAT_INTERVAL;
-        if was_stalled || is_overdue && self.launcher.is_starved(self.responded_at.elapsed()).await
-        {
+        let is_excused = was_stalled
+            || (is_overdue && self.launcher.is_starved(self.responded_at.elapsed()).await);
+        if is_excused {
             connection.unconfirmed.iter_mut().for_each(|update| update.at = Instant::now());
         } else if is_overdue {
             return Err(ControlError::Timeout);
         }
+
         connection.send_update(config, generation).await
     }
 
@@ -248,7 +265,8 @@ impl ProxyLoop {
                 if self.launcher.is_starved(self.responded_at.elapsed()).await =>
             {
                 tracing::warn!(
-                    "the proxy lacks CPU time or waits for the disk; it keeps serving until a successor runs"
+                    "the proxy lacks CPU time or waits for the disk; it keeps serving until a \
+                     successor runs"
                 );
                 self.connection = None;
             }
@@ -262,19 +280,23 @@ impl ProxyLoop {
     /// Starts a process if none runs, or if the running one is outdated.
     fn ensure_process(&mut self, spec: &ProxySpec) {
         let launch_id = self.launcher.launch_id(spec);
-        if self.connection.as_ref().is_some_and(|connection| {
-            launch_id.as_ref().is_ok_and(|id| *id == connection.launch_id)
-        }) {
+        let is_current = match (&self.connection, &launch_id) {
+            (Some(connection), Ok(id)) => *id == connection.launch_id,
+            _ => false,
+        };
+        if is_current {
             self.launch_error = None;
             return;
         }
         if self.starting.is_some() || Instant::now() < self.next_launch_at {
             return;
         }
+
         if self.next_launch_at.elapsed() >= STABLE_AFTER {
             self.backoff.reset();
         }
         self.next_launch_at = Instant::now() + self.backoff.next_delay();
+
         match launch_id.and_then(|id| Ok((self.launcher.launch(spec, &id)?, id))) {
             Ok(starting) => self.starting = Some(starting),
             Err(error) => self.launch_error = Some(chain(&error)),
@@ -302,11 +324,13 @@ impl ProxyLoop {
             .map(|problem| format!("proxy: {problem}"));
         let mut problems: Vec<String> = launch_error.chain(reported).take(PROBLEMS_MAX).collect();
         problems.iter_mut().for_each(truncate_status_text);
+
         for problem in
             problems.iter().filter(|problem| !self.status_tx.borrow().problems.contains(problem))
         {
             tracing::warn!(problem, "the proxy has a problem");
         }
+
         let is_serving =
             self.connection.as_ref().is_some_and(|connection| connection.confirmed.is_some());
         send_if_changed(
@@ -358,6 +382,8 @@ impl ProxyConnection {
     ) -> Result<(), ControlError> {
         let delta = config.changes_since(&self.sent);
         self.sent = config.clone();
+
+        // Nothing has changed for the proxy, so the last update also stands for this generation.
         if delta == ProxyDelta::default() && self.sent_at.elapsed() < HEARTBEAT_INTERVAL {
             match self.unconfirmed.back_mut() {
                 Some(update) => update.generation = generation,
@@ -365,6 +391,7 @@ impl ProxyConnection {
             }
             return Ok(());
         }
+
         self.seq += 1;
         self.sent_at = Instant::now();
         self.unconfirmed.push_back(SentUpdate { seq: self.seq, generation, at: self.sent_at });
@@ -376,10 +403,10 @@ impl ProxyConnection {
         let FromProxy::Applied { seq, problems } = self.client.receive().await? else {
             return Err(ControlError::Unexpected);
         };
+
         let count = self.unconfirmed.partition_point(|update| update.seq <= seq);
-        self.confirmed = Some(
-            self.unconfirmed.drain(..count).next_back().ok_or(ControlError::Unexpected)?.generation,
-        );
+        let newest = self.unconfirmed.drain(..count).next_back().ok_or(ControlError::Unexpected)?;
+        self.confirmed = Some(newest.generation);
         self.problems = problems;
         Ok(())
     }

@@ -72,14 +72,15 @@ impl Launcher {
     /// ports.
     pub(super) fn launch_id(&self, spec: &ProxySpec) -> Result<String, LaunchError> {
         // The running proxy keeps these files open, so their replacements have other inodes.
-        let inode = |path: &PathBuf| {
-            Ok(fs::metadata(path)
-                .map_err(|source| LaunchError::File { path: path.clone(), source })?
-                .ino())
+        let inode = |path: &PathBuf| match fs::metadata(path) {
+            Ok(metadata) => Ok(metadata.ino()),
+            Err(source) => Err(LaunchError::File { path: path.clone(), source }),
         };
-        let [program, plain, encrypted]: [Result<u64, LaunchError>; 3] =
-            [&self.program, &self.namespaces[0], &self.namespaces[1]].map(inode);
-        Ok(format!("{}-{}-{}-{}-{}", program?, plain?, encrypted?, spec.http_port, spec.https_port))
+
+        let program = inode(&self.program)?;
+        let plain = inode(&self.namespaces[0])?;
+        let encrypted = inode(&self.namespaces[1])?;
+        Ok(format!("{program}-{plain}-{encrypted}-{}-{}", spec.http_port, spec.https_port))
     }
 
     /// Starts a proxy, which takes over from a running one. It outlives the agent.
@@ -90,6 +91,7 @@ impl Launcher {
     ) -> Result<Child, LaunchError> {
         let (uid, gid) = User::from_name(USER)?
             .map_or((NOBODY, NOBODY), |user| (user.uid.as_raw(), user.gid.as_raw()));
+
         let mut command = Command::new(&self.program);
         command.arg(SOCKET_FLAG).arg(&self.socket).args(["--launch-id", launch_id]);
         command
@@ -105,11 +107,13 @@ impl Launcher {
         ] {
             command.args([flag, &number.to_string()]);
         }
+
         // The agent's environment may have credentials.
         command.env_clear().current_dir("/").stdin(Stdio::null());
         command
             .stdout(self.access_log.open().map_err(LaunchError::Log)?)
             .stderr(self.log.open().map_err(LaunchError::Log)?);
+
         // SAFETY: setsid is async-signal-safe and touches no memory of the parent.
         unsafe {
             command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?));
@@ -142,6 +146,7 @@ impl Launcher {
         if !self.log.exists() {
             return Ok(());
         }
+
         let socket = self.socket.clone();
         let processes = crate::blocking::run_blocking(move || find_processes(&socket)).await?;
         for signal in [Signal::SIGTERM, Signal::SIGKILL] {
@@ -151,6 +156,7 @@ impl Launcher {
                 sleep(EXIT_POLL_INTERVAL).await;
             }
         }
+
         swarm_files::remove_if_exists(&self.socket)
     }
 }
@@ -159,17 +165,21 @@ impl Launcher {
 fn find_processes(socket: &Path) -> io::Result<Vec<ProcessIdentity>> {
     let expected = [SOCKET_FLAG.as_bytes(), socket.as_os_str().as_encoded_bytes()];
     let own_namespace = fs::read_link("/proc/self/ns/pid")?;
+
     let identify = |entry: fs::DirEntry| {
         let process = ProcessIdentity::of(entry.file_name().to_str()?.parse().ok()?)?;
         let arguments = fs::read(entry.path().join("cmdline")).ok()?;
+        let uses_socket = arguments.split(|byte| *byte == 0).skip(1).take(2).eq(expected);
+        if !uses_socket {
+            return None;
+        }
+
         // An agent in a container of this host may use the same path.
-        let is_foreign = || {
-            fs::read_link(entry.path().join("ns/pid"))
-                .is_ok_and(|namespace| namespace != own_namespace)
-        };
-        (arguments.split(|byte| *byte == 0).skip(1).take(2).eq(expected) && !is_foreign())
-            .then_some(process)
+        let is_foreign = fs::read_link(entry.path().join("ns/pid"))
+            .is_ok_and(|namespace| namespace != own_namespace);
+        if is_foreign { None } else { Some(process) }
     };
+
     // A process may end during the scan.
     Ok(fs::read_dir("/proc")?.flatten().filter_map(identify).collect())
 }

@@ -31,10 +31,14 @@ pub(crate) async fn recover_containers(
         let pause = match containers.recover(&released).await {
             Ok(()) => RECOVER_INTERVAL,
             Err(error) => {
-                tracing::debug!(error = %chain(&error), "could not check the standalone containers");
+                tracing::debug!(
+                    error = %chain(&error),
+                    "could not check the standalone containers"
+                );
                 RETRY_AFTER
             }
         };
+
         tokio::select! {
             changed = released_rx.changed() => if changed.is_err() { return },
             () = sleep(pause) => {}

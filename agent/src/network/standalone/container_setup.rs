@@ -76,13 +76,9 @@ impl Networks {
     /// Removes a dockerd network of this agent if the managers confirm that its cluster network is
     /// gone. Stopped containers would otherwise keep the network and its name.
     pub async fn remove_if_orphaned(&self, engine_id: &str) -> Result<(), NetworkSetupError> {
-        let observed = self
-            .engine
-            .observe()
-            .await?
-            .networks
-            .into_iter()
-            .find(|network| network.id == engine_id);
+        let networks = self.engine.observe().await?.networks;
+        let observed = networks.into_iter().find(|network| network.id == engine_id);
+
         // The managers do not know the standalone containers of a node-local network, which may
         // still be serving.
         let evict = observed.as_ref().is_some_and(|observed| !observed.is_node_local);
@@ -104,6 +100,7 @@ impl Networks {
         if !matches!(found, Err(NetworkSetupError::ManagersUnavailable { .. })) {
             return found;
         }
+
         match self.view().find_table(name_or_id).map(|table| &table.network) {
             Some(known) if known.attachable => Ok(Some(known.clone())),
             Some(known) => Err(NetworkSetupError::Refused(format!(
@@ -121,6 +118,7 @@ impl Networks {
         if matches!(*self.config.borrow(), NetworkConfig::NoCluster) {
             return Ok(None);
         }
+
         let unavailable = |reason: String| NetworkSetupError::ManagersUnavailable {
             network: name_or_id.to_owned(),
             reason,
@@ -128,6 +126,7 @@ impl Networks {
         let managers = self.link.borrow().managers.clone();
         let managers = managers
             .ok_or_else(|| unavailable("no manager has accepted this node yet".to_owned()))?;
+
         match managers.find(name_or_id.to_owned()).await {
             Ok(FindNetworkResponse::Found(network)) => Ok(Some(*network)),
             Ok(FindNetworkResponse::Missing) => Ok(None),
@@ -161,6 +160,7 @@ impl Networks {
     ) -> Result<Option<ContainerDns>, NetworkSetupError> {
         let gateway = network.subnets.iter().map(|subnet| subnet.gateway).find(IpAddr::is_ipv4);
         let Some(gateway) = gateway else { return Ok(None) };
+
         // A missing file only means that the host contributes no settings.
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let resolver = resolver(spec, gateway, &host_file);
@@ -168,6 +168,7 @@ impl Networks {
             Some(content) => Some(self.engine.ensure_resolv_conf(content).await?),
             None => None,
         };
+
         Ok(Some(ContainerDns {
             servers: resolver.servers,
             search: resolver.search,

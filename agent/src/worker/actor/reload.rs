@@ -26,9 +26,14 @@ impl Actor {
                 return self.report_reload(Some(text)).await;
             }
         };
-        let signal = self.record.container.as_ref().zip(self.reload_signal());
+
+        let signal = match (&self.record.container, self.reload_signal()) {
+            (Some(container), Some(signal)) => Some((container, signal)),
+            _ => None,
+        };
         let result = self.context.executor.reload_files(self.id, &files, signal).await;
         self.report_reload(result.as_ref().err().map(ToString::to_string)).await;
+
         if result.is_ok() {
             progress.reloaded = self.template_id();
             progress.backoff.reset();
@@ -58,7 +63,11 @@ impl Actor {
     }
 
     fn reload_signal(&self) -> Option<&'static str> {
-        let (_, spec) = self.template.as_ref().filter(|_| self.needs_files())?;
+        if !self.needs_files() {
+            return None;
+        }
+
+        let (_, spec) = self.template.as_ref()?;
         Extensions::parse(&spec.service_labels).0.reload_signal
     }
 
@@ -66,12 +75,10 @@ impl Actor {
         let mut err =
             error.map(|error| format!("{}{error}", TaskStatus::RELOAD_FAILED)).unwrap_or_default();
         truncate_status_text(&mut err);
+
         if err != self.record.status.err {
-            self.record.apply(
-                Transition { state: TaskState::Running, message: None, err },
-                self.observed.container(),
-                now(),
-            );
+            let transition = Transition { state: TaskState::Running, message: None, err };
+            self.record.apply(transition, self.observed.container(), now());
             self.report_record().await;
         }
     }

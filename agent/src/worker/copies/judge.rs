@@ -22,45 +22,75 @@ pub(super) fn judge_copy(
     observed: CopyObservation,
     is_mounted: bool,
 ) -> CopyVerdict {
-    let recorded_at_ms = u64::try_from(claim.recorded_at.since(Timestamp::default()).as_millis())
-        .unwrap_or_default();
-    let superseded = |marker: CopyMarker| {
-        let since_epoch = Duration::from_millis(marker.superseded_at_ms);
-        CopyCondition::Superseded(Timestamp::default().after(since_epoch))
-    };
-    let usable = |is_empty: bool| {
-        if is_empty && !is_mounted { CopyCondition::Empty } else { CopyCondition::Present }
-    };
-    let mut new_marker: Option<CopyMarker> = None;
     let condition = match observed {
+        CopyObservation::Volume(directory) => return judge_volume(claim, directory, is_mounted),
+        // A bind has no marker, so any folder at its path counts as the copy.
+        CopyObservation::Path { is_empty } => usable_condition(is_empty, is_mounted),
         CopyObservation::Missing => CopyCondition::Lost,
-        CopyObservation::Importing | CopyObservation::Hidden => claim.condition,
         CopyObservation::Exempt => CopyCondition::Exempt,
-        CopyObservation::Path { is_empty } => usable(is_empty),
-        CopyObservation::Volume(VolumeDirectory { marker, is_empty }) => match marker {
-            Some(marker) if marker.superseded_at_ms > recorded_at_ms => superseded(marker),
-            _ if claim.role == CopyRole::Outdated => {
-                superseded(*new_marker.insert(CopyMarker { superseded_at_ms: recorded_at_ms + 1 }))
-            }
-            Some(_) => usable(is_empty),
-            // An exempt volume had no data on this node.
-            None if matches!(claim.condition, CopyCondition::Unchecked | CopyCondition::Exempt) => {
-                new_marker = Some(CopyMarker::default());
-                usable(is_empty)
-            }
-            None => CopyCondition::Lost,
-        },
+        // The files are incomplete or invisible to the agent, so they prove no change.
+        CopyObservation::Importing | CopyObservation::Hidden => claim.condition,
     };
-    CopyVerdict { condition, new_marker }
+
+    CopyVerdict { condition, new_marker: None }
+}
+
+/// The marker tells the recorded volume from another volume with the same name.
+fn judge_volume(claim: &ClaimedCopy, directory: VolumeDirectory, is_mounted: bool) -> CopyVerdict {
+    let since_epoch = claim.recorded_at.since(Timestamp::default());
+    let recorded_at_ms = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
+
+    // Another copy took the place of this one after the time of the record. For example, the swarm
+    // was restored from a backup that is older than a move.
+    if let Some(marker) = directory.marker
+        && marker.superseded_at_ms > recorded_at_ms
+    {
+        return CopyVerdict { condition: superseded_condition(marker), new_marker: None };
+    }
+
+    // Only the managers know that the copy is outdated. The marker keeps that fact on this node,
+    // where a restore of the swarm cannot undo it.
+    if claim.role == CopyRole::Outdated {
+        let marker = CopyMarker { superseded_at_ms: recorded_at_ms + 1 };
+        return CopyVerdict { condition: superseded_condition(marker), new_marker: Some(marker) };
+    }
+
+    let usable = usable_condition(directory.is_empty, is_mounted);
+    match (directory.marker, claim.condition) {
+        // The volume is the recorded one, even if an earlier check did not find it.
+        (Some(_), _) => CopyVerdict { condition: usable, new_marker: None },
+        // The first check accepts the volume that has the name. So does the check of a volume that
+        // was exempt, because it had no data on this node.
+        (None, CopyCondition::Unchecked | CopyCondition::Exempt) => {
+            CopyVerdict { condition: usable, new_marker: Some(CopyMarker::default()) }
+        }
+        // The recorded volume was deleted, and a new volume has its name.
+        (None, _) => CopyVerdict { condition: CopyCondition::Lost, new_marker: None },
+    }
+}
+
+/// A mounted copy never counts as empty, because its task may write at any time.
+fn usable_condition(is_empty: bool, is_mounted: bool) -> CopyCondition {
+    if is_empty && !is_mounted { CopyCondition::Empty } else { CopyCondition::Present }
+}
+
+fn superseded_condition(marker: CopyMarker) -> CopyCondition {
+    let since_epoch = Duration::from_millis(marker.superseded_at_ms);
+    CopyCondition::Superseded(Timestamp::default().after(since_epoch))
 }
 
 pub(super) fn should_report(claim: &ClaimedCopy, condition: CopyCondition) -> bool {
-    let is_wanted = match claim.role {
+    // The managers already know the condition.
+    if condition == claim.condition {
+        return false;
+    }
+
+    match claim.role {
         CopyRole::Current => true,
+        // No service needs the copy, so only its loss matters.
         CopyRole::Released => condition == CopyCondition::Lost,
         CopyRole::Expected | CopyRole::Outdated => false,
-    };
-    is_wanted && condition != claim.condition
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! Compares the copies that the cluster has recorded on this node with what the host has.
 //!
+//! Example: the volume `db_data` is deleted while its service is scaled to 0. The engine would
+//! create it empty for the next task, and the database would start without its data. This module
+//! reports the copy as lost and rejects that task.
+//!
 //! Invariants:
 //! - The reports and the check before a start use the same decision (`judge.rs`). That check needs
 //!   no manager.
@@ -46,21 +50,26 @@ impl NodeCopies {
     pub(super) fn start(executor: Arc<dyn Executor>, loops: &mut JoinSet<()>) -> Self {
         let (claims_tx, claims_rx) = watch::channel(NodeClaims::default());
         let (reports_tx, reports_rx) = watch::channel(PendingReports::new());
-        loops.spawn(
-            CopyMonitor {
-                executor: Arc::clone(&executor),
-                claims_rx,
-                reports_tx,
-                settled: BTreeMap::new(),
-            }
-            .run(),
-        );
+
+        let monitor = CopyMonitor {
+            executor: Arc::clone(&executor),
+            claims_rx,
+            reports_tx,
+            settled: BTreeMap::new(),
+        };
+        loops.spawn(monitor.run());
+
         Self { executor, claims_tx, reports_rx }
     }
 
     pub(super) fn publish(&self, claims: NodeClaims) {
         self.executor.local_data().protect_volumes(&claims.copies);
-        self.claims_tx.send_if_modified(|held| std::mem::replace(held, claims) != *held);
+
+        self.claims_tx.send_if_modified(|held| {
+            let has_changed = *held != claims;
+            *held = claims;
+            has_changed
+        });
     }
 
     /// Rejects a task whose volume is lost, unfilled or superseded.
@@ -70,17 +79,18 @@ impl NodeCopies {
         spec: &SharedSpec,
         host: &str,
     ) -> Result<(), ExecutorError> {
-        let mut names = mounted_data(task, spec, false);
-        // A global task has slot zero.
-        names.retain(|name| task.slot > 0 && (!is_bind_path(name) || creates_source(spec, name)));
-        names.extend(task.existing_volumes.keys().cloned());
+        let names = data_to_check(task, spec);
         for name in &names {
+            // The cluster has no record that the host could contradict.
             let Some(claim) = self.find_claim(task, name) else { continue };
-            let must_exist = task.existing_volumes.contains_key(name)
-                || is_bind_path(name)
-                    && claim.role == CopyRole::Current
-                    && claim.condition == CopyCondition::Present;
+
+            let is_bind_with_data = is_bind_path(name)
+                && claim.role == CopyRole::Current
+                && claim.condition == CopyCondition::Present;
+            let must_exist = task.existing_volumes.contains_key(name) || is_bind_with_data;
             let observed = self.executor.local_data().observe_copy(name).await?;
+
+            // The task needs the data, and an import has yet to install the files.
             if must_exist && observed == CopyObservation::Importing {
                 let advice = format!(
                     "wait for it, repeat it, or remove volume {}",
@@ -90,42 +100,55 @@ impl NodeCopies {
                     "volume {name} has an unfinished import: {advice}"
                 )));
             }
+
+            // A task that expects no data here may start with an empty volume.
             let condition = judge::judge_copy(&claim, observed, true).condition;
-            if let Some((cause, advice)) = condition
-                .explain(name, host)
-                .filter(|_| must_exist || condition != CopyCondition::Lost)
-            {
+            if condition == CopyCondition::Lost && !must_exist {
+                continue;
+            }
+
+            // The copy is lost or superseded: the task would run on empty or old data.
+            if let Some((cause, advice)) = condition.explain(name, host) {
                 return Err(ExecutorError::Rejected(format!("{cause}: {advice}")));
             }
         }
+
         Ok(())
     }
 
     /// Prefers the node's list, which is never older than the task's assignment.
     fn find_claim(&self, task: &AssignedTask, name: &str) -> Option<ClaimedCopy> {
         let recorded_at = task.existing_volumes.get(name).copied();
-        let applies = |claim: &ClaimedCopy| match claim.role {
-            // The target of a move has no time.
-            CopyRole::Expected => !claim.recorded_at.is_zero(),
-            // The managers know that the copy is outdated, and may assign a task that declares the
-            // mount disposable.
-            CopyRole::Outdated => recorded_at.is_some(),
-            CopyRole::Current | CopyRole::Released => true,
-        };
+
+        let applies = |claim: &ClaimedCopy| applies_to_start(claim, recorded_at.is_some());
         if let Some(claim) =
             self.claims_tx.borrow().copies.iter().find(|claim| claim.name == name && applies(claim))
         {
             return Some(with_pending_condition(claim, &self.reports_rx.borrow()));
         }
-        let condition = CopyCondition::Unchecked;
+
+        // Without a claim, only the assignment can say that the volume holds data on this node.
+        let recorded_at = recorded_at?;
         Some(ClaimedCopy {
             name: name.to_owned(),
-            recorded_at: recorded_at?,
+            recorded_at,
             role: CopyRole::Current,
-            condition,
+            condition: CopyCondition::Unchecked,
             is_protected: false,
         })
     }
+}
+
+/// Returns the volumes and paths whose condition may prevent the start of the task.
+fn data_to_check(task: &AssignedTask, spec: &SharedSpec) -> BTreeSet<String> {
+    let is_global = task.slot == 0;
+    let mut names = if is_global { BTreeSet::new() } else { mounted_data(task, spec, false) };
+
+    // A bind whose source the executor does not create fails by itself if its path is missing.
+    names.retain(|name| !is_bind_path(name) || creates_source(spec, name));
+
+    names.extend(task.existing_volumes.keys().cloned());
+    names
 }
 
 /// The executor would replace such a path with an empty folder, as after a reboot without its disk.
@@ -138,15 +161,30 @@ fn creates_source(spec: &SharedSpec, path: &str) -> bool {
     })
 }
 
+/// `expects_data` tells whether the task's assignment lists the volume as existing.
+fn applies_to_start(claim: &ClaimedCopy, expects_data: bool) -> bool {
+    match claim.role {
+        // The target of a move has no time.
+        CopyRole::Expected => !claim.recorded_at.is_zero(),
+        // The managers know that the copy is outdated, and may assign a task that declares the
+        // mount disposable.
+        CopyRole::Outdated => expects_data,
+        CopyRole::Current | CopyRole::Released => true,
+    }
+}
+
 /// A node accepts an unmarked volume only once, even if no manager has stored its report.
 fn with_pending_condition(claim: &ClaimedCopy, reports: &PendingReports) -> ClaimedCopy {
-    let is_unchecked = claim.condition == CopyCondition::Unchecked;
-    let pending = reports
-        .get(&claim.name)
-        .filter(|report| is_unchecked && report.recorded_at == claim.recorded_at);
-    ClaimedCopy {
-        condition: pending.map_or(claim.condition, |report| report.condition),
-        ..claim.clone()
+    if claim.condition != CopyCondition::Unchecked {
+        return claim.clone();
+    }
+
+    match reports.get(&claim.name) {
+        Some(report) if report.recorded_at == claim.recorded_at => {
+            ClaimedCopy { condition: report.condition, ..claim.clone() }
+        }
+        // The node has not checked the copy yet, or its report is about another record.
+        _ => claim.clone(),
     }
 }
 
@@ -157,13 +195,13 @@ pub(super) fn written_data(
     view: &AgentView,
 ) -> BTreeSet<String> {
     let mut names = mounted_data(task, spec, true);
-    if let Some(primary) = task.primary.and_then(|id| view.tasks.get(&id))
-        && let Some(template) = view.specs.get(&primary.spec)
-        && SidecarSharing::of(&spec.service_labels)
-            .volumes
-            .is_some_and(|access| access != VolumeAccess::ReadOnly)
-    {
-        names.extend(mounted_data(primary, template, true));
+
+    let Some(primary) = task.primary.and_then(|id| view.tasks.get(&id)) else { return names };
+    let Some(primary_spec) = view.specs.get(&primary.spec) else { return names };
+
+    let shared_access = SidecarSharing::of(&spec.service_labels).volumes;
+    if shared_access.is_some_and(|access| access != VolumeAccess::ReadOnly) {
+        names.extend(mounted_data(primary, primary_spec, true));
     }
     names
 }
@@ -178,6 +216,7 @@ pub(super) fn mounted_data(
     let labels = Labels::new();
     let claims = DataClaim::of_template(&spec.template, &labels)
         .filter(|claim| claim.has_home() && (claim.writes() || !only_written));
+
     claims
         .filter_map(|claim| {
             resolve_name(claim.source(), spec.service_id, &spec.service_name, task.slot)

@@ -41,20 +41,21 @@ impl CopyMonitor {
         let executor = Arc::clone(&self.executor);
         let mut changes = executor.local_data().volume_changes();
         let mut full_check_at = Instant::now();
+
         loop {
             if full_check_at <= Instant::now() {
                 full_check_at = Instant::now() + FULL_CHECK_INTERVAL;
                 self.settled.clear();
             }
+
             let claims = self.claims_rx.borrow_and_update().clone();
-            let due = if self.check_copies(&claims).await {
-                full_check_at
-            } else {
-                Instant::now() + REPEAT_INTERVAL
-            };
+            let are_all_settled = self.check_copies(&claims).await;
+            let due =
+                if are_all_settled { full_check_at } else { Instant::now() + REPEAT_INTERVAL };
             if claims.copies.is_empty() {
                 return;
             }
+
             loop {
                 // All are cancel-safe.
                 let changed = tokio::select! {
@@ -63,11 +64,18 @@ impl CopyMonitor {
                     () = sleep_until(due) => break,
                     changed = changes.next() => changed,
                 };
+
+                // The stream ends when the engine disconnects.
                 let Some(name) = changed else { return sleep(REPEAT_INTERVAL).await };
+
+                // An empty name stands for all volumes.
                 if name.is_empty() {
                     self.settled.clear();
+                    break;
                 }
-                if name.is_empty() || self.settled.remove(&name).is_some() {
+
+                // A volume that is not settled has no claim, or is checked again at `due`.
+                if self.settled.remove(&name).is_some() {
                     break;
                 }
             }
@@ -78,21 +86,29 @@ impl CopyMonitor {
     async fn check_copies(&mut self, claims: &NodeClaims) -> bool {
         let mut previous = std::mem::take(&mut self.settled);
         let mut reports = PendingReports::new();
+
         for claim in claims.copies.iter() {
             let is_mounted = claims.mounted.contains(&claim.name);
             let input = (claim.clone(), is_mounted);
-            let is_due = claim.role != CopyRole::Expected
-                && previous.remove(&claim.name).as_ref() != Some(&input);
-            let checked = if is_due {
-                self.check_copy(claim, is_mounted, &mut reports).await
-            } else {
-                Ok(true)
-            };
-            let is_settled = match checked {
+
+            // An expected copy may not exist yet, and an unchanged copy stays settled.
+            let is_expected = claim.role == CopyRole::Expected;
+            if is_expected || previous.remove(&claim.name).as_ref() == Some(&input) {
+                self.settled.insert(claim.name.clone(), input);
+                continue;
+            }
+
+            let is_settled = match self.check_copy(claim, is_mounted, &mut reports).await {
                 Ok(is_settled) => is_settled,
+                // The pending reports stay as they are until the engine returns.
                 Err(ExecutorError::Unreachable { .. }) => return false,
                 Err(error) => {
-                    tracing::warn!(volume = %claim.name, error = %crate::chain(&error), "the condition of a volume is unknown");
+                    tracing::warn!(
+                        volume = %claim.name,
+                        error = %crate::chain(&error),
+                        "the condition of a volume is unknown"
+                    );
+                    // After a final error, the copy waits for a change or for the next full check.
                     !error.is_temporary()
                 }
             };
@@ -100,6 +116,8 @@ impl CopyMonitor {
                 self.settled.insert(claim.name.clone(), input);
             }
         }
+
+        // An unchanged report also notifies, so that it repeats until its claim shows it.
         self.reports_tx.send_if_modified(|pending| {
             *pending = reports;
             !pending.is_empty()
@@ -116,23 +134,25 @@ impl CopyMonitor {
     ) -> Result<bool, ExecutorError> {
         let data = self.executor.local_data();
         let observed = data.observe_copy(&claim.name).await?;
-        let verdict = judge_copy(
-            &with_pending_condition(claim, &self.reports_tx.borrow()),
-            observed,
-            is_mounted,
-        );
+        let claim_with_pending = with_pending_condition(claim, &self.reports_tx.borrow());
+        let verdict = judge_copy(&claim_with_pending, observed, is_mounted);
+
+        // A failed write must prevent the report, or the next check would find a loss.
         if let Some(marker) = verdict.new_marker {
             data.mark_volume(&claim.name, marker).await?;
         }
+
         let condition = verdict.condition;
         if should_report(claim, condition) {
-            reports.insert(
-                claim.name.clone(),
-                CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition },
-            );
+            let report =
+                CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition };
+            reports.insert(claim.name.clone(), report);
             return Ok(false);
         }
-        Ok(claim.role != CopyRole::Current
-            || condition != CopyCondition::Lost && observed != CopyObservation::Importing)
+
+        // A lost or importing copy may return without an event, which matters if it is current.
+        let may_return = condition == CopyCondition::Lost || observed == CopyObservation::Importing;
+        let needs_polling = claim.role == CopyRole::Current && may_return;
+        Ok(!needs_polling)
     }
 }

@@ -31,6 +31,7 @@ pub(super) async fn open_records(
     owner: NodeId,
 ) -> Result<(RecordStore, StoredState), WorkerError> {
     let Some(dir) = dir else { return Ok((RecordStore::disabled(), StoredState::default())) };
+
     let opening = tokio::task::spawn_blocking(move || match RecordStore::open(&dir, owner) {
         Err(error @ RecordStoreError::Open { .. }) => {
             tracing::error!(error = %chain(&error), "continuing without the task records");
@@ -60,7 +61,12 @@ impl Reconciler {
     }
 
     fn disable_persistence(&mut self, error: &str) {
-        tracing::error!(error, again_in = ?REOPEN_DELAY, "could not write the task records; keeping them in memory");
+        tracing::error!(
+            error,
+            again_in = ?REOPEN_DELAY,
+            "could not write the task records; keeping them in memory"
+        );
+
         let records = std::mem::replace(&mut self.records, RecordStore::disabled());
         if let Some(dir) = self.records_dir.clone() {
             self.disk_job_due = Some(Instant::now() + REOPEN_DELAY);
@@ -75,6 +81,7 @@ impl Reconciler {
     /// Flushes the store, or reopens it if persistence is disabled.
     pub(super) fn start_disk_job(&mut self) {
         self.disk_job_due = None;
+
         if self.records.is_persistent() {
             let records = self.records.clone();
             self.disk_jobs.spawn_blocking(move || DiskJobResult::Flushed(records.flush()));
@@ -113,6 +120,7 @@ impl Reconciler {
     fn write_all(&self) -> Result<(), RecordStoreError> {
         self.records.clear(self.context.node_id)?;
         self.records.save_node(&self.node.borrow())?;
+
         // The assignment comes first, because a record without an assigned task means that the task
         // is being removed.
         self.records.save_view(&AgentView::default(), &self.view)?;

@@ -21,6 +21,7 @@ impl Reconciler {
         for entry in self.tasks.values() {
             entry.directives.send_modify(|directive| directive.halt = true);
         }
+
         let deadline = Instant::now() + HALT_TIMEOUT;
         loop {
             tokio::select! {
@@ -32,6 +33,7 @@ impl Reconciler {
                 }
             }
         }
+
         while let Ok(report) = self.reports.try_recv() {
             self.on_actor_report(report);
         }
@@ -46,12 +48,14 @@ impl Reconciler {
             failed => failed,
         };
         self.halting = false;
+
         if let Err(error) = removed {
             for id in self.tasks.keys().copied().collect::<Vec<_>>() {
                 self.start_actor(id, Observation::Unknown);
             }
             return Err(error);
         }
+
         self.tasks.clear();
         self.view = AgentView::default();
         self.context.copies.publish(NodeClaims::default());
@@ -79,6 +83,7 @@ impl Reconciler {
     pub(super) async fn shutdown(&mut self) {
         self.halt_actors().await;
         self.await_disk_jobs().await;
+
         if self.records.is_persistent() {
             self.start_disk_job();
             self.await_disk_jobs().await;

@@ -22,6 +22,7 @@ impl Reconciler {
         if due.is_empty() {
             return;
         }
+
         // The actors reach the engine in about the order in which they wake.
         due.sort_by_key(|entry| entry.template.as_ref().map(|(task, _)| task.start_priority));
         let gate = self.start_gate();
@@ -31,6 +32,7 @@ impl Reconciler {
             let exclusive_data = assigned.into_iter().flat_map(|task| &task.exclusive_data);
             let may_start =
                 gate.as_ref().is_some_and(|gate| gate.admits(&entry.record, exclusive_data));
+
             entry.directives.send_if_modified(|directive| {
                 std::mem::replace(&mut directive.may_start, may_start) != may_start
             });
@@ -39,11 +41,15 @@ impl Reconciler {
 
     /// Returns `None` while a container may run whose slot this node does not know.
     fn start_gate(&self) -> Option<StartGate<'_>> {
-        let running =
-            self.listed_as_running.as_ref().filter(|_| *self.former_stopped_rx.borrow())?;
+        let running = self.listed_as_running.as_ref()?;
+        if !*self.former_stopped_rx.borrow() {
+            return None;
+        }
+        // The container of an unknown task still runs.
         if self.has_full_assignment && running.iter().any(|task| !self.tasks.contains_key(task)) {
             return None;
         }
+
         let stopping = self.tasks.iter().filter(|(id, entry)| match entry.record.status.state {
             state if state.is_terminal() => {
                 running.contains(*id)
@@ -59,31 +65,17 @@ impl Reconciler {
         if !self.has_sidecars {
             return;
         }
+
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for (primary, entry) in
-            self.tasks.values().filter_map(|entry| Some((entry.record.primary?, entry)))
-        {
-            groups.entry(primary).or_default().push((&entry.record, entry.goal()));
+        for entry in self.tasks.values() {
+            if let Some(primary) = entry.record.primary {
+                groups.entry(primary).or_default().push((&entry.record, entry.goal()));
+            }
         }
-        let state_of = |id, sidecar: &TaskId| {
-            let Some(primary) = self.tasks.get(&id) else { return PrimaryState::removed() };
-            let assigned = self
-                .view
-                .tasks
-                .get(&id)
-                .map_or(TaskGoal::Removed, |task| TaskGoal::from_desired(task.desired_state));
-            let needs_health =
-                self.view.tasks.get(sidecar).is_some_and(|task| task.awaits_healthy_primary);
-            PrimaryState::new(
-                &primary.record,
-                primary.goal().max(assigned),
-                primary.template.as_ref(),
-                needs_health,
-            )
-        };
+
         for (id, entry) in &self.tasks {
             let role = match (entry.record.primary, groups.get(id)) {
-                (Some(primary), _) => GroupRole::Sidecar(Arc::new(state_of(primary, id))),
+                (Some(primary), _) => GroupRole::Sidecar(Arc::new(self.primary_state(primary, id))),
                 (None, Some(sidecars)) => {
                     GroupRole::Primary(Arc::new(SidecarStates::new(sidecars)))
                 }
@@ -93,7 +85,22 @@ impl Reconciler {
                 std::mem::replace(&mut directive.role, role) != directive.role
             });
         }
+
         self.has_sidecars = !groups.is_empty();
+    }
+
+    fn primary_state(&self, id: TaskId, sidecar: &TaskId) -> PrimaryState {
+        let Some(primary) = self.tasks.get(&id) else { return PrimaryState::removed() };
+
+        let assigned_goal = match self.view.tasks.get(&id) {
+            Some(task) => TaskGoal::from_desired(task.desired_state),
+            None => TaskGoal::Removed,
+        };
+        let goal = primary.goal().max(assigned_goal);
+        let needs_health =
+            self.view.tasks.get(sidecar).is_some_and(|task| task.awaits_healthy_primary);
+
+        PrimaryState::new(&primary.record, goal, primary.template.as_ref(), needs_health)
     }
 
     /// Must precede the actors of a new assignment, and follow the end of a task. Publishes nothing
@@ -102,19 +109,22 @@ impl Reconciler {
         if self.view.generation == Generation::default() {
             return;
         }
+
         let mut claims =
             NodeClaims { copies: Arc::clone(&self.view.claims), ..NodeClaims::default() };
         if !claims.copies.is_empty() {
             for (id, task) in &*self.view.tasks {
-                let state = self
-                    .tasks
-                    .get(id)
-                    .map_or(task.recorded_state, |entry| entry.record.status.state);
-                let spec = self.view.specs.get(&task.spec).filter(|_| !state.is_terminal());
-                claims
-                    .mounted
-                    .extend(spec.into_iter().flat_map(|spec| mounted_data(task, spec, false)));
+                let state = match self.tasks.get(id) {
+                    Some(entry) => entry.record.status.state,
+                    None => task.recorded_state,
+                };
+                if !state.is_terminal()
+                    && let Some(spec) = self.view.specs.get(&task.spec)
+                {
+                    claims.mounted.extend(mounted_data(task, spec, false));
+                }
             }
+
             // A task that has left the assignment may still write.
             let unended =
                 self.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
@@ -122,12 +132,15 @@ impl Reconciler {
                 unended.flat_map(|entry| entry.record.written_data.iter().flatten()).cloned(),
             );
         }
+
         self.context.copies.publish(claims);
     }
 
     /// Records that the container of a task no longer runs.
     pub(super) fn on_container_ended(&mut self, task: TaskId) {
-        if self.listed_as_running.as_mut().is_some_and(|running| running.remove(&task)) {
+        let was_running =
+            self.listed_as_running.as_mut().is_some_and(|running| running.remove(&task));
+        if was_running {
             self.update_start_permissions();
         }
     }

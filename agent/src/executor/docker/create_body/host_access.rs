@@ -23,6 +23,7 @@ pub(super) fn add_host_settings(body: &mut ContainerCreateBody, settings: &HostS
         security_options,
     } = settings;
     let host = body.host_config.get_or_insert_default();
+
     for device in paths {
         host.devices.get_or_insert_default().push(DeviceMapping {
             path_on_host: Some(device.source.clone()),
@@ -38,15 +39,16 @@ pub(super) fn add_host_settings(body: &mut ContainerCreateBody, settings: &HostS
             ..DeviceRequest::default()
         }]);
     }
-    host.device_cgroup_rules = (!cgroup_rules.is_empty()).then(|| cgroup_rules.clone());
+    host.device_cgroup_rules =
+        if cgroup_rules.is_empty() { None } else { Some(cgroup_rules.clone()) };
+
     host.privileged = privileged.then_some(true);
     host.shm_size = *shm_bytes;
     host.runtime.clone_from(runtime);
-    for (mode, value) in
-        [(&mut host.pid_mode, pid), (&mut host.ipc_mode, ipc), (&mut host.userns_mode, userns)]
-    {
-        *mode = value.map(str::to_owned);
-    }
+    host.pid_mode = pid.map(str::to_owned);
+    host.ipc_mode = ipc.map(str::to_owned);
+    host.userns_mode = userns.map(str::to_owned);
+
     for option in security_options {
         if option == UNCONFINED_PATHS {
             host.masked_paths = Some(Vec::new());
@@ -55,6 +57,7 @@ pub(super) fn add_host_settings(body: &mut ContainerCreateBody, settings: &HostS
             host.security_opt.get_or_insert_default().push(option.clone());
         }
     }
+
     // CUDA images set this variable to `all`, and NVIDIA's runtime would then add the GPUs of other
     // tasks.
     if cdi_devices.iter().any(|name| name.starts_with("nvidia.com/gpu=")) {

@@ -24,47 +24,48 @@ pub(in crate::executor::docker) fn join_primary(
     resolver_dir: &Path,
 ) -> Result<(), ExecutorError> {
     let Some(ContainerInspectResponse { id: Some(id), mounts, .. }) =
-        inspected.filter(|it| task_of(it) == Some(*task_id))
+        inspected.filter(|container| task_of(container) == Some(*task_id))
     else {
         return Err(ExecutorError::Transient {
             what: format!("waiting for the container {name}"),
             source: None,
         });
     };
+
     let host = body.host_config.get_or_insert_default();
-    for (mode, is_shared) in [
-        (&mut host.network_mode, true),
-        (&mut host.pid_mode, sharing.pid),
-        (&mut host.ipc_mode, sharing.ipc),
-    ] {
-        if is_shared {
-            *mode = Some(format!("container:{id}"));
-        }
+    let mode = format!("container:{id}");
+    if sharing.pid {
+        host.pid_mode = Some(mode.clone());
     }
+    if sharing.ipc {
+        host.ipc_mode = Some(mode.clone());
+    }
+    host.network_mode = Some(mode);
+
     for point in mounts.into_iter().flatten() {
         let Some(target) = point.destination.filter(|target| !config.mounts_at(target)) else {
             continue;
         };
         let source = Path::new(point.source.as_deref().unwrap_or_default());
-        host.mounts.get_or_insert_default().push(
-            match point.name.filter(|name| !name.is_empty()).zip(sharing.volumes) {
-                Some((volume, access)) => Mount {
-                    typ: Some(MountType::VOLUME),
-                    source: Some(volume),
-                    target: Some(target),
-                    read_only: Some(access == VolumeAccess::ReadOnly || point.rw != Some(true)),
-                    volume_options: Some(MountVolumeOptions {
-                        no_copy: Some(true),
-                        ..MountVolumeOptions::default()
-                    }),
-                    ..Mount::default()
-                },
-                None if target == RESOLV_CONF && source.starts_with(resolver_dir) => {
-                    resolv_conf(source)
-                }
-                None => continue,
+        let volume = point.name.filter(|name| !name.is_empty());
+
+        let own_mounts = host.mounts.get_or_insert_default();
+        let mount = match (volume, sharing.volumes) {
+            (Some(volume), Some(access)) => Mount {
+                typ: Some(MountType::VOLUME),
+                source: Some(volume),
+                target: Some(target),
+                read_only: Some(access == VolumeAccess::ReadOnly || point.rw != Some(true)),
+                volume_options: Some(MountVolumeOptions {
+                    no_copy: Some(true),
+                    ..MountVolumeOptions::default()
+                }),
+                ..Mount::default()
             },
-        );
+            _ if target == RESOLV_CONF && source.starts_with(resolver_dir) => resolv_conf(source),
+            _ => continue,
+        };
+        own_mounts.push(mount);
     }
     Ok(())
 }

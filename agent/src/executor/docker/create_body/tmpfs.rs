@@ -6,7 +6,11 @@ use swarm_types::{ApiVersion, Mount, MountType};
 /// Returns `None` if a mount can express the options, or if one of them is unknown. The engine
 /// would pass any text to the kernel.
 pub(super) fn option_text(mount: &Mount, api: ApiVersion) -> Option<String> {
-    let tmpfs = mount.tmpfs_options.as_ref().filter(|_| mount.kind == MountType::Tmpfs)?;
+    if mount.kind != MountType::Tmpfs {
+        return None;
+    }
+
+    let tmpfs = mount.tmpfs_options.as_ref()?;
     let is_known = |option: &Vec<String>| match &option[..] {
         [flag] => flag == "exec" || flag == "noexec",
         [key, id] => (key == "uid" || key == "gid") && id.parse::<u32>().is_ok(),
@@ -14,11 +18,19 @@ pub(super) fn option_text(mount: &Mount, api: ApiVersion) -> Option<String> {
     };
     let needs_text =
         tmpfs.options.iter().any(|option| option.len() > 1 || api < ApiVersion::new(1, 46));
-    (needs_text && tmpfs.options.iter().all(is_known)).then(|| {
-        let mut words = Vec::from_iter(tmpfs.options.iter().map(|option| option.join("=")));
-        words.extend(mount.read_only.then(|| "ro".to_owned()));
-        words.extend((tmpfs.size_bytes > 0).then(|| format!("size={}", tmpfs.size_bytes)));
-        words.extend((tmpfs.mode != 0).then(|| format!("mode={:o}", tmpfs.mode)));
-        words.join(",")
-    })
+    if !needs_text || !tmpfs.options.iter().all(is_known) {
+        return None;
+    }
+
+    let mut words = Vec::from_iter(tmpfs.options.iter().map(|option| option.join("=")));
+    if mount.read_only {
+        words.push("ro".to_owned());
+    }
+    if tmpfs.size_bytes > 0 {
+        words.push(format!("size={}", tmpfs.size_bytes));
+    }
+    if tmpfs.mode != 0 {
+        words.push(format!("mode={:o}", tmpfs.mode));
+    }
+    Some(words.join(","))
 }

@@ -44,11 +44,15 @@ impl LogLimit {
                 Ok(defaults) => cached.insert((engine.serial, defaults)).1.clone(),
                 Err(error @ ExecutorError::Unreachable { .. }) => return Err(error),
                 Err(error) => {
-                    tracing::warn!(error = %chain(&error), "could not read the engine's log options; a log may have no size limit");
+                    tracing::warn!(
+                        error = %chain(&error),
+                        "could not read the engine's log options; a log may have no size limit"
+                    );
                     return Ok(());
                 }
             },
         };
+
         add_limit(&mut body.host_config.get_or_insert_default().log_config, &of_engine);
         Ok(())
     }
@@ -68,8 +72,10 @@ impl LogLimit {
             }
             _ => Ok(()),
         };
+
         // A crash may have left the container behind.
         remove().await?;
+
         let host_config =
             HostConfig { network_mode: Some("none".to_owned()), ..HostConfig::default() };
         let body = ContainerCreateBody {
@@ -82,8 +88,10 @@ impl LogLimit {
             .create_container(Some(options), body)
             .await
             .map_err(|error| client.classify_error(engine, error))?;
+
         let inspected = client.inspect_container(engine, &self.probe_name).await;
         remove().await?;
+
         let defaults = inspected?.and_then(|container| container.host_config?.log_config);
         defaults.ok_or_else(|| {
             ExecutorError::Rejected(format!("the container {} vanished", self.probe_name))
@@ -98,7 +106,7 @@ fn add_limit(of_service: &mut Option<HostConfigLogConfig>, of_engine: &HostConfi
         .and_then(|log| log.typ.as_deref())
         .filter(|name| !name.is_empty())
         .or(of_engine.typ.as_deref());
-    let inherited = Some(of_engine).filter(|_| driver == of_engine.typ.as_deref());
+    let inherited = if driver == of_engine.typ.as_deref() { Some(of_engine) } else { None };
     let is_set = |key: &str| {
         of_service
             .iter()
@@ -109,11 +117,13 @@ fn add_limit(of_service: &mut Option<HostConfigLogConfig>, of_engine: &HostConfi
     if driver != Some(JSON_FILE) || is_set(MAX_SIZE) {
         return;
     }
+
     let missing = DEFAULT_OPTIONS
         .into_iter()
         .filter(|(key, _)| !is_set(key))
         .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let missing = Vec::from_iter(missing);
+
     let log = of_service.get_or_insert_default();
     log.typ = Some(JSON_FILE.to_owned());
     log.config.get_or_insert_default().extend(missing);

@@ -43,9 +43,11 @@ pub(in crate::executor::docker) async fn search(
     if !options.follow {
         return search_existing(client, id, options).await;
     }
+
     let all = LogOptions { since: Timestamp::default(), ..options.clone() };
     let followed =
         read(client, id, &LogOptions { tail: Some(FOLLOW_OVERLAP_LINES), ..all.clone() }).await?;
+
     // The engine counts both streams for the tail.
     let last = LogOptions { follow: false, tail: Some(1), stdout: true, stderr: true, ..all };
     let last = read(client, id, &last).await?.try_collect::<Vec<_>>().await?.concat();
@@ -54,12 +56,9 @@ pub(in crate::executor::docker) async fn search(
     else {
         return Ok(filter_chunks(followed, EntryFilter::new(options)?));
     };
-    let existing = search_existing(
-        client,
-        id,
-        &LogOptions { follow: false, until: newest, ..options.clone() },
-    )
-    .await?;
+
+    let earlier = LogOptions { follow: false, until: newest, ..options.clone() };
+    let existing = search_existing(client, id, &earlier).await?;
     let later = LogOptions {
         since: options.since.max(newest.after(Duration::from_nanos(1))),
         ..options.clone()
@@ -77,18 +76,15 @@ async fn search_existing(
     else {
         return Ok(stream::empty().boxed());
     };
+
     read_tail(options.tail, || async move {
         Ok(match open_files(client, container, u64::MAX).await {
             Some(lines) => read_json_lines(lines, filter.clone()),
-            None => filter_chunks(
-                read(
-                    client,
-                    id,
-                    &LogOptions { tail: None, tty: has_tty(container), ..options.clone() },
-                )
-                .await?,
-                filter.clone(),
-            ),
+            None => {
+                let whole = LogOptions { tail: None, tty: has_tty(container), ..options.clone() };
+                let chunks = read(client, id, &whole).await?;
+                filter_chunks(chunks, filter.clone())
+            }
         })
     })
     .await
@@ -100,11 +96,13 @@ pub(in crate::executor::docker) async fn keep(
     id: &ContainerId,
     archive: &LogArchive,
 ) {
-    if let Err(error) = timeout(KEEP_TIMEOUT, try_keep(client, id, archive))
-        .await
-        .unwrap_or_else(|elapsed| Err(elapsed.into()))
-    {
-        tracing::warn!(container = ?id, error = %chain(&*error), "could not keep the log of a task");
+    let kept = timeout(KEEP_TIMEOUT, try_keep(client, id, archive)).await;
+    if let Err(error) = kept.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        tracing::warn!(
+            container = ?id,
+            error = %chain(&*error),
+            "could not keep the log of a task"
+        );
     }
 }
 
@@ -114,14 +112,13 @@ async fn try_keep(
     archive: &LogArchive,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let container = client.inspect_container(&client.engine().await?, id.as_str()).await?;
-    let Some((container, task)) =
-        container.as_ref().and_then(|container| Some((container, describe_task(container)?)))
-    else {
-        return Ok(());
-    };
+    let Some(container) = &container else { return Ok(()) };
+    let Some(task) = describe_task(container) else { return Ok(()) };
+
     if let Some(lines) = open_files(client, container, KEPT_BYTES_PER_LOG).await {
         return Ok(archive.keep(task, lines).await?);
     }
+
     let options = LogOptions {
         stdout: true,
         stderr: true,
@@ -135,6 +132,7 @@ async fn try_keep(
         }
         chunks => chunks?,
     };
+
     let mut lines = Vec::new();
     while let Some(chunk) = chunks.try_next().await? {
         write_json_lines(&chunk, &mut lines);
@@ -150,6 +148,7 @@ fn describe_task(container: &ContainerInspectResponse) -> Option<EndedTask> {
     let time_of = |text: &Option<String>| {
         Timestamp::parse(text.as_deref()?).ok().filter(|time| !time.is_zero())
     };
+
     time_of(&state.started_at)?;
     let ended_at =
         time_of(&state.finished_at).unwrap_or_else(|| Timestamp::from_system(SystemTime::now()));
@@ -174,6 +173,7 @@ pub(in crate::executor::docker) async fn list(
         .list_containers(Some(options))
         .await
         .map_err(|error| client.classify_error(&engine, error))?;
+
     // The engine lists the newest container first.
     Ok(listed
         .iter()
@@ -210,10 +210,11 @@ async fn open_files(
     let file_count = option("max-file").map_or(Some(1), |count| count.parse().ok())?;
     let is_plain =
         log.typ.as_deref() == Some(JSON_FILE) && matches!(option("compress"), None | Some("false"));
-    let path = container
-        .log_path
-        .clone()
-        .filter(|_| client.is_local() && is_plain && file_count <= FILES_MAX)?;
+    if !client.is_local() || !is_plain || file_count > FILES_MAX {
+        return None;
+    }
+    let path = container.log_path.clone()?;
+
     let opened = run_blocking(move || open_json_files(&path, file_count, bytes_max)).await;
     opened
         .inspect_err(

@@ -90,7 +90,9 @@ impl TaskFiles {
             self.point_link(task, CONTENTS)?;
             Arc::clone(starts.0.entry(task).or_default())
         };
+
         let started = start.await;
+
         drop(in_progress);
         self.conceal(task)?;
         Ok(started)
@@ -119,11 +121,13 @@ impl TaskFiles {
             if target == Path::new(directory) {
                 return Ok(());
             }
+
             let unfinished = link.with_extension(TEMP_EXTENSION);
             remove_directory(&unfinished)?;
             symlink(directory, &unfinished)?;
             fs::rename(&unfinished, &link)
         };
+
         match fs::read_link(&link).and_then(replace) {
             // Most tasks have no files.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -158,7 +162,9 @@ impl TaskFiles {
             written.insert(task);
             root.join(task.as_str()).try_exists()
         };
-        if !self.with_lock("could not check the files of a task", adopting).await? {
+        let exists = self.with_lock("could not check the files of a task", adopting).await?;
+
+        if !exists {
             self.write(task, files).await?;
         }
         Ok(())
@@ -248,6 +254,7 @@ fn transient(what: &str, source: io::Error) -> ExecutorError {
 /// Includes unfinished directories.
 fn task_directories(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
     let Some(entries) = ignore_not_found(fs::read_dir(root))? else { return Ok(Vec::new()) };
+
     let mut found = Vec::new();
     for entry in entries {
         let path = entry?.path();
@@ -255,7 +262,9 @@ fn task_directories(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
             .file_stem()
             .and_then(|name| name.to_str())
             .and_then(|name| TaskId::parse(name).ok());
-        found.extend(task.map(|task| (task, path)));
+        if let Some(task) = task {
+            found.push((task, path));
+        }
     }
     Ok(found)
 }
@@ -274,6 +283,7 @@ fn write_all(
     if tmpfs::ensure_mounted(root)? {
         tracing::info!(path = %root.display(), "mounted a tmpfs for secrets and configs");
     }
+
     // The rename ensures that a task's directory is complete, even after a crash.
     let directory = root.join(task.as_str());
     let unfinished = directory.with_extension(TEMP_EXTENSION);
@@ -281,21 +291,20 @@ fn write_all(
     fs::DirBuilder::new().mode(0o700).create(&unfinished)?;
     fs::create_dir(unfinished.join(CONTENTS))?;
     fs::create_dir(unfinished.join(STAND_INS))?;
+
     for (number, file) in number_files(files) {
         write_one(&unfinished.join(CONTENTS).join(number.to_string()), file)?;
-        mknod(
-            &unfinished.join(STAND_INS).join(number.to_string()),
-            SFlag::S_IFSOCK,
-            Mode::empty(),
-            0,
-        )?;
+        let stand_in = unfinished.join(STAND_INS).join(number.to_string());
+        mknod(&stand_in, SFlag::S_IFSOCK, Mode::empty(), 0)?;
     }
+
     // `docker restart` ends the task, so the agent may remove and restore its files during that
     // start.
     let mut starts = starts.lock().expect("the lock is not poisoned");
     symlink(starts.link_target(task), unfinished.join(LINK))?;
     remove_directory(&directory)?;
     fs::rename(&unfinished, &directory)?;
+
     Ok(number_files(files)
         .map(|(number, file)| mount(&directory.join(LINK).join(number.to_string()), file))
         .collect())
@@ -307,6 +316,7 @@ fn number_files(files: &[TaskFile]) -> impl Iterator<Item = (usize, &TaskFile)> 
     let mut sorted: Vec<_> =
         files.iter().enumerate().map(|(index, file)| (&file.target, index)).collect();
     sorted.sort_unstable();
+
     files.iter().enumerate().map(move |(index, file)| {
         (sorted.partition_point(|other| *other < (&file.target, index)), file)
     })
@@ -319,24 +329,24 @@ fn overwrite_all(directory: &Path, files: &[TaskFile]) -> io::Result<bool> {
     for (number, file) in number_files(files) {
         let path = directory.join(CONTENTS).join(number.to_string());
         let contents = file.contents.bytes();
-        if !has_contents(
-            &fs::OpenOptions::new().read(true).custom_flags(flags).open(&path)?,
-            contents,
-        )? {
-            changed.push((
-                fs::OpenOptions::new().write(true).custom_flags(flags).open(&path)?,
-                contents,
-            ));
+        let readable = fs::OpenOptions::new().read(true).custom_flags(flags).open(&path)?;
+        if !has_contents(&readable, contents)? {
+            let writable = fs::OpenOptions::new().write(true).custom_flags(flags).open(&path)?;
+            changed.push((writable, contents));
         }
     }
+
+    // The mark precedes the writes, so that a crash loses no signal.
     if !changed.is_empty() {
         fs::File::create(directory.join(SIGNAL_DUE))?;
     }
+
     for (opened, contents) in changed {
         // The length comes last, so that a reader never finds an empty password.
         opened.write_all_at(contents, 0)?;
         opened.set_len(contents.len() as u64)?;
     }
+
     directory.join(SIGNAL_DUE).try_exists()
 }
 
@@ -344,6 +354,7 @@ fn has_contents(opened: &fs::File, contents: &[u8]) -> io::Result<bool> {
     if opened.metadata()?.len() != contents.len() as u64 {
         return Ok(false);
     }
+
     let mut stored = vec![0; contents.len()];
     opened.read_exact_at(&mut stored, 0)?;
     Ok(stored == contents)
@@ -352,6 +363,7 @@ fn has_contents(opened: &fs::File, contents: &[u8]) -> io::Result<bool> {
 fn write_one(path: &Path, file: &TaskFile) -> io::Result<()> {
     let mut opened = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     io::Write::write_all(&mut opened, file.contents.bytes())?;
+
     chown(path, Some(Uid::from_raw(file.uid)), Some(Gid::from_raw(file.gid)))?;
     // The mode comes last, because `chown` clears the setuid and setgid bits.
     opened.set_permissions(fs::Permissions::from_mode(file.mode))

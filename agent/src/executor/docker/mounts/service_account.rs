@@ -23,6 +23,7 @@ pub(crate) fn socket_mount(
             sockets
                 .ensure_listening(config.task_id, config.stack.as_deref(), false)
                 .map_err(|error| transient("create", error))?;
+
             let source = Some(sockets.path(config.task_id).display().to_string());
             let target = Some(TASK_SOCKET_TARGET.to_owned());
             Ok(Some(Mount {
@@ -46,15 +47,15 @@ pub(crate) async fn restore_socket(
     inspected: &ContainerInspectResponse,
     container: &mut Container,
 ) -> Result<(), ExecutorError> {
-    let Some((sockets, task)) = executor.task_sockets.as_ref().zip(task_of(inspected)) else {
-        return Ok(());
-    };
+    let Some(sockets) = &executor.task_sockets else { return Ok(()) };
+    let Some(task) = task_of(inspected) else { return Ok(()) };
     let mut sources = inspected.mounts.iter().flatten().filter_map(|mount| mount.source.as_ref());
     if matches!(container.phase, Phase::Exited(_))
         || !sources.any(|source| Path::new(source) == sockets.path(task))
     {
         return Ok(());
     }
+
     let stack = inspected
         .config
         .as_ref()
@@ -63,6 +64,7 @@ pub(crate) async fn restore_socket(
     let Phase::Running(running) = &mut container.phase else {
         return listening.map_err(|error| transient("create", error));
     };
+
     let mounted = match listening {
         Ok(()) => sockets.ensure_mounted(task, container.id.as_str(), running.pid).await,
         failed => failed,
@@ -71,7 +73,12 @@ pub(crate) async fn restore_socket(
     if let Err(error) = mounted
         && std::fs::read_link(format!("/proc/{}/ns/mnt", running.pid)).is_ok()
     {
-        tracing::warn!(%task, %error, "could not give a running task the socket of its service account; the task will be replaced");
+        tracing::warn!(
+            %task,
+            %error,
+            "could not give a running task the socket of its service account; the task will be \
+             replaced"
+        );
         running.health = Health::StaleSocket;
     }
     Ok(())
@@ -81,11 +88,8 @@ pub(crate) fn remove_sockets(
     executor: &DockerExecutor,
     remove: impl FnOnce(&TaskSockets) -> io::Result<()>,
 ) -> Result<(), ExecutorError> {
-    executor
-        .task_sockets
-        .as_deref()
-        .map_or(Ok(()), remove)
-        .map_err(|error| transient("remove", error))
+    let Some(sockets) = executor.task_sockets.as_deref() else { return Ok(()) };
+    remove(sockets).map_err(|error| transient("remove", error))
 }
 
 fn transient(verb: &str, source: io::Error) -> ExecutorError {

@@ -42,6 +42,7 @@ impl ApiSockets {
 
     pub(crate) fn has_stale_mount(&self, inspected: &ContainerInspectResponse) -> bool {
         let Some(pid) = inspected.state.as_ref().and_then(|state| state.pid) else { return false };
+
         // A process that has just exited has no mount table.
         let is_stale = |socket: &PathBuf| {
             std::fs::read(format!("/proc/{pid}/mountinfo"))
@@ -52,6 +53,7 @@ impl ApiSockets {
 
     pub(crate) fn source_of(&self, mount: &MountPoint) -> Option<&PathBuf> {
         let source = Path::new(mount.source.as_ref()?);
+
         // Other sources are not resolved, because they may be on a network file system that hangs.
         let may_match = |socket: &Path| {
             source.file_name() == socket.file_name()

@@ -21,6 +21,7 @@ impl DockerExecutor {
         let Some(files) = self.files.as_ref().filter(|files| files.is_used()) else {
             return Ok(start.await);
         };
+
         match self.client.inspect_container(engine, id.as_str()).await?.as_ref().and_then(task_of) {
             Some(task) => files.reveal_during(task, start).await,
             None => Ok(start.await),
@@ -34,16 +35,21 @@ impl DockerExecutor {
         inspected: &ContainerInspectResponse,
         mut container: Container,
     ) -> Result<Container, ExecutorError> {
-        let Some((files, task)) = self.files.as_ref().zip(task_of(inspected)) else {
-            return Ok(container);
-        };
+        let Some(files) = &self.files else { return Ok(container) };
+        let Some(task) = task_of(inspected) else { return Ok(container) };
+
         if !matches!(container.phase, Phase::Created) {
             files.conceal(task)?;
         }
+
         if let Phase::Running(running) = &mut container.phase
             && files.has_stand_ins(task, running.pid)
         {
-            tracing::warn!(%task, "the container was started on dockerd's socket and lacks its secrets and configs; use the agent's socket");
+            tracing::warn!(
+                %task,
+                "the container was started on dockerd's socket and lacks its secrets and configs; \
+                 use the agent's socket"
+            );
             running.health = Health::Unhealthy;
         }
         Ok(container)

@@ -25,6 +25,7 @@ impl EngineDriver {
         if !force && self.is_verified.load(Ordering::Relaxed) {
             return Ok(());
         }
+
         let engine = client.engine().await?;
         let request = NetworkCreateRequest {
             name: format!("driver-check-{}", self.name),
@@ -32,6 +33,7 @@ impl EngineDriver {
             ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
             ..NetworkCreateRequest::default()
         };
+
         let created = engine.docker().create_network(request).await;
         match created.map_err(|error| self.detect_fault(client.classify_error(&engine, error))) {
             Err(error) if error.is_temporary() => Err(error),

@@ -20,10 +20,9 @@ pub(super) async fn ensure_egress(
     engine: &Engine,
     config: &ContainerConfig,
 ) -> Result<Option<String>, ExecutorError> {
-    let (Some(egress), Some(bridge)) = (executor.egress.get().cloned(), choose_bridge(config))
-    else {
-        return Ok(None);
-    };
+    let Some(egress) = executor.egress.get().cloned() else { return Ok(None) };
+    let Some(bridge) = choose_bridge(config) else { return Ok(None) };
+
     let failed = |source| ExecutorError::Transient {
         what: "could not prepare IPv6 for the task".into(),
         source: Some(Box::new(source)),
@@ -31,15 +30,13 @@ pub(super) async fn ensure_egress(
     if !run_blocking(move || egress.prepare_host()).await.map_err(failed)? {
         return Ok(None);
     }
+
     let _guard = executor.network_lock.lock().await;
     // An existing bridge may have settings of the operator. `swarm doctor` names one that lacks
     // IPv6.
-    if !executor
-        .list_networks(engine)
-        .await?
-        .iter()
-        .any(|network| network.name.as_deref() == Some(bridge.network))
-    {
+    let present = executor.list_networks(engine).await?;
+    let exists = present.iter().any(|network| network.name.as_deref() == Some(bridge.network));
+    if !exists {
         let option = |(name, value): (&str, &str)| {
             (format!("com.docker.network.bridge.{name}"), value.to_owned())
         };
@@ -56,13 +53,15 @@ pub(super) async fn ensure_egress(
             labels: Some([(LABEL_EGRESS.to_owned(), executor.driver.name.clone())].into()),
             ..NetworkCreateRequest::default()
         };
+
         engine
             .docker()
             .create_network(request)
             .await
             .map_err(|error| executor.client.classify_error(engine, error))?;
     }
-    Ok((bridge == EgressBridge::DEFAULT).then(|| bridge.network.into()))
+
+    if bridge == EgressBridge::DEFAULT { Ok(Some(bridge.network.into())) } else { Ok(None) }
 }
 
 pub(super) fn select_egress_bridges(
@@ -80,8 +79,9 @@ fn choose_bridge(config: &ContainerConfig) -> Option<EgressBridge> {
     if !config.attachments.is_empty() {
         return Some(EgressBridge::GATEWAY);
     }
+
     // The engine would resolve the hostname for the tasks of other stacks.
     let has_untrusted_hostname = config.restriction.is_some() && !config.spec.hostname.is_empty();
-    (config.network.is_none() && config.node_local.is_empty() && !has_untrusted_hostname)
-        .then_some(EgressBridge::DEFAULT)
+    let has_no_network = config.network.is_none() && config.node_local.is_empty();
+    if has_no_network && !has_untrusted_hostname { Some(EgressBridge::DEFAULT) } else { None }
 }

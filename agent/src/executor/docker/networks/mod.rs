@@ -67,6 +67,7 @@ impl DockerExecutor {
         let Some(first) = config.attachments.first() else {
             return Ok(NetworkSetup { names, default_network, ..NetworkSetup::default() });
         };
+
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let resolver = resolver(&config.spec, first.gateway.into(), &host_file);
         let resolv_conf = match &resolver.file {
@@ -83,12 +84,14 @@ impl DockerExecutor {
         config: &ContainerConfig,
     ) -> Result<(), ExecutorError> {
         let Some(applied) = self.network_status_rx.get() else { return Ok(()) };
+
         for attachment in config.attachments.iter().filter(|attachment| attachment.encrypted) {
             let id = attachment.network.to_string();
             let mut applied = applied.clone();
             let status = applied.wait_for(|applied| {
                 applied.refused.contains_key(&id) || applied.present.contains(&id)
             });
+
             // A timeout has another cause than encryption. The network driver reports it when the
             // container starts.
             let Ok(Ok(status)) = tokio::time::timeout(NETWORK_READY_TIMEOUT, status).await else {
@@ -113,6 +116,7 @@ impl DockerExecutor {
         if tokio::fs::read_to_string(&path).await.is_ok_and(|present| present == content) {
             return Ok(path);
         }
+
         let dir = self.resolver_dir.clone();
         let target = path.clone();
         let content = content.to_owned();
@@ -123,6 +127,7 @@ impl DockerExecutor {
             std::fs::create_dir_all(dir)?;
             replace_file(&target, content.as_bytes(), FileMode::Public, Durability::Unsynced)
         });
+
         let failed = |source| ExecutorError::Transient {
             what: format!("could not write {}", path.display()),
             source: Some(Box::new(source)),
@@ -141,20 +146,22 @@ impl DockerExecutor {
         if config.network_count() == 0 {
             return Ok(names);
         }
+
         // The engine allows duplicate names, so creations are serialized.
         let _guard = self.network_lock.lock().await;
         let present = self.list_networks(engine).await?;
+
         for Attachment { network, name, internal, .. } in &config.attachments {
             let stack = hostname_scope(config, *network);
             let desired =
                 DesiredNetwork { id: *network, name, internal: *internal, node_local: None, stack };
             names.push(self.ensure_one(engine, desired, &present).await?);
         }
-        for (id, network) in
-            config.node_local.iter().filter_map(|a| Some((a.network, a.node_local.as_deref()?)))
-        {
+
+        for attachment in &config.node_local {
+            let Some(network) = attachment.node_local.as_deref() else { continue };
             let desired = DesiredNetwork {
-                id,
+                id: attachment.network,
                 name: &network.name,
                 internal: network.internal,
                 node_local: Some(network),
@@ -178,12 +185,13 @@ impl DockerExecutor {
         let ours = candidates.find(|network| {
             self.as_managed(network).is_some_and(|managed| managed.network == Some(desired.id))
         });
+
         match ours.and_then(|network| network.name.clone()) {
             Some(name) => Ok(name),
             None if desired.node_local.is_some() => {
                 self.remove_predecessors(engine, desired.name, present).await;
-                self.create_uniquely_named(engine, desired, &self.list_networks(engine).await?)
-                    .await
+                let remaining = self.list_networks(engine).await?;
+                self.create_uniquely_named(engine, desired, &remaining).await
             }
             None => self.create_uniquely_named(engine, desired, present).await,
         }
@@ -200,7 +208,11 @@ impl DockerExecutor {
             .filter(|managed| managed.is_node_local)
         {
             if let Err(error) = engine.docker().remove_network(&old.id).await {
-                tracing::info!(network = name, %error, "could not remove the previous network of this name");
+                tracing::info!(
+                    network = name,
+                    %error,
+                    "could not remove the previous network of this name"
+                );
             }
         }
     }
@@ -216,6 +228,7 @@ impl DockerExecutor {
         };
         let is_name_free =
             desired.stack.is_none() && !present.iter().any(|network| is_other(network, ""));
+
         // A worker of Docker's swarm creates an overlay only when a task needs it, and then needs
         // its name.
         if is_name_free && !self.is_in_swarm_mode(engine, present).await? {
@@ -231,6 +244,7 @@ impl DockerExecutor {
                 .await
                 .map_err(|error| self.client.classify_error(engine, error))?;
         }
+
         // A local network, a removed cluster network, Docker's swarm or another agent has the name,
         // so ours gets a unique suffix.
         let stack = desired.stack.map(|stack| format!(".{stack}")).unwrap_or_default();
@@ -248,6 +262,7 @@ impl DockerExecutor {
         if present.iter().any(|network| network.scope.as_deref() == Some(SCOPE_SWARM)) {
             return Ok(true);
         }
+
         match engine.docker().inspect_swarm().await {
             Ok(_) => Ok(true),
             // A worker and a locked manager respond with the same status as an engine outside a
@@ -278,21 +293,26 @@ impl DockerExecutor {
                 ..NetworkCreateRequest::default()
             },
         };
-        (request.name, request.internal) = (name.to_owned(), Some(desired.internal));
+
+        request.name = name.to_owned();
+        request.internal = Some(desired.internal);
         request
             .options
             .get_or_insert_default()
             .insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
-        request.labels.get_or_insert_default().insert(LABEL.to_owned(), desired.id.to_string());
-        request
-            .labels
-            .get_or_insert_default()
-            .extend(desired.stack.map(|stack| (LABEL_STACK.to_owned(), stack.to_owned())));
+        let labels = request.labels.get_or_insert_default();
+        labels.insert(LABEL.to_owned(), desired.id.to_string());
+        if let Some(stack) = desired.stack {
+            labels.insert(LABEL_STACK.to_owned(), stack.to_owned());
+        }
+
         let driver = request.driver.clone().unwrap_or_default();
         let created = engine.docker().create_network(request).await.map_err(|error| {
             let refusal = crate::engine_error::explain_global_plugin(&driver, &error.to_string());
-            refusal
-                .map_or_else(|| self.client.classify_error(engine, error), ExecutorError::Rejected)
+            match refusal {
+                Some(text) => ExecutorError::Rejected(text),
+                None => self.client.classify_error(engine, error),
+            }
         });
         Ok(created?.id)
     }
@@ -309,6 +329,7 @@ impl DockerExecutor {
         if state != Some(ContainerStateStatusEnum::CREATED) {
             return Ok(());
         }
+
         let settings =
             present.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
         let id = present.id.clone().unwrap_or_default();
@@ -340,6 +361,7 @@ impl DockerExecutor {
         else {
             return Ok(true);
         };
+
         let options = ListContainersOptionsBuilder::new().all(!evict).build();
         let containers = engine
             .docker()
@@ -350,6 +372,7 @@ impl DockerExecutor {
         if !evict {
             return Ok(dependents.next().is_none());
         }
+
         // A container that was disconnected from its first network still names it as its network
         // mode.
         for container in dependents
@@ -385,6 +408,7 @@ impl DockerExecutor {
         if !is_node_local && network.driver.as_ref() != Some(&self.driver.name) {
             return None;
         }
+
         let option = network.options.as_ref().and_then(|options| options.get(OPTION_NETWORK));
         Some(ObservedNetwork {
             id: network.id.clone()?,
@@ -409,17 +433,22 @@ impl TaskNamespaces for DockerExecutor {
             else {
                 return Ok(None);
             };
+
             let is_running = inspected.state.is_some_and(|state| state.running == Some(true));
             let mode =
                 inspected.host_config.and_then(|config| config.network_mode).unwrap_or_default();
             // The rules of a primary cover its sidecars, and the engine removes the links when the
             // primary ends.
             let has_own_namespace = mode != HOST_NETWORK && !mode.starts_with("container:");
+            if !is_running || !has_own_namespace {
+                return Ok(None);
+            }
+
             let path = inspected
                 .network_settings
                 .and_then(|settings| settings.sandbox_key)
                 .unwrap_or_default();
-            Ok((is_running && has_own_namespace).then(|| path.into()))
+            Ok(Some(path.into()))
         })
     }
 }
@@ -435,12 +464,14 @@ impl EngineNetworks for DockerExecutor {
             if networks.is_empty() {
                 return Ok(ObservedNetworks { egress_bridges, ..ObservedNetworks::default() });
             }
+
             let options = ListContainersOptionsBuilder::new().all(true).build();
             let containers = engine
                 .docker()
                 .list_containers(Some(options))
                 .await
                 .map_err(|error| self.client.classify_error(&engine, error))?;
+
             // The engine still lists the endpoints of containers that exited while it was down.
             let ended = |state| {
                 matches!(
@@ -455,6 +486,7 @@ impl EngineNetworks for DockerExecutor {
                 networks.iter().any(|n| endpoint.network_id.as_ref() == Some(&n.id))
             });
             let endpoints = on_ours.filter_map(|(_, endpoint)| endpoint.endpoint_id).collect();
+
             Ok(ObservedNetworks { networks, endpoints, egress_bridges })
         })
     }
@@ -464,15 +496,11 @@ impl EngineNetworks for DockerExecutor {
     fn has_busy_container(&self) -> ExecutorFuture<'_, bool> {
         Box::pin(async {
             let engine = self.client.engine().await?;
-            let list = engine
-                .docker()
-                .list_containers(Some(ListContainersOptionsBuilder::new().all(true).build()))
-                .await;
-            for id in list
-                .map_err(|error| self.client.classify_error(&engine, error))?
-                .into_iter()
-                .filter_map(|container| container.id)
-            {
+            let options = ListContainersOptionsBuilder::new().all(true).build();
+            let list = engine.docker().list_containers(Some(options)).await;
+            let containers = list.map_err(|error| self.client.classify_error(&engine, error))?;
+
+            for id in containers.into_iter().filter_map(|container| container.id) {
                 let Ok(inspected) =
                     tokio::time::timeout(BUSY_AFTER, self.client.inspect_container(&engine, &id))
                         .await
@@ -490,6 +518,7 @@ impl EngineNetworks for DockerExecutor {
             let engine = self.client.engine().await?;
             let _guard = self.network_lock.lock().await;
             let present = self.list_networks(&engine).await?;
+
             let desired = DesiredNetwork {
                 id: network.id,
                 name: &network.name,
@@ -519,6 +548,7 @@ impl EngineNetworks for DockerExecutor {
             if is_needed() || !self.release_network(&engine, id, evict).await? {
                 return Ok(false);
             }
+
             self.ignore_not_found(&engine, engine.docker().remove_network(id).await).map(|()| true)
         })
     }

@@ -36,12 +36,14 @@ pub(crate) fn create_request(
             let config = config.ok_or_else(|| {
                 ExecutorError::Rejected(format!("configuration network {name:?} does not exist"))
             })?;
+
             network.options.extend(config.options.clone().unwrap_or_default());
             network.labels.extend(config.labels.clone().unwrap_or_default());
             network.enable_ipv6 = config.enable_ipv6.unwrap_or_default();
             config.ipam.clone()
         }
     };
+
     let description = serde_json::to_string(&network).expect("a network is plain JSON");
     Ok(NetworkCreateRequest {
         driver: Some(network.driver),
@@ -60,13 +62,14 @@ pub(crate) fn create_request(
 }
 
 fn engine_ipam(ipam: &swarm_types::Ipam) -> Ipam {
-    let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let text = |text: &str| if text.is_empty() { None } else { Some(text.to_owned()) };
     let config = ipam.config.iter().map(|config| IpamConfig {
         subnet: text(&config.subnet),
         ip_range: text(&config.ip_range),
         gateway: text(&config.gateway),
         auxiliary_addresses: Some(config.auxiliary_addresses.clone().into_iter().collect()),
     });
+
     Ipam {
         driver: text(&ipam.driver),
         config: Some(config.collect()),
@@ -81,15 +84,16 @@ fn engine_ipam(ipam: &swarm_types::Ipam) -> Ipam {
 /// logged: the container may have exited.
 pub(crate) async fn ensure_mesh_replies(inspected: &ContainerInspectResponse) {
     let Some((namespace, routes)) = mesh_reply_routes(inspected) else { return };
-    let error = match tokio::task::spawn_blocking(move || {
+
+    let routing = tokio::task::spawn_blocking(move || {
         swarm_dataplane::ensure_reply_routes(&namespace, &routes)
-    })
-    .await
-    {
+    });
+    let error = match routing.await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => crate::chain(&error),
         Err(panic) => panic.to_string(),
     };
+
     tracing::warn!(
         container = inspected.name,
         error,
@@ -108,6 +112,7 @@ fn mesh_reply_routes(
     };
     let (overlays, others): (Vec<_>, Vec<_>) =
         settings.networks.as_ref()?.values().partition(is_overlay);
+
     let pairs = overlays
         .iter()
         .flat_map(|e| [(&e.ip_address, &e.gateway), (&e.global_ipv6_address, &e.ipv6_gateway)]);
@@ -116,6 +121,10 @@ fn mesh_reply_routes(
             Some((address.as_ref()?.parse().ok()?, gateway.as_ref()?.parse().ok()?))
         })
         .collect();
-    (!others.is_empty() && !routes.is_empty())
-        .then_some((settings.sandbox_key.as_ref()?.into(), routes))
+    if others.is_empty() || routes.is_empty() {
+        return None;
+    }
+
+    let namespace = PathBuf::from(settings.sandbox_key.as_ref()?);
+    Some((namespace, routes))
 }

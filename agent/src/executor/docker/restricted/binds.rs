@@ -28,33 +28,40 @@ pub(super) fn check_bind(
     if source.components().any(|component| component == Component::ParentDir) {
         return Err("a restricted stack cannot use `..`".to_owned());
     }
+
     let resolve = |path: &Path| {
         ResolvedPath::of(path)
             .map_err(|error| format!("cannot resolve {}: {error}", path.display()))
     };
     let ResolvedPath { real, links, entries } = resolve(source)?;
+
     for granted in &restriction.writable_binds {
         // A task cannot mount a path that does not resolve.
         let parent =
             resolve(Path::new(granted)).map_or_else(|_| granted.into(), |resolved| resolved.real);
         if entries.iter().any(|entry| entry.starts_with(&parent) && *entry != parent) {
             return Err(format!(
-                "a restricted stack may write to {granted}, and could replace the source with a symbolic link"
+                "a restricted stack may write to {granted}, and could replace the source with a \
+                 symbolic link"
             ));
         }
     }
+
     let is_protected =
         |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & WRITABLE_BY_GROUP_OR_OTHERS == 0);
     let may_follow = |link: &Path| {
         is_system_path(link) && is_system_path(&real) && link.parent().is_some_and(is_protected)
     };
-    links.iter().find(|link| !may_follow(link)).map_or(Ok(()), |link| {
-        Err(format!(
-            "{} is a symbolic link, which a restricted stack cannot follow; the real path is {}: grant and mount that one",
+    if let Some(link) = links.iter().find(|link| !may_follow(link)) {
+        return Err(format!(
+            "{} is a symbolic link, which a restricted stack cannot follow; the real path is {}: \
+             grant and mount that one",
             link.display(),
             real.display()
-        ))
-    })
+        ));
+    }
+
+    Ok(())
 }
 
 #[derive(Default)]
@@ -78,6 +85,7 @@ impl ResolvedPath {
                 self.real.pop();
                 continue;
             }
+
             self.real.push(component);
             self.entries.push(self.real.clone());
             match self.real.read_link() {

@@ -30,6 +30,7 @@ pub(super) async fn read_image_settings(
         Ok(_) | Err(Error::JsonDataError { .. }) => {}
         Err(error) => return Err(error),
     }
+
     let body = ContainerCreateBody {
         image: Some(image.to_owned()),
         // The engine demands a command, and the image may have none.
@@ -39,6 +40,7 @@ pub(super) async fn read_image_settings(
         ),
         ..ContainerCreateBody::default()
     };
+
     // A crash may have left the previous one.
     remove_probe(docker, probe).await?;
     docker
@@ -46,6 +48,7 @@ pub(super) async fn read_image_settings(
         .await?;
     let inspected = docker.inspect_container(probe, None::<InspectContainerOptions>).await;
     remove_probe(docker, probe).await?;
+
     let config = inspected?.config.unwrap_or_default();
     Ok(ImageConfig { env: config.env, labels: config.labels, ..ImageConfig::default() })
 }
@@ -54,5 +57,8 @@ async fn remove_probe(docker: &Docker, probe: &str) -> Result<(), Error> {
     let removed = docker
         .remove_container(probe, Some(RemoveContainerOptionsBuilder::new().v(true).build()))
         .await;
-    removed.or_else(|error| if status_of(&error) == Some(404) { Ok(()) } else { Err(error) })
+    match removed {
+        Err(error) if status_of(&error) != Some(404) => Err(error),
+        _ => Ok(()),
+    }
 }

@@ -81,19 +81,22 @@ impl ConfirmedImages {
         if entries.contains(&new) {
             return;
         }
+
         entries.retain(|entry| entry.stack != new.stack || entry.name != new.name);
         if entries.len() >= CONFIRMATIONS_MAX {
             entries.remove(0);
         }
         entries.push(new);
+
         let Some(path) = self.path.clone() else { return };
         let content = serde_json::to_vec(&*entries).expect("the entries are plain JSON");
-        if let Err(error) = run_blocking(move || {
-            replace_file(&path, &content, FileMode::Private, Durability::Unsynced)
-        })
-        .await
-        {
-            tracing::warn!(%error, "could not save the confirmed images; after a restart of the agent they need their registries");
+        let save = move || replace_file(&path, &content, FileMode::Private, Durability::Unsynced);
+        if let Err(error) = run_blocking(save).await {
+            tracing::warn!(
+                %error,
+                "could not save the confirmed images; after a restart of the agent they need their \
+                 registries"
+            );
         }
     }
 }
@@ -123,10 +126,12 @@ impl<'a> RestrictedImage<'a> {
         let image = &config.spec.image;
         let unnamed = || {
             ExecutorError::Rejected(format!(
-                "invalid image {image}: a restricted stack needs a repository with a tag or a SHA-256 digest"
+                "invalid image {image}: a restricted stack needs a repository with a tag or a \
+                 SHA-256 digest"
             ))
         };
         let name = ImageName::parse(image).ok_or_else(unnamed)?;
+
         Ok(Self {
             sources,
             config,
@@ -140,14 +145,15 @@ impl<'a> RestrictedImage<'a> {
     /// image.
     pub(crate) async fn ensure(&self) -> Result<Option<PullFailure>, ExecutorError> {
         let mut fetch_error = None;
-        if let Some(shared) = self.sources.images.shared.as_ref().filter(|_| self.may_use_copy) {
+        if self.may_use_copy
+            && let Some(shared) = &self.sources.images.shared
+        {
             if shared.has_name(&self.name).await.map_err(|error| lookup_error(&self.name, error))? {
                 return Ok(None);
             }
-            match shared
-                .ensure(&FindImageRequest::new(&self.name, SearchKind::ForRestrictedTask))
-                .await
-            {
+
+            let request = FindImageRequest::new(&self.name, SearchKind::ForRestrictedTask);
+            match shared.ensure(&request).await {
                 Ok(true) => return Ok(None),
                 Ok(false) => {}
                 Err(error) if error.is_temporary() && self.confirmed().await?.is_none() => {
@@ -156,20 +162,21 @@ impl<'a> RestrictedImage<'a> {
                 Err(error) => fetch_error = Some(chain(&error)),
             }
         }
+
         let has_image = self.confirmed().await?.is_some();
         if has_image && (self.name.digest().is_some() || self.config.prefer_offline_image) {
             return Ok(None);
         }
-        let failure = match self
-            .pull(if has_image { TIMEOUT_WITH_IMAGE } else { TIMEOUT_WITHOUT_IMAGE })
-            .await?
-        {
+
+        let time_limit = if has_image { TIMEOUT_WITH_IMAGE } else { TIMEOUT_WITHOUT_IMAGE };
+        let failure = match self.pull(time_limit).await? {
             Ok(()) => return Ok(None),
             Err(PullError::EngineLost(error)) => {
                 return Err(ExecutorError::Transient { what: error.to_string(), source: None });
             }
             Err(error) => error.to_string(),
         };
+
         if !has_image {
             match self.fetch_from_service().await {
                 Ok(true) => return Ok(None),
@@ -178,31 +185,38 @@ impl<'a> RestrictedImage<'a> {
                 Err(error) => fetch_error = Some(chain(&error)),
             }
         }
-        tracing::warn!(task = %self.config.task_id, image = %self.name, error = failure, has_image, "image cannot be pulled");
-        Ok(Some(
-            fetch_error.into_iter().fold(
-                PullFailure::new(failure).with_local_copy(has_image),
-                PullFailure::with_cause,
-            ),
-        ))
+
+        tracing::warn!(
+            task = %self.config.task_id,
+            image = %self.name,
+            error = failure,
+            has_image,
+            "image cannot be pulled"
+        );
+        let failure = PullFailure::new(failure).with_local_copy(has_image);
+        match fetch_error {
+            Some(cause) => Ok(Some(failure.with_cause(cause))),
+            None => Ok(Some(failure)),
+        }
     }
 
     /// Returns the reference for the container. The error does not reveal whether the node has a
     /// foreign image of that name.
     pub(crate) async fn reference(&self) -> Result<String, ExecutorError> {
         let name = &self.name;
-        if let Some(shared) = self.sources.images.shared.as_ref().filter(|_| self.may_use_copy) {
+        if self.may_use_copy
+            && let Some(shared) = &self.sources.images.shared
+        {
             if shared.has_name(name).await.map_err(|error| lookup_error(name, error))? {
                 return Ok(name.to_string());
             }
-            if let Some(copy) = shared
-                .container_reference(name, SearchKind::ForRestrictedTask)
-                .await
-                .map_err(|error| lookup_error(name, error))?
-            {
+
+            let copy = shared.container_reference(name, SearchKind::ForRestrictedTask).await;
+            if let Some(copy) = copy.map_err(|error| lookup_error(name, error))? {
                 return Ok(copy);
             }
         }
+
         self.confirmed().await?.ok_or_else(|| {
             let hint = grant_hint(self.stack, GrantKind::Image, name.repository());
             let rule = if self.may_use_copy {
@@ -220,7 +234,10 @@ impl<'a> RestrictedImage<'a> {
         let Some(pinned) = self.sources.confirmed_images.get(self.stack, &self.name).await else {
             return Ok(None);
         };
-        Ok(has_copy(client, &client.engine().await?, &pinned).await?.then_some(pinned))
+
+        let engine = client.engine().await?;
+        let is_present = has_copy(client, &engine, &pinned).await?;
+        Ok(is_present.then_some(pinned))
     }
 
     async fn fetch_from_service(&self) -> Result<bool, crate::images::ImageError> {
@@ -229,9 +246,11 @@ impl<'a> RestrictedImage<'a> {
             .images
             .fetch_from_service(self.config, SearchKind::ForRestrictedTask)
             .await?;
-        let Some(pinned) = ImageName::parse(&self.name.agent_tag()).filter(|_| is_fetched) else {
+        if !is_fetched {
             return Ok(false);
-        };
+        }
+        let Some(pinned) = ImageName::parse(&self.name.agent_tag()) else { return Ok(false) };
+
         self.sources
             .confirmed_images
             .insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned })
@@ -247,26 +266,31 @@ impl<'a> RestrictedImage<'a> {
             Ok(auth) => auth,
             Err(error) => return Ok(Err(error)),
         };
+
         let Ok(response) = timeout(time_limit, self.query_registry(auth.as_deref())).await else {
             return Ok(Err(PullError::Stalled(time_limit)));
         };
         let response = response.map_err(|error| client.connection_lost(&engine, error))?;
-        let distribution = serde_json::from_slice::<Distribution>(&response.body)
-            .ok()
-            .filter(|_| response.status.is_success());
-        let pinned = distribution.and_then(|it| {
-            ImageName::parse(&format!("{}@{}", self.name.repository(), it.descriptor.digest))
-        });
+
+        let pinned = match serde_json::from_slice::<Distribution>(&response.body) {
+            Ok(distribution) if response.status.is_success() => {
+                let digest = &distribution.descriptor.digest;
+                ImageName::parse(&format!("{}@{digest}", self.name.repository()))
+            }
+            _ => None,
+        };
         let Some(pinned) = pinned else {
             return Ok(Err(PullError::Rejected(response.error_message())));
         };
         let pinned = if self.name.digest().is_some() { self.name.clone() } else { pinned };
+
         if !has_copy(client, &engine, &pinned.to_string()).await?
             && let Err(error) =
                 images.pull(client, &engine, (pinned.to_string(), auth), false).await
         {
             return Ok(Err(error));
         }
+
         confirmed_images
             .insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned })
             .await;
@@ -284,6 +308,7 @@ impl<'a> RestrictedImage<'a> {
             request = request.header(REGISTRY_AUTH, auth.header());
         }
         let request = request.body(Empty::<Bytes>::new())?;
+
         let response = backend::send(&endpoint, request).await?;
         Ok(backend::collect(&endpoint, response, RESPONSE_BYTES_MAX).await?)
     }

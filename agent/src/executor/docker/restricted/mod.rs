@@ -33,6 +33,7 @@ pub(super) async fn check_task(
         }
         networks::check_networks(config, restriction)?;
     }
+
     mounts::ensure_mounts(client, config).await
 }
 
@@ -44,15 +45,13 @@ pub(super) async fn restrict_body(
     body: &mut ContainerCreateBody,
 ) -> Result<(), ExecutorError> {
     let Some(restriction) = &config.restriction else { return Ok(()) };
+
     let reference = images::RestrictedImage::new(sources, config, restriction)?.reference().await?;
     let engine = sources.client.engine().await?;
-    let image = image_settings::read_image_settings(
-        engine.docker(),
-        &reference,
-        &format!("{}.image", config.name),
-    )
-    .await;
+    let probe = format!("{}.image", config.name);
+    let image = image_settings::read_image_settings(engine.docker(), &reference, &probe).await;
     let image = image.map_err(|error| sources.client.classify_error(&engine, error))?;
+
     let requested = body.image.replace(reference).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), requested);
     settings::restrict_settings(body, &image);

@@ -32,8 +32,8 @@ pub(super) async fn ensure_mounts(
     };
 
     for mount in config.spec.mounts.iter().chain(of_primary) {
-        if let Some(restriction) =
-            config.restriction.clone().filter(|_| mount.kind == MountType::Bind)
+        if mount.kind == MountType::Bind
+            && let Some(restriction) = config.restriction.clone()
         {
             let source = mount.source.clone();
             let checked =
@@ -46,14 +46,14 @@ pub(super) async fn ensure_mounts(
                 ))
             })?;
         }
+
         if let Some(claim) =
             VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref())
         {
             let engine = client.engine().await?;
             let volume = engine.docker().create_volume(claim.request.clone()).await;
-            claim
-                .check(&volume.map_err(|error| client.classify_error(&engine, error))?)
-                .map_err(ExecutorError::Rejected)?;
+            let volume = volume.map_err(|error| client.classify_error(&engine, error))?;
+            claim.check(&volume).map_err(ExecutorError::Rejected)?;
         }
     }
     Ok(())
@@ -86,6 +86,7 @@ impl<'a> VolumeClaim<'a> {
         if mount.kind != MountType::Volume || !has_stack_prefix(stack, &mount.source) {
             return None;
         }
+
         let options = mount.volume_options.clone().unwrap_or_default();
         let driver = options.driver_config.unwrap_or_default();
         let owner = restriction.map(|_| (LABEL_VOLUME_OWNER.to_owned(), stack.to_owned()));
@@ -103,10 +104,13 @@ impl<'a> VolumeClaim<'a> {
         let labels = Labels::from_iter(labels.clone());
         let creator = labels.get(LABEL_VOLUME_OWNER).map(String::as_str);
         if !self.is_restricted {
-            let other = creator.filter(|creator| *creator != self.stack);
-            return other.map_or(Ok(()), |other| {
-                Err(format!("volume {name} belongs to the restricted stack {other}; remove it or use another name"))
-            });
+            return match creator {
+                Some(other) if other != self.stack => Err(format!(
+                    "volume {name} belongs to the restricted stack {other}; remove it or use \
+                     another name"
+                )),
+                _ => Ok(()),
+            };
         }
 
         let has_requested_options = if had_driver_options(&labels) {

@@ -21,11 +21,12 @@ pub(crate) fn check_networks(
             .iter()
             .filter_map(|attachment| Some((attachment.network, attachment.node_local.as_deref()?)))
     };
+
     let unfiltered = node_local()
         .find(|(_, network)| network.driver != "bridge")
         .map(|(_, network)| network.name.as_str());
-    if let Some(name) =
-        unfiltered.or(config.network.as_deref().filter(|name| *name == HOST_NETWORK))
+    let host_network = config.network.as_deref().filter(|name| *name == HOST_NETWORK);
+    if let Some(name) = unfiltered.or(host_network)
         && !grants.has(GrantKind::HostAccess, "")
     {
         let hint = grant_hint(stack, GrantKind::HostAccess, "");
@@ -33,9 +34,11 @@ pub(crate) fn check_networks(
             "network {name} cannot be isolated from the hosts; {hint}"
         )));
     }
+
     match node_local().find(|(id, _)| hostname_scope(config, *id).is_some()) {
         Some((_, network)) => Err(ExecutorError::Rejected(format!(
-            "a restricted stack cannot set a hostname on the node-local network {}, which is not its own",
+            "a restricted stack cannot set a hostname on the node-local network {}, which is not \
+             its own",
             network.name
         ))),
         None => Ok(()),
@@ -46,7 +49,11 @@ pub(crate) fn check_networks(
 /// engine. The engine resolves a hostname for all containers of one engine network, before it asks
 /// the agent.
 pub(crate) fn hostname_scope(config: &ContainerConfig, network: NetworkId) -> Option<&str> {
-    let restriction = config.restriction.as_ref().filter(|_| !config.spec.hostname.is_empty())?;
+    if config.spec.hostname.is_empty() {
+        return None;
+    }
+
+    let restriction = config.restriction.as_ref()?;
     restriction.foreign_networks.contains(&network).then_some(&restriction.stack)
 }
 
@@ -58,6 +65,7 @@ pub(in crate::executor::docker) async fn permit_start(
     id: &ContainerId,
 ) -> Result<Option<StartPermit>, ExecutorError> {
     let Some(isolation) = isolation else { return Ok(None) };
+
     let mut joins_any_bridge = true;
     if isolation.restriction(task)?.is_some() {
         let inspected = client.inspect_container(&client.engine().await?, id.as_str()).await?;
@@ -71,9 +79,12 @@ pub(in crate::executor::docker) async fn permit_start(
         let linked =
             networks.iter().filter(|(name, _)| ![HOST_NETWORK, "none"].contains(&name.as_str()));
         let mut options = linked.map(|(_, endpoint)| endpoint.driver_opts.as_ref());
-        joins_any_bridge = networks.is_empty() && !is_sidecar
-            || !options
-                .all(|options| options.is_some_and(|options| options.contains_key(OPTION_ADDRESS)));
+        let has_only_overlays = options
+            .all(|options| options.is_some_and(|options| options.contains_key(OPTION_ADDRESS)));
+        let has_unknown_networks = networks.is_empty() && !is_sidecar;
+
+        joins_any_bridge = has_unknown_networks || !has_only_overlays;
     }
+
     isolation.permit_start(task, joins_any_bridge).await.map(Some)
 }

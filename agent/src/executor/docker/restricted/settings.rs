@@ -20,6 +20,7 @@ pub(crate) fn restrict_settings(body: &mut ContainerCreateBody, image: &ImageCon
     if !host.cap_add.iter().chain(&host.cap_drop).flatten().any(has_raw_sockets) {
         host.cap_drop.get_or_insert_default().push("CAP_NET_RAW".to_owned());
     }
+
     let inherited = || image.env.iter().flatten().map(|entry| variable_name(entry));
     // The engine removes a variable that has no `=`.
     let removals = inherited().filter(|name| {
@@ -33,14 +34,12 @@ pub(crate) fn restrict_settings(body: &mut ContainerCreateBody, image: &ImageCon
             env.push(entry);
         }
     }
+
     // The engine cannot remove a label of the image.
-    for (key, _) in image
-        .labels
-        .iter()
-        .flatten()
-        .filter(|(key, _)| has_prefix(&key.to_ascii_lowercase(), &RESERVED_LABELS))
-    {
-        body.labels.get_or_insert_default().entry(key.clone()).or_default();
+    for (key, _) in image.labels.iter().flatten() {
+        if has_prefix(&key.to_ascii_lowercase(), &RESERVED_LABELS) {
+            body.labels.get_or_insert_default().entry(key.clone()).or_default();
+        }
     }
 }
 

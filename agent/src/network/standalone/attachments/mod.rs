@@ -160,11 +160,13 @@ impl Attachments {
     ) -> Result<(Attachment, RwLockReadGuard<'_, ()>), AttachError> {
         let request: AttachRequest = serde_json::from_str(request)?;
         let guard = self.attach_lock.read().await;
+
         // Insert the servers first: the config update that contains the container rebuilds the DNS
         // tables.
         self.servers().insert(request.name.clone(), request.servers.clone());
         // At boot dockerd may call before the worker has read the config from disk.
         self.wait_for_config(|config| !matches!(config, NetworkConfig::Unknown)).await?;
+
         let attachment = match self.previous_attachment(network, &request) {
             Some(previous) => self.reuse_attachment(network, previous).await?,
             None => {
@@ -172,6 +174,7 @@ impl Attachments {
                 self.request_attach(network, request, addresses).await?
             }
         };
+
         self.wait_for_config(|config| is_configured(config, network, &attachment))
             .await
             .inspect_err(|_| self.request_report())?;
@@ -214,18 +217,14 @@ impl Attachments {
             .iter()
             .any(|detach| detach.may_have_applied && detach.attachment == previous);
         if may_be_released {
-            match self
-                .request_attach(
-                    network,
-                    previous.request.clone(),
-                    previous.addresses.iter().map(IpNet::addr).collect(),
-                )
-                .await
-            {
+            let addresses = previous.addresses.iter().map(IpNet::addr).collect();
+            match self.request_attach(network, previous.request.clone(), addresses).await {
                 Err(AttachError::NoManagers | AttachError::ManagersUnavailable(_)) => {}
                 result => return result,
             }
         }
+
+        // The container starts without a manager. The next report verifies its address.
         self.unverified().insert(previous.task);
         self.request_report();
         Ok(previous)
@@ -244,6 +243,7 @@ impl Attachments {
                 _ => None,
             };
         let managers = managers.ok_or(AttachError::NoManagers)?;
+
         self.release_conflicts(&*managers, network, &request).await?;
         let response = managers.attach(wire_request(network, &request, addresses)).await;
         let unavailable = match response {
@@ -256,6 +256,7 @@ impl Attachments {
             }
             Err(unavailable) => unavailable,
         };
+
         // The managers may have allocated the address despite the error.
         self.request_report();
         Err(unavailable.into())
@@ -270,13 +271,16 @@ impl Attachments {
         request: &AttachRequest,
     ) -> Result<(), AttachError> {
         let pending = self.state().pending_detaches().to_vec();
-        for PendingDetach { attachment, .. } in pending
-            .iter()
-            .filter(|detach| detach.network == network && detach.attachment.request != *request)
-        {
-            if attachment.request.container == request.container
-                || attachment.addresses.iter().any(|held| request.addresses.contains(&held.addr()))
-            {
+        for detach in &pending {
+            let PendingDetach { attachment, .. } = detach;
+            if detach.network != network || attachment.request == *request {
+                continue;
+            }
+
+            let is_same_container = attachment.request.container == request.container;
+            let holds_address =
+                attachment.addresses.iter().any(|held| request.addresses.contains(&held.addr()));
+            if is_same_container || holds_address {
                 managers.detach(DetachRequest::One(attachment.task)).await?;
                 self.state().remove_pending_detaches(&[attachment.task].into())?;
             }
@@ -317,6 +321,7 @@ impl Attachments {
     pub(crate) async fn run(self: Arc<Self>, engine: &dyn StandaloneContainers) {
         let mut link = self.link.clone();
         let mut session_count = 0;
+
         loop {
             let now = link.borrow_and_update().clone();
             let is_new_session = now.session_count != session_count;
@@ -327,6 +332,7 @@ impl Attachments {
                 _ => true,
             };
             self.is_reported.send_replace(is_done && now.managers.is_some());
+
             // A manager may apply a failed report late and release a container that has started
             // since. The next report therefore attaches all containers again.
             session_count = if is_done { now.session_count } else { 0 };
@@ -353,10 +359,13 @@ impl Attachments {
         if !stopped.is_empty() && engine.ping().await.is_err() {
             return false;
         }
+
         let _no_attach_in_flight = self.attach_lock.write().await;
         let live = self.state().attachments();
         let mut tasks: BTreeSet<TaskId> =
             live.iter().map(|(_, attachment)| attachment.task).collect();
+        // A container that has stopped since the ping keeps its address, because dockerd may be
+        // stopping too.
         tasks.extend(
             self.state()
                 .pending_detaches()
@@ -365,24 +374,30 @@ impl Attachments {
                 .filter(|task| !stopped.contains(task)),
         );
         self.unverified().retain(|task| tasks.contains(task));
-        if let Err(unavailable) =
-            managers.detach(DetachRequest::AllBut(tasks.into_iter().collect())).await
-        {
-            tracing::debug!(error = %unavailable, "could not report the container attachments to the managers");
+
+        let request = DetachRequest::AllBut(tasks.into_iter().collect());
+        if let Err(unavailable) = managers.detach(request).await {
+            tracing::debug!(
+                error = %unavailable,
+                "could not report the container attachments to the managers"
+            );
             self.needs_report.store(true, Ordering::Release);
             if unavailable.may_have_applied {
                 warn_if_unsaved(self.state().mark_detaches_sent());
             }
             return false;
         }
+
         warn_if_unsaved(self.state().remove_pending_detaches(&stopped));
         self.prune_name_servers();
+
         for (network, attachment) in &live {
             let needs_check = is_new_session || self.unverified().contains(&attachment.task);
             if needs_check && !self.reattach(managers, *network, attachment).await {
                 return false;
             }
         }
+
         if is_new_session {
             self.released_endpoints.send_modify(|released| {
                 released.retain(|id| self.state().endpoints().contains_key(id))
@@ -404,14 +419,23 @@ impl Attachments {
             Ok(AttachResponse::Attached { task, .. }) => {
                 self.record_verification(attachment.task, task == attachment.task);
                 if task != attachment.task {
-                    tracing::info!(container = attachment.request.name, %network, "reattached a container to its network");
+                    tracing::info!(
+                        container = attachment.request.name,
+                        %network,
+                        "reattached a container to its network"
+                    );
                     warn_if_unsaved(self.state().replace_task(attachment.task, task));
                 }
                 true
             }
             Ok(AttachResponse::Refused(reason)) => {
                 self.record_verification(attachment.task, false);
-                tracing::error!(container = attachment.request.name, %network, reason, "a container lost its network address; restart it");
+                tracing::error!(
+                    container = attachment.request.name,
+                    %network,
+                    reason,
+                    "a container lost its network address; restart it"
+                );
                 true
             }
             Ok(AttachResponse::Unavailable(_)) | Err(_) => false,
@@ -421,7 +445,8 @@ impl Attachments {
     /// A container that started with a released attachment needs a restart, because it has lost its
     /// address or its network's namespace.
     fn record_verification(&self, task: TaskId, was_held: bool) {
-        if self.unverified().remove(&task) && !was_held {
+        let was_unverified = self.unverified().remove(&task);
+        if was_unverified && !was_held {
             let mut endpoints = self.state().endpoints().clone();
             endpoints.retain(|_, endpoint| {
                 endpoint.attachment.as_ref().is_some_and(|attachment| attachment.task == task)
@@ -473,7 +498,9 @@ fn wire_request(
     addresses: Vec<IpAddr>,
 ) -> swarm_protocol::AttachRequest {
     let AttachRequest { container, name, mut aliases, hostname, .. } = request.clone();
-    aliases.extend((!hostname.is_empty()).then_some(hostname));
+    if !hostname.is_empty() {
+        aliases.push(hostname);
+    }
     swarm_protocol::AttachRequest {
         container,
         name,
