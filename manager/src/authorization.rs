@@ -14,6 +14,7 @@ use swarm_types::{NodeId, Role};
 pub(crate) fn role_in_state(store: &Store, identity: &NodeIdentity) -> RoleInState {
     let state = store.state();
     let Ok(node_id) = NodeId::parse(&identity.node_id) else { return RoleInState::Worker };
+
     match recorded_role(&state, node_id, identity.issued_from) {
         // A leaving manager is recorded as a worker first, and takes part in Raft until the
         // membership change completes.
@@ -30,7 +31,12 @@ pub(crate) async fn is_recorded_manager(store: &Store, node_id: NodeId) -> Resul
     let is_manager =
         |state: &State| state.node(node_id).is_some_and(|node| node.role == Role::Manager);
     let is_member = || store.peers().iter().any(|peer| peer.node_id == node_id);
-    Ok(is_manager(&store.state()) || is_member() || is_manager(&store.linearizable().await?))
+    if is_manager(&store.state()) || is_member() {
+        return Ok(true);
+    }
+
+    // The local state may lag behind a promotion.
+    Ok(is_manager(&store.linearizable().await?))
 }
 
 /// An upper bound for the log entries between signing a node's first certificate and storing the
@@ -41,10 +47,12 @@ fn recorded_role(state: &State, node_id: NodeId, issued_from: Option<StateIndex>
     if state.cluster().is_some_and(|cluster| cluster.removed_nodes.contains_key(&node_id)) {
         return RoleInState::Removed;
     }
+
     let now = state_index(state);
     let is_long_past = |from: StateIndex| {
         StateIndex { index: from.index.saturating_add(ENTRIES_UNTIL_RECORDED_MAX), ..from } < now
     };
+
     match state.node(node_id) {
         Some(node) if node.role == Role::Worker && issued_from <= Some(now) => RoleInState::Worker,
         // The node was removed, and its entry in `removed_nodes` has expired.

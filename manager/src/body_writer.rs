@@ -23,6 +23,7 @@ pub(crate) fn write_body(
             drop(out.get_ref().0.blocking_send(Err(error)));
         }
     });
+
     Body::from_stream(ReceiverStream::new(chunks_rx))
 }
 

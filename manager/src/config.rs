@@ -73,6 +73,7 @@ impl Config {
 fn expand_args_file(args: Vec<OsString>) -> io::Result<Vec<OsString>> {
     let [program, only] = args.as_slice() else { return Ok(args) };
     let Some(file) = only.as_bytes().strip_prefix(b"@") else { return Ok(args) };
+
     let text = fs::read(OsStr::from_bytes(file))?;
     let lines = text.split(|byte| *byte == b'\n').map(|line| OsStr::from_bytes(line).to_owned());
     Ok(std::iter::once(program.clone()).chain(lines).collect())

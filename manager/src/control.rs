@@ -81,12 +81,16 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
         );
         None
     });
+
     let raft = &control.raft;
     let store = raft.store();
     let state = store.state();
     let peers = store.peers();
     let leadership = store.leadership().borrow().clone();
     let (nodes, managers, cluster) = api::cluster_info(&state, &peers);
+
+    let reachable_managers =
+        peers.iter().filter(|peer| peer.voter && peer.reachable != Some(false)).count() as u64;
     Json(ManagerStatus {
         state: phase,
         error,
@@ -96,12 +100,11 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
         has_leader: leadership != Leadership::None,
         nodes,
         managers,
-        reachable_managers: peers.iter().filter(|p| p.voter && p.reachable != Some(false)).count()
-            as u64,
+        reachable_managers,
         cluster,
         remote_managers: peers
             .into_iter()
-            .map(|p| RemoteManager { node_id: p.node_id, addr: p.addr })
+            .map(|peer| RemoteManager { node_id: peer.node_id, addr: peer.addr })
             .collect(),
         warnings: raft
             .slow_disk_warning()
@@ -123,12 +126,19 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
 
 async fn set_addresses(State(control): State<Control>, Json(new): Json<ManagerAddresses>) {
     let old = control.addresses.borrow().clone();
-    if old.advertise != new.advertise || old.ip.is_some_and(|ip| Some(ip) != new.ip) {
-        tracing::info!(from = old.advertise, to = new.advertise, ip = ?new.ip, "the address of this manager changed");
+    let has_other_ip = old.ip.is_some_and(|ip| Some(ip) != new.ip);
+    if old.advertise != new.advertise || has_other_ip {
+        tracing::info!(
+            from = old.advertise,
+            to = new.advertise,
+            ip = ?new.ip,
+            "the address of this manager changed"
+        );
         // Connections on the old address would fall silent, and the leader would blame the agents.
         control.authority.peers.drop_connections();
         control.dispatcher.redirect_agents("the address of this manager changed");
     }
+
     control.authority.peers.set_alternates(new.alternates.clone());
     control.addresses.send_replace(ManagerAddresses { listen: old.listen, ..new });
 }
@@ -182,6 +192,7 @@ pub async fn serve(mut listener: UnixListener, router: Router) {
     let mut server = http1::Builder::new();
     server.max_buf_size(limits::REQUEST_HEAD_BYTES_MAX);
     let service = TowerToHyperService::new(router);
+
     loop {
         let (stream, _) = axum::serve::Listener::accept(&mut listener).await;
         let connection = server.serve_connection(TokioIo::new(stream), service.clone());

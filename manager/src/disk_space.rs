@@ -54,22 +54,11 @@ pub enum WriteClass {
 impl WriteClass {
     #[must_use]
     pub fn of(batch: &Batch) -> Self {
-        let is_removal = |change: &Change| match change {
-            Change::Delete { .. } => true,
-            Change::Put { object: Object::Network(network), .. } => network.is_removed(),
-            Change::Put { object: Object::Task(task), .. } => {
-                task.desired_state == TaskState::Remove
-            }
-            Change::Put { .. } => false,
-        };
-        let is_addition = |change: &Change| match change {
-            Change::Put { object: Object::Network(network), .. } => !network.is_removed(),
-            Change::Put { object, .. } => {
-                !matches!(object, Object::Cluster(_) | Object::Node(_) | Object::Task(_))
-            }
-            Change::Delete { .. } => false,
-        };
-        let creates = |change: &Change| matches!(change, Change::Put { replaces, .. } if *replaces == Version::default());
+        // The planner may have to store an empty batch before it plans removals.
+        if batch.changes.is_empty() {
+            return Self::Removal;
+        }
+
         // A write keeps its class with its audit record, and with the policy that it renews for a
         // quota.
         let is_incidental =
@@ -82,18 +71,17 @@ impl WriteClass {
                 .filter(|(at, change)| *at == 0 || !is_incidental(change))
                 .map(|(_, change)| change)
         };
+
+        if batch.by == Actor::Operator && changes().any(is_addition) {
+            return Self::Addition;
+        }
+        if changes().any(creates_object) {
+            return Self::Maintenance;
+        }
+
         let is_report = batch.by == Actor::Agent
             || changes().all(|change| matches!(change.key(), Key::Node(_)));
-        if batch.by == Actor::Operator && changes().any(is_addition) {
-            Self::Addition
-        } else if batch.changes.is_empty()
-            || ((is_report || changes().any(is_removal)) && !changes().any(creates))
-        {
-            // The planner may have to store an empty batch before it plans removals.
-            Self::Removal
-        } else {
-            Self::Maintenance
-        }
+        if is_report || changes().any(is_removal) { Self::Removal } else { Self::Maintenance }
     }
 
     /// Quarters of the reserve that stay free.
@@ -107,9 +95,33 @@ impl WriteClass {
     }
 }
 
+fn is_removal(change: &Change) -> bool {
+    match change {
+        Change::Delete { .. } => true,
+        Change::Put { object: Object::Network(network), .. } => network.is_removed(),
+        Change::Put { object: Object::Task(task), .. } => task.desired_state == TaskState::Remove,
+        Change::Put { .. } => false,
+    }
+}
+
+fn is_addition(change: &Change) -> bool {
+    match change {
+        Change::Put { object: Object::Network(network), .. } => !network.is_removed(),
+        Change::Put { object, .. } => {
+            !matches!(object, Object::Cluster(_) | Object::Node(_) | Object::Task(_))
+        }
+        Change::Delete { .. } => false,
+    }
+}
+
+fn creates_object(change: &Change) -> bool {
+    matches!(change, Change::Put { replaces, .. } if *replaces == Version::default())
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no space left on the disk of the manager's state directory {dir}: {free} bytes are free, {reserve} are reserved"
+    "no space left on the disk of the manager's state directory {dir}: {free} bytes are free, \
+     {reserve} are reserved"
 )]
 pub struct DiskFull {
     pub dir: String,
@@ -144,7 +156,11 @@ impl DiskSpace {
             Ok(disk) => disk,
             Err(error) => {
                 // The write itself will report the problem more precisely.
-                tracing::debug!(%error, dir = %self.dir.display(), "could not query the free disk space");
+                tracing::debug!(
+                    %error,
+                    dir = %self.dir.display(),
+                    "could not query the free disk space"
+                );
                 return Ok(());
             }
         };
@@ -152,6 +168,7 @@ impl DiskSpace {
             // An in-memory file system without a size limit reports no blocks.
             return Ok(());
         }
+
         let unit = disk.fragment_size();
         let free = disk.blocks_available() * unit;
         let total = disk.blocks() * unit;
@@ -160,9 +177,9 @@ impl DiskSpace {
         } else {
             0
         };
-        let reserve = RESERVE_BYTES_MAX.min(total / RESERVE_DIVISOR) / 4
-            * write_class.reserved_quarters()
-            + snapshot;
+        let quarter = RESERVE_BYTES_MAX.min(total / RESERVE_DIVISOR) / 4;
+        let reserve = quarter * write_class.reserved_quarters() + snapshot;
+
         if free >= reserve.saturating_add(bytes) {
             Ok(())
         } else {
@@ -172,14 +189,14 @@ impl DiskSpace {
 
     /// Like [`Self::check`], for entries of the log, which has a reserve of its own.
     pub fn check_entries(&self, write_class: WriteClass, bytes: u64) -> Result<(), DiskFull> {
-        self.check(write_class, bytes).or_else(|error| {
-            let needed = match write_class {
-                WriteClass::Addition => return Err(error),
-                WriteClass::Maintenance => bytes + REMOVAL_BYTES_MIN,
-                WriteClass::Removal | WriteClass::Recovery => bytes,
-            };
-            if LogReserve::new(&self.dir).has_space_for(needed) { Ok(()) } else { Err(error) }
-        })
+        let Err(error) = self.check(write_class, bytes) else { return Ok(()) };
+
+        let needed = match write_class {
+            WriteClass::Addition => return Err(error),
+            WriteClass::Maintenance => bytes + REMOVAL_BYTES_MIN,
+            WriteClass::Removal | WriteClass::Recovery => bytes,
+        };
+        if LogReserve::new(&self.dir).has_space_for(needed) { Ok(()) } else { Err(error) }
     }
 
     /// Keeps the reserve of the open log filled. Runs until dropped.
@@ -193,8 +210,13 @@ impl DiskSpace {
                 && let Ok(Err(error)) = crate::blocking::run(move || reserve.refill()).await
                 && !is_full(&error)
             {
-                tracing::warn!(%error, "could not reserve disk space for the log; a full disk would also reject removals");
+                tracing::warn!(
+                    %error,
+                    "could not reserve disk space for the log; a full disk would also reject \
+                     removals"
+                );
             }
+
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
@@ -207,9 +229,11 @@ impl DiskSpace {
             // The space must stay free for one interval, because a program that takes it during the
             // start can damage the log.
             let has_space = LogReserve::new(&self.dir).release_ballast().is_ok();
-            if std::mem::replace(&mut had_space, has_space) && has_space {
+            if had_space && has_space {
                 return;
             }
+            had_space = has_space;
+
             if !has_space && !is_logged {
                 tracing::error!(%error, "this manager waits for disk space before it starts");
                 is_logged = true;
@@ -231,6 +255,7 @@ pub fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
             ) {
                 return true;
             }
+
             // `io::Error::source` skips the wrapped error.
             if let Some(inner) = io.get_ref()
                 && is_full(inner)
@@ -267,6 +292,7 @@ impl<W: std::io::Write> std::io::Write for SpaceLimitedWriter<'_, W> {
                 .map_err(|error| std::io::Error::new(std::io::ErrorKind::StorageFull, error))?;
             self.unchecked = 0;
         }
+
         let count = self.inner.write(bytes)?;
         self.unchecked += count;
         Ok(count)

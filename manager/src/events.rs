@@ -127,10 +127,12 @@ impl EventLog {
         let before = ring.buffered.len();
         ring.buffered.extend(events.into_iter().map(Arc::new));
         let added = ring.buffered.len() - before;
+
         let surplus = ring.buffered.len().saturating_sub(RING_CAPACITY);
         ring.buffered.drain(..surplus);
         ring.first += u64::try_from(surplus).unwrap_or(u64::MAX);
         drop(ring);
+
         if added > 0 {
             self.next.send_modify(|next| *next += u64::try_from(added).unwrap_or(u64::MAX));
         }
@@ -183,15 +185,19 @@ fn events_for(change: &Change, now: Timestamp) -> Vec<ClusterEvent> {
     else {
         return vec![event];
     };
+
     let is_update = (old.schedule == new.schedule && old.image_configs == new.image_configs)
         || old.spec_version != new.spec_version;
-    let of_schedule = crate::schedule_monitoring::schedule_events(old, new).into_iter();
-    let complete = |(action, changed)| ClusterEvent {
-        action,
-        actor: Actor { changed, ..event.actor.clone() },
-        ..event.clone()
-    };
-    is_update.then(|| event.clone()).into_iter().chain(of_schedule.map(complete)).collect()
+    let mut events = Vec::new();
+    if is_update {
+        events.push(event.clone());
+    }
+
+    for (action, changed) in crate::schedule_monitoring::schedule_events(old, new) {
+        let actor = Actor { changed, ..event.actor.clone() };
+        events.push(ClusterEvent { action, actor, ..event.clone() });
+    }
+    events
 }
 
 /// Returns the event for a change, if Docker has one. `now` is the time of a removal.
@@ -201,6 +207,7 @@ pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
     let object = change.new.as_ref().or(change.old.as_ref())?;
     let (id, name) = id_and_name(object)?;
     let stack = object.stack().map(str::to_owned);
+
     let mut changed = Vec::new();
     let (action, time) = match (&change.old, &change.new) {
         // A network is stored for some time after its removal.
@@ -217,10 +224,12 @@ pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
         (None, Some(new)) => ("create", timestamps(new).0),
         (Some(old), Some(new)) => {
             describe_update(old, new, &mut changed);
-            ("update", describe_scaling(old, new, &mut changed).unwrap_or(timestamps(new).1))
+            let scaled_at = describe_scaling(old, new, &mut changed);
+            ("update", scaled_at.unwrap_or(timestamps(new).1))
         }
         _ => ("remove", now),
     };
+
     let time_nano = time.as_nanos();
     let actor = Actor { id, name, changed };
     Some(ClusterEvent {
@@ -267,9 +276,11 @@ fn kind(key: Key) -> Option<&'static str> {
 fn id_and_name(object: &Object) -> Option<(String, String)> {
     match object {
         Object::Node(node) => {
-            let name = Some(&node.api.spec.name)
-                .filter(|name| !name.is_empty())
-                .unwrap_or(&node.api.description.hostname);
+            let name = if node.api.spec.name.is_empty() {
+                &node.api.description.hostname
+            } else {
+                &node.api.spec.name
+            };
             Some((node.id().to_string(), name.clone()))
         }
         Object::Service(service) => {
@@ -303,6 +314,7 @@ fn describe_scaling(
     let earlier = old.as_service()?.scaling_decisions.last();
     let decision =
         new.as_service()?.scaling_decisions.last().filter(|decision| Some(*decision) != earlier)?;
+
     let mut add = |name: &str, value| attributes.push((format!("autoscale.{name}"), value));
     add("reason", decision.reason.clone());
     if let Some(figures) = decision.figures {
@@ -324,6 +336,7 @@ fn describe_update(old: &Object, new: &Object, attributes: &mut Vec<(String, Str
             );
         }
     };
+
     match (old, new) {
         (Object::Node(old), Object::Node(new)) => {
             let words = |node: &Node| {
@@ -339,19 +352,17 @@ fn describe_update(old: &Object, new: &Object, attributes: &mut Vec<(String, Str
             }
         }
         (Object::Service(old), Object::Service(new)) => {
-            let image = |s: &Service| {
-                s.current.spec.task_template.container_spec.as_ref().map(|c| c.image.clone())
+            let image = |service: &Service| {
+                let container = service.current.spec.task_template.container_spec.as_ref()?;
+                Some(container.image.clone())
             };
-            let replicas = |s: &Service| {
-                s.current
-                    .spec
-                    .mode
-                    .replicated
-                    .as_ref()
-                    .and_then(|r| r.replicas)
-                    .map(|r| r.to_string())
+            let replicas = |service: &Service| {
+                let replicated = service.current.spec.mode.replicated.as_ref()?;
+                Some(replicated.replicas?.to_string())
             };
-            let update = |s: &Service| s.update.as_ref().map(|u| u.state.to_string());
+            let update =
+                |service: &Service| service.update.as_ref().map(|update| update.state.to_string());
+
             changed("image", image(old), image(new));
             changed("replicas", replicas(old), replicas(new));
             changed("updatestate", update(old), update(new));

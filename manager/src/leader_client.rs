@@ -132,17 +132,20 @@ impl LeaderClient {
             voters.into_iter().partition(|p| p.node_id == self.node_id);
         let mut responses: FuturesUnordered<_> =
             others.into_iter().map(|p| self.query_has_leader(p.addr)).collect();
+
         let mut response_count = local.len();
         let mut is_leader_known = has_leader;
         while response_count < quorum && !is_leader_known {
             match responses.next().await {
                 Some(Some(has_leader)) => {
-                    (response_count, is_leader_known) = (response_count + 1, has_leader)
+                    response_count += 1;
+                    is_leader_known = has_leader;
                 }
                 Some(None) => {}
                 None => return false,
             }
         }
+
         !is_leader_known
     }
 
@@ -156,24 +159,33 @@ impl LeaderClient {
     async fn relay<R: DeserializeOwned>(&self, path: &str, message: &impl Serialize) -> Vec<R> {
         let others = self.store.peers().into_iter().filter(|peer| peer.node_id != self.node_id);
         let requests = others.map(|other| async move {
-            let response =
-                tokio::time::timeout(RELAY_TIMEOUT + self.peers.latency().margin(), self.peers.call(&other.addr, path, message)).await;
-            let response = response.unwrap_or_else(|_| Err(RpcError::Timeout { addr: other.addr.clone() }));
-            response
-                .inspect_err(
-                    |error| tracing::debug!(manager = %other.node_id, path, error = crate::chain(error), "could not relay a message"),
-                )
-                .ok()
+            let time_limit = RELAY_TIMEOUT + self.peers.latency().margin();
+            let call = self.peers.call::<_, R>(&other.addr, path, message);
+            let response = tokio::time::timeout(time_limit, call).await;
+
+            match response.unwrap_or_else(|_| Err(RpcError::Timeout { addr: other.addr.clone() })) {
+                Ok(response) => Some(response),
+                Err(error) => {
+                    tracing::debug!(
+                        manager = %other.node_id,
+                        path,
+                        error = crate::chain(&error),
+                        "could not relay a message"
+                    );
+                    None
+                }
+            }
         });
+
         futures_util::future::join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Returns `None` if the manager does not respond.
     async fn query_has_leader(&self, addr: String) -> Option<bool> {
         let request = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
-        match tokio::time::timeout(HAS_LEADER_TIMEOUT + self.peers.latency().margin(), request)
-            .await
-        {
+        let time_limit = HAS_LEADER_TIMEOUT + self.peers.latency().margin();
+
+        match tokio::time::timeout(time_limit, request).await {
             Ok(Ok(has_leader)) => Some(has_leader),
             Ok(Err(error)) => {
                 tracing::debug!(
@@ -201,18 +213,25 @@ impl LeaderLink for LeaderClient {
     }
 
     fn clock(&self) -> Option<Timestamp> {
-        self.membership.clock_fault().is_none().then(crate::now)
+        if self.membership.clock_fault().is_some() { None } else { Some(crate::now()) }
     }
 
     fn wait_for_remote_drain<'a>(&'a self, removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
         let requests = others.map(|other| async move {
-            if let Err(error) = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, removal).await {
+            let call =
+                self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, removal);
+            if let Err(error) = call.await {
                 // The agents of that manager are reconnecting, and cannot receive the change
                 // anyway.
-                tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not confirm the removal of endpoints");
+                tracing::debug!(
+                    manager = %other.node_id,
+                    error = crate::chain(&error),
+                    "could not confirm the removal of endpoints"
+                );
             }
         });
+
         let requests: Vec<_> = requests.collect();
         Box::pin(async { drop(futures_util::future::join_all(requests).await) })
     }
@@ -229,6 +248,7 @@ impl NodeNotifier for LeaderClient {
             else {
                 return;
             };
+
             let subscription = LogSubscription { id: subscription_id, manager };
             let nodes = dispatcher.request_logs(nodes, &subscription);
             if !nodes.is_empty() {
@@ -244,7 +264,9 @@ impl NodeNotifier for LeaderClient {
 
 impl UsageLink for LeaderClient {
     fn request_reports(&self) {
-        self.dispatcher.get().into_iter().for_each(Dispatcher::request_usage);
+        if let Some(dispatcher) = self.dispatcher.get() {
+            dispatcher.request_usage();
+        }
     }
 
     fn collect_reports<'a>(&'a self, request: &'a UsageRequest) -> BoxFuture<'a, Vec<NodeReport>> {
@@ -259,7 +281,9 @@ impl UsageLink for LeaderClient {
     }
 
     fn clear_reports(&self) {
-        self.dispatcher.get().into_iter().for_each(Dispatcher::clear_usage);
+        if let Some(dispatcher) = self.dispatcher.get() {
+            dispatcher.clear_usage();
+        }
     }
 }
 
@@ -275,6 +299,7 @@ impl StreamLink for LeaderClient {
             else {
                 return CallDelivery::NoSession;
             };
+
             let call = StreamCall { id, manager, image };
             match dispatcher.request_stream(node, call.clone()) {
                 CallDelivery::NoSession => {
@@ -289,14 +314,27 @@ impl StreamLink for LeaderClient {
 
     fn find_image<'a>(&'a self, request: &'a ImageSearchRequest) -> BoxFuture<'a, ImageSearch> {
         let searches = self.store.peers().into_iter().map(|manager| async move {
-            if let Some(dispatcher) = self.dispatcher.get().filter(|_| manager.node_id == self.node_id) {
+            if manager.node_id == self.node_id
+                && let Some(dispatcher) = self.dispatcher.get()
+            {
                 return dispatcher.find_image(request).await;
             }
-            self.peers.call(&manager.addr, paths::DISPATCH_FIND_IMAGE, request).await.unwrap_or_else(|error| {
-                tracing::debug!(manager = %manager.node_id, error = crate::chain(&error), "could not search a manager's nodes for an image");
+
+            let call = self.peers.call::<_, ImageSearch>(
+                &manager.addr,
+                paths::DISPATCH_FIND_IMAGE,
+                request,
+            );
+            call.await.unwrap_or_else(|error| {
+                tracing::debug!(
+                    manager = %manager.node_id,
+                    error = crate::chain(&error),
+                    "could not search a manager's nodes for an image"
+                );
                 ImageSearch::default()
             })
         });
+
         Box::pin(crate::dispatcher::collect_sources(
             &request.query,
             futures_util::stream::FuturesUnordered::from_iter(searches),
@@ -314,9 +352,16 @@ impl api::Forwarder for LeaderClient {
         Box::pin(async move {
             let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
             let others = others.map(|other| async move {
-                let response = self.peers.call::<_, Vec<NodeDiagnosis>>(&other.addr, paths::DISPATCH_DIAGNOSE, &request).await;
+                let response = self
+                    .peers
+                    .call::<_, Vec<NodeDiagnosis>>(&other.addr, paths::DISPATCH_DIAGNOSE, &request)
+                    .await;
                 response.unwrap_or_else(|error| {
-                    tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not fetch network diagnoses");
+                    tracing::debug!(
+                        manager = %other.node_id,
+                        error = crate::chain(&error),
+                        "could not fetch network diagnoses"
+                    );
                     Vec::new()
                 })
             });
@@ -326,6 +371,7 @@ impl api::Forwarder for LeaderClient {
                     None => Vec::new(),
                 }
             };
+
             let (local, others) = tokio::join!(local, futures_util::future::join_all(others));
             local.into_iter().chain(others.into_iter().flatten()).collect()
         })
@@ -353,9 +399,14 @@ impl api::Forwarder for LeaderClient {
             ] {
                 request.headers_mut().remove(hop);
             }
+
             let response = tokio::select! {
-                response = self.peers.send(&to.addr, request) => response.map_err(|e| failed(crate::chain(&e), !e.is_unreachable()))?,
-                () = self.wait_until_deposed(to) => return Err(failed("it lost the leadership before it responded".into(), true)),
+                response = self.peers.send(&to.addr, request) => {
+                    response.map_err(|error| failed(crate::chain(&error), !error.is_unreachable()))?
+                }
+                () = self.wait_until_deposed(to) => {
+                    return Err(failed("it lost the leadership before it responded".into(), true));
+                }
             };
             Ok(response.map(Body::new))
         })

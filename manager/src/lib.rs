@@ -1,6 +1,11 @@
 //! The manager daemon: replicates the cluster state with Raft, acts as the certificate authority,
 //! schedules tasks, and dispatches them to agents.
 //!
+//! For example, `swarm service create --replicas 3 nginx` reaches the [`api`], which proposes the
+//! service. Once [`raft`] has committed it, the planner among the leader's [`controllers`] creates
+//! three tasks and chooses their nodes. The [`dispatcher`] sends each task to the agent of its
+//! node, and stores the status that the agent reports.
+//!
 //! Modules communicate through the [`store`]. Only [`daemon`] reads the configuration and wires the
 //! modules together.
 

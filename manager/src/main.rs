@@ -1,5 +1,8 @@
 //! The `swarm-manager` binary: sets up logging, CPU priority and the file limit, then runs the
 //! daemon.
+//!
+//! For example, `swarm init` makes the agent start this program with `--init FILE`. The manager
+//! creates the cluster that the file describes, and then serves port 2377 and its private socket.
 
 #![deny(
     clippy::print_stderr,
@@ -36,6 +39,7 @@ const NICE: i32 = -10;
 
 fn main() -> ExitCode {
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
+
     let config = match Config::from_args() {
         Ok(config) => Config { web_files: WEB_FILES, ..config },
         Err(error) => {
@@ -44,20 +48,21 @@ fn main() -> ExitCode {
             return ExitCode::from(125);
         }
     };
+
     // openraft warns of each heartbeat that takes longer than its interval, which is normal between
     // distant managers.
-    let filter = match format!(
+    let directives = format!(
         "{},openraft=warn,openraft::core::heartbeat=error,sled=warn,h2=warn",
         config.log_level
-    )
-    .parse::<Targets>()
-    {
+    );
+    let filter = match directives.parse::<Targets>() {
         Ok(filter) => filter,
         Err(error) => {
             writeln!(io::stderr(), "invalid --log-level {:?}: {error}", config.log_level).ok();
             return ExitCode::from(125);
         }
     };
+
     // A report of a failed write would panic while the disk is full.
     let log = tracing_subscriber::fmt()
         .log_internal_errors(false)
@@ -68,13 +73,21 @@ fn main() -> ExitCode {
         LogFormat::Text => log.finish().with(RepeatFilter::default()).with(filter).init(),
         LogFormat::Json => log.json().finish().with(RepeatFilter::default()).with(filter).init(),
     }
+
     // Threads inherit the priority, so it is set before the runtime starts.
     if let Err(error) = raise_priority() {
-        tracing::info!(%error, "could not raise the CPU priority; other processes may delay this manager");
+        tracing::info!(
+            %error,
+            "could not raise the CPU priority; other processes may delay this manager"
+        );
     }
     if let Err(error) = raise_file_limit() {
-        tracing::info!(%error, "could not raise the limit on open files, which bounds the number of connections");
+        tracing::info!(
+            %error,
+            "could not raise the limit on open files, which bounds the number of connections"
+        );
     }
+
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -82,10 +95,12 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let ended = runtime.block_on(swarm_manager::daemon::run(config));
     if let Err(error) = &ended {
         tracing::error!(error = format!("{error:#}"), "the manager cannot continue");
     }
+
     // Blocking threads may still be writing, and must not delay the exit.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     match ended {
@@ -108,11 +123,13 @@ fn raise_file_limit() -> io::Result<()> {
 
 fn raise_priority() -> io::Result<()> {
     rustix::process::setpriority_process(None, NICE)?;
+
     // With autogrouping the kernel divides CPU time among sessions first, see sched(7). The agent
     // starts the manager in a new session. A session that is shared with a shell stays unchanged.
     // `getsid` returns 0 if the session leader is outside the PID namespace.
     if nix::unistd::getsid(None)? != nix::unistd::getpid() {
         return Ok(());
     }
+
     swarm_files::ignore_not_found(fs::write("/proc/self/autogroup", NICE.to_string())).map(drop)
 }

@@ -67,6 +67,7 @@ impl MetricSources {
         let mut out = Exposition::default();
         let store = self.raft.store();
         let leadership = store.leadership().borrow().clone();
+
         out.add_gauges(
             "manager_info",
             "The version of the manager",
@@ -83,6 +84,7 @@ impl MetricSources {
             u64::from(leadership != Leadership::None),
         );
         self.raft.add_metrics(&mut out)?;
+
         out.add_gauge(
             "sessions",
             "Agents that have a session with this manager",
@@ -98,6 +100,7 @@ impl MetricSources {
             "Plans that conflicted or could not be stored",
             self.planner.failed_commits.get(),
         );
+
         if leadership.is_own() {
             add_cluster(&mut out, &store);
             self.add_problems(&mut out, &store);
@@ -109,6 +112,7 @@ impl MetricSources {
             self.add_services(&mut out, &store.state());
             crate::routes::add_route_metrics(&mut out, &store.state(), crate::now());
         }
+
         Ok(out.encode())
     }
 
@@ -127,6 +131,7 @@ impl MetricSources {
                 ];
                 (LabelSet::new(&labels), problem.since.since(Timestamp::default()).as_secs())
             });
+
         out.add_gauges(
             "problem_start_timestamp_seconds",
             "The Unix time at which a current problem began",
@@ -145,6 +150,7 @@ impl MetricSources {
         };
         let now = crate::now();
         let restarts = self.planner.restarts.borrow().clone();
+
         let mut desired = Vec::new();
         let mut running = Vec::new();
         let mut restarted = Vec::new();
@@ -158,6 +164,7 @@ impl MetricSources {
             }
             running.push((of_service.clone(), status.running_tasks));
             restarted.push((of_service, restarts.get(&service.id).copied().unwrap_or_default()));
+
             let mut counts = BTreeMap::<_, u64>::new();
             for reason in
                 state.tasks_of_service(service.id).filter_map(|task| waiting_reason(task, now))
@@ -168,6 +175,7 @@ impl MetricSources {
                 counts.into_iter().map(|(reason, count)| (labels(service, Some(reason)), count)),
             );
         }
+
         out.add_gauges("service_desired_tasks", "Tasks that a service should run", desired);
         out.add_gauges("service_running_tasks", "Tasks of a service that run", running);
         out.add_gauges(
@@ -194,9 +202,11 @@ fn add_host_access(out: &mut Exposition, state: &State) {
         };
         *devices.entry(status).or_default() += 1;
     }
+
     let devices =
         devices.into_iter().map(|(status, count)| (LabelSet::new(&[("state", status)]), count));
     out.add_gauges("devices", "The counted devices of ready nodes, by state", devices);
+
     let count = |option: &HostOption| {
         state
             .services()
@@ -212,6 +222,7 @@ fn add_host_access(out: &mut Exposition, state: &State) {
 fn add_cluster(out: &mut Exposition, store: &Store) {
     let state = store.state();
     let peers = store.peers();
+
     let voters = peers.iter().filter(|peer| peer.voter);
     out.add_gauge("raft_voters", "Managers that vote", voters.clone().count());
     out.add_gauge(
@@ -219,6 +230,7 @@ fn add_cluster(out: &mut Exposition, store: &Store) {
         "Voters that the leader reaches",
         voters.filter(|peer| peer.reachable != Some(false)).count(),
     );
+
     let count_nodes =
         |of: &NodeState| state.nodes().filter(|node| node.api.status.state == *of).count();
     out.add_gauges(
@@ -226,6 +238,7 @@ fn add_cluster(out: &mut Exposition, store: &Store) {
         "Nodes by state",
         NodeState::ALL.iter().map(|of| (LabelSet::new(&[("state", of.as_str())]), count_nodes(of))),
     );
+
     let moves = rebalance_status(&state).moves;
     let count_moves = |of: &TaskMoveState| {
         (
@@ -238,6 +251,7 @@ fn add_cluster(out: &mut Exposition, store: &Store) {
         "Moves of the last rebalance by state",
         TaskMoveState::ALL.iter().map(count_moves),
     );
+
     let backup = state
         .cluster()
         .and_then(|cluster| cluster.backed_up_at)

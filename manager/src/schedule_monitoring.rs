@@ -13,21 +13,25 @@ use swarm_types::{
 type ScheduleEvent = (&'static str, Vec<(String, String)>);
 
 pub(crate) fn schedule_events(old: &Service, new: &Service) -> Vec<ScheduleEvent> {
-    let Some((before, after)) = old.schedule.as_ref().zip(new.schedule.as_ref()) else {
+    let (Some(before), Some(after)) = (&old.schedule, &new.schedule) else {
         return Vec::new();
     };
+
     let mut events = Vec::new();
     for run in after.runs.iter().filter(|run| !before.runs.contains(run)) {
         match run.number {
             None => events.push(("run_skip", describe_run(run))),
             Some(number) => {
-                events.extend(
-                    (number > before.last_number).then(|| ("run_start", describe_run(run))),
-                );
-                events.extend(run.ended_at.map(|_| ("run_end", describe_run(run))));
+                if number > before.last_number {
+                    events.push(("run_start", describe_run(run)));
+                }
+                if run.ended_at.is_some() {
+                    events.push(("run_end", describe_run(run)));
+                }
             }
         }
     }
+
     let suspends = is_suspended(after, &new.current.spec);
     if suspends != is_suspended(before, &old.current.spec) {
         events.push((if suspends { "suspend" } else { "resume" }, Vec::new()));
@@ -51,6 +55,7 @@ pub(crate) fn add_schedule_metrics(out: &mut Exposition, state: &State) {
         .services()
         .filter_map(|service| Some((service, service.schedule.as_ref()?)))
         .collect();
+
     let mut add_gauge = |name, help, value: fn(&Service, &ScheduleState) -> u64| {
         out.add_gauges(
             name,
@@ -77,6 +82,7 @@ pub(crate) fn add_schedule_metrics(out: &mut Exposition, state: &State) {
     add_gauge("job_active_runs", "Runs of a job that have not ended", |_, schedule| {
         schedule.active.len() as u64
     });
+
     let totals = jobs.iter().flat_map(|(service, schedule)| {
         let ended = RunState::ALL.iter().filter(|state| **state != RunState::Running);
         ended.map(|state| {

@@ -37,7 +37,8 @@ pub struct FeatureUnavailable {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the managers of this swarm need release {min_release} or later, but this node {obstacle}; upgrade it first"
+    "the managers of this swarm need release {min_release} or later, but this node {obstacle}; \
+     upgrade it first"
 )]
 pub struct ManagerTooOld {
     min_release: Release,
@@ -51,13 +52,11 @@ pub(crate) fn check_members(
     members: &[MemberVersion],
 ) -> Result<(), FeatureUnavailable> {
     let describe = |member: &MemberVersion| {
-        Some(format!(
-            "{} {}",
-            member.node,
-            obstacle(requirement.release, member.version.as_deref())?
-        ))
+        let reason = obstacle(requirement.release, member.version.as_deref())?;
+        Some(format!("{} {reason}", member.node))
     };
     let obstacles: Vec<String> = members.iter().filter_map(describe).collect();
+
     if obstacles.is_empty() {
         Ok(())
     } else {
@@ -69,15 +68,21 @@ pub(crate) fn check_joining_manager(
     min_release: Release,
     version: &str,
 ) -> Result<(), ManagerTooOld> {
-    obstacle(min_release, Some(version))
-        .map_or(Ok(()), |obstacle| Err(ManagerTooOld { min_release, obstacle }))
+    match obstacle(min_release, Some(version)) {
+        Some(obstacle) => Err(ManagerTooOld { min_release, obstacle }),
+        None => Ok(()),
+    }
 }
 
 /// Returns why a manager with this version may lack the release.
 fn obstacle(required: Release, version: Option<&str>) -> Option<String> {
+    if required <= Release::FIRST {
+        return None;
+    }
+
     match version.map(Release::of_version) {
-        _ if required <= Release::FIRST => None,
-        Some(Some(release)) => (release < required).then(|| format!("runs {release}")),
+        Some(Some(release)) if release < required => Some(format!("runs {release}")),
+        Some(Some(_)) => None,
         Some(None) => Some("reports no valid version".into()),
         None => Some("does not respond".into()),
     }

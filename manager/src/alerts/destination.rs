@@ -24,21 +24,25 @@ const TITLE_BYTES_MAX: usize = 200;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidDestination {
     #[error(
-        "the URL is malformed or longer than {URL_BYTES_MAX} bytes; write special characters of a password as %XX"
+        "the URL is malformed or longer than {URL_BYTES_MAX} bytes; write special characters of a \
+         password as %XX"
     )]
     Syntax,
     #[error(
-        "the URL must begin with https://, http://, smtp:// or smtps://; slack+, discord+, telegram+ or ntfy+ may precede http"
+        "the URL must begin with https://, http://, smtp:// or smtps://; slack+, discord+, \
+         telegram+ or ntfy+ may precede http"
     )]
     Scheme,
     #[error(
-        "the URL for Telegram has the form https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT"
+        "the URL for Telegram has the form \
+         https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT"
     )]
     Telegram,
     #[error("the URL for ntfy ends with the topic, as in ntfy+https://HOST/TOPIC")]
     Topic,
     #[error(
-        "the URL for mail has the form smtp://USER:PASSWORD@HOST:PORT?from=ADDRESS&to=ADDRESS,ADDRESS"
+        "the URL for mail has the form \
+         smtp://USER:PASSWORD@HOST:PORT?from=ADDRESS&to=ADDRESS,ADDRESS"
     )]
     Mail,
     #[error("smtp+insecure:// sends plain text, so it takes no login; use smtp:// or smtps://")]
@@ -66,10 +70,12 @@ enum Target {
 pub(crate) async fn deliver(channel: &AlertChannel, message: &Message) -> Result<(), String> {
     let destination = Destination::parse(&channel.url, channel.api.kind == ChannelKind::Heartbeat)
         .map_err(|error| error.to_string())?;
+
     let result = match tokio::time::timeout(DELIVERY_TIMEOUT, destination.send(message)).await {
         Ok(result) => result.map_err(|error| crate::chain(&*error)),
         Err(_) => Err(format!("no response within {} s", DELIVERY_TIMEOUT.as_secs())),
     };
+
     let describe = |reason: String| {
         format!(
             "the delivery to {} failed: {}",
@@ -85,6 +91,10 @@ impl Destination {
         ChannelUrl(text): &ChannelUrl,
         is_heartbeat: bool,
     ) -> Result<Self, InvalidDestination> {
+        if text.len() > URL_BYTES_MAX {
+            return Err(InvalidDestination::Syntax);
+        }
+
         let prefixed =
             [ChannelKind::Slack, ChannelKind::Discord, ChannelKind::Telegram, ChannelKind::Ntfy]
                 .into_iter()
@@ -92,11 +102,9 @@ impl Destination {
                     Some((kind, text.strip_prefix(kind.as_str())?.strip_prefix('+')?))
                 });
         let plain = prefixed.map_or(text.as_str(), |(_, rest)| rest);
-        let mut url = Url::parse(plain)
-            .ok()
-            .filter(|_| text.len() <= URL_BYTES_MAX)
-            .ok_or(InvalidDestination::Syntax)?;
+        let mut url = Url::parse(plain).map_err(|_| InvalidDestination::Syntax)?;
         let host = url.host_str().ok_or(InvalidDestination::Scheme)?.to_owned();
+
         let kind = match (url.scheme(), prefixed) {
             ("http" | "https", None) if is_heartbeat => ChannelKind::Heartbeat,
             _ if is_heartbeat => return Err(InvalidDestination::Heartbeat),
@@ -111,6 +119,7 @@ impl Destination {
             }
             (_, Some(_)) => return Err(InvalidDestination::Scheme),
         };
+
         let recipient = match kind {
             ChannelKind::Telegram => take_chat(&mut url).ok_or(InvalidDestination::Telegram)?,
             ChannelKind::Ntfy => take_topic(&mut url).ok_or(InvalidDestination::Topic)?,
@@ -149,7 +158,9 @@ fn kind_of_host(host: &str) -> ChannelKind {
 fn take_chat(url: &mut Url) -> Option<String> {
     let [(name, chat)] = <[_; 1]>::try_from(Vec::from_iter(url.query_pairs().into_owned())).ok()?;
     url.set_query(None);
-    (name == "chat_id" && !chat.is_empty() && url.path().ends_with("/sendMessage")).then_some(chat)
+
+    let is_valid = name == "chat_id" && !chat.is_empty() && url.path().ends_with("/sendMessage");
+    is_valid.then_some(chat)
 }
 
 /// ntfy takes JSON only at its root.
@@ -169,10 +180,12 @@ fn encode(kind: ChannelKind, recipient: &str, message: &Message) -> Option<Value
     Some(match kind {
         ChannelKind::Webhook => json!(message),
         ChannelKind::Slack => {
-            json!({"text": cut_text(&text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"), SLACK_BYTES_MAX)})
+            let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            json!({"text": cut_text(&escaped, SLACK_BYTES_MAX)})
         }
         ChannelKind::Discord => {
-            json!({"content": cut_text(&text.replace("](", "] ("), DISCORD_BYTES_MAX), "allowed_mentions": {"parse": []}})
+            let content = cut_text(&text.replace("](", "] ("), DISCORD_BYTES_MAX);
+            json!({"content": content, "allowed_mentions": {"parse": []}})
         }
         ChannelKind::Telegram => {
             json!({"chat_id": recipient, "text": cut_text(&text, TELEGRAM_BYTES_MAX)})

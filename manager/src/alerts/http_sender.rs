@@ -39,6 +39,7 @@ impl HttpTarget {
                 );
             }
         }
+
         let mut request = Request::get(&self.uri)
             .header(header::USER_AGENT, concat!("swarm/", env!("CARGO_PKG_VERSION")));
         if let Some(authorization) = &self.authorization {
@@ -47,8 +48,9 @@ impl HttpTarget {
         if body.is_some() {
             request = request.method(Method::POST).header(header::CONTENT_TYPE, "application/json");
         }
-        let request = request
-            .body(Full::new(Bytes::from(body.map(|body| body.to_string()).unwrap_or_default())))?;
+        let text = body.map(|body| body.to_string()).unwrap_or_default();
+        let request = request.body(Full::new(Bytes::from(text)))?;
+
         let status = build_http_client(roots).request(request).await?.status();
         if status.is_success() {
             Ok(())
@@ -60,7 +62,12 @@ impl HttpTarget {
 
 /// Returns the user and the password.
 pub(super) fn parse_login(url: &Url) -> Result<Option<(String, String)>, InvalidDestination> {
-    let [user, password] = [url.username(), url.password().unwrap_or_default()].map(decode_path);
-    let login = user.zip(password).ok_or(InvalidDestination::Syntax)?;
-    Ok(Some(login).filter(|(user, password)| !user.is_empty() || !password.is_empty()))
+    let user = decode_path(url.username()).ok_or(InvalidDestination::Syntax)?;
+    let password =
+        decode_path(url.password().unwrap_or_default()).ok_or(InvalidDestination::Syntax)?;
+
+    if user.is_empty() && password.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some((user, password)))
 }

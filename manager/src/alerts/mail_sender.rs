@@ -40,6 +40,7 @@ impl MailTarget {
         if security == Security::None && login.is_some() {
             return Err(InvalidDestination::InsecureLogin);
         }
+
         let mut from = None;
         let mut to = Vec::new();
         // The decoding of a query turns the `+` of an address into a space.
@@ -53,7 +54,11 @@ impl MailTarget {
                 _ => return Err(InvalidDestination::Mail),
             }
         }
-        let from = from.filter(|_| !to.is_empty()).ok_or(InvalidDestination::Mail)?;
+        let from = from.ok_or(InvalidDestination::Mail)?;
+        if to.is_empty() {
+            return Err(InvalidDestination::Mail);
+        }
+
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         Ok(Self { security, host, port: url.port().unwrap_or(default_port), login, from, to })
     }
@@ -67,6 +72,7 @@ impl MailTarget {
             .header(ContentType::TEXT_PLAIN);
         let mail =
             self.to.iter().fold(mail, |mail, to| mail.to(to.clone())).body(text.to_owned())?;
+
         let mut builder = match self.security {
             Security::StartTls => Transport::starttls_relay(&self.host)?,
             Security::Tls => Transport::relay(&self.host)?,
@@ -76,6 +82,7 @@ impl MailTarget {
             builder = builder.credentials(login.clone());
         }
         let transport: Transport = builder.port(self.port).build();
+
         // The message of lettre already includes its source.
         transport.send(mail).await.map(drop).map_err(|error| error.to_string().into())
     }

@@ -15,9 +15,11 @@ pub(crate) async fn report_missing_leader(store: Store, manager: NodeId, sender:
     let mut leadership_rx = store.leadership();
     let mut notifier = Notifier::new(AlertTracker::without_heartbeats(), sender);
     let mut since = None;
+
     loop {
         let is_missing = *leadership_rx.borrow_and_update() == Leadership::None;
-        since = is_missing.then(|| since.unwrap_or_else(crate::now));
+        since = if is_missing { Some(since.unwrap_or_else(crate::now)) } else { None };
+
         let state = store.state();
         let problems =
             Vec::from_iter(since.map(|since| describe_missing_leader(&state, manager, since)));
@@ -30,6 +32,7 @@ pub(crate) async fn report_missing_leader(store: Store, manager: NodeId, sender:
         );
         let interval = survey_interval(&state).unwrap_or(INTERVAL_WITHOUT_CHANNELS);
         drop(state);
+
         let is_busy = is_missing || notifier.tracker.has_open_alerts();
         // All are cancel-safe.
         tokio::select! {

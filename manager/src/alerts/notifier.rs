@@ -52,6 +52,7 @@ impl Notifier {
         while let Some(ended) = self.deliveries.try_join_next() {
             self.record(ended.expect("a delivery does not panic"));
         }
+
         let clock = self.read_clock();
         for Delivery { channel, alerts } in self.tracker.plan(state, problems, checks, clock) {
             let channel = state
@@ -61,6 +62,7 @@ impl Notifier {
                 .expect("the plan is for this state")
                 .clone();
             let message = Message::new(state.cluster().map(|cluster| cluster.id()), origin, alerts);
+
             let delivery = (self.sender)(channel.clone(), message);
             self.deliveries.spawn(async move { (channel.api, delivery.await) });
         }
@@ -78,6 +80,7 @@ impl Notifier {
         if let Err(error) = &result {
             tracing::warn!(channel = channel.name, error, "an alert channel has failed; retrying");
         }
+
         let clock = self.read_clock();
         self.tracker.record_result(&channel, result, clock);
     }

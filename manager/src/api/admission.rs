@@ -23,6 +23,7 @@ pub(super) async fn admit<S: StatelessSteps>(
 ) -> ApiResult<<S::Valid as StatefulSteps>::Output> {
     let mut write = S::decode(request)?.complete().validate(request)?;
     write.prepare(context).await?;
+
     let _lock = OptionFuture::from(write.lock(context).map(Mutex::lock)).await;
     commit(context, request, |view| plan_write(&write, context, view, &request.target)).await
 }
@@ -36,6 +37,7 @@ pub(super) fn plan_write<S: StatefulSteps>(
 ) -> ApiResult<WritePlan<S::Output>> {
     let resolved = write.resolve(view, target)?;
     let guards = write.check(context, &view.state, &resolved)?;
+
     let mut plan = write.plan(&view.state, resolved)?;
     plan.guards.extend(guards);
     Ok(plan)

@@ -52,8 +52,9 @@ pub(super) fn new_record(
     let name = match subject {
         Subject::Local => Some(PrincipalName::Local),
         Subject::User(id, _) => name_user(id),
-        Subject::Browser(id) => state.access().session(id).and_then(|session| {
-            session.user.map_or(Some(PrincipalName::LocalBrowser), |(id, _)| name_user(id))
+        Subject::Browser(id) => state.access().session(id).and_then(|session| match session.user {
+            Some((user_id, _)) => name_user(user_id),
+            None => Some(PrincipalName::LocalBrowser),
         }),
         Subject::Task(id) => state
             .task(id)
@@ -62,11 +63,13 @@ pub(super) fn new_record(
         Subject::Anonymous => None,
     };
     let user = name.map_or_else(|| UNKNOWN_USER.to_owned(), |name| name.to_string());
+
     let time = crate::now();
-    let group = Principal::of(state, subject, time).map_or_else(
-        |_| UNAUTHENTICATED_GROUP.to_owned(),
-        |it| ClientGroup::of(state, &it).to_string(),
-    );
+    let group = match Principal::of(state, subject, time) {
+        Ok(principal) => ClientGroup::of(state, &principal).to_string(),
+        Err(_) => UNAUTHENTICATED_GROUP.to_owned(),
+    };
+
     AuditRecord {
         time,
         user,
@@ -80,26 +83,32 @@ pub(super) fn new_record(
 /// Returns `None` for a read.
 pub(super) fn describe_remote_access(state: &State, access: &AccessRecord) -> Option<AuditRecord> {
     let attribute = |name: &str| access.attributes.get(name).map(String::as_str);
-    let operation =
-        attribute("operation").filter(|operation| !["logs", "top", "diff"].contains(operation))?;
+    let operation = attribute("operation")?;
+    if ["logs", "top", "diff"].contains(&operation) {
+        return None;
+    }
+
+    // The name of a task's container ends with the id of the task.
     let task = access.container_name.rsplit('.').next().and_then(|id| state.task(id.parse().ok()?));
     let kind = match task {
         Some(_) => "task",
         None if access.container_id.is_empty() => "node",
         None => "container",
     };
+
+    let object = if access.container_name.is_empty() {
+        access.node.to_string()
+    } else {
+        access.container_name.clone()
+    };
+    let stack = task.and_then(|task| stack_of(state.task_owner_labels(task)?));
+    // Arguments may hold passwords.
     let program = attribute("command").and_then(|command| command.split(' ').next());
     let caller = Caller::from_header(attribute("client").unwrap_or_default());
+
     Some(AuditRecord {
-        object: if access.container_name.is_empty() {
-            access.node.to_string()
-        } else {
-            access.container_name.clone()
-        },
-        stack: task
-            .and_then(|task| stack_of(state.task_owner_labels(task)?))
-            .unwrap_or_default()
-            .to_owned(),
+        object,
+        stack: stack.unwrap_or_default().to_owned(),
         detail: program.or(attribute("path")).unwrap_or_default().to_owned(),
         ..new_record(state, Subject::Local, &caller, &format!("{kind}.{operation}"))
     })
@@ -170,34 +179,69 @@ pub(super) fn add_record(
 ) {
     let state = &view.state;
     let is_local = request.subject == Subject::Local;
+    let is_log_on = state.cluster().is_some_and(|cluster| is_on(cluster, is_local));
+
     let keeps_spec = ["service.run", "service.suspend", "service.resume"].contains(&request.action);
-    for change in changes.iter_mut().filter(|_| !keeps_spec) {
-        if let Change::Put { object: Object::Service(service), .. } = change {
+    for change in changes.iter_mut() {
+        if !keeps_spec && let Change::Put { object: Object::Service(service), .. } = change {
             let service = Arc::make_mut(service);
             let author = author_name(state, request.subject, &request.caller);
             swarm_planner::record_revision(state, service, &author, crate::now());
-            service.updated_by = if state.cluster().is_some_and(|cluster| is_on(cluster, is_local))
-            {
-                author
-            } else {
-                String::new()
-            };
+            service.updated_by = if is_log_on { author } else { String::new() };
         }
     }
+
     if ["stack.deploy", "stack.rollback", "stack.remove"].contains(&request.action) {
         return add_stack_records(state, request, changes, detail);
     }
-    // A write may also change templates, tasks, the policy of its stack and the cluster's
-    // bookkeeping.
-    let rank = |change: &&mut Change| match change.key() {
+
+    let has_record = changes.iter().any(|change| change.key() == Key::AuditRecord);
+    if has_record {
+        return;
+    }
+    let Some(change) = changes.iter().min_by_key(|change| rank_for_record(change)) else { return };
+
+    // The write that turns the log on has a record too.
+    let turns_on = match change {
+        Change::Put { object: Object::Cluster(cluster), .. } => is_on(cluster, is_local),
+        _ => false,
+    };
+    if !is_log_on && !turns_on {
+        return;
+    }
+
+    let record = new_record(state, request.subject, &request.caller, request.action);
+    let old = state.get(change.key());
+    let new = if let Change::Put { object, .. } = change { Some(object) } else { None };
+    let (object, stack) = new.or(old.as_ref()).map(name_and_stack).unwrap_or_default();
+    let object = if change.key() == Key::AlertSettings { &request.target } else { object };
+    let detail = if detail.is_empty() {
+        new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default()
+    } else {
+        detail
+    };
+
+    let record = AuditRecord {
+        object: object.to_owned(),
+        stack: stack.unwrap_or_default().to_owned(),
+        detail,
+        ..record
+    };
+    changes.push(to_change(record));
+}
+
+/// The record of a write names the change with the lowest rank. A write may also change templates,
+/// tasks, the policy of its stack and the cluster's bookkeeping.
+fn rank_for_record(change: &Change) -> u8 {
+    match change.key() {
         Key::Service(_)
         | Key::Network(_)
         | Key::Secret(_)
         | Key::Config(_)
         | Key::Node(_)
         | Key::User(_)
-        | Key::Volume(_) => 0,
-        Key::RegistryLogin(_) => 0,
+        | Key::Volume(_)
+        | Key::RegistryLogin(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
         Key::Task(_)
         | Key::Spec(_)
@@ -214,30 +258,7 @@ pub(super) fn add_record(
         | Key::StackRevision(_)
         | Key::VolumeMove(_)
         | Key::AuditRecord => 2,
-    };
-    let has_record = changes.iter().any(|change| change.key() == Key::AuditRecord);
-    let Some(change) = changes.iter_mut().min_by_key(rank).filter(|_| !has_record) else { return };
-    let turns_on = matches!(change, Change::Put { object: Object::Cluster(cluster), .. } if is_on(cluster, is_local));
-    let is_recorded = turns_on || state.cluster().is_some_and(|cluster| is_on(cluster, is_local));
-    let record =
-        is_recorded.then(|| new_record(state, request.subject, &request.caller, request.action));
-    let Some(record) = record else { return };
-    let old = state.get(change.key());
-    let new = if let Change::Put { object, .. } = &*change { Some(object) } else { None };
-    let (object, stack) = new.or(old.as_ref()).map(name_and_stack).unwrap_or_default();
-    let object = if change.key() == Key::AlertSettings { &request.target } else { object };
-    let detail = if detail.is_empty() {
-        new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default()
-    } else {
-        detail
-    };
-    let record = AuditRecord {
-        object: object.to_owned(),
-        stack: stack.unwrap_or_default().to_owned(),
-        detail,
-        ..record
-    };
-    changes.push(to_change(record));
+    }
 }
 
 /// Returns the record of a write for one of the stacks that it affects, unless the log is off. It
@@ -253,7 +274,9 @@ pub(super) fn record_in_stack(
         stack: stack.to_owned(),
         ..new_record(state, request.subject, &request.caller, request.action)
     };
-    is_on(state.cluster()?, request.subject == Subject::Local).then(|| to_change(record))
+
+    let is_local = request.subject == Subject::Local;
+    if is_on(state.cluster()?, is_local) { Some(to_change(record)) } else { None }
 }
 
 /// Records a request for a whole stack, and each of its objects as a single request would. The
@@ -264,47 +287,60 @@ fn add_stack_records(
     changes: &mut Vec<Change>,
     detail: String,
 ) {
-    if changes.is_empty()
-        || !state.cluster().is_some_and(|cluster| is_on(cluster, request.subject == Subject::Local))
-    {
+    let is_local = request.subject == Subject::Local;
+    let is_log_on = state.cluster().is_some_and(|cluster| is_on(cluster, is_local));
+    if changes.is_empty() || !is_log_on {
         return;
     }
+
     let common = AuditRecord {
         stack: request.target.clone(),
         ..new_record(state, request.subject, &request.caller, request.action)
     };
-    let describe = |change: &Change| {
-        let old = state.get(change.key());
-        let new = match change {
-            Change::Put { object: Object::Network(network), .. } if network.is_removed() => None,
-            Change::Put { object, .. } => Some(object),
-            Change::Delete { .. } => None,
-        };
-        let object = new.or(old.as_ref())?;
-        let kind = match object {
-            Object::Service(_) => "service",
-            Object::Network(_) => "network",
-            Object::Secret(_) => "secret",
-            Object::Config(_) => "config",
-            _ => return None,
-        };
-        let verb = new.map_or("remove", |_| if old.is_some() { "update" } else { "create" });
-        let detail = new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default();
-        Some(AuditRecord {
-            action: format!("{kind}.{verb}"),
-            object: name_and_stack(object).0.to_owned(),
-            detail,
-            ..common.clone()
-        })
+
+    let mut records = Vec::new();
+    if !detail.is_empty() {
+        records.push(AuditRecord { object: request.target.clone(), detail, ..common.clone() });
+    }
+    records
+        .extend(changes.iter().filter_map(|change| describe_stack_change(state, change, &common)));
+
+    changes.extend(records.into_iter().map(to_change));
+}
+
+fn describe_stack_change(
+    state: &State,
+    change: &Change,
+    common: &AuditRecord,
+) -> Option<AuditRecord> {
+    let old = state.get(change.key());
+    let new = match change {
+        Change::Put { object: Object::Network(network), .. } if network.is_removed() => None,
+        Change::Put { object, .. } => Some(object),
+        Change::Delete { .. } => None,
     };
-    let of_request = (!detail.is_empty()).then(|| AuditRecord {
-        object: request.target.clone(),
+
+    let object = new.or(old.as_ref())?;
+    let kind = match object {
+        Object::Service(_) => "service",
+        Object::Network(_) => "network",
+        Object::Secret(_) => "secret",
+        Object::Config(_) => "config",
+        _ => return None,
+    };
+
+    let verb = match (&old, new) {
+        (_, None) => "remove",
+        (Some(_), Some(_)) => "update",
+        (None, Some(_)) => "create",
+    };
+    let detail = new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default();
+    Some(AuditRecord {
+        action: format!("{kind}.{verb}"),
+        object: name_and_stack(object).0.to_owned(),
         detail,
         ..common.clone()
-    });
-    let records: Vec<_> =
-        of_request.into_iter().chain(changes.iter().filter_map(describe)).map(to_change).collect();
-    changes.extend(records);
+    })
 }
 
 /// Bounds the texts, and replaces the characters that would control the terminal of a reader.
@@ -321,6 +357,7 @@ pub(super) fn to_change(mut record: AuditRecord) -> Change {
         stack,
         detail,
     } = &mut record;
+
     let names = [user, group, address, action, object, stack].map(|name| (name, NAME_CHARS_MAX));
     for (text, chars_max) in names.into_iter().chain([(detail, DETAIL_CHARS_MAX)]) {
         if text.len() > chars_max || text.contains(char::is_control) {
@@ -331,6 +368,7 @@ pub(super) fn to_change(mut record: AuditRecord) -> Change {
                 .collect();
         }
     }
+
     Change::create(Object::AuditRecord(Arc::new(record)))
 }
 
@@ -343,10 +381,8 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         Object::Node(node) => &node.api.description.hostname,
         Object::User(user) => {
             let stacks = &user.api.rights.stacks;
-            return (
-                &user.api.name,
-                stacks.first().filter(|_| stacks.len() == 1).map(String::as_str),
-            );
+            let only_stack = if stacks.len() == 1 { stacks.first() } else { None };
+            return (&user.api.name, only_stack.map(String::as_str));
         }
         Object::RegistryLogin(login) => return (&login.registry, login.stack.as_deref()),
         Object::StackPolicy(policy) => return (&policy.name, Some(&policy.name)),
@@ -403,20 +439,22 @@ fn describe_service(old: Option<&ServiceSpec>, new: &ServiceSpec) -> String {
             .map(|count| format!("replicas {count}"));
         [image, replicas]
     };
+
     let pairs = values(new).into_iter().zip(old.map(values).unwrap_or_default());
     let mut parts: Vec<_> =
         pairs.filter_map(|(new, old)| if new == old { None } else { new }).collect();
-    parts.extend(
-        old.filter(|old| old.task_template.force_update < new.task_template.force_update)
-            .map(|_| "restart".to_owned()),
-    );
+    if old.is_some_and(|old| old.task_template.force_update < new.task_template.force_update) {
+        parts.push("restart".to_owned());
+    }
+
     parts.join(", ")
 }
 
 /// Lists the names of the fields that differ.
 fn changed_fields<T: Serialize>(old: &T, new: &T) -> String {
-    let [old, new] =
-        [old, new].map(|spec| serde_json::to_value(spec).expect("a spec is plain JSON"));
+    let old = serde_json::to_value(old).expect("a spec is plain JSON");
+    let new = serde_json::to_value(new).expect("a spec is plain JSON");
+
     let fields =
         Value::as_object(&new).into_iter().flatten().filter(|(name, value)| old[name] != **value);
     fields.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
@@ -436,6 +474,7 @@ impl RefusalLimiter {
         let mut periods = self.periods.lock().expect("the lock is not poisoned");
         let of_author = (format!("{} {}", record.group, record.author()), REFUSALS_MAX, "refusals");
         let of_group = (record.group.clone(), GROUP_REFUSALS_MAX, "refusals of the group");
+
         for (key, limit, noun) in [of_author, of_group] {
             let (start, count) = periods.entry(key).or_insert((Instant::now(), 0));
             if start.elapsed() >= REFUSAL_PERIOD {
@@ -448,6 +487,7 @@ impl RefusalLimiter {
                 *start = Instant::now();
                 *count = 0;
             }
+
             *count += 1;
             if *count > limit {
                 return None;
@@ -457,9 +497,11 @@ impl RefusalLimiter {
                     .insert_str(0, &format!("(further {noun} have no record in this minute) "));
             }
         }
+
         periods.retain(|_, (start, count)| {
-            start.elapsed()
-                < if *count > REFUSALS_MAX { REFUSAL_COUNT_RETENTION } else { REFUSAL_PERIOD }
+            let retention =
+                if *count > REFUSALS_MAX { REFUSAL_COUNT_RETENTION } else { REFUSAL_PERIOD };
+            start.elapsed() < retention
         });
         Some(record)
     }

@@ -61,13 +61,16 @@ pub(super) async fn commit<T>(
         require_writable(&state)?;
         let view = request.authorize(state)?;
         let mut plan = plan_write(&view).map_err(|error| hide_other_stacks(&view, error))?;
+
         check_ownership(&view, &plan.changes)?;
         plan.guards.extend(stack_policy::enforce(&view, &mut plan.changes, plan.only_scales)?);
         // No write of a user follows the removal of its rights in the log.
         plan.guards.extend(guard_rights(&view.state, request.subject));
+
         audit::add_record(&view, request, &mut plan.changes, std::mem::take(&mut plan.detail));
         Ok::<_, ApiError>(plan)
     };
+
     let mut policy_lock = None;
     for attempt in 0..ATTEMPTS_MAX {
         let plan = match plan_write(store.state()) {
@@ -77,19 +80,26 @@ pub(super) async fn commit<T>(
         if plan.changes.is_empty() {
             return Ok(plan.output);
         }
+
         // A write that only reads a policy joins the queue after its first conflict.
-        let read = plan.guards.iter().filter_map(|guard| {
-            if let (Guard::At(key, _), 1..) = (guard, attempt) { Some(*key) } else { None }
+        let has_conflicted = attempt > 0;
+        let read = plan.guards.iter().filter_map(|guard| match guard {
+            Guard::At(key, _) if has_conflicted => Some(*key),
+            _ => None,
         });
         let lock =
             context.policy_locks.find(store, plan.changes.iter().map(Change::key).chain(read));
-        if let Some(lock) = lock.filter(|_| policy_lock.is_none()) {
+        if let Some(lock) = lock
+            && policy_lock.is_none()
+        {
             policy_lock = lock.try_lock().ok();
             if policy_lock.is_none() {
+                // The holder of the lock may change the policy, so the write is planned again.
                 policy_lock = Some(lock.lock().await);
                 continue;
             }
         }
+
         let batch = Batch { by: plan.by, guards: plan.guards, changes: plan.changes };
         match store.propose(batch).await {
             Ok(_) => return Ok(plan.output),
@@ -104,6 +114,7 @@ pub(super) async fn commit<T>(
             Err(ProposeError::Closed(reason)) => return Err(ApiError::Closed(reason)),
         }
     }
+
     Err(ApiError::OutOfSequence)
 }
 
@@ -114,33 +125,46 @@ pub(super) fn check_ownership(view: &View, changes: &[Change]) -> Result<(), Den
     if principal.is_cluster_admin() {
         return Ok(());
     }
-    for change in changes.iter().filter(|change| {
-        matches!(change.key(), Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_))
-    }) {
+
+    for change in changes {
+        if !matches!(
+            change.key(),
+            Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_)
+        ) {
+            continue;
+        }
+
         let old = state.get(change.key());
         let new = if let Change::Put { object, .. } = change { Some(object) } else { None };
+
         // An operator of the whole cluster scales and restarts every service. Admission rejects any
         // other update without a stack.
-        let needs_stack = !matches!((&old, new), (Some(_), Some(Object::Service(_))));
-        let is_owned = |object: &Object| {
-            principal.rights.covers(object.stack()) && (object.stack().is_some() || !needs_stack)
+        let is_service_update = matches!((&old, new), (Some(_), Some(Object::Service(_))));
+        let is_owned = |object: &Object| match object.stack() {
+            Some(stack) => principal.rights.covers(Some(stack)),
+            None => principal.rights.covers(None) && is_service_update,
         };
         if !old.iter().chain(new).all(is_owned) {
             return Err(Denial(format!(
-                "the object belongs to no stack of {principal}, so only its owner or an admin of the cluster may change it"
+                "the object belongs to no stack of {principal}, so only its owner or an admin of \
+                 the cluster may change it"
             )));
         }
     }
+
     Ok(())
 }
 
 /// Replaces the errors that name an object which the client must not see.
 pub(super) fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
+    if view.principal.rights.cluster {
+        return error;
+    }
+
     let state = &view.state;
     let hides =
         |service: Option<&Arc<_>>| service.is_none_or(|service| !view.shows_service(service));
     let object = match &error {
-        _ if view.principal.rights.cluster => return error,
         ApiError::PortInUse(holder) if hides(state.service(holder.id)) => {
             format!("port '{}'", holder.port)
         }
@@ -161,13 +185,17 @@ pub(super) fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
         }
         _ => return error,
     };
+
     ApiError::bad_request(format!("{object} is in use outside of your stacks"))
 }
 
 fn require_writable(state: &State) -> Result<(), ApiError> {
     require_cluster(state)?;
-    epochs::superseded(state)
-        .map_or(Ok(()), |finding| Err(ApiError::Superseded(epochs::describe(&finding))))
+
+    match epochs::superseded(state) {
+        Some(finding) => Err(ApiError::Superseded(epochs::describe(&finding))),
+        None => Ok(()),
+    }
 }
 
 /// Returns a state that includes every acknowledged write.

@@ -108,6 +108,7 @@ impl Context {
             store.clone(),
             Box::new(move || Box::pin(run_checks(Arc::clone(&nodes)))),
         ));
+
         Self {
             store,
             forward,

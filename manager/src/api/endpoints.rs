@@ -550,14 +550,20 @@ pub(super) fn find(
     method: &Method,
     path: &str,
 ) -> ApiResult<(&'static Endpoint, String, Option<ApiVersion>)> {
+    if path.ends_with('/') {
+        return Err(PageNotFound);
+    }
+
     let segments: Option<Vec<String>> =
         path.strip_prefix('/').unwrap_or(path).split('/').map(decode_path).collect();
-    let segments = segments.filter(|_| !path.ends_with('/')).ok_or(PageNotFound)?;
+    let segments = segments.ok_or(PageNotFound)?;
+
     let version = segments
         .first()
         .and_then(|first| first.strip_prefix('v'))
         .and_then(ApiVersion::parse_lenient);
     let segments = &join_bind_path(&segments[usize::from(version.is_some())..]);
+
     let mut candidates = ENDPOINTS.iter().filter(|endpoint| endpoint.method == method.as_str());
     candidates
         .find_map(|endpoint| {
@@ -593,6 +599,7 @@ fn match_path<'a>(pattern: &str, segments: &'a [String]) -> Option<&'a str> {
             _ => return None,
         }
     }
+
     pattern.next().is_none().then_some(target)
 }
 

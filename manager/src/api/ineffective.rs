@@ -72,7 +72,8 @@ const CONTAINER: &[Rule<ContainerSpec>] = &[
         c.stop_grace_period.is_some_and(|ns| ns % 1_000_000_000 != 0)
     }),
     (
-        "a setting in a swarm.* label of the container has no effect; set it on the service, in a stack file under deploy.labels",
+        "a setting in a swarm.* label of the container has no effect; set it on the service, in a \
+         stack file under deploy.labels",
         |c| Extensions::label_names().any(|name| c.labels.contains_key(name)),
     ),
     ("a seccomp profile has no effect unless the mode is custom", |c| {
@@ -89,7 +90,8 @@ const SWARM: &[Rule<SwarmSpec>] = &[
         spec.api.as_ref().is_some_and(|api| !(api.ui_host.is_empty() || (api.enabled && has_proxy)))
     }),
     (
-        "ElectionTick and HeartbeatTick of the swarm have no effect, because elections adapt their timing by themselves",
+        "ElectionTick and HeartbeatTick of the swarm have no effect, because elections adapt \
+         their timing by themselves",
         |s| {
             let ticks = |spec: &SwarmSpec| (spec.raft.election_tick, spec.raft.heartbeat_tick);
             ticks(&complete_swarm(s.clone())) != ticks(&complete_swarm(SwarmSpec::default()))
@@ -103,13 +105,16 @@ const SWARM: &[Rule<SwarmSpec>] = &[
 pub(super) fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings: Vec<String> =
         matching(SERVICE, spec).chain(label_warnings(&spec.labels)).collect();
-    let inactive = HostOption::in_labels(&spec.labels).filter(|_| !state.has_host_access());
-    warnings.extend(inactive.map(|(option, _)| {
-        format!("the label {} has no effect while host access is off", option.label())
-    }));
+    if !state.has_host_access() {
+        warnings.extend(HostOption::in_labels(&spec.labels).map(|(option, _)| {
+            format!("the label {} has no effect while host access is off", option.label())
+        }));
+    }
     warnings.extend(affinity_warnings(state, spec));
+
     let Some(container) = &spec.task_template.container_spec else { return warnings };
     warnings.extend(matching(CONTAINER, container));
+
     let has_start_interval =
         container.healthcheck.as_ref().is_some_and(|health| health.start_interval != 0);
     let mut majors = state.nodes().filter_map(|node| {
@@ -117,16 +122,21 @@ pub(super) fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String>
     });
     if has_start_interval && majors.any(|major| major < START_INTERVAL_ENGINE_MAJOR) {
         warnings.push(format!(
-            "the start interval of the health check has no effect on the nodes with a Docker Engine before {START_INTERVAL_ENGINE_MAJOR}"
+            "the start interval of the health check has no effect on the nodes with a Docker \
+             Engine before {START_INTERVAL_ENGINE_MAJOR}"
         ));
     }
+
     warnings
 }
 
 /// A missing service is no error, because `docker stack deploy` creates the services in any order.
 fn affinity_warnings(state: &State, spec: &ServiceSpec) -> impl Iterator<Item = String> {
-    let scope = swarm_types::access::stack_of(&spec.labels)
-        .map_or_else(|| "outside the stacks".to_owned(), |stack| format!("in stack {stack}"));
+    let scope = match swarm_types::access::stack_of(&spec.labels) {
+        Some(stack) => format!("in stack {stack}"),
+        None => "outside the stacks".to_owned(),
+    };
+
     let names = unresolved_affinities(state, spec).into_iter();
     names.map(move |name| {
         format!(
@@ -142,10 +152,16 @@ fn label_warnings(labels: &Labels) -> impl Iterator<Item = String> {
     let near_misses = others.filter_map(|name| {
         Some(format!("the label {name} has no effect; did you mean {}?", similar_label(name)?))
     });
+
     let (_, malformed) = Extensions::parse(labels);
     let switch = labels.get(AUTOSCALE_LABEL).filter(|value| is_external_switch(value));
-    let external =
-        switch.map(|value| format!("{AUTOSCALE_LABEL}={value} affects only other tools; Swarm needs a value such as max=10,cpu=70%"));
+    let external = switch.map(|value| {
+        format!(
+            "{AUTOSCALE_LABEL}={value} affects only other tools; Swarm needs a value such as \
+             max=10,cpu=70%"
+        )
+    });
+
     near_misses
         .chain(external)
         .chain(malformed.into_iter().map(|error| format!("{error}; the label has no effect")))
@@ -172,6 +188,7 @@ pub(super) fn network_warning(spec: &NetworkSpec) -> String {
     if names.is_empty() || spec.driver_configuration.name != DRIVER_OVERLAY {
         return String::new();
     }
+
     format!("these options have no effect on an overlay network: {}", names.join(", "))
 }
 

@@ -29,11 +29,13 @@ impl<I: Iterator<Item: Serialize>> Iterator for JsonChunks<I> {
     fn next(&mut self) -> Option<Self::Item> {
         let mut items = self.items.take()?;
         let mut chunk = if self.has_items { Vec::new() } else { vec![b'['] };
+
         while chunk.len() < CHUNK_BYTES {
             let Some(item) = items.next() else {
                 chunk.extend_from_slice(b"]\n");
                 return Some(Ok(chunk));
             };
+
             if std::mem::replace(&mut self.has_items, true) {
                 chunk.push(b',');
             }
@@ -41,6 +43,7 @@ impl<I: Iterator<Item: Serialize>> Iterator for JsonChunks<I> {
                 return Some(Err(error));
             }
         }
+
         self.items = Some(items);
         Some(Ok(chunk))
     }

@@ -50,13 +50,16 @@ impl ApiRequest {
         let query = Query::parse(
             parts.uri.query().unwrap_or_else(|| header_text(&parts.headers, headers::LONG_QUERY)),
         );
+
         let header_version =
             ApiVersion::parse_lenient(header_text(&parts.headers, headers::API_VERSION));
         let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
+
         let connection =
             header_text(&parts.headers, headers::CONNECTION).parse().unwrap_or_default();
         let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER))
             .on_connection(connection);
+
         let body = read_bounded(body).await?;
         let subject =
             Subject::from_header(parts.headers.get(headers::SUBJECT).map(|value| value.as_bytes()));
@@ -90,15 +93,16 @@ impl ApiRequest {
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         let content = header_text(&self.parts.headers, header::CONTENT_TYPE.as_str());
         let essence = content.split(';').next().unwrap_or_default().trim();
-        if !self.body.is_empty()
-            && !essence.is_empty()
-            && !essence.eq_ignore_ascii_case("application/json")
-        {
+        let has_other_type =
+            !essence.is_empty() && !essence.eq_ignore_ascii_case("application/json");
+
+        if !self.body.is_empty() && has_other_type {
             return Err(BodyError::ContentType(content.to_owned()).into());
         }
         if self.body.is_empty() {
             return Err(BodyError::Missing.into());
         }
+
         Ok(swarm_engine_api::decode(&self.body)?)
     }
 
@@ -118,9 +122,11 @@ impl ApiRequest {
 
 /// Takes the body of a request that has no timeout of its own.
 pub(super) async fn read_in_time(body: &mut Body) -> Result<Bytes, ApiError> {
-    Ok(tokio::time::timeout(BODY_TIMEOUT, read_bounded(std::mem::take(body)))
-        .await
-        .map_err(|_| ApiError::Deadline)??)
+    let read = read_bounded(std::mem::take(body));
+    match tokio::time::timeout(BODY_TIMEOUT, read).await {
+        Ok(bytes) => Ok(bytes?),
+        Err(_) => Err(ApiError::Deadline),
+    }
 }
 
 async fn read_bounded(mut body: Body) -> Result<Bytes, BodyError> {
@@ -134,6 +140,7 @@ async fn read_bounded(mut body: Body) -> Result<Bytes, BodyError> {
         }
         bytes.extend_from_slice(data);
     }
+
     Ok(bytes.freeze())
 }
 

@@ -14,14 +14,10 @@ pub(super) fn payload<'a, K: PayloadKind>(
     let exact = input.parse::<K>().ok().and_then(|id| K::get(state, id));
     let named = || K::named(state, input).filter(|object| object.spec.name == input);
     let is_shown = |object: &&Arc<PayloadObject<K>>| view.shows_payload(K::GRANT, &object.spec);
-    match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
-        Some(object) => Ok(object),
-        None => single_match(
-            K::NOUN,
-            input,
-            K::all(state)
-                .filter(|object| object.id.to_string().starts_with(input))
-                .filter(is_shown),
-        ),
+    if let Some(object) = exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
+        return Ok(object);
     }
+
+    let by_prefix = K::all(state).filter(|object| object.id.to_string().starts_with(input));
+    single_match(K::NOUN, input, by_prefix.filter(is_shown))
 }

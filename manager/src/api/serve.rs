@@ -53,12 +53,14 @@ pub(super) async fn serve_as(
     for name in [header::CONTENT_TYPE, header::HeaderName::from_static(headers::REGISTRY_AUTH)] {
         kept.extend(request.headers_mut().remove(&name).map(|value| (name, value)));
     }
+
     for (name, text) in
         [(headers::SUBJECT, subject.to_header()), (headers::CALLER, caller.to_header())]
     {
         kept.insert(name, HeaderValue::try_from(text).expect("the text is printable ASCII"));
     }
     kept.insert(headers::CONNECTION, caller.connection.into());
+
     *request.headers_mut() = kept;
     serve(context, request).await
 }
@@ -67,6 +69,7 @@ async fn serve(context: &Context, request: Request<Body>) -> Response<Body> {
     let result = tokio::time::timeout(REQUEST_TIMEOUT, dispatch(context, request))
         .await
         .unwrap_or(Err(ApiError::Deadline));
+
     result.unwrap_or_else(|error| match (error, (context.clock_fault)()) {
         (ApiError::NoLeader, Some(fault)) => ApiError::Clock(fault).into_response(),
         (error, _) => error.into_response(),
@@ -79,9 +82,11 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
     if is_forwarded && !endpoint.accepts_forwarded {
         return Err(ApiError::PageNotFound);
     }
+
     let request =
         ApiRequest::read(request, endpoint.action, endpoint.right, target, path_version).await?;
     let result = run(context, &request, endpoint, is_forwarded).await;
+
     let is_write = matches!(endpoint.handler, Handler::Write(_));
     match &result {
         // The port records this one, because the subject is not that of the browser.
@@ -102,6 +107,7 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
         }
         _ => {}
     }
+
     result
 }
 
@@ -110,20 +116,23 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
 fn describe(context: &Context, request: &ApiRequest) -> AuditRecord {
     let state = context.store.state();
     let PayloadSpec { name, labels, .. } = request.json().unwrap_or_default();
+
     let rights = Principal::of(&state, request.subject, crate::now())
         .map(|principal| principal.rights)
         .unwrap_or_default();
-    let only_stack = rights.stacks.first().filter(|_| rights.stacks.len() == 1).map(String::as_str);
+    let only_stack = if rights.stacks.len() == 1 { rights.stacks.first() } else { None };
     let stack = stack_of(&labels)
         .filter(|stack| rights.covers(Some(stack)))
-        .or(only_stack)
+        .or(only_stack.map(String::as_str))
         .unwrap_or_default()
         .to_owned();
+
     let object = match (&*name, &*request.target) {
         ("", one) | (one, "") => one.to_owned(),
         (name, target) if name == target => name.to_owned(),
         (name, target) => format!("{target} ({name})"),
     };
+
     AuditRecord {
         object,
         stack,
@@ -138,12 +147,14 @@ pub(super) async fn record(context: &Context, record: AuditRecord) -> ApiResult<
     if context.store.state().cluster().is_some_and(|cluster| !audit::is_on(cluster, is_local)) {
         return Ok(());
     }
+
     let body = serde_json::to_vec(&record).expect("a record is plain JSON");
     let request =
         Request::post(AUDIT_RECORDS_PATH).body(Body::from(body)).expect("the path is valid");
     let (endpoint, target, version) = endpoints::find(request.method(), AUDIT_RECORDS_PATH)?;
     let request =
         ApiRequest::read(request, endpoint.action, endpoint.right, target, version).await?;
+
     let response = tokio::time::timeout(REQUEST_TIMEOUT, run(context, &request, endpoint, false))
         .await
         .unwrap_or(Err(ApiError::Deadline))?;
@@ -177,6 +188,7 @@ pub(super) async fn record_in_background(context: &Context, new: AuditRecord) {
             tracing::warn!(%error, new.user, new.address, new.action, %new.verdict, "could not store an audit record");
         }
     });
+
     drop(tokio::time::timeout(RECORD_TIMEOUT, stored).await);
 }
 
@@ -190,6 +202,7 @@ pub(super) async fn current_state(context: &Context) -> ApiResult<swarm_state::S
             }
         }
     };
+
     tokio::time::timeout(LEADER_TIMEOUT, read).await.unwrap_or(Err(ApiError::NoLeader))
 }
 
@@ -205,6 +218,7 @@ async fn run(
     );
     let mut leadership_rx = context.store.leadership();
     let leader_deadline = Instant::now() + LEADER_TIMEOUT;
+
     loop {
         let leadership = leadership_rx.borrow_and_update().clone();
         let result = match &leadership {
@@ -216,14 +230,18 @@ async fn run(
             }
             _ => Err(ApiError::NotLeading),
         };
+
         // `NotLeading` means that the attempt had no effect. A forwarded request is retried by the
         // manager that forwarded it.
-        if !matches!(result, Err(ApiError::NotLeading)) || (needs_leader && is_forwarded) {
+        let needs_retry = matches!(result, Err(ApiError::NotLeading));
+        let sender_retries = needs_leader && is_forwarded;
+        if !needs_retry || sender_retries {
             return result;
         }
         if Instant::now() >= leader_deadline {
             return Err(ApiError::NoLeader);
         }
+
         tokio::select! {
             // A closed watch disables this branch. The manager is stopping, and the next attempt
             // reports that.
@@ -240,14 +258,14 @@ async fn run_locally(
     leader_deadline: Instant,
 ) -> ApiResult {
     let view = async {
-        request.authorize(
-            timeout_at(leader_deadline, linearizable_state(&context.store))
-                .await
-                .unwrap_or(Err(ApiError::NotLeading))?,
-        )
+        let state = timeout_at(leader_deadline, linearizable_state(&context.store))
+            .await
+            .unwrap_or(Err(ApiError::NotLeading))?;
+        request.authorize(state)
     };
     let leader_view = async { request.authorize(linearizable_state(&context.store).await?) };
     let is_local = request.subject == Subject::Local;
+
     match handler {
         Handler::Stream(handle) if is_local => {
             handle(context, request, &request.authorize(context.store.state())?)
@@ -266,8 +284,10 @@ async fn run_locally(
             // No step of a write runs without the right. `commit` checks it again for the state
             // that it changes.
             if !is_local && request.authorize(context.store.state()).is_err() {
+                // The local state may be behind, so only a linearizable state refuses.
                 leader_view.await?;
             }
+
             handle(context, request).await
         }
     }
@@ -284,6 +304,7 @@ async fn forward(
             Err(ApiError::NotLeading)
         }
         Ok(response) => Ok(response),
+        // The leader may have stored the write, so a retry could apply it twice.
         Err(error) if error.sent && matches!(handler, Handler::Write(_)) => {
             Err(ApiError::LeaderLost(error.to_string()))
         }

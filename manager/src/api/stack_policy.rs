@@ -30,25 +30,24 @@ pub(crate) fn enforce(
     changes: &mut Vec<Change>,
     only_scales: bool,
 ) -> Result<Option<Guard>, Denial> {
-    // One service of a batch may take what another one frees.
-    if changes
+    let object_count = changes
         .iter()
         .filter(|change| matches!(change.key(), Key::Service(_) | Key::Secret(_) | Key::Config(_)))
-        .count()
-        > 1
-    {
-        return enforce_beside(view, &state_after(view, changes), changes, only_scales);
+        .count();
+
+    if object_count > 1 {
+        // One service of a batch may take what another one frees.
+        enforce_beside(view, &state_after(view, changes), changes, only_scales)
+    } else {
+        enforce_beside(view, &view.state, changes, only_scales)
     }
-    enforce_beside(view, &view.state, changes, only_scales)
 }
 
 /// A conflict leaves the copy unchanged, and the proposal then reports it.
 pub(super) fn state_after(view: &View, changes: &[Change]) -> State {
+    let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() };
     let mut after = view.state.clone();
-    after.apply(
-        after.applied() + 1,
-        vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }],
-    );
+    after.apply(after.applied() + 1, vec![batch]);
     after
 }
 
@@ -61,11 +60,13 @@ pub(super) fn enforce_beside(
 ) -> Result<Option<Guard>, Denial> {
     check_services(view, changes)?;
     let guard = enforce_limits(view, others, changes, only_scales)?;
+
     let reserved = check_stack_names(&view.state, changes)?;
     changes.extend(
         reserved
             .map(|stack| Change::update(Object::StackPolicy(stored_or_new(&view.state, &stack)))),
     );
+
     Ok(guard)
 }
 
@@ -87,6 +88,7 @@ fn enforce_limits(
     let (mut objects, stacks): (Vec<_>, Vec<_>) = written.unzip();
     let Some(&stack) = stacks.first() else { return Ok(None) };
     objects.retain(|object| object.stack().unwrap_or_default() == stack);
+
     // The ceilings and the budgets also bind an admin who restores or edits the spec of a deployer.
     let is_restored = |new: &&Arc<Service>| {
         new.current.limited_author.is_some()
@@ -95,34 +97,47 @@ fn enforce_limits(
                 .service(new.id)
                 .is_none_or(|old| !is_same_spec(&old.current.spec, &new.current.spec))
     };
-    let restored = objects
-        .iter()
-        .filter_map(|object| object.as_service())
-        .filter(|_| view.principal.is_cluster_admin())
-        .find(is_restored);
+    let restored = if view.principal.is_cluster_admin() {
+        objects.iter().filter_map(|object| object.as_service()).find(is_restored)
+    } else {
+        None
+    };
     let limited = restored
         .map(|service| View::of_controller(view.state.clone(), &service.current.spec.labels));
     let view = limited.as_ref().unwrap_or(view);
+
     let is_admin = view.principal.is_cluster_admin();
     let is_stored = view.state.access().policy(stack).is_some();
     if is_admin && !is_stored {
         return Ok(None);
     }
+
     let mut policy = stored_or_new(&view.state, stack);
     let mut takes_quota = check_quota(view, others, &policy, &objects)?;
-    takes_quota |=
-        !is_admin && check_budget(view, &state_after(view, changes), others, &policy, &objects)?;
+    if !is_admin {
+        takes_quota |= check_budget(view, &state_after(view, changes), others, &policy, &objects)?;
+    }
+
     // Admission and the quota read the sidecars of a service, so the write of one conflicts with
     // the other writes of its stack.
     let has_sidecar = objects
         .iter()
         .filter_map(|object| object.as_service())
         .any(|service| is_sidecar(&service.current.spec.labels));
-    if !is_admin && !only_scales && !policy.restricted {
+
+    let restricts_stack = !is_admin && !only_scales && !policy.restricted;
+    if restricts_stack {
+        // A deployer writes to a stack that is not restricted yet.
         restrict(view, &mut policy, false)?;
-    } else if !(takes_quota || has_sidecar) || !is_stored {
-        return Ok(is_stored.then_some(Guard::At(Key::StackPolicy(policy.id), policy.version)));
+    } else if !is_stored {
+        // A client only scales or restarts a service whose stack has no policy.
+        return Ok(None);
+    } else if !takes_quota && !has_sidecar {
+        // The write only reads the policy.
+        return Ok(Some(Guard::At(Key::StackPolicy(policy.id), policy.version)));
     }
+
+    // Storing the policy makes concurrent writes to this stack conflict.
     changes.push(Change::update(Object::StackPolicy(policy)));
     Ok(None)
 }
@@ -136,6 +151,7 @@ fn check_services(view: &View, changes: &[Change]) -> Result<(), Denial> {
     if services.is_empty() || state.access().policies().next().is_none() {
         return Ok(());
     }
+
     let after = state_after(view, changes);
     services.into_iter().try_for_each(|new| {
         check_service_change(&after, state.service(new.id).map(|old| &**old), new)
@@ -150,14 +166,18 @@ pub(super) fn restrict(
     is_forced: bool,
 ) -> Result<(), Denial> {
     Arc::make_mut(policy).restricted = true;
+    if is_forced {
+        return Ok(());
+    }
+
     // The proxy ignores a secret that does not parse.
     let proxy = ProxyCompiler {
         compile_routes,
         certificate_hosts: |pem| {
-            ServerCertificate::from_pem(pem).into_iter().flat_map(|it| it.names).collect()
+            ServerCertificate::from_pem(pem).into_iter().flat_map(|parsed| parsed.names).collect()
         },
     };
-    if is_forced { Ok(()) } else { check_restriction(view, policy, proxy) }
+    check_restriction(view, policy, proxy)
 }
 
 /// Warns if the write of an object with these labels will restrict a stack that has services.
@@ -165,20 +185,26 @@ pub(super) fn restriction_warning(
     View { state, principal }: &View,
     labels: &Labels,
 ) -> Option<String> {
-    let stack = stack_of(labels).filter(|_| {
-        !principal.is_cluster_admin() && state.access().restriction(labels).is_none()
-    })?;
+    let stack = stack_of(labels)?;
+    if principal.is_cluster_admin() || state.access().restriction(labels).is_some() {
+        return None;
+    }
+
     describe_isolation(state, stack)
 }
 
 /// Names the effects of a restriction that no spec reveals, if the stack has services.
 pub(super) fn describe_isolation(state: &State, stack: &str) -> Option<String> {
-    state.stack_objects(stack).any(|object| object.as_service().is_some()).then(|| {
-        format!(
-            "stack {stack} is now restricted: its tasks reach the hosts' ports only with the grant --host-access, and other stacks resolve \
-             only its names with {stack}_; `swarm stack check -c FILE {stack}` lists the grants that a deployer needs"
-        )
-    })
+    let has_services = state.stack_objects(stack).any(|object| object.as_service().is_some());
+    if !has_services {
+        return None;
+    }
+
+    Some(format!(
+        "stack {stack} is now restricted: its tasks reach the hosts' ports only with the grant \
+         --host-access, and other stacks resolve only its names with {stack}_; \
+         `swarm stack check -c FILE {stack}` lists the grants that a deployer needs"
+    ))
 }
 
 /// Queues the writes that would conflict on one policy. The locks only save attempts: the version
@@ -193,13 +219,12 @@ impl PolicyLocks {
         store: &Store,
         mut keys: impl Iterator<Item = Key>,
     ) -> Option<&Mutex<()>> {
-        let id = keys.find_map(|key| {
-            if let Key::StackPolicy(id) = key {
-                store.state().version(key).map(|_| id)
-            } else {
-                None
-            }
+        let id = keys.find_map(|key| match key {
+            Key::StackPolicy(id) if store.state().version(key).is_some() => Some(id),
+            _ => None,
         })?;
-        Some(&self.0[id.as_str().bytes().map(usize::from).sum::<usize>() % self.0.len()])
+
+        let hash: usize = id.as_str().bytes().map(usize::from).sum();
+        Some(&self.0[hash % self.0.len()])
     }
 }

@@ -104,7 +104,8 @@ pub enum LogsError {
 #[derive(Debug, thiserror::Error)]
 pub enum UserError {
     #[error(
-        "the name of a user has up to 63 lower-case letters, digits, '.', '@' and '-', and starts with a letter or a digit"
+        "the name of a user has up to 63 lower-case letters, digits, '.', '@' and '-', and starts \
+         with a letter or a digit"
     )]
     Name,
     #[error("user {0} already exists")]
@@ -112,7 +113,8 @@ pub enum UserError {
     #[error("a role applies either to the whole cluster or to between 1 and {0} stacks")]
     Scope(usize),
     #[error(
-        "invalid stack {0:?} for this role: use up to 63 lower-case letters, digits and '-', and start with a letter or a digit"
+        "invalid stack {0:?} for this role: use up to 63 lower-case letters, digits and '-', and \
+         start with a letter or a digit"
     )]
     Stack(String),
     #[error(
@@ -148,7 +150,8 @@ pub enum ApiError {
     #[error("this client or its stack has too many {0}; close some and try again")]
     TooMany(&'static str),
     #[error(
-        "the request was ended because its rights changed, the API port closed, or the manager lost the quorum"
+        "the request was ended because its rights changed, the API port closed, or the manager \
+         lost the quorum"
     )]
     AccessEnded,
     #[error("this path needs a WebSocket of version 13 over HTTP/1.1")]
@@ -156,15 +159,18 @@ pub enum ApiError {
     #[error("the web UI needs the API port, which is off; open it with `swarm update --api=on`")]
     PortOff,
     #[error(
-        "service '{service}' has a route for {host}; remove that route or choose another name with --ui-host"
+        "service '{service}' has a route for {host}; remove that route or choose another name \
+         with --ui-host"
     )]
     UiHostRouted { host: String, service: String },
-    #[error("client version {0} is too old. Minimum supported API version is {oldest}, please upgrade your client to a newer version", oldest = ApiVersion::OLDEST)]
+    #[error("client version {0} is too old. Minimum supported API version is {oldest}, please \
+        upgrade your client to a newer version", oldest = ApiVersion::OLDEST)]
     VersionTooOld(ApiVersion),
     #[error("client version {0} is too new. Maximum supported API version is {newest}", newest = ApiVersion::NEWEST)]
     VersionTooNew(ApiVersion),
     #[error(
-        "the API needs port {port}, which service '{service}' publishes; remove that port or choose another with --api-port"
+        "the API needs port {port}, which service '{service}' publishes; remove that port or \
+         choose another with --api-port"
     )]
     ApiPortPublished { port: u16, service: String },
     #[error("`since` time ({since}) cannot be after `until` time ({until})")]
@@ -196,7 +202,8 @@ pub enum ApiError {
     #[error("{}", .0.join("; "))]
     Routes(Vec<String>),
     #[error(
-        "the proxy needs port {port}, which service '{service}' publishes; remove that port or choose other ports for the proxy{advice}"
+        "the proxy needs port {port}, which service '{service}' publishes; remove that port or \
+         choose other ports for the proxy{advice}"
     )]
     ProxyPort { port: u32, service: String, advice: &'static str },
     #[error("{kind}{} not found: {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))]
@@ -206,7 +213,8 @@ pub enum ApiError {
     #[error("the template driver of a {0} cannot change; use a new name")]
     TemplatingChange(&'static str),
     #[error(
-        "a secret with the label swarm.certificate must hold a certificate chain and its key, but {0}"
+        "a secret with the label swarm.certificate must hold a certificate chain and its key, but \
+         {0}"
     )]
     CertificateSecret(swarm_pki::InvalidServerCertificate),
     /// The object changed since the version that the request names.
@@ -219,14 +227,16 @@ pub enum ApiError {
     #[error("service {0} does not have a previous spec")]
     NoPreviousSpec(ServiceId),
     #[error(
-        "node {0} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"
+        "node {0} is a cluster manager and is a member of the raft cluster. It must be demoted to \
+         worker before removal"
     )]
     RemoveManager(NodeId),
     #[error("error loading cluster rootCA for update")]
     RootCa,
     /// There is no cluster object yet.
     #[error(
-        "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster."
+        "This node is not a swarm manager. Manager is being prepared or has trouble connecting to \
+         the cluster."
     )]
     NotReady,
     #[error("{}", NO_LEADER)]
@@ -244,7 +254,8 @@ pub enum ApiError {
     #[error("{}", NO_LEADER)]
     NotLeading,
     #[error(
-        "the connection to the leader was lost, and it is not known whether the request was carried out: {0}"
+        "the connection to the leader was lost, and it is not known whether the request was \
+         carried out: {0}"
     )]
     LeaderLost(String),
     #[error(
@@ -264,7 +275,8 @@ pub enum ApiError {
     #[error("the parameter {0:?} is missing or invalid")]
     VolumeParameter(&'static str),
     #[error(
-        "the label swarm.api gives each task its own socket at {0}; remove the mount with this target, or the label"
+        "the label swarm.api gives each task its own socket at {0}; remove the mount with this \
+         target, or the label"
     )]
     SocketMount(String),
     #[error("context deadline exceeded")]
@@ -479,10 +491,12 @@ impl IntoResponse for ApiError {
         struct Message {
             message: String,
         }
+
         let status = self.status();
         if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED {
             tracing::debug!(%status, error = %self, "a request failed");
         }
+
         let mut response = match json(status, &Message { message: self.message() }) {
             Ok(response) => response,
             Err(_) => status.into_response(),
@@ -509,6 +523,7 @@ pub(super) fn json_list<T: Serialize>(
     let mut chunks = JsonChunks::new(items);
     let first =
         chunks.next().transpose().map_err(|e| ApiError::Encode(e.to_string()))?.unwrap_or_default();
+
     let body = if chunks.is_finished() {
         Body::from(first)
     } else {

@@ -41,10 +41,10 @@ pub(super) const NETWORK: &[Rule<NetworkCreate>] = &[
 
 /// Fails with the first feature in `rules` that `spec` uses.
 pub(super) fn reject<Spec>(rules: &[Rule<Spec>], spec: &Spec) -> Result<(), UnsupportedFeature> {
-    rules
-        .iter()
-        .find(|(_, is_used)| is_used(spec))
-        .map_or(Ok(()), |(feature, _)| Err(UnsupportedFeature(feature)))
+    match rules.iter().find(|(_, is_used)| is_used(spec)) {
+        Some((feature, _)) => Err(UnsupportedFeature(feature)),
+        None => Ok(()),
+    }
 }
 
 fn engine_networks(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachmentConfig> {

@@ -18,7 +18,8 @@ use swarm_types::{
 #[derive(Debug, thiserror::Error)]
 pub enum AdmitError {
     #[error(
-        "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster"
+        "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this \
+         cluster"
     )]
     Token,
     #[error("could not sign the certificate")]
@@ -40,26 +41,28 @@ pub async fn admit(
     let Authority { store, peers, .. } = authority;
     let state = store.state();
     let cluster = state.cluster().ok_or(AdmitError::NoCluster)?;
-    let role = role_for_token(
-        &request.token,
-        cluster.api.join_tokens.as_ref().ok_or(AdmitError::NoCluster)?,
-    )?;
+
+    let tokens = cluster.api.join_tokens.as_ref().ok_or(AdmitError::NoCluster)?;
+    let role = role_for_token(&request.token, tokens)?;
     if let Some(finding) = epochs::superseded(&state) {
         return Err(AdmitError::Superseded(epochs::describe(&finding)));
     }
     authority.check_clock().await.map_err(AdmitError::Sign)?;
+
     let node_id = NodeId::from_random(rand::random());
     let signed_at = SystemTime::now();
     let now = Timestamp::from_system(signed_at);
     let certificate = issue_certificate(peers, &state, &request.csr, node_id, role, signed_at)
         .await
         .map_err(AdmitError::Sign)?;
+
     let mut node = new_node(node_id, role, request.availability, now);
     node.api.status.addr = from.to_string();
     node.certificate_until = super::certificate_records::expiry_of(&certificate, &state, now);
     node.key_digest = Some(requested_key(&request.csr).map_err(AdmitError::Sign)?);
     let change = Change::create(Object::Node(Arc::new(node)));
     store.propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![change] }).await?;
+
     let managers = state
         .managers()
         .filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr }))
@@ -78,6 +81,7 @@ fn role_for_token(text: &str, tokens: &swarm_types::JoinTokens) -> Result<Role, 
     let given: JoinToken = text.parse().map_err(|_| AdmitError::Token)?;
     let matches =
         |stored: &str| stored.parse::<JoinToken>().is_ok_and(|stored| stored.matches(&given));
+
     // Compare both tokens, so that timing does not reveal which one matches.
     match (matches(&tokens.manager), matches(&tokens.worker)) {
         (true, _) => Ok(Role::Manager),

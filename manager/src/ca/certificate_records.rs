@@ -73,14 +73,14 @@ async fn commit_record(store: &Store, record: &CertificateRecord) -> Result<(), 
             key_digest: Some(record.key_digest.clone()),
             ..Node::clone(require_node(&state, record.node_id.as_str())?)
         };
+
         let mut changes = vec![Change::update(Object::Node(Arc::new(node)))];
         if record.until > cluster.certificates_until {
             let certificates_until = record.until.after(record.until.since(now) / MARGIN_DIVISOR);
-            changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
-                certificates_until,
-                ..(**cluster).clone()
-            }))));
+            let updated = Cluster { certificates_until, ..(**cluster).clone() };
+            changes.push(Change::update(Object::Cluster(Arc::new(updated))));
         }
+
         match store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
             Ok(_) => return Ok(()),
             Err(ProposeError::Conflict(conflict)) => {
@@ -89,6 +89,7 @@ async fn commit_record(store: &Store, record: &CertificateRecord) -> Result<(), 
             Err(error) => return Err(AdmitError::Record(error).into()),
         }
     }
+
     Err(CallError::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "could not record the certificate because of conflicting updates",

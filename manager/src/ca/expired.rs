@@ -25,7 +25,8 @@ use swarm_protocol::{RenewExpiredRequest, RenewResponse};
 use swarm_state::{Node, State};
 use swarm_types::NodeId;
 
-const WINDOW_CLOSED: &str = "an expired certificate is renewed only within an hour after `swarm ca --renew-expired` on a manager";
+const WINDOW_CLOSED: &str = "an expired certificate is renewed only within an hour after \
+    `swarm ca --renew-expired` on a manager";
 const NOT_LISTED: &str =
     "the swarm does not list this node with this key; leave the swarm and join again";
 
@@ -41,16 +42,19 @@ pub async fn renew_expired(
     if !authority.renewal_window.is_open() {
         return Err(CallError::new(StatusCode::FORBIDDEN, WINDOW_CLOSED));
     }
+
     let key = requested_key(&csr)?;
     let renewed = if authority.needs_certificate_for_election(node_id) {
+        // A linearizable read needs a leader, so the local state decides.
         let state = authority.store.state();
-        authority.issue_without_leader(&state, require_key(&state, node_id, &key)?, &csr).await?
+        let node = require_key(&state, node_id, &key)?;
+        authority.issue_without_leader(&state, node, &csr).await?
     } else {
         let state = authority.linearizable_state().await?;
-        authority
-            .reissue(&state, require_key(&state, node_id, &key)?, &csr, SystemTime::now())
-            .await?
+        let node = require_key(&state, node_id, &key)?;
+        authority.reissue(&state, node, &csr, SystemTime::now()).await?
     };
+
     tracing::info!(%node_id, "renewed an expired certificate");
     Ok(Json(renewed))
 }
@@ -60,8 +64,11 @@ fn require_key<'a>(
     node_id: NodeId,
     key_digest: &str,
 ) -> Result<&'a Node, CallError> {
-    let node = state.node(node_id).filter(|node| node.key_digest.as_deref() == Some(key_digest));
-    node.map(|node| &**node).ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, NOT_LISTED))
+    match state.node(node_id) {
+        Some(node) if node.key_digest.as_deref() == Some(key_digest) => Ok(&**node),
+        // The node was removed, or it has replaced this key.
+        _ => Err(CallError::new(StatusCode::FORBIDDEN, NOT_LISTED)),
+    }
 }
 
 impl Authority {
@@ -74,9 +81,11 @@ impl Authority {
     ) -> Result<RenewResponse, CallError> {
         let state = self.store.state();
         let node = require_node(&state, &current.node_id)?;
+
         if self.renewal_window.is_open() && self.needs_certificate_for_election(node.id()) {
             return self.issue_without_leader(&state, node, csr).await;
         }
+
         self.renew(current, csr).await
     }
 
@@ -92,11 +101,9 @@ impl Authority {
         node: &Node,
         csr: &str,
     ) -> Result<RenewResponse, CallError> {
-        renew_response(
-            state,
-            node,
-            issue_with_root_key_first(&self.peers, state, csr, node.id(), node.role).await?,
-        )
+        let certificate =
+            issue_with_root_key_first(&self.peers, state, csr, node.id(), node.role).await?;
+        renew_response(state, node, certificate)
     }
 }
 

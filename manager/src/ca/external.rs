@@ -137,6 +137,7 @@ impl ExternalCaClient {
                 ),
             }
         }
+
         false
     }
 
@@ -160,6 +161,7 @@ impl ExternalCaClient {
             },
             profile: "",
         };
+
         let check = |chain: &str, roots: &RootBundle| {
             check_issued(chain, csr, subject, roots, SystemTime::now())
                 .map_err(ExternalCaFailure::from)
@@ -180,12 +182,14 @@ impl ExternalCaClient {
             url: url(),
             reason: ExternalCaFailure::CrossSigned(error),
         })?;
+
         let request = SignRequest {
             certificate_request: &csr,
             hosts: Vec::new(),
             subject: Subject { common_name: &name, names: Vec::new() },
             profile: CROSS_SIGN_PROFILE,
         };
+
         let check = |signed: &str, roots: &RootBundle| {
             new.check_cross_signed(signed, roots).map_err(ExternalCaFailure::CrossSigned)
         };
@@ -211,6 +215,7 @@ impl ExternalCaClient {
                     check(&certificate, &RootBundle::from_pem(root)?)?;
                     Ok(certificate)
                 });
+
             match checked {
                 Ok(certificate) => return Ok(certificate),
                 Err(reason) => last = ExternalCaError { url: authority.url.clone(), reason },
@@ -221,6 +226,7 @@ impl ExternalCaClient {
                 "an external CA did not issue a certificate"
             );
         }
+
         Err(last)
     }
 
@@ -237,6 +243,7 @@ impl ExternalCaClient {
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(http)?;
         // The connection ends after the response. Its errors surface through the request.
         tokio::spawn(connection);
+
         let body = serde_json::to_vec(request)
             .map_err(|error| ExternalCaFailure::Http(Box::new(error)))?;
         let request = Request::post(uri.path_and_query().map_or("/", |path| path.as_str()))
@@ -244,6 +251,7 @@ impl ExternalCaClient {
             .header(header::CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body)))
             .map_err(|_| ExternalCaFailure::Url)?;
+
         let response = sender.send_request(request).await.map_err(http)?;
         let status = response.status();
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
@@ -251,6 +259,7 @@ impl ExternalCaClient {
             .await
             .map_err(ExternalCaFailure::Http)?
             .to_bytes();
+
         match serde_json::from_slice::<SignResponse>(&body) {
             Ok(SignResponse { success: true, result: Some(signed), .. }) if status.is_success() => {
                 Ok(signed.certificate)
@@ -272,15 +281,18 @@ impl ExternalCaClient {
         root: &str,
     ) -> Result<TlsStream<TcpStream>, ExternalCaFailure> {
         let uri: Uri = url.parse().map_err(|_| ExternalCaFailure::Url)?;
-        let host = uri
-            .host()
-            .filter(|_| uri.scheme_str() == Some("https"))
-            .ok_or(ExternalCaFailure::Url)?;
+        if uri.scheme_str() != Some("https") {
+            return Err(ExternalCaFailure::Url);
+        }
+
+        let host = uri.host().ok_or(ExternalCaFailure::Url)?;
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host.clone()).map_err(|_| ExternalCaFailure::Url)?;
+
         let current = self.0.as_ref().and_then(|peers| peers.tls());
         let config =
             swarm_pki::client_config_external_ca(current.as_deref(), &RootBundle::from_pem(root)?);
+
         let tcp = TcpStream::connect((host, uri.port_u16().unwrap_or(443)))
             .await
             .map_err(ExternalCaFailure::Connect)?;

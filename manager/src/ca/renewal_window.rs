@@ -13,7 +13,10 @@ pub struct RenewalWindow(watch::Sender<Option<Instant>>);
 
 impl RenewalWindow {
     pub(crate) fn open(&self) {
-        tracing::warn!(duration = ?WINDOW, "the operator permits the renewal of expired certificates");
+        tracing::warn!(
+            duration = ?WINDOW,
+            "the operator permits the renewal of expired certificates"
+        );
         self.0.send_replace(Some(Instant::now() + WINDOW));
     }
 

@@ -30,7 +30,8 @@ pub enum RotationError {
     #[error("if a signing CA key is provided, the signing CA cert must also be provided")]
     KeyWithoutCertificate,
     #[error(
-        "there must be at least one valid, reachable external CA corresponding to the {0} CA certificate"
+        "there must be at least one valid, reachable external CA corresponding to the {0} CA \
+         certificate"
     )]
     NoAuthority(&'static str),
     #[error("invalid protocol: {0:?}")]
@@ -84,12 +85,15 @@ pub fn requested_root(
     {
         return Err(RotationError::Protocol(other.protocol.clone()));
     }
+
     let signer = |ca: RootCa| Some(NewRoot::from(ca));
     let certificate = &spec.signing_ca_cert;
     match (certificate.trim(), spec.signing_ca_key.trim()) {
         ("", "") if spec.force_rotate == current.force_rotate => Ok(None),
+        // The operator forces a rotation without naming a root.
         ("", "") => RootCa::create(now).map(signer).map_err(RotationError::CurrentRoot),
         ("", _) => Err(RotationError::KeyWithoutCertificate),
+        // An external CA holds the key of the new root.
         (_, "") => {
             let roots = RootBundle::from_pem(certificate)
                 .map_err(|error| RotationError::InvalidRoot(error.into()))?;
@@ -116,8 +120,10 @@ pub async fn prepare(
         let is_usable = !is_needed || external.is_any_reachable(&cas_for(root), root).await;
         if is_usable { Ok(()) } else { Err(RotationError::NoAuthority(which)) }
     };
+
     let receives_key = new_root.is_some_and(|root| root.signer.is_some() && root.matches(current));
     ensure(current, cluster.ca_key.is_empty() && !receives_key, "current").await?;
+
     let pending = cluster.root_rotation.as_ref();
     let root = match (new_root, pending) {
         (None, None) => return Ok(None),
@@ -127,6 +133,7 @@ pub async fn prepare(
         (Some(root), _) => root,
     };
     ensure(root.roots.pem(), root.signer.is_none(), "desired").await?;
+
     let is_known =
         root.matches(current) || pending.is_some_and(|pending| root.matches(&pending.root));
     match &root.signer {
@@ -154,20 +161,23 @@ pub fn begin(
         publish_issuer(cluster, &current);
         return Ok(());
     }
-    let cross_signed =
-        match cluster.root_rotation.as_ref().filter(|rotation| root.matches(&rotation.root)) {
-            Some(rotation) => rotation.cross_signed.clone(),
-            None => {
-                check_successor(&root.roots, &current, now)?;
-                if cluster.ca_key.is_empty() {
-                    external_cross_cert.ok_or(RotationError::BothExternal)?
-                } else {
-                    let signer = RootCa::from_pem(current.pem(), &cluster.ca_key)
-                        .map_err(RotationError::CurrentRoot)?;
-                    signer.cross_sign(&root.roots, now).map_err(CrossSignError::Sign)?
-                }
+
+    let cross_signed = match &cluster.root_rotation {
+        // The rotation to this root is already running.
+        Some(rotation) if root.matches(&rotation.root) => rotation.cross_signed.clone(),
+        _ => {
+            check_successor(&root.roots, &current, now)?;
+            if cluster.ca_key.is_empty() {
+                // An external CA holds the current key.
+                external_cross_cert.ok_or(RotationError::BothExternal)?
+            } else {
+                let signer = RootCa::from_pem(current.pem(), &cluster.ca_key)
+                    .map_err(RotationError::CurrentRoot)?;
+                signer.cross_sign(&root.roots, now).map_err(CrossSignError::Sign)?
             }
-        };
+        }
+    };
+
     cluster.root_rotation =
         Some(RootRotation { root: root.roots.pem().to_owned(), key: root.key(), cross_signed });
     publish_issuer(cluster, &root.roots);
@@ -189,15 +199,16 @@ pub(crate) fn plan_completion(
     state: &State,
     now: Timestamp,
 ) -> Result<Option<Cluster>, RootsError> {
-    let Some((cluster, rotation)) =
-        state.cluster().and_then(|c| Some((c, c.root_rotation.as_ref()?)))
-    else {
-        return Ok(None);
-    };
+    let Some(cluster) = state.cluster() else { return Ok(None) };
+    let Some(rotation) = &cluster.root_rotation else { return Ok(None) };
+
     let issuer = &cluster.api.tls_info.cert_issuer_public_key;
-    if !state.nodes().all(|node| node.api.description.tls_info.cert_issuer_public_key == *issuer) {
+    let all_have_renewed =
+        state.nodes().all(|node| node.api.description.tls_info.cert_issuer_public_key == *issuer);
+    if !all_have_renewed {
         return Ok(None);
     }
+
     let roots = RootBundle::from_pem(&rotation.root)?;
     let mut done = (**cluster).clone();
     // A CA without a root certificate signs for the old root. Record that, so that it receives no
@@ -207,15 +218,18 @@ pub(crate) fn plan_completion(
     {
         ca.ca_cert.clone_from(&cluster.api.tls_info.trust_root);
     }
+
     install_root(&mut done, &roots, rotation.key.clone());
     done.api.updated_at = now;
     done.spec_version = Version::default();
+
     done.former_roots.retain(|former| now < former.until);
     // The certificate of a node that goes offline now expires by this time.
     let until = cluster.certificates_until.max(now.after(super::validity(state)));
     done.former_roots.push(FormerRoot { cross_signed: rotation.cross_signed.clone(), until });
     let surplus = done.former_roots.len().saturating_sub(FORMER_ROOTS_MAX);
     done.former_roots.drain(..surplus);
+
     Ok(Some(done))
 }
 
@@ -223,6 +237,7 @@ pub(crate) fn plan_completion(
 pub(crate) fn install_root(cluster: &mut Cluster, roots: &RootBundle, key: String) {
     let token = || JoinToken::new(roots.digest(), rand::random()).to_string();
     let info = roots.tls_info();
+
     cluster.api.tls_info = TlsInfo {
         trust_root: info.trust_root,
         cert_issuer_subject: info.cert_issuer_subject,

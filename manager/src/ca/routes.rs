@@ -29,11 +29,9 @@ const REQUEST_BYTES_MAX: usize = 64 << 10;
 pub async fn root(AxumState(authority): AxumState<Authority>) -> Result<Response, CallError> {
     let state = authority.store.state();
     let cluster = state.cluster().ok_or_else(no_cluster)?;
-    Ok((
-        [(header::CONTENT_TYPE, "application/x-pem-file")],
-        cluster.api.tls_info.trust_root.clone(),
-    )
-        .into_response())
+
+    let pem = cluster.api.tls_info.trust_root.clone();
+    Ok(([(header::CONTENT_TYPE, "application/x-pem-file")], pem).into_response())
 }
 
 /// Admits a node. A follower forwards the request to the leader.
@@ -79,6 +77,7 @@ impl Authority {
         csr: &str,
     ) -> Result<RenewResponse, CallError> {
         let state = self.linearizable_state().await?;
+
         // All clocks may be behind. A certificate that begins before the current one would then be
         // expired once they are corrected. While the window is open, the operator vouches for the
         // clocks.
@@ -87,7 +86,9 @@ impl Authority {
         } else {
             SystemTime::now().max(current.signed_at())
         };
-        self.reissue(&state, require_node(&state, &current.node_id)?, csr, signed_at).await
+
+        let node = require_node(&state, &current.node_id)?;
+        self.reissue(&state, node, csr, signed_at).await
     }
 
     /// Signs and records a certificate for a node of the linearizable `state`.
@@ -101,14 +102,13 @@ impl Authority {
         self.check_clock().await?;
         let certificate =
             issue_certificate(&self.peers, state, csr, node.id(), node.role, signed_at).await?;
+
         let until =
             certificate_records::expiry_of(&certificate, state, Timestamp::from_system(signed_at));
-        self.record_certificate(&CertificateRecord {
-            node_id: node.id(),
-            key_digest: requested_key(csr)?,
-            until,
-        })
-        .await?;
+        let record =
+            CertificateRecord { node_id: node.id(), key_digest: requested_key(csr)?, until };
+        self.record_certificate(&record).await?;
+
         renew_response(state, node, certificate)
     }
 
@@ -127,6 +127,7 @@ impl Authority {
         let body = axum::body::to_bytes(request.into_body(), REQUEST_BYTES_MAX).await;
         let body =
             body.map_err(|e| CallError::new(StatusCode::PAYLOAD_TOO_LARGE, e.to_string()))?;
+
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
             Leadership::Local { .. } => {
@@ -146,17 +147,15 @@ impl Authority {
                 let response = response.map_err(|e| {
                     CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e))
                 })?;
+
                 // Not streamed: a caller that does not read would block the connection to the
                 // leader, which all calls share.
                 let (head, body) = response.into_parts();
                 let body = axum::body::to_bytes(body, NODE_MESSAGE_BYTES_MAX).await;
-                Ok((
-                    head,
-                    body.map_err(|e| {
-                        CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e))
-                    })?,
-                )
-                    .into_response())
+                let body = body.map_err(|e| {
+                    CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e))
+                })?;
+                Ok((head, body).into_response())
             }
             Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER)),
         }

@@ -69,6 +69,7 @@ pub async fn issue_certificate(
     if external_cas.is_empty() {
         return sign(state, csr, node_id, role, now);
     }
+
     let cluster_id = cluster.id().to_string();
     let subject = NodeSubject {
         node_id: node_id.as_str(),
@@ -76,6 +77,7 @@ pub async fn issue_certificate(
         cluster_id: &cluster_id,
         issued_from: Some(state_index(state)),
     };
+
     let signed =
         ExternalCaClient::new(Arc::clone(peers)).sign(&external_cas, root, csr, subject).await;
     let chain = signed
@@ -105,8 +107,14 @@ pub(super) fn require_node<'a>(
 ) -> Result<&'a Arc<Node>, CallError> {
     let node = NodeId::parse(node_id).ok().and_then(|id| state.node(id));
     node.ok_or_else(|| {
-        let text = format!("rpc error: code = NotFound desc = node {node_id} not found when attempting to renew certificate");
-        CallError { code: Some(ErrorCode::NodeRemoved), ..CallError::new(StatusCode::FORBIDDEN, text) }
+        let text = format!(
+            "rpc error: code = NotFound desc = node {node_id} not found when attempting to renew \
+             certificate"
+        );
+        CallError {
+            code: Some(ErrorCode::NodeRemoved),
+            ..CallError::new(StatusCode::FORBIDDEN, text)
+        }
     })
 }
 
@@ -128,6 +136,7 @@ fn cross_signed_chain(cluster: &Cluster, now: SystemTime) -> String {
         .map(|former| former.cross_signed.as_str());
     let all =
         cluster.root_rotation.iter().map(|pending| pending.cross_signed.as_str()).chain(former);
+
     // An external CA may omit the final newline.
     all.flat_map(|pem| [pem.trim_end(), "\n"]).collect()
 }
@@ -144,14 +153,17 @@ pub fn sign(
     let internal = |e: &dyn std::error::Error| {
         CallError::new(StatusCode::INTERNAL_SERVER_ERROR, crate::chain(e))
     };
+
     let (root, key) = match &cluster.root_rotation {
         Some(rotation) => (&rotation.root, &rotation.key),
         None => (&cluster.api.tls_info.trust_root, &cluster.ca_key),
     };
     if key.is_empty() {
-        let text = "the key of the root certificate is not in the cluster, and no external CA for it is configured";
+        let text = "the key of the root certificate is not in the cluster, and no external CA for \
+                    it is configured";
         return Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, text));
     }
+
     let ca = RootCa::from_pem(root, key).map_err(|e| internal(&e))?;
     let cluster_id = cluster.id().to_string();
     let subject = NodeSubject {
@@ -160,6 +172,7 @@ pub fn sign(
         cluster_id: &cluster_id,
         issued_from: Some(state_index(state)),
     };
+
     let signed = ca
         .sign_csr(csr, subject, validity(state), now)
         .map(|certificate| certificate + &cross_signed_chain(cluster, now));

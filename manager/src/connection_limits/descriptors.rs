@@ -24,6 +24,7 @@ pub(crate) async fn accept(
     listener: &TcpListener,
 ) -> (TcpStream, SocketAddr, SemaphorePermit<'static>) {
     static FREE: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(connections_max()));
+
     if FREE.available_permits() == 0 {
         tracing::warn!(
             connections_max = connections_max(),
@@ -31,6 +32,7 @@ pub(crate) async fn accept(
         );
     }
     let permit = FREE.acquire().await.expect("the semaphore is never closed");
+
     loop {
         match listener.accept().await {
             // A dual-stack socket reports IPv4 peers by mapped addresses.

@@ -48,9 +48,12 @@ impl HostPool {
                 tokio::time::sleep(self.evict_oldest(host)).await;
             }
         };
+
         tokio::select! {
             biased;
-            permit = Arc::clone(&self.free).acquire_owned() => Lease { eviction_rx, _permit: permit.expect("the semaphore is never closed") },
+            permit = Arc::clone(&self.free).acquire_owned() => {
+                Lease { eviction_rx, _permit: permit.expect("the semaphore is never closed") }
+            }
             never = evict => never,
         }
     }
@@ -62,6 +65,7 @@ impl HostPool {
         let others = hosts.iter_mut().filter(|(host, _)| **host != waiting);
         let ages = others
             .filter_map(|(_, connections)| Some((connections.front()?.0.elapsed(), connections)));
+
         match ages.max_by_key(|(age, _)| *age) {
             Some((age, _)) if age < EVICTION_AGE => return EVICTION_AGE - age,
             Some((_, connections)) => drop(connections.pop_front()),
@@ -76,9 +80,13 @@ impl HostPool {
             connections.retain(|(_, eviction_tx)| !eviction_tx.is_closed());
             !connections.is_empty()
         });
+
         let (eviction_tx, eviction_rx) = oneshot::channel();
         hosts.entry(host).or_default().push_back((Instant::now(), eviction_tx));
-        if hosts.values().map(VecDeque::len).sum::<usize>() > self.size
+
+        // Among the hosts with the most connections, that of the new one loses its oldest.
+        let is_overfull = hosts.values().map(VecDeque::len).sum::<usize>() > self.size;
+        if is_overfull
             && let Some((_, most)) = hosts
                 .iter_mut()
                 .max_by_key(|(other, connections)| (connections.len(), **other == host))
@@ -86,6 +94,7 @@ impl HostPool {
         {
             most.pop_front();
         }
+
         eviction_rx
     }
 }

@@ -47,6 +47,7 @@ impl<K: Hash + Eq + Clone> Reservation<K> {
     pub(crate) fn grow(&mut self, amount: usize) -> bool {
         let mut used = self.quota.used();
         let used = used.entry(self.peer.clone()).or_default();
+
         let fits = amount <= self.quota.limit - *used;
         if fits {
             *used += amount;
@@ -75,11 +76,13 @@ pub(crate) fn guard_bytes(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
         bytes: Bytes,
         _guard: G,
     }
+
     impl<G> AsRef<[u8]> for GuardedBytes<G> {
         fn as_ref(&self) -> &[u8] {
             &self.bytes
         }
     }
+
     Bytes::from_owner(GuardedBytes { bytes, _guard: guard })
 }
 

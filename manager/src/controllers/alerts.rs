@@ -41,24 +41,26 @@ impl Controller for Alerts {
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let state = term.store.state();
         let interval = survey_interval(&state);
+
         if self.surveyed_at.is_none_or(|at| at.elapsed() >= interval.unwrap_or(Duration::ZERO)) {
             self.surveyed_at = Some(Instant::now());
             let (problems, checks) = survey_for_alerts(&self.context, &state);
             self.notifier.notify(&state, problems, checks, ui_origin(&term.store).as_deref());
         }
+
         let version = state.version(Key::AlertLog).unwrap_or_default();
         drop(state);
         if let Some(log) = self.notifier.tracker.unsaved_log() {
-            let changes = vec![Change::update(Object::AlertLog(Arc::new(AlertLog {
-                version,
-                ..log.clone()
-            })))];
+            let log = AlertLog { version, ..log.clone() };
+            let changes = vec![Change::update(Object::AlertLog(Arc::new(log)))];
             term.store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await?;
             self.notifier.tracker.mark_saved();
         }
-        Ok(interval
-            .zip(self.surveyed_at)
-            .map(|(interval, at)| interval.saturating_sub(at.elapsed())))
+
+        match (interval, self.surveyed_at) {
+            (Some(interval), Some(at)) => Ok(Some(interval.saturating_sub(at.elapsed()))),
+            _ => Ok(None),
+        }
     }
 
     async fn wait_for_job(&mut self) {

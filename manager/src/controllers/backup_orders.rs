@@ -73,5 +73,6 @@ async fn prove_dump(
             ))
         })?;
     }
+
     Ok(proof?)
 }

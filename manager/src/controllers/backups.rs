@@ -65,21 +65,19 @@ impl Backups {
             .started
             .iter()
             .enumerate()
-            .find_map(|(index, it)| Some((index, it.outcome.as_ref()?)))
+            .find_map(|(index, started)| Some((index, started.outcome.as_ref()?)))
         {
             let state = store.state();
-            commit(
-                store,
-                &state,
-                record_step(&state, &self.started[index].step, outcome, crate::now()),
-            )
-            .await?;
+            let changes = record_step(&state, &self.started[index].step, outcome, crate::now());
+            commit(store, &state, changes).await?;
             self.started.remove(index);
         }
+
         let state = store.state();
         self.started
             .extract_if(.., |started| !started.step.is_current(&state))
             .for_each(|started| started.job.abort());
+
         self.has_settings = state.backups().settings().is_some();
         let Some(settings) = state.backups().settings() else { return Ok(None) };
 
@@ -92,6 +90,7 @@ impl Backups {
         let marks = begin_steps(&state, &steps, now);
         let has_marks = !marks.is_empty();
         commit(store, &state, marks).await?;
+
         for step in steps {
             self.start(store, settings, step);
         }
@@ -150,6 +149,7 @@ impl Backups {
                 }
             }
         }
+
         overdue
     }
 
@@ -180,6 +180,7 @@ impl Backups {
             orders: orders.collect(),
             step: step.clone(),
         };
+
         let watch = ProgressWatch::new(step.work_kind(), 0);
         self.started.push(StartedStep {
             step,
@@ -219,6 +220,7 @@ impl Controller for Backups {
         let Some(first) = self.jobs.join_next_with_id().await else {
             return std::future::pending().await;
         };
+
         for ended in std::iter::successors(Some(first), |_| self.jobs.try_join_next_with_id()) {
             let (id, outcome) = ended.unwrap_or_else(|error| (error.id(), Err(error.to_string())));
             if let Some(started) = self.started.iter_mut().find(|started| started.job.id() == id) {
@@ -233,6 +235,7 @@ async fn commit(store: &Store, state: &State, changes: Vec<Change>) -> Result<()
     if changes.is_empty() {
         return Ok(());
     }
+
     let guards = vec![Guard::Unchanged(Table::Backups, state.changed(Table::Backups))];
     store.propose(Batch { by: Actor::Planner, guards, changes }).await.map(drop)
 }
@@ -249,6 +252,7 @@ impl StepJob {
     async fn run(self) -> StepOutcome {
         let sources =
             Vec::from_iter(self.step.sources.iter().map(|source| source.name())).join(", ");
+
         let mut delays = RETRY_DELAYS.into_iter();
         loop {
             match (self.attempt().await, delays.next()) {
@@ -273,6 +277,7 @@ impl StepJob {
         let Self { runner, step, orders, .. } = self;
         let order = &orders[0];
         let time = crate::now();
+
         match &step.action {
             StepAction::Fail(reason) => Err(CopyError::Refused(reason.clone())),
             StepAction::SaveData(_, data) => {
@@ -287,12 +292,12 @@ impl StepJob {
             StepAction::SaveState => {
                 // A restore takes the snapshot with the latest time, also after the clock went
                 // back.
-                let latest = runner
-                    .find_latest_time(order)
-                    .await?
-                    .max(step.sources[0].snapshots.last().map(|last| last.time));
+                let latest_in_target = runner.find_latest_time(order).await?;
+                let latest_recorded = step.sources[0].snapshots.last().map(|last| last.time);
+                let latest = latest_in_target.max(latest_recorded);
                 let time =
                     latest.map_or(time, |latest| time.max(latest.after(Duration::from_millis(1))));
+
                 // A deposed leader must not save an old state under a newer time than its
                 // successor. So the time precedes this read.
                 let state = self
@@ -300,6 +305,7 @@ impl StepJob {
                     .linearizable()
                     .await
                     .map_err(|error| CopyError::Interrupted(error.to_string()))?;
+
                 let saved_records = state.backups().clone();
                 let snapshot = runner.save_state(order, state, time).await?;
                 Ok(StepOutput { saved_records, ..to_output(vec![snapshot]) })
@@ -326,10 +332,8 @@ impl StepJob {
         for source in list_unmeasured_sources(&state, &self.step) {
             let repository =
                 Repository { path: source.repository.clone(), ..self.orders[0].repository.clone() };
-            measured.insert(
-                source.id,
-                self.measure(&RepositoryOrder { repository, progress_tx: Arc::default() }).await?,
-            );
+            let order = RepositoryOrder { repository, progress_tx: Arc::default() };
+            measured.insert(source.id, self.measure(&order).await?);
         }
 
         let spares =
@@ -358,6 +362,7 @@ impl StepJob {
         if source.location().is_some() {
             output.stored_bytes = self.measure(order).await?;
         }
+
         Ok(output)
     }
 }

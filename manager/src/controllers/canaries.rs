@@ -34,6 +34,7 @@ impl Controller for Canaries {
             self.usage.canary_traffic(&state, service)
         });
         drop(state);
+
         let mut result = Ok(has_canary.then_some(Duration::ZERO));
         for batch in batches {
             match term.store.propose(batch).await {
@@ -42,6 +43,7 @@ impl Controller for Canaries {
                 Err(error) => result = Err(error),
             }
         }
+
         Ok(result?)
     }
 }

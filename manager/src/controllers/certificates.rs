@@ -44,10 +44,12 @@ impl Controller for Certificates {
                 )
             });
         }
+
         let result = match &mut self.issuer {
             Some(issuer) => issuer.run_pass().await.map(Some),
             None => Ok(None),
         };
+
         self.cleaner.start_removals(|name| {
             self.issuer.as_ref().is_some_and(|issuer| issuer.is_ordering(name))
         });

@@ -20,14 +20,17 @@ impl Controller for DataRecovery {
     const PAUSE: Duration = Duration::from_millis(200);
 
     fn wakes_on(&self, event: &Event) -> bool {
-        matches!(&event.new, Some(Object::Volume(volume)) if has_missing_copy(volume))
-            || self.is_data_missing
-                && matches!(event.key, Key::Node(_) | Key::Service(_) | Key::VolumeMove(_))
+        let misses_data =
+            matches!(&event.new, Some(Object::Volume(volume)) if has_missing_copy(volume));
+        let affects_restores =
+            matches!(event.key, Key::Node(_) | Key::Service(_) | Key::VolumeMove(_));
+        misses_data || (self.is_data_missing && affects_restores)
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
         let state = store.state();
         self.is_data_missing = state.volumes().iter().any(|volume| has_missing_copy(volume));
+
         let batches = advance_data_recovery(&state, crate::now(), &mut rand::random::<[u8; 16]>);
         for changes in batches {
             match store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await {
@@ -36,6 +39,7 @@ impl Controller for DataRecovery {
                 Err(error) => return Err(error.into()),
             }
         }
+
         Ok(self.is_data_missing.then_some(RECHECK_INTERVAL))
     }
 }

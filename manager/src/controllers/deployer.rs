@@ -32,19 +32,17 @@ impl Controller for Deployer {
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let names = find_active_stacks(&term.store.state());
         self.has_active_stack = !names.is_empty();
+
+        // The failure of one stack does not stop the others.
         let mut result = Ok(self.has_active_stack.then_some(PASS_INTERVAL_MAX));
         for name in names {
-            if let Err(error) = advance_stack(
-                &self.context,
-                &name,
-                LeaderTime { now: crate::now(), leader_since: term.since },
-            )
-            .await
-            {
+            let time = LeaderTime { now: crate::now(), leader_since: term.since };
+            if let Err(error) = advance_stack(&self.context, &name, time).await {
                 result =
                     Err(format!("could not store a step of the deployment of {name}: {error}"));
             }
         }
+
         Ok(result?)
     }
 }

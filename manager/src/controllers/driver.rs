@@ -78,11 +78,13 @@ pub(crate) async fn drive<C: Controller>(
     let mut leadership_rx = store.leadership();
     let mut cluster_rx = store.watch_cluster();
     let mut previous = None;
+
     while cluster_rx.wait_for(|cluster| !is_superseded(cluster)).await.is_ok() {
         let Ok(own) = leadership_rx.wait_for(Leadership::is_own).await.map(|own| own.clone())
         else {
             return;
         };
+
         let is_resumed = previous.replace(own.clone()).as_ref() == Some(&own);
         let term = LeaderTerm {
             store: store.clone(),
@@ -90,12 +92,18 @@ pub(crate) async fn drive<C: Controller>(
             started_at: Instant::now(),
             is_resumed,
         };
+
         tokio::select! {
             biased;
-            is_open = async { leadership_rx.wait_for(|next| *next != own).await.is_ok() } => if !is_open { return },
+            is_open = async { leadership_rx.wait_for(|next| *next != own).await.is_ok() } => {
+                if !is_open {
+                    return;
+                }
+            }
             _ = async { cluster_rx.wait_for(is_superseded).await.is_ok() } => {}
             () = run_term(term, &failures, &new_controller) => return,
         }
+
         failures.send_if_modified(|failures| failures.remove(C::NAME).is_some());
     }
 }
@@ -115,6 +123,7 @@ async fn run_term<C: Controller>(
     let mut controller = new_controller(&term);
     let mut last_pass = (term.since, term.started_at);
     let mut retry = RETRY;
+
     loop {
         let now = crate::now();
         let (last_now, last_started_at) = std::mem::replace(&mut last_pass, (now, Instant::now()));
@@ -125,6 +134,7 @@ async fn run_term<C: Controller>(
             );
             term.since = now;
         }
+
         let (pause, timeout) = match controller.pass(&term).await {
             Ok(timeout) => {
                 retry.reset();
@@ -138,23 +148,19 @@ async fn run_term<C: Controller>(
                     "a pass of the leader has failed; retrying"
                 );
                 failures.send_modify(|all| {
-                    all.entry(C::NAME).or_insert((Instant::now(), String::new())).1 =
-                        crate::chain(&*error)
+                    let (_, message) =
+                        all.entry(C::NAME).or_insert((Instant::now(), String::new()));
+                    *message = crate::chain(&*error);
                 });
                 (retry.next_delay().max(C::PAUSE), Duration::ZERO)
             }
         };
+
         let deadline = Instant::now() + timeout;
-        if wait_for_work(
-            &mut controller,
-            &term.store,
-            &mut commits_rx,
-            Instant::now() + pause,
-            deadline,
-        )
-        .await
-        .is_none()
-        {
+        let pause_end = Instant::now() + pause;
+        let work =
+            wait_for_work(&mut controller, &term.store, &mut commits_rx, pause_end, deadline).await;
+        if work.is_none() {
             return;
         }
     }
@@ -192,6 +198,7 @@ async fn wait_for_work(
                 () = sleep_until(deadline) => return Some(()),
             },
         };
+
         is_due |= Instant::now() >= deadline;
         is_due |= match received {
             Ok(commit) => controller.observe(&commit),

@@ -72,10 +72,13 @@ impl Controller for Hints {
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let Self { sender, addr, round, initial_nodes } = self;
         let state = term.store.state();
+
+        // A new address starts the rounds again.
         if *addr != sender.addresses_rx.borrow().advertise {
             addr.clone_from(&sender.addresses_rx.borrow().advertise);
             *round = 0;
         }
+
         match *round {
             0 => *initial_nodes = state.nodes().map(|node| node.id()).collect(),
             ROUNDS_TO_ALL_NODES => initial_nodes.clear(),
@@ -84,11 +87,13 @@ impl Controller for Hints {
         let is_active_round =
             *round < ROUNDS_WITHOUT_PAUSE || round.is_multiple_of(ROUNDS_PER_REMINDER);
         *round += 1;
+
         let lacks_session =
             |node: &Node| node.api.status.state != NodeState::Ready || node.epoch_claim.is_some();
         let is_due = |node: &Node| {
             is_active_round && (initial_nodes.contains(&node.id()) || lacks_session(node))
         };
+
         // A former manager's agent recognizes the new epoch by this manager's certificate, so its
         // hint waits for the renewal.
         let unproved =
@@ -98,12 +103,18 @@ impl Controller for Hints {
                 cluster.former_managers.iter().any(|m| m.node_id == node.id())
             })
         };
+
         for node in state.nodes().filter(|node| is_due(node) && !must_wait(node)) {
             if let Err(error) = (sender.send)(node, addr) {
-                tracing::debug!(node = %node.id(), %error, "could not send this manager's address to a node");
+                tracing::debug!(
+                    node = %node.id(),
+                    %error,
+                    "could not send this manager's address to a node"
+                );
             }
             tokio::task::coop::consume_budget().await;
         }
+
         Ok(Some(Duration::ZERO))
     }
 }
@@ -112,28 +123,20 @@ impl Controller for Hints {
 /// buffer of a shared socket.
 fn send_hint(node: &Node, addr: &str) -> io::Result<()> {
     let hint = serde_json::to_vec(&ManagerHint { node_id: node.id(), addr: addr.to_owned() })?;
+
     // The state does not record the port of a worker. It is normally the default, or the same on
     // all nodes.
-    let ports: BTreeSet<u16> = addr
-        .rsplit(':')
-        .next()
-        .and_then(|port| port.parse().ok())
-        .into_iter()
-        .chain([CLUSTER_PORT])
-        .collect();
-    for ip in node
-        .api
-        .status
-        .addr
-        .parse()
-        .into_iter()
-        .chain(node.data_path_addr)
-        .collect::<BTreeSet<IpAddr>>()
-    {
+    let own_port = addr.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
+    let ports: BTreeSet<u16> = own_port.into_iter().chain([CLUSTER_PORT]).collect();
+    let node_ip = node.api.status.addr.parse::<IpAddr>().ok();
+    let ips: BTreeSet<IpAddr> = node_ip.into_iter().chain(node.data_path_addr).collect();
+
+    for ip in ips {
         let any: IpAddr =
             if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let socket = UdpSocket::bind((any, 0))?;
         ports.iter().try_for_each(|port| socket.send_to(&hint, (ip, *port)).map(drop))?;
     }
+
     Ok(())
 }

@@ -68,16 +68,20 @@ impl ImageManifests {
             .filter(is_due)
             .map(|read| (&read.digest, read))
             .collect();
+
+        // Reads without an earlier attempt come first, and each registry gets one read.
         let mut due: Vec<_> = by_digest.into_values().collect();
         due.sort_by_key(|read| self.retries.get(*read).copied());
         let mut registries = BTreeSet::new();
         due.retain(|read| registries.insert(read.registry.clone()));
         due.truncate(READS_PER_PASS_MAX);
+
         let attempts: Vec<_> = due
             .iter()
             .map(|read| timeout(READ_TIMEOUT, read_configs(&self.context, state, read)))
             .collect();
         let results = join_all(attempts).await;
+
         for (read, result) in due.iter().zip(results) {
             match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(configs) => drop(self.configs.insert(read.digest.clone(), configs)),
@@ -87,28 +91,30 @@ impl ImageManifests {
                         error = crate::chain(&*error),
                         "could not read the manifest of an image"
                     );
+
                     if matches!(error.downcast_ref(), Some(ManifestError::PullLimit)) {
                         self.postpone_account(read, missing);
                     }
+
                     let is_final =
                         error.downcast_ref::<ManifestError>().is_some_and(ManifestError::is_final);
-                    self.retries.insert(
-                        (*read).clone(),
-                        Instant::now() + if is_final { REFUSED_DELAY } else { RETRY_DELAY },
-                    );
+                    let delay = if is_final { REFUSED_DELAY } else { RETRY_DELAY };
+                    self.retries.insert((*read).clone(), Instant::now() + delay);
                 }
             }
         }
+
         !due.is_empty()
     }
 
     /// A pull limit applies to all reads with the same registry and credentials.
     fn postpone_account(&mut self, limited: &ManifestRead, missing: &[(ServiceId, ManifestRead)]) {
         let retry_at = Instant::now() + RETRY_DELAY;
-        for (_, read) in missing
+        let of_account = missing
             .iter()
-            .filter(|(_, read)| read.registry == limited.registry && read.auth == limited.auth)
-        {
+            .filter(|(_, read)| read.registry == limited.registry && read.auth == limited.auth);
+
+        for (_, read) in of_account {
             self.retries
                 .entry(read.clone())
                 .and_modify(|at| *at = retry_at.max(*at))
@@ -138,18 +144,16 @@ impl Controller for ImageManifests {
             .iter()
             .filter_map(|(_, read)| self.configs.remove_entry(&read.digest))
             .collect();
+
         let mut is_unfinished = self.read_due(&state, &missing).await;
         for (id, ManifestRead { digest, .. }) in &missing {
-            let service = term.store.state().service(*id).cloned();
-            let Some((service, configs)) = service.zip(self.configs.get(digest)) else { continue };
-            let changes = vec![Change::update(Object::Service(Arc::new(with_configs(
-                &service, digest, configs,
-            ))))];
-            match term
-                .store
-                .propose(Batch { by: Actor::Planner, guards: Vec::new(), changes })
-                .await
-            {
+            let Some(service) = term.store.state().service(*id).cloned() else { continue };
+            let Some(configs) = self.configs.get(digest) else { continue };
+
+            let updated = with_configs(&service, digest, configs);
+            let changes = vec![Change::update(Object::Service(Arc::new(updated)))];
+            let batch = Batch { by: Actor::Planner, guards: Vec::new(), changes };
+            match term.store.propose(batch).await {
                 Err(ProposeError::Conflict(_)) => is_unfinished = true,
                 Err(error) => return Err(error.into()),
                 Ok(_) => tracing::info!(
@@ -159,6 +163,7 @@ impl Controller for ImageManifests {
                 ),
             }
         }
+
         Ok(is_unfinished.then_some(Duration::ZERO))
     }
 }
@@ -175,31 +180,35 @@ fn list_missing(state: &State) -> Vec<(ServiceId, ManifestRead)> {
     {
         return Vec::new();
     }
-    let find = |service: &Service, stored: &StoredSpec| {
-        let image = pinned_image(stored)?;
-        let digest = image
-            .split_once('@')
-            .map(|(_, digest)| digest)
-            .filter(|digest| !service.image_configs.contains_key(*digest))?;
-        let login = login_for_service(state, &stored.spec);
-        let auth =
-            login.map(|login| Arc::clone(&login.auth)).or_else(|| stored.registry_auth.clone());
-        let registry = ImageReference::parse(image).ok()?.domain;
-        Some((
-            service.id,
-            ManifestRead {
-                registry,
-                image: image.to_owned(),
-                digest: digest.to_owned(),
-                auth,
-                is_stored_login: login.is_some(),
-            },
-        ))
+
+    let mut missing = Vec::new();
+    for service in state.services() {
+        let reads = service.active_specs().filter_map(|stored| plan_read(state, service, stored));
+        missing.extend(reads.map(|read| (service.id, read)));
+    }
+    missing
+}
+
+fn plan_read(state: &State, service: &Service, stored: &StoredSpec) -> Option<ManifestRead> {
+    let image = pinned_image(stored)?;
+    let (_, digest) = image.split_once('@')?;
+    if service.image_configs.contains_key(digest) {
+        return None;
+    }
+
+    let login = login_for_service(state, &stored.spec);
+    let auth = match login {
+        Some(login) => Some(Arc::clone(&login.auth)),
+        None => stored.registry_auth.clone(),
     };
-    state
-        .services()
-        .flat_map(|service| service.active_specs().filter_map(move |stored| find(service, stored)))
-        .collect()
+
+    Some(ManifestRead {
+        registry: ImageReference::parse(image).ok()?.domain,
+        image: image.to_owned(),
+        digest: digest.to_owned(),
+        auth,
+        is_stored_login: login.is_some(),
+    })
 }
 
 /// Drops the records of the images that the service no longer has.
@@ -208,6 +217,7 @@ fn with_configs(service: &Service, digest: &str, configs: &BTreeSet<String>) -> 
         .chain(&service.previous)
         .filter_map(pinned_image)
         .collect();
+
     let mut updated = service.clone();
     updated.image_configs.insert(digest.to_owned(), configs.clone());
     updated
@@ -228,6 +238,7 @@ async fn read_configs(
         Some(auth) if read.is_stored_login => Some(current_credentials(&image.domain, auth).await?),
         auth => auth.clone(),
     };
+
     let client = blocking::run(move || RegistryClient::new(image, auth, is_insecure)).await?;
     let is_needed = |platform| {
         let required = [platform];

@@ -83,6 +83,7 @@ impl Dependencies {
         });
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
         start.run(|it, term| alerts::Alerts::new(it.context.clone(), term));
+
         let sender = Arc::clone(&self.context.alert_sender);
         loops.spawn(
             "alert of a missing leader",
@@ -100,13 +101,10 @@ struct Starter<'a> {
 impl Starter<'_> {
     fn run<C: Controller>(&self, new_controller: fn(&Dependencies, &LeaderTerm) -> C) {
         let dependencies = self.dependencies.clone();
-        self.loops.spawn(
-            C::NAME,
-            drive(
-                self.store.clone(),
-                dependencies.context.controller_failures.clone(),
-                move |term| new_controller(&dependencies, term),
-            ),
-        );
+        let failures = dependencies.context.controller_failures.clone();
+
+        let driver =
+            drive(self.store.clone(), failures, move |term| new_controller(&dependencies, term));
+        self.loops.spawn(C::NAME, driver);
     }
 }

@@ -28,6 +28,7 @@ impl Controller for Payloads {
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let now = crate::now();
         let plan = plan_admitted(&term.store.state(), now);
+
         let mut result = Ok(plan.next_pass_at.map(|at| at.since(now)));
         let mut proposals = stream::iter(plan.batches)
             .map(|batch| term.store.propose(batch))
@@ -39,6 +40,7 @@ impl Controller for Payloads {
                 Err(error) => result = Err(error),
             }
         }
+
         Ok(result?)
     }
 }
@@ -48,21 +50,25 @@ impl Controller for Payloads {
 pub(crate) fn plan_admitted(state: &State, now: Timestamp) -> PayloadPlan {
     let mut plan = plan_payloads(state, now, &mut rand::random::<[u8; 16]>);
     let planned = plan.batches.len();
+
     plan.batches.retain_mut(|batch| {
         let written = batch.changes.iter().find_map(|change| {
             if let Change::Put { object, .. } = change { object.as_service() } else { None }
         });
-        let Some(service) = written.filter(|service| needs_admission(state, &service.current))
-        else {
+        let Some(service) = written else { return true };
+        if !needs_admission(state, &service.current) {
             return true;
-        };
+        }
+
         let view = View::of_controller(state.clone(), &service.current.spec.labels);
-        enforce_stack_policy(&view, &mut batch.changes, true)
-            .map(|guard| batch.guards.extend(guard))
-            .is_ok()
+        let Ok(guard) = enforce_stack_policy(&view, &mut batch.changes, true) else { return false };
+        batch.guards.extend(guard);
+        true
     });
+
     if plan.batches.len() < planned {
-        plan.next_pass_at = plan.next_pass_at.into_iter().chain([now.after(REFUSAL_RECHECK)]).min();
+        let recheck_at = now.after(REFUSAL_RECHECK);
+        plan.next_pass_at = Some(plan.next_pass_at.map_or(recheck_at, |at| at.min(recheck_at)));
     }
     plan
 }

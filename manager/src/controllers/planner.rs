@@ -71,6 +71,7 @@ impl PlannerController {
     pub(super) fn new(term: &LeaderTerm, metrics: PlannerMetrics) -> Self {
         tracing::info!("planning");
         metrics.restarts.send_modify(BTreeMap::clear);
+
         let state = term.store.state();
         let planner =
             Planner::new(&state).with_admission(USER_DATA_ADMISSION).leading_since(term.since);
@@ -118,9 +119,12 @@ impl Controller for PlannerController {
             commit_barrier(&term.store).await;
             return Ok(Some(Duration::ZERO));
         }
+
+        // The driver moves the start of the term when the wall clock steps.
         if std::mem::replace(&mut self.leader_since, term.since) != term.since {
             self.rebuild_cache();
         }
+
         let started_at = Instant::now();
         // A full disk accepts only removals. The following pass tries the full plan again.
         let only_removes = std::mem::take(&mut self.is_disk_full);
@@ -132,6 +136,7 @@ impl Controller for PlannerController {
             &mut rand::random::<[u8; 16]>,
         );
         self.metrics.pass_durations.observe(started_at.elapsed().as_secs_f64());
+
         let result = if plan.changes.is_empty() {
             Ok(())
         } else {
@@ -141,6 +146,7 @@ impl Controller for PlannerController {
             self.conflicts = 0;
             return Ok(if only_removes { Some(DISK_FULL_RETRY) } else { plan.next_pass_in });
         };
+
         self.metrics.failed_commits.inc();
         match &error {
             // The conflicting change is among the queued entries, and the slots of the plan are
@@ -154,6 +160,7 @@ impl Controller for PlannerController {
             ProposeError::DiskFull(_) => self.is_disk_full = true,
             _ => commit_barrier(&term.store).await,
         }
+
         self.planner.invalidate();
         Err(error.into())
     }

@@ -59,18 +59,23 @@ impl RegistryLogins {
             |credentials: &Credentials| self.checks.get(credentials).map(|check| check.due_at);
         let mut due: Vec<_> = owners
             .iter()
-            .map(|(_, it)| it)
-            .filter(|it| due_at(it).is_none_or(|at| at <= now))
+            .map(|(_, credentials)| credentials)
+            .filter(|credentials| due_at(credentials).is_none_or(|at| at <= now))
             .cloned()
             .collect();
         due.sort_by_key(due_at);
-        let of_service =
-            due.iter().find(|it| it.login_index.is_none() && self.next_service_at <= now).cloned();
+
+        let of_service = if self.next_service_at <= now {
+            due.iter().find(|credentials| credentials.login_index.is_none()).cloned()
+        } else {
+            None
+        };
         if of_service.is_some() {
             self.next_service_at = now + SERVICE_PAUSE;
         }
+
         due.into_iter()
-            .filter(|it| it.login_index.is_some())
+            .filter(|credentials| credentials.login_index.is_some())
             .take(LOGINS_PER_PASS_MAX)
             .chain(of_service)
             .collect()
@@ -89,6 +94,7 @@ impl RegistryLogins {
                 earlier
             }
         };
+
         let interval = if failure.is_some() && credentials.login_index.is_none() {
             REFUSED_SERVICE_INTERVAL
         } else {
@@ -128,6 +134,7 @@ impl Controller for RegistryLogins {
             .filter_map(|(_, credentials)| self.checks.remove_entry(credentials))
             .collect();
         self.publish(&owners);
+
         let due = self.take_due(&owners);
         let verdicts =
             join_all(due.iter().map(|credentials| check(&self.context, credentials))).await;
@@ -135,41 +142,36 @@ impl Controller for RegistryLogins {
             self.record(credentials, verdict);
         }
         self.publish(&owners);
+
         Ok((!owners.is_empty()).then_some(SERVICE_PAUSE))
     }
 }
 
 /// Omits the credentials of a service that a stored login replaces.
 fn list_credentials(state: &State) -> Vec<(LoginOwner, Credentials)> {
-    let of_login = |login: &Arc<RegistryLogin>| {
-        let login_index = Some(login.version.index);
-        (
-            LoginOwner::of(login),
-            Credentials {
-                registry: login.registry.clone(),
-                auth: Arc::clone(&login.auth),
-                login_index,
-            },
-        )
+    let of_logins = state.access().registry_logins().map(credentials_of_login);
+    let of_services = state.services().filter_map(|service| credentials_of_service(state, service));
+    of_logins.chain(of_services).collect()
+}
+
+fn credentials_of_login(login: &Arc<RegistryLogin>) -> (LoginOwner, Credentials) {
+    let credentials = Credentials {
+        registry: login.registry.clone(),
+        auth: Arc::clone(&login.auth),
+        login_index: Some(login.version.index),
     };
-    let of_service = |service: &Arc<Service>| {
-        let spec = &service.current.spec;
-        let auth = service
-            .current
-            .registry_auth
-            .clone()
-            .filter(|_| login_for_service(state, spec).is_none())?;
-        Some((
-            LoginOwner::Service(service.id),
-            Credentials { registry: repository_of(spec)?.0, auth, login_index: None },
-        ))
-    };
-    state
-        .access()
-        .registry_logins()
-        .map(of_login)
-        .chain(state.services().filter_map(of_service))
-        .collect()
+    (LoginOwner::of(login), credentials)
+}
+
+fn credentials_of_service(state: &State, service: &Service) -> Option<(LoginOwner, Credentials)> {
+    let spec = &service.current.spec;
+    let auth = service.current.registry_auth.clone()?;
+    if login_for_service(state, spec).is_some() {
+        return None;
+    }
+
+    let registry = repository_of(spec)?.0;
+    Some((LoginOwner::Service(service.id), Credentials { registry, auth, login_index: None }))
 }
 
 async fn check(
@@ -180,6 +182,7 @@ async fn check(
     if login_index.is_none() {
         return check_login(context, registry, auth).await;
     }
+
     match current_credentials(registry, auth).await {
         Ok(auth) => check_login(context, registry, &auth).await,
         Err(error) => LoginVerdict::Refused(error.to_string()),

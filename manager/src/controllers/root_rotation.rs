@@ -20,9 +20,11 @@ impl Controller for RootRotation {
         let Some(cluster) = plan_completion(&term.store.state(), crate::now())? else {
             return Ok(None);
         };
+
         let digest = RootBundle::from_pem(&cluster.api.tls_info.trust_root)?.digest().hex();
         let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
         term.store.propose(Batch { by: Actor::Operator, guards: Vec::new(), changes }).await?;
+
         tracing::info!(digest, "the cluster has a new root certificate");
         Ok(None)
     }

@@ -58,24 +58,22 @@ impl Controller for VolumeMoves {
 
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let state = term.store.state();
-        for id in state
-            .volumes()
-            .active_moves()
-            .map(|moving| moving.id)
-            .filter(|id| self.started.insert(*id))
-        {
+        for id in state.volumes().active_moves().map(|moving| moving.id) {
+            let is_new = self.started.insert(id);
+            if !is_new {
+                continue;
+            }
+
             let copied_bytes = self.progress.start(&state, id);
-            self.jobs.push(
-                MoveJob {
-                    store: term.store.clone(),
-                    copier: Arc::clone(&self.copier),
-                    id,
-                    copied_bytes,
-                }
-                .run()
-                .boxed(),
-            );
+            let job = MoveJob {
+                store: term.store.clone(),
+                copier: Arc::clone(&self.copier),
+                id,
+                copied_bytes,
+            };
+            self.jobs.push(job.run().boxed());
         }
+
         Ok(None)
     }
 
@@ -97,21 +95,36 @@ impl MoveJob {
         let mut state_rx = self.store.watch_state();
         while let Some(moving) = self.store.state().volumes().volume_move(self.id).cloned() {
             let VolumeMove { volumes, source, target, phase, error, .. } = &*moving;
-            tracing::info!(?volumes, %source, %target, %phase, error, "a move of volumes entered a phase");
+            tracing::info!(
+                ?volumes,
+                %source,
+                %target,
+                %phase,
+                error,
+                "a move of volumes entered a phase"
+            );
             if phase.is_terminal() {
                 self.clean_up(&moving).await;
                 break;
             }
+
             let has_changed = |state: &State| state.volumes().volume_move(self.id) != Some(&moving);
-            let has_pass = matches!(phase, MovePhase::Copying | MovePhase::Finishing)
-                || *phase == MovePhase::Cancelling && moving.restore.is_some();
+            let copies = matches!(phase, MovePhase::Copying | MovePhase::Finishing);
+            let undoes_restore = *phase == MovePhase::Cancelling && moving.restore.is_some();
+            let has_pass = copies || undoes_restore;
+
             // A change of the move drops its pass.
             tokio::select! {
                 biased;
-                is_closed = async { state_rx.wait_for(has_changed).await.is_err() } => if is_closed { std::future::pending().await },
+                is_closed = async { state_rx.wait_for(has_changed).await.is_err() } => {
+                    if is_closed {
+                        std::future::pending().await
+                    }
+                }
                 () = self.run_pass(&moving), if has_pass => {}
             }
         }
+
         self.id
     }
 
@@ -131,17 +144,17 @@ impl MoveJob {
 
         loop {
             let changes = end_copy_pass(&self.store.state(), moving, result.clone(), crate::now());
-            match self
-                .store
-                .propose(Batch { by: Actor::Planner, guards: Vec::new(), changes })
-                .await
-            {
+            let batch = Batch { by: Actor::Planner, guards: Vec::new(), changes };
+            match self.store.propose(batch).await {
                 Ok(_) => {}
                 Err(ProposeError::Conflict(conflict)) => {
                     tracing::debug!(%conflict, "the result of a copy of volumes conflicted")
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "could not store the result of a copy of volumes; retrying")
+                    tracing::warn!(
+                        %error,
+                        "could not store the result of a copy of volumes; retrying"
+                    )
                 }
             }
             sleep(RETRY_DELAY).await;
@@ -155,9 +168,8 @@ impl MoveJob {
 
         loop {
             sleep(CHECK_INTERVAL).await;
-            if let WorkVerdict::Exceeded(reason) =
-                watch.observe(started_at.elapsed(), self.copied_bytes.load(Relaxed))
-            {
+            let verdict = watch.observe(started_at.elapsed(), self.copied_bytes.load(Relaxed));
+            if let WorkVerdict::Exceeded(reason) = verdict {
                 return reason;
             }
         }
@@ -167,6 +179,7 @@ impl MoveJob {
         let is_final = moving.phase == MovePhase::Finishing;
         let failure =
             if moving.restore.is_some() { swarm_access::RESTORE_FAILURE } else { "could not copy" };
+
         let mut interruptions = 0;
         let mut interrupted_at = None;
         for volume in &moving.volumes {
@@ -175,16 +188,16 @@ impl MoveJob {
                 let is_late = is_final
                     && interrupted_at.get_or_insert_with(Instant::now).elapsed()
                         > FINAL_RETRY_PERIOD;
-                if matches!(error, CopyError::Refused(_))
-                    || interruptions > INTERRUPTIONS_MAX
-                    || is_late
-                {
+                let is_refused = matches!(error, CopyError::Refused(_));
+                if is_refused || interruptions > INTERRUPTIONS_MAX || is_late {
                     return Err(format!("{failure} {volume}: {error}"));
                 }
+
                 tracing::info!(volume, %error, "the copy of a volume was interrupted; retrying");
                 sleep(RETRY_DELAY).await;
             }
         }
+
         Ok(())
     }
 
@@ -196,25 +209,20 @@ impl MoveJob {
 
         match (&moving.restore, is_final) {
             (None, false) => {
-                self.copier
-                    .warm_copy(&copy_order(&state, moving, volume)?, &self.copied_bytes)
-                    .await
+                let order = copy_order(&state, moving, volume)?;
+                self.copier.warm_copy(&order, &self.copied_bytes).await
             }
             (None, true) => {
-                self.copier
-                    .final_copy(&copy_order(&state, moving, volume)?, &self.copied_bytes)
-                    .await
+                let order = copy_order(&state, moving, volume)?;
+                self.copier.final_copy(&order, &self.copied_bytes).await
             }
             (Some(restore), false) => {
-                self.copier
-                    .stage_snapshot(
-                        &restore_order(&state, moving, restore, volume)?,
-                        &self.copied_bytes,
-                    )
-                    .await
+                let order = restore_order(&state, moving, restore, volume)?;
+                self.copier.stage_snapshot(&order, &self.copied_bytes).await
             }
             (Some(restore), true) => {
-                self.copier.install_snapshot(&restore_order(&state, moving, restore, volume)?).await
+                let order = restore_order(&state, moving, restore, volume)?;
+                self.copier.install_snapshot(&order).await
             }
         }
     }
@@ -228,19 +236,32 @@ impl MoveJob {
                     outcome = Err(reason);
                     break;
                 }
-                tracing::warn!(volume = order.volume, %error, "could not undo the restore of a volume; retrying");
+
+                tracing::warn!(
+                    volume = order.volume,
+                    %error,
+                    "could not undo the restore of a volume; retrying"
+                );
                 sleep(RETRY_DELAY).await;
             }
         }
+
         outcome
     }
 
     async fn clean_up(&self, moving: &VolumeMove) {
-        for order in
-            if moving.phase == MovePhase::Failed { undo_orders(moving) } else { Vec::new() }
-        {
+        if moving.phase != MovePhase::Failed {
+            return;
+        }
+
+        for order in undo_orders(moving) {
             if let Err(error) = self.copier.abort(&order).await {
-                tracing::warn!(volume = order.volume, node = %order.target, %error, "could not remove the partial copy of a volume");
+                tracing::warn!(
+                    volume = order.volume,
+                    node = %order.target,
+                    %error,
+                    "could not remove the partial copy of a volume"
+                );
             }
         }
     }
@@ -253,6 +274,7 @@ fn copy_order(state: &State, moving: &VolumeMove, volume: &str) -> Result<CopyOr
     let present = state.volumes().named(volume).and_then(|record| record.state_on(target));
     let replaces_kept_copy = present == Some(CopyState::Kept);
     let sets_aside = present.is_some() && !replaces_kept_copy;
+
     Ok(CopyOrder {
         attempt,
         volume: volume.to_owned(),

@@ -38,8 +38,10 @@ impl Controller for VolumeRecords {
     const NAME: &str = "records of volumes";
 
     fn wakes_on(&self, event: &Event) -> bool {
-        event.new.as_ref().and_then(Object::as_task).is_some_and(|task| awaits_volume_search(task))
-            || matches!((&event.old, &event.new), (Some(Object::Service(_)), None))
+        let task = event.new.as_ref().and_then(Object::as_task);
+        let is_service_removed =
+            matches!((&event.old, &event.new), (Some(Object::Service(_)), None));
+        task.is_some_and(|task| awaits_volume_search(task)) || is_service_removed
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
@@ -50,14 +52,17 @@ impl Controller for VolumeRecords {
                 store.propose_in_parts(Actor::Planner, changes).await?;
             }
         }
+
         let changes = release_unused_copies(&store.state());
         if !changes.is_empty() {
             store.propose_in_parts(Actor::Planner, changes).await?;
         }
+
         let names = volumes_to_search(&store.state());
         if names.is_empty() {
             return Ok(Some(PRUNE_INTERVAL.saturating_sub(self.pruned_at.elapsed())));
         }
+
         let reports = search_nodes(store, &*self.copier, &names).await;
         let changes = record_search(&store.state(), &names, &reports);
         store.propose_in_parts(Actor::Planner, changes).await?;
@@ -80,6 +85,7 @@ async fn search_nodes(
         );
         (node, result.unwrap_or_default())
     });
+
     requests.buffer_unordered(CONCURRENT_NODES_MAX).collect().await
 }
 
@@ -98,5 +104,6 @@ async fn ask_node(
         }
         sleep(RETRY_DELAY).await;
     }
+
     Ok(Vec::new())
 }

@@ -38,6 +38,7 @@ pub(super) async fn reload_certificates(
                 "could not read this node's certificates"
             ),
         }
+
         drop(tokio::time::timeout(CERTIFICATE_POLL_INTERVAL, changed.notified()).await);
     }
 }

@@ -28,6 +28,7 @@ impl Identity {
         if identity.role != swarm_pki::Role::Manager {
             bail!("this node's certificate is not a manager's");
         }
+
         let node_id = NodeId::parse(&identity.node_id)?;
         let cluster_id = ClusterId::parse(&identity.cluster_id)?;
         Ok(Self { stored, node_id, cluster_id, new_root: None, restored: None })
@@ -46,12 +47,11 @@ impl Identity {
             cluster_id: cluster_id.as_str(),
             issued_from: Some(StateIndex::default()),
         };
+
         let ca_config = &init.request.spec.ca_config;
-        let (new_root, chain) = match ca_config
-            .external_cas
-            .first()
-            .filter(|first| !first.ca_cert.trim().is_empty())
-        {
+        let external =
+            ca_config.external_cas.first().filter(|first| !first.ca_cert.trim().is_empty());
+        let (new_root, chain) = match external {
             Some(first) => {
                 let root = &first.ca_cert;
                 let roots = RootBundle::from_pem(root)
@@ -63,18 +63,19 @@ impl Identity {
             }
             None => {
                 let ca = RootCa::create(now).context("could not create the root certificate")?;
-                let validity = swarm_pki::node_validity(Duration::from_nanos(
-                    u64::try_from(ca_config.node_cert_expiry).unwrap_or(0),
-                ));
+                let expiry_nanos = u64::try_from(ca_config.node_cert_expiry).unwrap_or(0);
+                let validity = swarm_pki::node_validity(Duration::from_nanos(expiry_nanos));
                 let chain = ca
                     .sign_csr(&csr, subject, validity, now)
                     .context("could not sign this node's certificate")?;
                 (NewRootCa { roots: ca.roots().clone(), ca_key: ca.key_pem().to_string() }, chain)
             }
         };
+
         let credentials = swarm_pki::Credentials::new(&chain, key)?;
         certs.save_roots(&new_root.roots).context("could not write the root certificate")?;
         certs.save(&credentials).context("could not write this node's certificate")?;
+
         let stored = StoredIdentity { roots: new_root.roots.clone(), credentials };
         Ok(Self {
             stored,

@@ -41,19 +41,17 @@ pub(super) async fn become_member(
     } else if member.finished && !raft.resume_if_member().await {
         return Ok(false);
     }
+
     if !member.finished {
         let reason = member.rebuild.as_ref().map_or_else(String::new, |rebuild| {
             format!("rebuilding from the other managers: {}", rebuild.reason)
         });
         phase.send_replace(Phase::Joining(reason));
+
         match (identity.restored.take(), init, &identity.new_root) {
             (Some(state), ..) => {
-                restore::install(
-                    raft,
-                    state,
-                    Member { node_id: identity.node_id, addr: config.advertise_addr.clone() },
-                )
-                .await?
+                let own = Member { node_id: identity.node_id, addr: config.advertise_addr.clone() };
+                restore::install(raft, state, own).await?
             }
             (None, Some(init), Some(new_root)) => {
                 create_cluster(config, identity, init, new_root, raft).await?
@@ -65,21 +63,18 @@ pub(super) async fn become_member(
                     addr: config.advertise_addr.clone(),
                 };
                 let rebuilt_from = member.rebuild.iter().flat_map(|rebuild| &rebuild.managers);
-                if !join_cluster(
-                    raft,
-                    &request,
-                    config.join.iter().chain(rebuilt_from).cloned().collect(),
-                    addresses_rx,
-                )
-                .await?
-                {
+                let managers = config.join.iter().chain(rebuilt_from).cloned().collect();
+                let has_joined = join_cluster(raft, &request, managers, addresses_rx).await?;
+                if !has_joined {
                     return Ok(false);
                 }
             }
         }
+
         raft.until_member().await?;
         rebuild::finish(&config.state_dir, member)?;
     }
+
     // The manager is ready once its state has the cluster object. A joining manager receives that
     // from the leader.
     let mut state = raft.store().watch_state();
@@ -107,6 +102,7 @@ async fn join_cluster(
         if raft.is_voter() && is_recorded {
             return Ok(true);
         }
+
         // All managers that were known at the start may be demoted before the join ends.
         let contacts = addresses_rx.borrow().contacts.clone();
         for addr in contacts.into_iter().chain(raft.other_member_addrs()) {
@@ -117,9 +113,15 @@ async fn join_cluster(
         let Some(addr) = hint.take().or_else(|| managers.first().cloned()) else {
             bail!("no manager address to join was given");
         };
+
         match raft.peers.call::<_, String>(&addr, paths::RAFT_JOIN, request).await {
             Ok(recorded) => {
-                tracing::info!(leader = %addr, own = %recorded, role = %Role::Manager, "joined the managers");
+                tracing::info!(
+                    leader = %addr,
+                    own = %recorded,
+                    role = %Role::Manager,
+                    "joined the managers"
+                );
                 return Ok(true);
             }
             Err(RpcError::Status { code: Some(ErrorCode::NodeDemoted), .. }) => return Ok(false),
@@ -128,12 +130,18 @@ async fn join_cluster(
                     bail!("{message}");
                 }
                 tracing::warn!(%addr, %status, %message, "the join request was rejected; retrying");
-                hint = leader.filter(|l| *l != addr);
+                hint = leader.filter(|leader| *leader != addr);
             }
             Err(error) => {
-                tracing::warn!(%addr, error = crate::chain(&error), "could not send the join request; retrying")
+                tracing::warn!(
+                    %addr,
+                    error = crate::chain(&error),
+                    "could not send the join request; retrying"
+                )
             }
         }
+
+        // A rejection that names another leader needs no delay.
         if hint.is_none() {
             managers.rotate_left(1);
             tokio::time::sleep(JOIN_RETRY).await;

@@ -81,6 +81,7 @@ async fn prepare_and_start(config: Config) -> Result<u8> {
     fs::set_permissions(&config.state_dir, fs::Permissions::from_mode(0o700))
         .context("could not protect the state directory")?;
     DiskSpace::new(&config.state_dir).wait_for_space().await;
+
     let kek = match autolock::until_unlocked(
         &config.state_dir,
         &config.socket,
@@ -91,22 +92,25 @@ async fn prepare_and_start(config: Config) -> Result<u8> {
         UnlockOutcome::Unlocked(kek) => kek,
         UnlockOutcome::Stopped => return Ok(0),
     };
+
     let certs = CertStore::new(config.certs.parent().context("--certs has no parent directory")?);
     autolock::unseal_certificate(&config.state_dir, kek.as_ref(), &certs)?;
+
     let init = if rebuild::is_initialized(&config.state_dir)? { None } else { read_init(&config)? };
     let mut member =
         rebuild::ensure_member(&config, init.as_ref().map(|init| init.node_id), &certs)?;
     force_new::begin(&config.state_dir, &mut member)?;
+
     let identity = match &init {
         Some(init) if !member.finished && member.rebuild.is_none() => {
             if let Some(fault) = ClockFault::before_first_swarm(SystemTime::now()) {
                 return Err(fault.into());
             }
+
             match &init.restore_from {
                 Some(socket) => {
-                    let state =
-                        restore::prepare(socket, first_node(&config, init, member.raft_id), &certs)
-                            .await?;
+                    let node = first_node(&config, init, member.raft_id);
+                    let state = restore::prepare(socket, node, &certs).await?;
                     Identity { restored: Some(state), ..Identity::load(&certs)? }
                 }
                 None => Identity::create(init, &certs).await?,
@@ -114,11 +118,13 @@ async fn prepare_and_start(config: Config) -> Result<u8> {
         }
         _ => Identity::load(&certs)?,
     };
+
     start(config, certs, identity, init, member, kek).await
 }
 
 fn read_init(config: &Config) -> Result<Option<InitFile>> {
     let Some(path) = &config.init else { return Ok(None) };
+
     let bytes = fs::read(path).with_context(|| format!("could not read {}", path.display()))?;
     serde_json::from_slice(&bytes)
         .with_context(|| format!("{} is not an init file", path.display()))
@@ -136,21 +142,25 @@ async fn start(
     let phase = watch::Sender::new(Phase::Starting);
     let stop = Arc::new(Notify::new());
     let certs_changed = Arc::new(Notify::new());
+
     let live = Arc::new(LiveIdentity::new(identity.stored.credentials.clone()));
     let roots = identity.stored.roots.clone();
     let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config(Arc::clone(&live), &roots))));
     let tls: LiveTls =
         Arc::new(RwLock::new(Arc::new(swarm_pki::server_config(Arc::clone(&live), &roots))));
     let listener = server::listen(config.listen_addr).await?;
+
     let (keys, raft) =
         open_or_rebuild(&config, &mut member, identity.node_id, &peers, kek.as_ref()).await?;
     if member.finished && !member.forcing {
         raft.suspend();
     }
+
     let Modules { handlers, leader_client, events, context } =
         Modules::start(&raft, &peers, identity.node_id, identity.cluster_id, config.web_files);
     let Handlers { store, port: api_port, dispatcher, raft: RaftRoutes { membership, .. }, .. } =
         handlers.clone();
+
     let listen = config.listen_addr.to_string();
     let advertise = config.advertise_addr.clone();
     let addresses =
@@ -163,6 +173,7 @@ async fn start(
         findings_tx: watch::Sender::default(),
         has_restored: identity.restored.is_some(),
     };
+
     let collect_usage =
         context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let controllers = controllers::Dependencies {
@@ -174,6 +185,7 @@ async fn start(
         hint_sender: HintSender::over_udp(addresses.subscribe(), Arc::clone(&live)),
         planner_metrics: PlannerMetrics::default(),
     };
+
     let (api_fault_tx, api_fault_rx) = watch::channel(None);
     let control = Control {
         api_fault_rx,
@@ -193,10 +205,12 @@ async fn start(
     };
     let socket = control::listen(&config.socket)
         .with_context(|| format!("could not listen on {}", config.socket.display()))?;
+
     let loops = Loops::default();
     let port = loops
         .spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     loops.spawn("log reserve", raft.disk_space.clone().refill_log_reserve());
+
     let local = control::router(control).merge(metrics::router(
         raft.clone(),
         dispatcher.clone(),
@@ -210,6 +224,7 @@ async fn start(
     ));
     let local = local.merge(handlers.api.clone());
     let local = loops.spawn("private socket", control::serve(socket, local));
+
     let supervised = dispatcher.clone();
     loops.spawn("dispatcher", async move {
         supervised.ended().await;
@@ -260,6 +275,7 @@ async fn start(
                 );
                 loops.spawn("epoch announcements", announcer.run());
                 controllers.start_controllers(&loops, &store);
+
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
                 until_removed(&raft).await
@@ -275,14 +291,19 @@ async fn start(
             }
         }
     };
+
     let code = tokio::select! {
         // A Raft failure also ends the loops, so it is checked first.
         biased;
         reason = raft.failed() => bail!("Raft cannot continue: {reason}"),
         name = loops.ended() => bail!("the loop \"{name}\" ended unexpectedly"),
         code = participate => code?,
-        stopped = wait_for_stop(&stop) => stopped.map(|()| u8::from(matches!(*phase.borrow(), Phase::Error(_))))?,
+        stopped = wait_for_stop(&stop) => {
+            stopped?;
+            u8::from(matches!(*phase.borrow(), Phase::Error(_)))
+        }
     };
+
     dispatcher.stop();
     let shutdown = async {
         raft.shutdown().await;
@@ -292,6 +313,7 @@ async fn start(
     if tokio::time::timeout(STOP_TIMEOUT, shutdown).await.is_err() {
         tracing::warn!("the shutdown timed out; all acknowledged writes are on disk");
     }
+
     Ok(code)
 }
 
@@ -303,6 +325,7 @@ async fn wait_for_stop(stop: &Notify) -> Result<()> {
         _ = interrupt.recv() => {}
         () = stop.notified() => {}
     }
+
     tracing::info!("stopping");
     Ok(())
 }

@@ -44,6 +44,7 @@ impl Modules {
             Timing::default(),
         );
         leader_client.set_dispatcher(dispatcher.clone());
+
         let events = EventLog::default();
         let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
         let context = api::Context::new(
@@ -57,11 +58,13 @@ impl Modules {
         let context = context
             .with_external_ca(ca::ExternalCaClient::new(Arc::clone(peers)))
             .with_clock(move || clock.clock_fault());
+
         let authority = ca::Authority::new(store.clone(), Arc::clone(peers), raft.raft_id);
         let context = context.with_renewal_window(authority.renewal_window.clone());
         let streams =
             NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone());
         let context = context.with_node_streams(streams.clone());
+
         let handlers = Handlers {
             raft: RaftRoutes { node: raft.clone(), membership, node_id },
             ca: authority,

@@ -36,6 +36,7 @@ pub(super) async fn create_cluster(
         swarm_planner::parse_constraints(&proxy.constraints)
             .context("invalid constraint of the proxy")?;
     }
+
     raft.initialize(Member { node_id: identity.node_id, addr: config.advertise_addr.clone() })
         .await?;
     let store = raft.store();
@@ -43,6 +44,7 @@ pub(super) async fn create_cluster(
     if store.state().cluster().is_some() {
         return Ok(());
     }
+
     let now = crate::now();
     let mut cluster = swarm_state::Cluster {
         autolock: first_autolock(init),
@@ -52,19 +54,19 @@ pub(super) async fn create_cluster(
         )
     };
     crate::api::ensure_user_ca(&mut cluster).context("could not create the CA for users")?;
+
     let mut node = first_node(config, init, raft.raft_id);
     node.certificate_until =
         Timestamp::from_system(identity.stored.credentials.identity().not_after);
     node.key_digest = Some(identity.stored.credentials.key().digest());
+
     let mut changes = vec![
         Change::create(Object::Cluster(Arc::new(cluster))),
         Change::create(Object::Node(Arc::new(node))),
     ];
-    changes.extend(ingress_network(
-        &changes,
-        advertised_socket(config, init).is_some_and(|addr| addr.is_ipv6()),
-        now,
-    )?);
+    let has_ipv6 = advertised_socket(config, init).is_some_and(|addr| addr.is_ipv6());
+    changes.extend(ingress_network(&changes, has_ipv6, now)?);
+
     store
         .propose(Batch { by: Actor::Operator, guards: vec![], changes })
         .await
@@ -96,6 +98,7 @@ fn first_autolock(init: &InitFile) -> Autolock {
     if !init.request.spec.encryption_config.auto_lock_managers {
         return Autolock::default();
     }
+
     Autolock { key: Some(UnlockKey::new(rand::random()).to_string()), version: 1 }
 }
 
@@ -104,6 +107,7 @@ fn first_autolock(init: &InitFile) -> Autolock {
 fn ingress_network(initial: &[Change], ipv6: bool, now: Timestamp) -> Result<Vec<Change>> {
     let mut state = State::default();
     state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes: initial.to_vec() }]);
+
     let ingress = NetworkCreate {
         name: INGRESS_NAME.into(),
         ingress: true,
@@ -111,6 +115,7 @@ fn ingress_network(initial: &[Change], ipv6: bool, now: Timestamp) -> Result<Vec
         ..NetworkCreate::default()
     };
     let checked = check_network(ingress).context("the ingress network")?;
+
     let planned = swarm_planner::new_network(&state, &checked, now, &mut rand::random::<[u8; 16]>);
     let (_, _, changes) = planned.context("could not create the ingress network")?;
     Ok(changes)
@@ -121,10 +126,12 @@ fn new_swarm(id: ClusterId, request: &InitRequest, roots: &RootBundle, now: Time
     let digest = roots.digest();
     let token = || swarm_pki::JoinToken::new(digest, rand::random()).to_string();
     let pools = &request.default_addr_pool;
+
     let mut spec = swarm_types::validate::complete_swarm(request.spec.clone());
     if let Some(proxy) = &mut spec.proxy {
         proxy.inherit(None);
     }
+
     Swarm {
         id,
         version: Version::default(),

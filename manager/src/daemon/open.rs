@@ -33,11 +33,13 @@ pub(super) async fn open_or_rebuild(
         Ok(opened) => return Ok(opened),
         Err(error) => error,
     };
+
     let damage = match &error {
         StateError::Keys(error) => rebuild::key_damage(error),
         StateError::Raft(error) => rebuild::state_damage(error),
     };
     let Some(reason) = damage else { return Err(error.into()) };
+
     *member = rebuild::begin(config, Some(member), reason)?;
     Ok(open_state(config, member, node_id, peers, kek).await??)
 }
@@ -54,6 +56,7 @@ async fn open_state(
         Ok(keys) => keys,
         Err(error) => return Ok(Err(error.into())),
     };
+
     let opened = async {
         if !member.forcing {
             return RaftNode::open(
@@ -65,15 +68,19 @@ async fn open_state(
             )
             .await;
         }
+
+        // A forced new cluster gets this manager as its only member before Raft starts.
         let mut log =
             RaftLog::<TypeConfig>::open(&config.state_dir, &keys).await.map_err(OpenError::Log)?;
         let own = Member { node_id, addr: config.advertise_addr.clone() };
         let snapshot = force_new::newest_snapshot(&log, &config.state_dir, &keys).await?;
         let appended = force_new::append_membership(&mut log, snapshot, member.raft_id, own).await;
         appended.map_err(|error| OpenError::Raft(error.to_string()))?;
+
         RaftNode::open_on(log, &config.state_dir, &keys, member.raft_id, Arc::clone(peers), &tuning)
             .await
     };
+
     let raft = opened.await;
     Ok(raft.map(|raft| (keys, raft)).map_err(StateError::Raft))
 }
@@ -83,11 +90,13 @@ fn tuning(config: &Config) -> Result<Tuning> {
         [min, max] if config.raft_heartbeat_ms < *min && min < max => *min..*max,
         other => {
             bail!(
-                "--raft-election-ms {other:?}: two increasing numbers above the heartbeat of {} ms are needed",
+                "--raft-election-ms {other:?}: two increasing numbers above the heartbeat of {} ms \
+                 are needed",
                 config.raft_heartbeat_ms
             )
         }
     };
+
     Ok(Tuning {
         heartbeat_ms: config.raft_heartbeat_ms.max(10),
         election_ms,

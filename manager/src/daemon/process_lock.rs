@@ -39,6 +39,7 @@ impl ProcessLock {
             .mode(0o600)
             .open(&path);
         let file = options.with_context(failed)?;
+
         match fcntl(&file, FcntlArg::F_SETLK(&whole_file())) {
             Ok(_) => Ok(Self { file }),
             Err(Errno::EAGAIN | Errno::EACCES) => {

@@ -16,20 +16,18 @@ pub(super) struct ClaimTable(Arc<BTreeMap<NodeId, Arc<[ClaimedCopy]>>>);
 
 impl ClaimTable {
     pub(super) fn build(state: &State) -> Self {
-        let bound =
-            |(node, mut claims): (NodeId, Vec<ClaimedCopy>)| -> (NodeId, Arc<[ClaimedCopy]>) {
-                claims.retain(|claim| claim.name.len() <= NAME_BYTES_MAX);
-                claims.sort_by_key(|claim| !claim.is_protected);
-                claims.truncate(CLAIMS_PER_NODE_MAX);
-                (node, claims.into())
-            };
-        Self(Arc::new(swarm_planner::claimed_copies(state).into_iter().map(bound).collect()))
+        let by_node = swarm_planner::claimed_copies(state).into_iter();
+        Self(Arc::new(by_node.map(|(node, claims)| (node, limit_claims(claims))).collect()))
     }
 
     /// Returns `None` if the events cannot have changed the table.
     pub(super) fn after(&self, state: &State, events: &[Event]) -> Option<Self> {
         let has_records = !self.0.is_empty() || state.volumes().iter().next().is_some();
-        (has_records && events.iter().any(may_change_claims)).then(|| Self::build(state))
+        if has_records && events.iter().any(may_change_claims) {
+            Some(Self::build(state))
+        } else {
+            None
+        }
     }
 
     pub(super) fn changed_nodes(&self, old: &Self) -> Vec<NodeId> {
@@ -44,6 +42,13 @@ impl ClaimTable {
     pub(super) fn of_node(&self, node: NodeId) -> Arc<[ClaimedCopy]> {
         self.0.get(&node).cloned().unwrap_or_default()
     }
+}
+
+fn limit_claims(mut claims: Vec<ClaimedCopy>) -> Arc<[ClaimedCopy]> {
+    claims.retain(|claim| claim.name.len() <= NAME_BYTES_MAX);
+    claims.sort_by_key(|claim| !claim.is_protected);
+    claims.truncate(CLAIMS_PER_NODE_MAX);
+    claims.into()
 }
 
 fn may_change_claims(event: &Event) -> bool {

@@ -21,6 +21,7 @@ pub(super) async fn diagnose_local(
         .values()
         .map(|entry| entry.calls_tx.clone())
         .collect();
+
     let (request_id, mut responses_rx) = shared.diagnoses.add(queues.len());
     let call = || {
         Box::new(FromManager::Diagnose {
@@ -31,6 +32,7 @@ pub(super) async fn diagnose_local(
     };
     let mut outstanding =
         queues.iter().filter(|calls_tx| calls_tx.try_send(call()).is_ok()).count();
+
     let mut diagnoses = Vec::new();
     let collected = async {
         while outstanding > 0 {
@@ -42,5 +44,6 @@ pub(super) async fn diagnose_local(
     if tokio::time::timeout(RESPONSE_TIMEOUT, collected).await.is_err() {
         tracing::debug!(outstanding, "some nodes did not send a network diagnosis in time");
     }
+
     diagnoses
 }

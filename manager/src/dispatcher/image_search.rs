@@ -29,6 +29,7 @@ pub(super) async fn search_sessions(
 ) -> ImageSearch {
     let ImageSearchRequest { query, method, nodes, time_limit } = request;
     let state = &shared.store.state();
+
     let mut outstanding = BTreeSet::<NodeId>::new();
     let responses_rx = {
         let sessions = shared.sessions.lock().expect("the lock is not poisoned");
@@ -41,18 +42,26 @@ pub(super) async fn search_sessions(
                 SearchMethod::ByName => FromManager::FindImage { request_id, query: query.clone() },
                 SearchMethod::ByList => FromManager::ListImages { request_id },
             };
-            outstanding
-                .extend(session.calls_tx.try_send(Box::new(message)).is_ok().then_some(*node));
+            if session.calls_tx.try_send(Box::new(message)).is_ok() {
+                outstanding.insert(*node);
+            }
         }
         responses_rx
     };
+
     let responses = stream::unfold(
         (responses_rx, outstanding),
         |(mut responses_rx, mut outstanding)| async move {
-            outstanding.first()?;
+            if outstanding.is_empty() {
+                return None;
+            }
             let (node, response) = responses_rx.recv().await?;
+
             let mut search = ImageSearch::default();
-            if let Some(stored) = state.node(node).filter(|_| outstanding.remove(&node)) {
+            // Only the first response of a node that was asked counts.
+            if let Some(stored) = state.node(node)
+                && outstanding.remove(&node)
+            {
                 search.response_count = 1;
                 match (method, response) {
                     (SearchMethod::ByName, ImageResponse::Copy(Some(copy))) => {
@@ -69,6 +78,7 @@ pub(super) async fn search_sessions(
                     _ => {}
                 }
             }
+
             Some((search, (responses_rx, outstanding)))
         },
     );
@@ -85,15 +95,18 @@ pub(crate) async fn collect_sources(
     let mut responses = pin!(responses);
     let mut deadline = Instant::now() + time_limit;
     let mut search = ImageSearch::default();
+
     while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
         search.sources.extend(response.sources);
         search.holders.extend(response.holders);
         search.response_count += response.response_count;
+
         let has_result = !search.sources.is_empty() || !search.holders.is_empty();
         // The copy under a registry's digest may be for another platform.
         if has_result && query.name.digest().is_some() && !query.accepts_registry_digest {
             deadline = deadline.min(Instant::now() + FURTHER_SOURCES_WAIT);
         }
     }
+
     search
 }

@@ -22,6 +22,7 @@ impl DispatcherState {
                 LeaderStatus::Unknown { since } => Some(since),
                 LeaderStatus::Known | LeaderStatus::NoLeader => None,
             };
+
             // Both are cancel-safe. The sender lives as long as the dispatcher.
             tokio::select! {
                 Ok(()) = leader_status.changed() => {}
@@ -64,6 +65,7 @@ pub(super) async fn watch(shared: Arc<DispatcherState>) {
         } else {
             shared.set_unknown();
         }
+
         // Both are cancel-safe.
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },

@@ -75,9 +75,11 @@ impl Dispatcher {
     pub fn start(store: Store, link: Arc<dyn LeaderLink>, timing: Timing) -> Self {
         let loops = Loops::default();
         let leader = leader::LeaderHandle::start(&loops, store.clone(), timing, Arc::clone(&link));
+
         // Subscribing before reading the state ensures that no entry is missed.
         let changes = store.subscribe();
         let journal = journal::Journal::new(store.state());
+
         let shared = DispatcherState {
             store,
             link,
@@ -100,10 +102,12 @@ impl Dispatcher {
             stopping: watch::Sender::new(false),
         };
         let shared = Arc::new(shared);
+
         loops.spawn("session wake-ups", wake_ups::wake_sessions(Arc::clone(&shared), changes));
         loops.spawn("data path addresses", wake_ups::announce_data_paths(Arc::clone(&shared)));
         loops.spawn("session digests", send_digests(Arc::clone(&shared)));
         loops.spawn("leader probe", leader_probe::watch(Arc::clone(&shared)));
+
         Self { shared }
     }
 
@@ -180,6 +184,7 @@ impl Dispatcher {
         // Invented ids must not take memory in the leader's queue.
         let state = self.shared.store.state();
         nodes.retain(|id| state.node(*id).is_some());
+
         match self.shared.link.send(LeaderMessage::ConnectedNodes(nodes)).await? {
             LeaderResponse::ConnectedNodes(names) => Ok(names),
             LeaderResponse::NotLeader => Err(LinkError::NoLeader),
@@ -235,12 +240,14 @@ impl Dispatcher {
     pub fn request_stream(&self, node: NodeId, call: StreamCall) -> CallDelivery {
         let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
         let Some(session) = sessions.get(&node) else { return CallDelivery::NoSession };
+
         let services = session.services;
-        match if call.image.is_some() {
+        let is_allowed = if call.image.is_some() {
             services.has_images.then_some(true)
         } else {
             services.remote_access
-        } {
+        };
+        match is_allowed {
             None => CallDelivery::Unsupported,
             Some(false) => CallDelivery::Forbidden,
             Some(true) => {
@@ -277,6 +284,7 @@ impl Dispatcher {
                 }
             }
         }
+
         usage_reports::collect_reports(
             sessions.iter().map(|(node, session)| (*node, &session.usage)),
             request,

@@ -20,6 +20,7 @@ impl<T> PendingRequests<T> {
     pub(super) fn add(&self, node_count: usize) -> (u64, mpsc::Receiver<(NodeId, T)>) {
         let request_id = rand::random();
         let (responses_tx, responses_rx) = mpsc::channel(node_count.max(1));
+
         let mut pending = self.0.lock().expect("the lock is not poisoned");
         pending.retain(|_, responses_tx| !responses_tx.is_closed());
         pending.insert(request_id, responses_tx);

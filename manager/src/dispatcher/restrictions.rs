@@ -12,6 +12,7 @@ pub(super) fn task_restriction(state: &State, task: &Task) -> Option<Arc<Restric
     let policy = state.access().restriction(state.task_owner_labels(task)?)?;
     let grants = policy.grants.0.iter().filter(|grant| is_node_grant(grant));
     let networks = task.attachments.iter().map(|attachment| attachment.network);
+
     Some(Arc::new(Restriction {
         stack: policy.name.clone(),
         grants: Grants(grants.cloned().collect()),
@@ -33,27 +34,26 @@ pub(super) fn restricted_stack(object: Option<&Object>) -> Option<&str> {
 /// one system path to any other.
 fn writable_binds(state: &State, task: &Task) -> BTreeSet<String> {
     let container = state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref());
+    let mounts = container.iter().flat_map(|container| &container.mounts);
+
     let mut paths = BTreeSet::new();
-    for bind in container
-        .iter()
-        .flat_map(|container| &container.mounts)
-        .filter(|mount| mount.kind == MountType::Bind)
-    {
+    for bind in mounts.filter(|mount| mount.kind == MountType::Bind) {
         let granted = state
             .access()
             .policies()
             .filter(|policy| policy.restricted)
             .flat_map(|policy| policy.grants.values(GrantKind::Bind));
+
+        let writable = granted.filter(|path| !path.ends_with(":ro"));
         let source = Path::new(&bind.source);
         let may_contain = |path: &&str| {
             bind.source.contains("{{")
                 || source.starts_with(path)
                 || (is_system_path(source) && is_system_path(Path::new(path)))
         };
-        paths.extend(
-            granted.filter(|path| !path.ends_with(":ro")).filter(may_contain).map(str::to_owned),
-        );
+        paths.extend(writable.filter(may_contain).map(str::to_owned));
     }
+
     paths
 }
 
@@ -64,8 +64,8 @@ pub(super) fn guest_stack<'a>(
     labels: Option<&Labels>,
     network: NetworkId,
 ) -> Option<&'a str> {
-    Some(state.access().restriction(labels?)?.name.as_str())
-        .filter(|stack| !owns_network(state, stack, network))
+    let stack = state.access().restriction(labels?)?.name.as_str();
+    if owns_network(state, stack, network) { None } else { Some(stack) }
 }
 
 /// Returns those of `names` that resolve, given the result of [`guest_stack`].

@@ -105,6 +105,7 @@ impl DispatcherState {
         let close = watch::Sender::new(None);
         let (calls_tx, calls_rx) = mpsc::channel(CALLS_QUEUED_MAX);
         let inbox = SessionInbox { wake: Arc::clone(&wake), closing: close.subscribe(), calls_rx };
+
         let usage = SessionUsage::default();
         let entry = SessionHandle {
             session_id,
@@ -115,10 +116,12 @@ impl DispatcherState {
             services,
             usage,
         };
+
         let old = self.sessions.lock().expect("the lock is not poisoned").insert(node_id, entry);
         if let Some(old) = old {
             old.close.send_replace(Some(CloseReason::Replaced));
         }
+
         inbox
     }
 
@@ -128,6 +131,7 @@ impl DispatcherState {
         if sessions.get(&closed.node_id).is_some_and(|e| e.session_id == closed.session_id) {
             sessions.remove(&closed.node_id);
             drop(sessions);
+
             self.progress.send_replace(());
             self.closed.lock().expect("the lock is not poisoned").push(closed);
             self.digest_now.notify_one();
@@ -164,6 +168,7 @@ impl DispatcherState {
             }
         }
         drop(sessions);
+
         self.progress.send_replace(());
     }
 
@@ -173,6 +178,7 @@ impl DispatcherState {
             entry.progress.applied = entry.progress.applied.max(Some(generation));
         }
         drop(sessions);
+
         self.progress.send_replace(());
     }
 
@@ -195,6 +201,7 @@ impl DispatcherState {
         if networks.is_empty() {
             return;
         }
+
         let sessions = self.sessions.lock().expect("the lock is not poisoned");
         sessions
             .values()

@@ -38,7 +38,10 @@ impl SessionUsage {
         selection: Option<UsageSelection>,
     ) -> Option<FromManager> {
         self.selected.is_requested = selection.is_some();
-        self.selected.report.take_if(|_| selection.is_none());
+        if selection.is_none() {
+            self.selected.report = None;
+        }
+
         selection.map(FromManager::ReportSelectedUsage)
     }
 
@@ -48,6 +51,7 @@ impl SessionUsage {
         if !std::mem::take(&mut slot.is_requested) {
             return;
         }
+
         report.enforce_limits();
         slot.report = Some((Instant::now(), Arc::new(report)));
         if let Some(mut list) = volumes {
@@ -69,11 +73,13 @@ pub(super) fn collect_reports<'a>(
             (&session.full, session.volumes.clone())
         };
         let (received_at, usage) = slot.report.clone()?;
+
         let known = request.volume_revisions.get(&node);
         let volumes = volumes.filter(|list| {
             known != Some(&list.revision) && volume_count < VOLUMES_PER_RESPONSE_MAX
         });
         volume_count += volumes.as_ref().map_or(0, |list| list.volumes.len());
+
         Some(NodeReport { node, age: received_at.elapsed(), usage, volumes })
     });
     reports.collect()

@@ -21,8 +21,9 @@ const SPREAD_MICROS: u64 = 1_000_000;
 /// A node cannot prove an epoch whose managers were lost before its renewal. This fixed step of a
 /// day covers a wrong time zone.
 const UNPROVED_STEP_MICROS: u64 = 24 * 3600 * 1_000_000;
-const FORCE_ADVICE: &str = "If this swarm comes from a backup or was forced, and is the one to keep, run `swarm init --force-new-cluster` \
-                            on one of its managers, and promote the others again";
+const FORCE_ADVICE: &str = "If this swarm comes from a backup or was forced, and is the one to \
+    keep, run `swarm init --force-new-cluster` on one of its managers, and promote the others \
+    again";
 const JOIN_ADVICE: &str =
     "If this swarm is the one to keep, run `swarm leave --force` and `swarm join` on that node";
 
@@ -38,11 +39,10 @@ pub(crate) fn unix_time() -> u64 {
 pub(crate) fn next_epoch(state: &State, now: u64) -> u64 {
     let epoch = pass_proved_epochs(state, now);
     let stepped = epoch.saturating_add(UNPROVED_STEP_MICROS);
-    if newer_nodes(state).any(|(_, claim)| (epoch..stepped).contains(&claim.epoch)) {
-        stepped
-    } else {
-        epoch
-    }
+
+    let step_passes_claim =
+        newer_nodes(state).any(|(_, claim)| (epoch..stepped).contains(&claim.epoch));
+    if step_passes_claim { stepped } else { epoch }
 }
 
 /// Returns the cluster with a higher epoch if a node proves one from the future. The cluster must
@@ -50,10 +50,18 @@ pub(crate) fn next_epoch(state: &State, now: u64) -> u64 {
 ///
 /// Any other newer epoch may come from a later command of the operator, which must win.
 pub(super) fn correct_restored_epoch(state: &State, now: u64) -> Option<Cluster> {
-    let cluster = state.cluster().filter(|cluster| cluster.superseded_by.is_none())?;
+    let cluster = state.cluster()?;
+    if cluster.superseded_by.is_some() {
+        return None;
+    }
+
     let has_proof =
         newer_nodes(state).any(|(_, claim)| claim.certified_epoch > now.max(cluster.epoch));
-    has_proof.then(|| Cluster { epoch: pass_proved_epochs(state, now), ..(**cluster).clone() })
+    if !has_proof {
+        return None;
+    }
+
+    Some(Cluster { epoch: pass_proved_epochs(state, now), ..(**cluster).clone() })
 }
 
 fn pass_proved_epochs(state: &State, now: u64) -> u64 {
@@ -61,6 +69,7 @@ fn pass_proved_epochs(state: &State, now: u64) -> u64 {
         cluster.superseded_by.as_ref().map_or(cluster.epoch, |successor| successor.epoch)
     });
     let proved = newer_nodes(state).map(|(_, claim)| claim.certified_epoch).fold(stored, u64::max);
+
     if now > proved { now } else { proved.saturating_add(1 + now % SPREAD_MICROS) }
 }
 
@@ -77,6 +86,7 @@ pub(crate) fn check_newer_nodes(state: &State, now: u64) -> Option<Finding> {
     let mut nodes = newer_nodes(state);
     let (node, claim) = nodes.next()?;
     let mut finding = explain_refusal(state, node.id(), claim, now);
+
     let others = nodes.count();
     if others > 0 {
         finding.message += &format!("; this affects {} nodes", others + 1);
@@ -96,6 +106,7 @@ pub(crate) fn explain_refusal(
         .max(claim.certified_epoch)
         .saturating_add(UNPROVED_STEP_MICROS);
     let advice = if node.is_some() && claim.epoch < epoch_max { FORCE_ADVICE } else { JOIN_ADVICE };
+
     let name = node.map_or(node_id.as_str(), |node| swarm_health::node_name(node));
     Finding::error(
         CHECK,

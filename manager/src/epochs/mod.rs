@@ -49,11 +49,13 @@ pub(crate) fn superseded(state: &State) -> Option<Finding> {
     Some(Finding::error(
         CHECK,
         format!(
-            "this swarm accepts no writes, because `swarm init --force-new-cluster` or `swarm restore` replaced it with the one at {addr}"
+            "this swarm accepts no writes, because `swarm init --force-new-cluster` or \
+             `swarm restore` replaced it with the one at {addr}"
         ),
         format!(
-            "To join that swarm, run `swarm reconnect {addr}` on each manager of this one, or `swarm leave --force` and \
-             `swarm join` on a host that it has removed. To keep this one instead, run `swarm init --force-new-cluster` here"
+            "To join that swarm, run `swarm reconnect {addr}` on each manager of this one, or \
+             `swarm leave --force` and `swarm join` on a host that it has removed. To keep this \
+             one instead, run `swarm init --force-new-cluster` here"
         ),
     ))
 }
@@ -66,9 +68,14 @@ pub(crate) fn describe(finding: &Finding) -> String {
 /// Returns why the agents must open their sessions with the newer epoch, if they must.
 pub(crate) fn release_reason(state: &State) -> Option<String> {
     let successor = state.cluster()?.superseded_by.as_ref()?;
-    state
-        .node(successor.manager.node_id)
-        .map(|_| format!("the swarm continues at {}", successor.manager.addr))
+
+    // A restored copy runs on a new node, and must not take the workers.
+    let is_own_node = state.node(successor.manager.node_id).is_some();
+    if is_own_node {
+        Some(format!("the swarm continues at {}", successor.manager.addr))
+    } else {
+        None
+    }
 }
 
 /// Records the caller as the successor if its certificate has a newer epoch. Returns whether it
@@ -87,9 +94,12 @@ pub(crate) async fn receive_announcement(
     let Some(cluster) = state.cluster().filter(|cluster| cluster.epoch < identity.epoch()) else {
         return Ok(Msgpack(false));
     };
+
+    // An earlier announcement has recorded this epoch or a newer one.
     if cluster.superseded_by.as_ref().is_some_and(|known| known.epoch >= identity.epoch()) {
         return Ok(Msgpack(true));
     }
+
     let not_leader =
         |leader| CallError { leader, ..CallError::new(StatusCode::MISDIRECTED_REQUEST, NO_LEADER) };
     match &*store.leadership().borrow() {
@@ -97,18 +107,20 @@ pub(crate) async fn receive_announcement(
         Leadership::Other(leader) => return Err(not_leader(Some(leader.addr.clone()))),
         Leadership::None => return Err(not_leader(None)),
     }
+
     let successor = Successor {
         epoch: identity.epoch(),
         manager: RemoteManager { node_id: node_of(identity)?, addr },
     };
-    let changes = vec![Change::update(Object::Cluster(Arc::new(Cluster {
-        superseded_by: Some(successor),
-        ..(**cluster).clone()
-    })))];
+    let updated = Cluster { superseded_by: Some(successor), ..(**cluster).clone() };
+    let changes = vec![Change::update(Object::Cluster(Arc::new(updated)))];
     let stored = store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await;
     stored
         .map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)))?;
-    superseded(&store.state()).inspect(|finding| tracing::error!("{}", describe(finding)));
+
+    if let Some(finding) = superseded(&store.state()) {
+        tracing::error!("{}", describe(&finding));
+    }
     Ok(Msgpack(true))
 }
 
@@ -133,6 +145,7 @@ impl EpochAnnouncer {
             if self.has_restored && started.elapsed() < CORRECTION_WINDOW {
                 self.correct_epoch(&own_addr).await;
             }
+
             let announcements =
                 self.former_managers().into_iter().map(|manager| self.announce(manager, &own_addr));
             let findings: Vec<_> = join_all(announcements).await.into_iter().flatten().collect();
@@ -141,6 +154,7 @@ impl EpochAnnouncer {
             {
                 tracing::warn!("{}", describe(new));
             }
+
             self.findings_tx.send_replace(findings);
             sleep(ANNOUNCE_INTERVAL).await;
         }
@@ -152,17 +166,20 @@ impl EpochAnnouncer {
         let Some(cluster) = correct_restored_epoch(&self.store.state(), unix_time()) else {
             return;
         };
+
         let others = cluster.former_managers.iter().filter(|manager| manager.addr != own_addr);
         let probes: Vec<_> =
             others.map(|manager| self.peers.accepts_connections(&manager.addr)).collect();
         if join_all(probes).await.contains(&true) || self.store.peers().len() > 1 {
             return;
         }
+
         // The update conflicts if the cluster was superseded during the probes.
         let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
         match self.store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
             Ok(_) => tracing::warn!(
-                "raised the epoch of the restored swarm, because its nodes know one from the future; check the clocks"
+                "raised the epoch of the restored swarm, because its nodes know one from the \
+                 future; check the clocks"
             ),
             Err(error) => {
                 tracing::info!(%error, "could not raise the epoch of the restored swarm; retrying")
@@ -182,6 +199,7 @@ impl EpochAnnouncer {
             .filter(can_prove)
             .into_iter()
             .flat_map(|cluster| &cluster.former_managers);
+
         let members = self.store.peers();
         former
             .filter(|manager| members.iter().all(|member| member.addr != manager.addr))
@@ -199,13 +217,19 @@ impl EpochAnnouncer {
         if let Err(RpcError::Status { leader: Some(leader), .. }) = &response {
             response = self.call(leader, own_addr).await;
         }
+
         let runs = format!("the manager at {addr} still runs the swarm that this one replaced");
         let next_step = match self.store.state().node(node_id) {
             Some(_) => format!("`swarm reconnect {own_addr}` there"),
-            None => "`swarm leave --force` there and on each other removed host, which stops their tasks".to_owned(),
+            None => {
+                "`swarm leave --force` there and on each other removed host, which stops their \
+                     tasks"
+                    .to_owned()
+            }
         };
         let advice =
             format!("If you need its writes, run `swarm backup` there. Then run {next_step}");
+
         match response {
             Ok(false) => None,
             Ok(true) => {

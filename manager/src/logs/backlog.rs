@@ -53,16 +53,18 @@ impl Backlog {
             self.notices.insert(line.text);
             return;
         }
+
         let task = self.tasks.entry(line.names.task_id.clone()).or_default();
         task.line_count += 1;
         task.newest = task.newest.max(line.time);
         self.is_truncated |= task.line_count >= self.lines_per_task;
+
         self.arrivals += 1;
         self.text_bytes += line.text.len();
         self.lines.insert((line.time, self.arrivals), line);
-        while self.lines.len() as u64 > self.tail.unwrap_or(LINES_MAX).min(LINES_MAX)
-            || self.text_bytes > TEXT_BYTES_MAX
-        {
+
+        let lines_max = self.tail.unwrap_or(LINES_MAX).min(LINES_MAX);
+        while self.lines.len() as u64 > lines_max || self.text_bytes > TEXT_BYTES_MAX {
             self.text_bytes -= self.lines.pop_first().map_or(0, |(_, oldest)| oldest.text.len());
             self.is_truncated = true;
         }
@@ -75,6 +77,7 @@ impl Backlog {
                 "Older lines are left out. `swarm service logs` prints all lines.".to_owned(),
             );
         }
+
         std::mem::take(&mut self.lines)
             .into_values()
             .chain(self.notices.iter().map(|text| LogLine::notice(text)))
@@ -94,19 +97,23 @@ impl Backlog {
     pub(super) fn join(&mut self, followed: Vec<LogLine>) -> Vec<LogLine> {
         let mut lines = Vec::with_capacity(followed.len());
         for line in followed {
-            if let Some(task) =
-                self.tasks.get_mut(&line.names.task_id).filter(|task| line.time <= task.newest)
+            if let Some(task) = self.tasks.get_mut(&line.names.task_id)
+                && line.time <= task.newest
             {
                 task.is_joined = true;
                 continue;
             }
+
             if self.tasks.remove(&line.names.task_id).is_some_and(|task| !task.is_joined) {
                 lines.push(LogLine::notice(&format!(
                     "Some lines of {} are left out, because it writes very fast.",
                     line.names.task
                 )));
             }
-            if line.stream != LineStream::System || !self.notices.remove(&line.text) {
+
+            let is_repeated_notice =
+                line.stream == LineStream::System && self.notices.remove(&line.text);
+            if !is_repeated_notice {
                 lines.push(line);
             }
         }

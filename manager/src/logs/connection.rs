@@ -60,6 +60,7 @@ impl Connection {
         let Err(end) = tokio::time::timeout(valid_for, self.serve(incoming, &mut received_data))
             .await
             .unwrap_or(Err(CloseReason::Expired));
+
         tracing::debug!(%node, reason = %end, "a log connection closed");
         received_data
     }
@@ -73,10 +74,14 @@ impl Connection {
         let mut requested: HashMap<TaskId, Arc<TaskLogCursor>> = HashMap::new();
         let mut all = self.logs.watch();
         all.mark_changed();
+
         send_command(&incoming.commands, &LogCommand::Credit(self.credit)).await?;
-        if let Some(selector) = self.logs.requested_listing().filter(|_| incoming.can_search) {
+        if incoming.can_search
+            && let Some(selector) = self.logs.requested_listing()
+        {
             send_command(&incoming.commands, &LogCommand::ListKept(selector)).await?;
         }
+
         loop {
             // Both branches are cancel-safe: a partial frame stays in the decoder.
             tokio::select! {
@@ -114,12 +119,14 @@ impl Connection {
                     .map_err(|error| CloseReason::Broken(error.to_string()))?;
                 log.advance_to(last.ok_or(CloseReason::ClientDisconnected)?);
                 *received_data = true;
+
                 // Ignore the error: frames from a disconnected node may still be buffered.
                 let _ = send_command(commands, &LogCommand::Credit(cost(entries.len()))).await;
                 Ok(())
             }
             LogMessage::Ended { task, error } => {
-                if self.logs.end(requested.get(&task).ok_or(CloseReason::UnrequestedLog)?, error) {
+                let log = requested.get(&task).ok_or(CloseReason::UnrequestedLog)?;
+                if self.logs.end(log, error) {
                     self.changed.notify_one();
                 }
                 *received_data = true;
@@ -128,7 +135,11 @@ impl Connection {
             LogMessage::Kept(mut logs) => {
                 // The list also has the containers of the node.
                 logs.truncate(2 * KEPT_LOGS_MAX);
-                self.logs.receive_listing(logs).then_some(()).ok_or(CloseReason::UnrequestedLog)?;
+                let is_requested = self.logs.receive_listing(logs);
+                if !is_requested {
+                    return Err(CloseReason::UnrequestedLog);
+                }
+
                 self.changed.notify_one();
                 *received_data = true;
                 Ok(())
@@ -152,6 +163,7 @@ async fn next_frame(
         {
             return Ok(frame);
         }
+
         match frames.next().await {
             Some(Ok(chunk)) => decoder.extend(&chunk),
             Some(Err(error)) => return Err(CloseReason::Broken(error.to_string())),

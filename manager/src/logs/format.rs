@@ -45,6 +45,7 @@ impl Origin {
         let attributes = attributes.split(',').filter(|pair| {
             !ORIGIN_ATTRIBUTES.contains(&name(pair).as_str()) && name(pair) != SLOT_ATTRIBUTE
         });
+
         let mut all: Vec<&str> = self.0.split(',').chain(attributes).collect();
         all.sort_by_key(name);
         all.join(",")
@@ -83,11 +84,13 @@ impl LogFormat {
                 .filter(|(time, _)| time.len() <= TIME_BYTES_MAX)
                 .ok_or(InvalidEntry)?;
             last = time;
+
             let time: [&[u8]; 2] = if self.timestamps { [time, b" "] } else { [b"", b""] };
             if !self.details {
                 self.put(output, &[time[0], time[1], text], out);
                 continue;
             }
+
             let (attributes, text) = split_at_space(text).ok_or(InvalidEntry)?;
             if attributes.is_empty() || self.hides_attributes {
                 self.put(output, &[time[0], time[1], origin.0.as_bytes(), b" ", text], out);
@@ -96,8 +99,12 @@ impl LogFormat {
                 self.put(output, &[time[0], time[1], all.as_bytes(), b" ", text], out);
             }
         }
+
         let last = std::str::from_utf8(last).ok().and_then(|time| Timestamp::parse(time).ok());
-        last.filter(|time| entries.is_empty() && !time.is_zero()).ok_or(InvalidEntry)
+        match last {
+            Some(time) if entries.is_empty() && !time.is_zero() => Ok(time),
+            _ => Err(InvalidEntry),
+        }
     }
 
     /// Formats a warning as a line of the task's standard error.
@@ -135,8 +142,8 @@ pub(super) fn split_at_space(text: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Formats `time` with all nine fractional digits, as in container logs.
 pub(super) fn format_timestamp(time: Timestamp) -> String {
     let text = time.to_string();
-    let (seconds, fraction) =
-        text.trim_end_matches('Z').split_once('.').unwrap_or((text.trim_end_matches('Z'), ""));
+    let text = text.trim_end_matches('Z');
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     format!("{seconds}.{fraction:0<9}Z")
 }
 

@@ -38,18 +38,21 @@ impl KeptLogScope {
                 KeptLogSelector { stack: Some(stack.clone()), service_names: names.collect() }
             }
         };
+
         Some(Self { selector, rights: rights.clone() })
     }
 
     /// A log belongs to the current stack of its service, or else to the stack that its task had.
     pub(super) fn includes(&self, state: &State, log: &KeptLog) -> bool {
-        let stack = state
-            .service(log.service)
-            .map_or(log.stack.as_deref(), |service| stack_of(&service.current.spec.labels));
+        let stack = match state.service(log.service) {
+            Some(service) => stack_of(&service.current.spec.labels),
+            None => log.stack.as_deref(),
+        };
         let is_selected = match &self.selector.stack {
             Some(selected) => stack == Some(selected.as_str()),
             None => self.selector.matches(log),
         };
+
         is_selected && self.rights.covers(stack)
     }
 }

@@ -98,6 +98,7 @@ impl LogLine {
             let (time, text) = split_at_space(text).ok_or(InvalidEntry)?;
             let time = std::str::from_utf8(time).ok().and_then(|time| Timestamp::parse(time).ok());
             let time = time.filter(|time| !time.is_zero()).ok_or(InvalidEntry)?;
+
             let stream = if output == STDERR { LineStream::Stderr } else { LineStream::Stdout };
             lines.push(Self { time, names: Arc::clone(names), stream, text: decode_text(text) });
         }
@@ -118,8 +119,10 @@ pub(super) fn encode_lines(lines: &[LogLine]) -> Bytes {
 fn decode_text(text: &[u8]) -> String {
     let text = text.strip_suffix(b"\n").unwrap_or(text);
     let text = text.strip_suffix(b"\r").unwrap_or(text);
+
     let (kept, cut) = text.split_at(text.len().min(TEXT_BYTES_MAX));
-    String::from_utf8_lossy(kept).replace('\n', " ") + if cut.is_empty() { "" } else { "…" }
+    let ellipsis = if cut.is_empty() { "" } else { "…" };
+    String::from_utf8_lossy(kept).replace('\n', " ") + ellipsis
 }
 
 fn serialize_time<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {

@@ -114,6 +114,7 @@ impl Logs {
         let (incoming_tx, incoming_rx) = mpsc::channel(QUEUED_CONNECTIONS_MAX);
         self.subscriptions.lock().expect("the lock is not poisoned").insert(id, incoming_tx);
         let registration = Registration(Arc::clone(&self.subscriptions), id);
+
         tokio::spawn(async move {
             subscription.run(incoming_rx).await;
             drop(registration);
@@ -131,17 +132,12 @@ impl Logs {
     ) -> Option<Response> {
         let incoming_tx =
             self.subscriptions.lock().expect("the lock is not poisoned").get(&id).cloned()?;
+
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
-        incoming_tx
-            .send(IncomingConnection {
-                node,
-                can_search,
-                valid_for,
-                frames: frames.into_data_stream(),
-                commands,
-            })
-            .await
-            .ok()?;
+        let frames = frames.into_data_stream();
+        let incoming = IncomingConnection { node, can_search, valid_for, frames, commands };
+        incoming_tx.send(incoming).await.ok()?;
+
         Some(Response::new(Body::from_stream(ReceiverStream::new(commands_rx))))
     }
 }

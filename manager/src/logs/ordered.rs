@@ -37,16 +37,20 @@ pub(super) async fn send_lines(
     let mut selection = TaskSelection::default();
     let (tasks, notice) = selection.scan(&state, &query.source, BTreeMap::new());
     let mut backlog = Backlog::new(query.tail, tasks.len());
-    notice.into_iter().for_each(|notice| backlog.add(notice));
+    if let Some(notice) = notice {
+        backlog.add(notice);
+    }
     let tail = Some(backlog.lines_per_task);
 
     let (mut existing, lines_rx) =
         prepare(logs, LogQuery { follow: false, tail, ..query.clone() }, TaskSelection::default());
-    tasks
-        .iter()
-        .filter(|_| tail != Some(0))
-        .for_each(|task| existing.add_log(&state, task, query.since, tail));
+    if tail != Some(0) {
+        for task in &tasks {
+            existing.add_log(&state, task, query.since, tail);
+        }
+    }
     logs.start(existing);
+
     // The second subscription would not make up for a late kept log, and would repeat a slow
     // search.
     let is_urgent = query.follow && query.kept.is_none() && query.grep.is_empty();
@@ -57,6 +61,7 @@ pub(super) async fn send_lines(
             "Some lines are left out, because their nodes did not send them in time.",
         ));
     }
+
     if !query.follow {
         drop(state);
         return send_chunks(backlog.take_lines(), chunks_tx).await;
@@ -64,7 +69,12 @@ pub(super) async fn send_lines(
 
     let (mut followed, mut lines_rx) =
         prepare(logs, LogQuery { kept: None, ..query.clone() }, selection);
-    for task in tasks.into_iter().filter(|task| !(is_complete && task.status.state.is_terminal())) {
+    for task in tasks {
+        // The first subscription has read this log to its end.
+        if is_complete && task.status.state.is_terminal() {
+            continue;
+        }
+
         match backlog.newest_time(task.id) {
             Some(newest) => {
                 followed.add_log(&state, task, newest, Some(backlog.lines_per_task + RESUME_TAIL))
@@ -76,9 +86,11 @@ pub(super) async fn send_lines(
             None => followed.add_log(&state, task, query.since, tail),
         }
     }
+
     // An old state must not stay in memory as long as the client follows.
     drop(state);
     logs.start(followed);
+
     send_chunks(backlog.take_lines(), chunks_tx).await?;
     while let Some(lines) = lines_rx.recv().await {
         send_chunks(backlog.join(lines), chunks_tx).await?;

@@ -48,6 +48,7 @@ impl TaskSelection {
         let interval =
             SCAN_INTERVAL + SCAN_INTERVAL_PER_TASK * u32::try_from(tasks.len()).unwrap_or(u32::MAX);
         self.last_scan = Some((state.last_change(), Instant::now() + interval));
+
         if self.decided.len() > 2 * tasks.len() {
             self.decided.retain(|id| state.task(*id).is_some());
         }
@@ -56,6 +57,7 @@ impl TaskSelection {
                 && task.status.container_status.is_some()
                 && self.decided.insert(task.id)
         });
+
         let is_down = |task: &Task| {
             task.node_id
                 .and_then(|id| state.node(id))
@@ -65,21 +67,26 @@ impl TaskSelection {
         tasks.sort_by_cached_key(|task| {
             (is_down(task), task.status.state.is_terminal(), task.slot, Reverse(task.created_at))
         });
+
         let free = TASKS_MAX.saturating_sub(open_logs.values().sum());
         let mut selected = Vec::new();
         for (task, node) in tasks.iter().filter_map(|task| Some((*task, task.node_id?))) {
-            if selected.len() < free
-                && (open_logs.len() < NODES_MAX || open_logs.contains_key(&node))
-            {
+            let node_fits = open_logs.len() < NODES_MAX || open_logs.contains_key(&node);
+            if selected.len() < free && node_fits {
                 *open_logs.entry(node).or_default() += 1;
                 selected.push(task);
             }
         }
-        let is_first_omission =
-            selected.len() < tasks.len() && !std::mem::replace(&mut self.has_omitted_tasks, true);
+
+        if selected.len() == tasks.len() || self.has_omitted_tasks {
+            return (selected, None);
+        }
+
+        self.has_omitted_tasks = true;
         let text = format!(
-            "Some tasks are left out, because a log shows at most {TASKS_MAX} tasks on {NODES_MAX} nodes. Each task has its own log."
+            "Some tasks are left out, because a log shows at most {TASKS_MAX} tasks on {NODES_MAX} \
+             nodes. Each task has its own log."
         );
-        (selected, is_first_omission.then(|| LogLine::notice(&text)))
+        (selected, Some(LogLine::notice(&text)))
     }
 }

@@ -139,22 +139,21 @@ impl Subscription {
 
     /// A name without any log is probably misspelt.
     fn describe_failure(&self) -> Option<String> {
+        if !self.reasons.is_empty() {
+            return Some(format!("{INCOMPLETE}{}", self.reasons.join(", ")));
+        }
+        if !self.tracked_tasks.is_empty() {
+            return None;
+        }
+
         match &self.query.source {
-            _ if !self.reasons.is_empty() => {
-                Some(format!("{INCOMPLETE}{}", self.reasons.join(", ")))
-            }
-            _ if !self.tracked_tasks.is_empty() => None,
             LogSource::RemovedService(name) => {
                 Some(format!("no such task or service, and no node has kept a log: {name}"))
             }
-            LogSource::Stack(name) => self
-                .store
-                .state()
-                .stack_objects(name)
-                .next()
-                .is_none()
-                .then(|| format!("nothing found in stack: {name}")),
-            LogSource::Service(_) | LogSource::Task(_) => None,
+            LogSource::Stack(name) if self.store.state().stack_objects(name).next().is_none() => {
+                Some(format!("nothing found in stack: {name}"))
+            }
+            LogSource::Stack(_) | LogSource::Service(_) | LogSource::Task(_) => None,
         }
     }
 
@@ -168,6 +167,7 @@ impl Subscription {
         let mut notification: Option<BoxFuture<'static, ()>> = None;
         let mut is_first = true;
         self.request_kept_logs(&self.store.state());
+
         loop {
             let state = self.store.state();
             if self.selection.is_none() && (is_first || self.query.follow) {
@@ -175,6 +175,7 @@ impl Subscription {
             }
             is_first = false;
             self.add_kept_logs(&state);
+
             self.report_failed_logs().await?;
             let next_scan = self.select_logs(&state).await?;
             let (absent, next_check) = self.check_nodes(&state).await?;
@@ -182,11 +183,13 @@ impl Subscription {
             if next_scan.is_none() && self.has_ended(&state) {
                 return Ok(());
             }
+
             if notification.is_none() && !absent.is_empty() {
                 let notifier = Arc::clone(&self.notifier);
                 let id = self.id;
                 notification = Some(Box::pin(async move { notifier.notify(&absent, id).await }));
             }
+
             // All branches are cancel-safe.
             tokio::select! {
                 () = out.closed() => return Err(ClientDisconnected),
@@ -202,7 +205,8 @@ impl Subscription {
                 () = self.changed.notified() => {}
                 () = wait_for_relevant_change(&mut changes, &self.query.source) => {}
                 () = wait_for_notification(&mut notification) => notification = None,
-                () = tokio::time::sleep_until(next_check.unwrap_or_else(Instant::now)), if next_check.is_some() => {}
+                () = tokio::time::sleep_until(next_check.unwrap_or_else(Instant::now)),
+                    if next_check.is_some() => {}
             }
         }
     }
@@ -213,12 +217,8 @@ impl Subscription {
             if task.node_id.is_some() && task.status.container_status.is_some() {
                 if !self.tracked_tasks.contains(&task.id) {
                     // `tail` does not apply to tasks that appear later.
-                    self.add_log(
-                        state,
-                        task,
-                        self.query.since,
-                        self.query.tail.filter(|_| is_first),
-                    );
+                    let tail = if is_first { self.query.tail } else { None };
+                    self.add_log(state, task, self.query.since, tail);
                 }
             } else if !self.query.follow
                 && self.query.source == LogSource::Task(task.id)
@@ -232,18 +232,17 @@ impl Subscription {
     /// Asks all nodes, because the state does not say where the removed tasks ran.
     fn request_kept_logs(&mut self, state: &State) {
         let Some(scope) = &self.query.kept else { return };
+
         for node in state.nodes() {
-            self.nodes
-                .entry(node.id())
-                .or_insert_with(SourceNode::new)
-                .logs
-                .request_listing(scope.selector.clone());
+            let source_node = self.nodes.entry(node.id()).or_insert_with(SourceNode::new);
+            source_node.logs.request_listing(scope.selector.clone());
         }
     }
 
     /// Adds the logs of the lists that have arrived.
     fn add_kept_logs(&mut self, state: &State) {
         let Some(scope) = &self.query.kept else { return };
+
         let lists = self.nodes.iter().flat_map(|(id, source_node)| {
             source_node.logs.take_listing().into_iter().map(move |log| (*id, log))
         });
@@ -258,6 +257,7 @@ impl Subscription {
         let listed: Vec<_> = lists
             .filter(|(node, log)| is_removed(*node, log) && scope.includes(state, log))
             .collect();
+
         // The container may still exist. Only a search finds out by itself whether that has a
         // terminal.
         let until = if self.query.until.is_zero() {
@@ -266,34 +266,34 @@ impl Subscription {
             self.query.until
         };
         for (node, KeptLog { task, service, service_name, slot, .. }) in listed {
-            if !self.tracked_tasks.contains(&task) {
-                let options =
-                    LogOptions { until, ..self.options(self.query.since, self.query.tail) };
-                self.add_cursor(
-                    state,
-                    &TaskIdentity {
-                        node,
-                        task,
-                        service: Some(service),
-                        service_name: &service_name,
-                        slot,
-                    },
-                    options,
-                );
+            if self.tracked_tasks.contains(&task) {
+                continue;
             }
+
+            let options = LogOptions { until, ..self.options(self.query.since, self.query.tail) };
+            let identity = TaskIdentity {
+                node,
+                task,
+                service: Some(service),
+                service_name: &service_name,
+                slot,
+            };
+            self.add_cursor(state, &identity, options);
         }
     }
 
     /// Adds the logs of the new tasks that the selection accepts. Returns the time of the next scan
     /// if the selection postpones it.
     async fn select_logs(&mut self, state: &State) -> Result<Option<Instant>, ClientDisconnected> {
-        let Some(selection) = self.selection.as_mut().filter(|_| self.query.follow) else {
+        if !self.query.follow {
             return Ok(None);
-        };
+        }
+        let Some(selection) = self.selection.as_mut() else { return Ok(None) };
         let next_scan = selection.next_scan(state);
         if next_scan.is_none_or(|at| at > Instant::now()) {
             return Ok(next_scan);
         }
+
         if self.nodes.len() >= NODES_MAX {
             self.nodes.retain(|_, source_node| !source_node.close_if_idle());
         }
@@ -304,8 +304,11 @@ impl Subscription {
             .map(|(id, source_node)| (*id, source_node.logs.open_count()))
             .filter(|(_, count)| *count > 0)
             .collect();
+
         let (tasks, notice) = selection.scan(state, &self.query.source, open_logs);
-        tasks.into_iter().for_each(|task| self.add_log(state, task, self.query.since, None));
+        for task in tasks {
+            self.add_log(state, task, self.query.since, None);
+        }
         if let (Some(notice), LogOutput::Lines(lines_tx)) = (notice, &self.out) {
             lines_tx.send(vec![notice]).await.map_err(|_| ClientDisconnected)?;
         }
@@ -320,6 +323,7 @@ impl Subscription {
         tail: Option<u64>,
     ) {
         let Some(node) = task.node_id else { return };
+
         let spec = state.spec(task.spec);
         let options = LogOptions {
             // A finished task writes nothing more, even if its container was never started.
@@ -329,18 +333,16 @@ impl Subscription {
                 .is_some_and(|container| container.tty),
             ..self.options(since, tail)
         };
+
         let service_name = spec.map_or("", |spec| &spec.service_name);
-        self.add_cursor(
-            state,
-            &TaskIdentity {
-                node,
-                task: task.id,
-                service: task.service_id,
-                service_name,
-                slot: task.slot,
-            },
-            options,
-        );
+        let identity = TaskIdentity {
+            node,
+            task: task.id,
+            service: task.service_id,
+            service_name,
+            slot: task.slot,
+        };
+        self.add_cursor(state, &identity, options);
     }
 
     fn options(&self, since: Timestamp, tail: Option<u64>) -> LogOptions {
@@ -363,13 +365,11 @@ impl Subscription {
         let origin = Origin::new(node, service, task);
         let origin =
             if self.query.names_slots { origin.with_slot(service_name, slot) } else { origin };
-        let log = TaskLogCursor::new(
-            task,
-            origin,
-            TaskNames::new(state, node, task, service_name, slot),
-            options,
-        );
+        let names = TaskNames::new(state, node, task, service_name, slot);
+
+        let log = TaskLogCursor::new(task, origin, names, options);
         self.nodes.entry(node).or_insert_with(SourceNode::new).logs.add(log);
+
         // A selection that follows has its own record, from which it drops the removed tasks.
         if self.selection.is_none() || !self.query.follow {
             self.tracked_tasks.insert(task);
@@ -383,9 +383,11 @@ impl Subscription {
         node: NodeId,
         can_search: bool,
     ) -> Result<bool, ClientDisconnected> {
-        let Some(source_node) = self.nodes.get(&node).filter(|_| !can_search) else {
+        if can_search {
             return Ok(true);
-        };
+        }
+        let Some(source_node) = self.nodes.get(&node) else { return Ok(true) };
+
         let is_search = self.options(self.query.since, None).is_search();
         let error = if is_search {
             let is_open = !source_node.logs.have_ended();
@@ -394,15 +396,11 @@ impl Subscription {
         } else {
             source_node.logs.receive_listing(Vec::new()).then_some(CANNOT_LIST)
         };
+
         if let Some(error) = error {
             let names = TaskNames::of_node(&self.store.state(), node);
-            self.report_incomplete(
-                format!("node {node}: {error}"),
-                &self.origin_of(node),
-                &names,
-                Some(error),
-            )
-            .await?;
+            let reason = format!("node {node}: {error}");
+            self.report_incomplete(reason, &self.origin_of(node), &names, Some(error)).await?;
         }
         Ok(!is_search)
     }
@@ -418,13 +416,8 @@ impl Subscription {
         let failed: Vec<_> =
             self.nodes.values().flat_map(|source_node| source_node.logs.take_failed()).collect();
         for (log, error) in failed {
-            self.report_incomplete(
-                format!("task {}: {error}", log.task),
-                &log.origin,
-                &log.names,
-                Some(&error),
-            )
-            .await?;
+            let reason = format!("task {}: {error}", log.task);
+            self.report_incomplete(reason, &log.origin, &log.names, Some(&error)).await?;
         }
         Ok(())
     }
@@ -446,6 +439,7 @@ impl Subscription {
             if source_node.connection.is_some() || source_node.logs.have_ended() {
                 continue;
             }
+
             let is_down = node.is_none_or(|node| node.api.status.state == NodeState::Down);
             let deadline = source_node.disconnected_since + CONNECT_TIMEOUT;
             if !source_node.is_reported_missing && (is_down || deadline <= now) {
@@ -455,6 +449,7 @@ impl Subscription {
             if is_down || (source_node.is_reported_missing && !self.query.follow) {
                 continue;
             }
+
             let mut due = source_node.notified_at.map_or(now, |at| at + NOTIFY_INTERVAL);
             if due <= now {
                 absent.push(*id);
@@ -463,15 +458,11 @@ impl Subscription {
             }
             next_check = Some(next_check.map_or(due, |at| at.min(due)));
         }
+
         for node in missing {
             let names = TaskNames::of_node(state, node);
-            self.report_incomplete(
-                format!("node {node} is not available"),
-                &self.origin_of(node),
-                &names,
-                None,
-            )
-            .await?;
+            let reason = format!("node {node} is not available");
+            self.report_incomplete(reason, &self.origin_of(node), &names, None).await?;
         }
         Ok((absent, next_check))
     }
@@ -488,12 +479,11 @@ impl Subscription {
         let (format, chunks_tx) = match &self.out {
             LogOutput::Docker(format, chunks_tx) => (format, chunks_tx),
             LogOutput::Lines(lines_tx) => {
-                return lines_tx
-                    .send(vec![LogLine::notice(&names.describe_failure(error))])
-                    .await
-                    .map_err(|_| ClientDisconnected);
+                let notice = LogLine::notice(&names.describe_failure(error));
+                return lines_tx.send(vec![notice]).await.map_err(|_| ClientDisconnected);
             }
         };
+
         if !self.query.follow {
             self.reasons.push(reason);
             return Ok(());
@@ -501,6 +491,7 @@ impl Subscription {
         if !self.query.stderr {
             return Ok(());
         }
+
         let warning = format.warning(&format!("{INCOMPLETE}{reason}"), origin, crate::now());
         chunks_tx.send(warning).await.map_err(|_| ClientDisconnected)
     }
@@ -515,11 +506,15 @@ impl Subscription {
                     state.task(id).is_some_and(|task| !task.status.state.is_terminal())
                 }
             };
-        !may_have_more
-            && self.nodes.values().all(|source_node| {
-                source_node.logs.have_ended()
-                    || (source_node.is_reported_missing && source_node.connection.is_none())
-            })
+
+        if may_have_more {
+            return false;
+        }
+
+        self.nodes.values().all(|source_node| {
+            let is_missing = source_node.is_reported_missing && source_node.connection.is_none();
+            source_node.logs.have_ended() || is_missing
+        })
     }
 
     fn accept(&mut self, incoming: IncomingConnection) {
@@ -538,6 +533,7 @@ impl Subscription {
         let (least, most) = NODE_CREDIT_BYTES;
         let credit = (TOTAL_CREDIT_BYTES / self.nodes.len().max(1)).clamp(least, most);
         let Some(source_node) = self.nodes.get_mut(&incoming.node) else { return };
+
         let connection = Connection {
             logs: Arc::clone(&source_node.logs),
             out: self.out.clone(),
@@ -553,15 +549,17 @@ impl Subscription {
             source_node.connection.as_ref().is_some_and(|(connection, _)| connection.id() == id)
         };
         let Some(source_node) = self.nodes.values_mut().find(ended) else { return };
+
         let was_stable = source_node
             .connection
             .take()
             .is_some_and(|(_, since)| since.elapsed() >= CONNECT_TIMEOUT);
         // A short connection without data does not restart the timeout.
         if received_data || was_stable {
-            (source_node.disconnected_since, source_node.is_reported_missing) =
-                (Instant::now(), false);
+            source_node.disconnected_since = Instant::now();
+            source_node.is_reported_missing = false;
         }
+
         if let Some(next) = source_node.next.take() {
             self.connect(next);
         }
@@ -583,7 +581,9 @@ impl SourceNode {
     /// Closes the connection if all logs have ended, and returns whether they have.
     fn close_if_idle(&self) -> bool {
         let is_idle = self.logs.have_ended();
-        self.connection.iter().filter(|_| is_idle).for_each(|(connection, _)| connection.abort());
+        if is_idle && let Some((connection, _)) = &self.connection {
+            connection.abort();
+        }
         is_idle
     }
 }
@@ -621,7 +621,12 @@ fn is_relevant(event: &Event, source: &LogSource) -> bool {
         Key::Service(_) | Key::Task(_) if matches!(source, LogSource::Stack(_)) => true,
         Key::Service(id) => *source == LogSource::Service(id),
         Key::Task(id) => {
-            let of_service = |object: &Object| matches!(object, Object::Task(task) if task.service_id.map(LogSource::Service).as_ref() == Some(source));
+            let of_service = |object: &Object| match (object, source) {
+                (Object::Task(task), LogSource::Service(service)) => {
+                    task.service_id == Some(*service)
+                }
+                _ => false,
+            };
             *source == LogSource::Task(id) || event.old.iter().chain(&event.new).any(of_service)
         }
         _ => false,

@@ -40,11 +40,16 @@ impl TaskLogCursor {
     /// Returns the read command for the remainder, or `None` if the log has ended.
     fn remainder(&self) -> Option<TaskLog> {
         let progress = self.progress.lock().expect("the lock is not poisoned");
+        if progress.has_ended {
+            return None;
+        }
+
         let mut options = self.options.clone();
         if !progress.last.is_zero() {
-            (options.since, options.tail) = (progress.last.after(Duration::from_nanos(1)), None);
+            options.since = progress.last.after(Duration::from_nanos(1));
+            options.tail = None;
         }
-        (!progress.has_ended).then_some(TaskLog { task: self.task, options })
+        Some(TaskLog { task: self.task, options })
     }
 
     pub(super) fn advance_to(&self, last: Timestamp) {
@@ -100,6 +105,7 @@ impl NodeLogs {
     pub(super) fn take_listing(&self) -> Vec<KeptLog> {
         let mut listing = self.listing.lock().expect("the lock is not poisoned");
         let Listing::Received(logs) = &mut *listing else { return Vec::new() };
+
         let logs = std::mem::take(logs);
         *listing = Listing::Idle;
         self.open.fetch_sub(1, Ordering::Relaxed);
@@ -138,6 +144,7 @@ impl NodeLogs {
         if was_over {
             return false;
         }
+
         let is_last = self.open.fetch_sub(1, Ordering::Relaxed) == 1;
         let failed = !error.is_empty();
         if failed {

@@ -22,35 +22,31 @@ impl AutoscaleStatuses {
     /// Returns `None` if the service is not autoscaled.
     pub(crate) fn status(&self, service: &Service) -> Option<AutoscaleStatus> {
         let stored = autoscale_status(service)?;
-        Some(
-            match self
-                .0
-                .borrow()
-                .get(&service.id)
-                .filter(|(version, _)| *version == service.spec_version)
-            {
-                Some((_, live)) => AutoscaleStatus {
-                    replicas: stored.replicas,
-                    decisions: stored.decisions,
-                    ..live.clone()
-                },
-                None => stored,
-            },
-        )
+
+        let statuses = self.0.borrow();
+        match statuses.get(&service.id) {
+            Some((version, live)) if *version == service.spec_version => Some(AutoscaleStatus {
+                replicas: stored.replicas,
+                decisions: stored.decisions,
+                ..live.clone()
+            }),
+            // No pass has seen the current spec.
+            _ => Some(stored),
+        }
     }
 
     pub(crate) fn add_metrics(&self, out: &mut Exposition, state: &State) {
         let mut bounds = Vec::new();
         let mut ratios = Vec::new();
         let mut blocked = Vec::new();
-        for (spec, status) in state
-            .services()
-            .filter_map(|service| Some((&service.current.spec, self.status(service)?)))
-        {
+        for service in state.services() {
+            let Some(status) = self.status(service) else { continue };
+            let spec = &service.current.spec;
             let stack = stack_of(&spec.labels).unwrap_or_default();
             let labels = |name, value| {
                 LabelSet::new(&[("stack", stack), ("service", &spec.name), (name, value)])
             };
+
             bounds.extend([
                 (labels("bound", "min"), status.min),
                 (labels("bound", "max"), status.max),
@@ -58,12 +54,15 @@ impl AutoscaleStatuses {
             ratios.extend(status.metrics.iter().filter_map(|of| {
                 Some((labels("metric", of.metric.as_str()), of.usage? / of.target))
             }));
-            let reason = status
-                .obstacle
-                .map(|obstacle| obstacle.as_str())
-                .or(status.paused.then_some("paused"));
+
+            let reason = match status.obstacle {
+                Some(obstacle) => Some(obstacle.as_str()),
+                None if status.paused => Some("paused"),
+                None => None,
+            };
             blocked.extend(reason.map(|reason| (labels("reason", reason), 1_u64)));
         }
+
         out.add_gauges("autoscale_replicas", "The bounds of an autoscaled service", bounds);
         out.add_gauges(
             "autoscale_usage_ratio",

@@ -60,10 +60,12 @@ impl FindingsCache {
         let mut cached = self.cached.lock().expect("the lock is not poisoned");
         let state = self.store.state();
         cached.drop_outdated(&state);
+
         if cached.is_refresh_due(&state) {
             cached.is_refreshing = true;
             tokio::spawn(Arc::clone(self).refresh(state.nodes().cloned().collect()));
         }
+
         Arc::clone(&cached.findings)
     }
 
@@ -82,6 +84,7 @@ impl FindingsCache {
             refreshed_at: Some(Instant::now()),
             ..CachedFindings::default()
         };
+
         *self.cached.lock().expect("the lock is not poisoned") = refreshed;
     }
 }
@@ -93,11 +96,13 @@ impl CachedFindings {
             [] => PAUSE,
             _ => PAUSE_WITH_FINDINGS,
         };
+
         // A channel with a short wait needs results as fast.
         let pause = state
             .alerts()
             .shortest_wait()
             .map_or(pause, |wait| pause.min(wait.max(PAUSE_AFTER_CHANGE)));
+
         !self.is_refreshing
             && self.refreshed_at.is_none_or(|at| at.elapsed() >= stretch(pause, state))
     }
@@ -112,14 +117,17 @@ impl CachedFindings {
         if !self.has_recent_results(state) {
             self.retain(|_| false);
         }
+
         let version = state.changed(Table::Nodes);
         if self.compared_at.replace(version) == Some(version) {
             return;
         }
+
         let has_changed = |old: &&Arc<Node>| {
             state.node(old.id()).is_none_or(|new| {
-                (&new.api.status, new.state_since, new.role)
-                    != (&old.api.status, old.state_since, old.role)
+                new.api.status != old.api.status
+                    || new.state_since != old.state_since
+                    || new.role != old.role
             })
         };
         let changed: BTreeMap<_, _> = self
@@ -130,9 +138,11 @@ impl CachedFindings {
             .collect();
         let has_changed_manager = changed.values().any(|node| node.manager_addr.is_some());
         self.has_changed_nodes |= !changed.is_empty() || self.nodes.len() != state.node_count();
+
         self.retain(|finding| {
-            !(changed.contains_key(&finding.node_id)
-                || (has_changed_manager && finding.check == MANAGER_PATH))
+            let is_of_changed_node = changed.contains_key(&finding.node_id);
+            let is_outdated_path = has_changed_manager && finding.check == MANAGER_PATH;
+            !is_of_changed_node && !is_outdated_path
         });
     }
 
@@ -159,18 +169,21 @@ fn select_findings(nodes: &[Arc<Node>], diagnoses: Vec<NodeDiagnosis>) -> Arc<[F
         finding.check == MANAGER_PATH
             && down_addrs.iter().any(|addr| finding.message.contains(addr))
     };
+
     let mut selected = Vec::new();
     for node in ready {
         let mut findings = by_node.remove(&Some(node.id())).unwrap_or_default();
         findings.retain(|finding| finding.severity != Severity::Ok && !is_repeated(finding));
         findings.sort_by_key(|finding| Reverse(finding.severity));
+
         for mut finding in findings.into_iter().take(FINDINGS_PER_NODE_MAX) {
-            [&mut finding.check, &mut finding.message, &mut finding.advice]
-                .into_iter()
-                .for_each(truncate_status_text);
+            truncate_status_text(&mut finding.check);
+            truncate_status_text(&mut finding.message);
+            truncate_status_text(&mut finding.advice);
             selected.push(finding.on_node(Some(node.id()), &node.api.description.hostname));
         }
     }
+
     selected.into()
 }
 

@@ -63,13 +63,18 @@ impl UsageCache {
         state: &State,
         service: &Service,
     ) -> Option<Vec<ProxyReport>> {
-        let (proxy, canary) =
-            state.proxy().zip(service.canary).filter(|_| has_routed_canary(state, service))?;
+        let proxy = state.proxy()?;
+        let canary = service.canary?;
+        if !has_routed_canary(state, service) {
+            return None;
+        }
+
         let reports = self.canaries.borrow();
         let elapsed = reports.collected_at.map(|at| at.elapsed()).unwrap_or_default();
         let nodes = state
             .nodes()
             .filter(|node| node.api.status.state != NodeState::Down && runs_on(proxy, node));
+
         let traffic = nodes.map(|node| {
             let (age, counts) = reports
                 .counts
@@ -92,20 +97,20 @@ impl UsageCache {
         loop {
             while needs_reports(&store.state()) {
                 self.record_step(&store, &*link).await;
+
                 // All managers begin a step at the same time, so they record the same reports.
                 let since_epoch = crate::now().since(Timestamp::default());
-                sleep(
-                    USAGE_STEP
-                        - Duration::new(
-                            since_epoch.as_secs() % USAGE_STEP.as_secs(),
-                            since_epoch.subsec_nanos(),
-                        ),
-                )
-                .await;
+                let into_step = Duration::new(
+                    since_epoch.as_secs() % USAGE_STEP.as_secs(),
+                    since_epoch.subsec_nanos(),
+                );
+                sleep(USAGE_STEP - into_step).await;
             }
+
             link.clear_reports();
             self.canaries.send_replace(CanaryReports::default());
             self.usage.send_replace(Arc::default());
+
             while !needs_reports(&store.state()) {
                 sleep(SCAN_INTERVAL).await;
                 if states.changed().await.is_err() {
@@ -118,10 +123,12 @@ impl UsageCache {
     async fn record_step(&self, store: &Store, link: &dyn UsageLink) {
         link.request_reports();
         sleep(REPORT_DELAY).await;
+
         let previous = self.current();
         let now = crate::now();
         let collected_at = Instant::now();
         let reports = link.collect_reports(&previous.volumes.next_request()).await;
+
         let state = store.state();
         let mut counts = BTreeMap::new();
         for report in &reports {
@@ -131,9 +138,11 @@ impl UsageCache {
             counts.extend(known.map(|(id, of_node)| ((*id, report.node), (report.age, *of_node))));
         }
         self.canaries.send_replace(CanaryReports { collected_at: Some(collected_at), counts });
+
         if state.api_port().is_none() {
             return;
         }
+
         let recorded = blocking::run(move || {
             let mut usage = ClusterUsage::clone(&previous);
             usage.record(&state, now, reports, |node| {
@@ -149,7 +158,9 @@ impl UsageCache {
 }
 
 fn needs_reports(state: &State) -> bool {
-    state.api_port().is_some()
-        || state.proxy().is_some()
-            && state.services().any(|service| has_routed_canary(state, service))
+    if state.api_port().is_some() {
+        return true;
+    }
+
+    state.proxy().is_some() && state.services().any(|service| has_routed_canary(state, service))
 }

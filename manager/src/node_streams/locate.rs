@@ -20,8 +20,10 @@ pub(super) fn find_task_container(
     name: &str,
 ) -> Result<Option<ContainerLocation>, AmbiguousPrefix> {
     Ok(find_task(state, name, |_| true)?.and_then(|task| {
-        let api_task = task.id.as_str().starts_with(name).then(|| state.api_task(task)).flatten();
+        let is_named_by_id = task.id.as_str().starts_with(name);
+        let api_task = if is_named_by_id { state.api_task(task) } else { None };
         let container_name = task.full_name(state.spec(task.spec)?);
+
         Some(ContainerLocation {
             node: task.node_id?,
             container_id: container_id(task)?.to_owned(),
@@ -48,13 +50,17 @@ pub(crate) fn find_task<'a>(
 fn find_by_name<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     let full_name = |task: &Task| state.spec(task.spec).map(|spec| task.full_name(spec));
     let (start, end) = name.rsplit_once('.')?;
+
+    // The full name of a task ends with its id.
     if let Some(task) = TaskId::parse(end).ok().and_then(|id| state.task(id)) {
         return Some(task).filter(|task| full_name(task).as_deref() == Some(name));
     }
+
     let tasks = state
         .tasks_of_service(state.service_named(start)?.id)
         .filter(|task| container_id(task).is_some());
     let in_slot = tasks.filter(|task| full_name(task) == Some(format!("{name}.{}", task.id)));
+
     // In a crash loop the newest task waits for its start, and the one before it has the logs.
     in_slot.max_by_key(|task| {
         (
@@ -72,11 +78,12 @@ fn find_by_id<'a>(
 ) -> Result<Option<&'a Arc<Task>>, AmbiguousPrefix> {
     let has_prefix = |id: &str, chars_min| prefix.len() >= chars_min && id.starts_with(prefix);
     let mut tasks = state.tasks().filter(|task| {
-        container_id(task).is_some_and(|id| {
-            has_prefix(id, CONTAINER_PREFIX_CHARS_MIN)
-                || has_prefix(task.id.as_str(), TASK_PREFIX_CHARS_MIN)
-        }) && is_visible(task)
+        let Some(container) = container_id(task) else { return false };
+        let is_named = has_prefix(container, CONTAINER_PREFIX_CHARS_MIN)
+            || has_prefix(task.id.as_str(), TASK_PREFIX_CHARS_MIN);
+        is_named && is_visible(task)
     });
+
     match (tasks.next(), tasks.next()) {
         (task, None) => Ok(task),
         _ => Err(AmbiguousPrefix(prefix.to_owned())),

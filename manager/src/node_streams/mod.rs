@@ -151,6 +151,7 @@ impl NodeStreams {
     ) -> Result<Box<dyn ByteStream>, EntryError> {
         check_access(&self.store.state(), proof.node())?;
         volumes::confirm_volumes(self, proof).await?;
+
         Ok(self.connect(proof.node(), on_break).await?)
     }
 
@@ -168,6 +169,7 @@ impl NodeStreams {
             NodeReport::Stats(container) => format!("/containers/{container}/stats"),
             NodeReport::Processes(container) => format!("/containers/{container}/top"),
         };
+
         Ok((self.connect(node, on_break).await?, path))
     }
 
@@ -177,11 +179,8 @@ impl NodeStreams {
         on_break: impl FnOnce(&io::Error) + Send + 'static,
     ) -> Result<Box<dyn ByteStream>, OpenError> {
         let (chunks_tx, to_node) = chunk_channel();
-        Ok(byte_stream(
-            self.open(OpenStreamQuery { node, wait: true }, to_node).await?,
-            chunks_tx,
-            on_break,
-        ))
+        let from_node = self.open(OpenStreamQuery { node, wait: true }, to_node).await?;
+        Ok(byte_stream(from_node, chunks_tx, on_break))
     }
 
     /// Opens a stream to the gateway of this manager's own node, also while the cluster forbids
@@ -192,18 +191,16 @@ impl NodeStreams {
         on_break: impl FnOnce(&io::Error) + Send + 'static,
     ) -> Result<Box<dyn ByteStream>, OpenError> {
         let (chunks_tx, to_node) = chunk_channel();
-        Ok(byte_stream(
-            self.call(OpenStreamQuery { node, wait: true }, None, to_node).await?,
-            chunks_tx,
-            on_break,
-        ))
+        let from_node = self.call(OpenStreamQuery { node, wait: true }, None, to_node).await?;
+        Ok(byte_stream(from_node, chunks_tx, on_break))
     }
 
     /// Opens a stream to the gateway of a node, and returns its bytes.
     async fn open(&self, query: OpenStreamQuery, to_node: Body) -> Result<Body, OpenError> {
         check_access(&self.store.state(), query.node)?;
-        let from_node =
-            self.call(query, None, self.end_when_forbidden(query.node, to_node)).await?;
+
+        let to_node = self.end_when_forbidden(query.node, to_node);
+        let from_node = self.call(query, None, to_node).await?;
         Ok(self.end_when_forbidden(query.node, from_node))
     }
 
@@ -218,11 +215,13 @@ impl NodeStreams {
         let state = self.store.state();
         let is_down = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
         let hostname = state.hostname(node);
+
         let id = StreamId::from_random(rand::random());
         let (from_node_tx, from_node_rx) = oneshot::channel();
         let stream = PendingStream { to_node, from_node_tx };
         self.pending.lock().expect("the lock is not poisoned").insert((node, id), stream);
         let _registration = Registration(self, (node, id));
+
         let calls = async {
             loop {
                 match self.link.call_node(node, id, image.clone()).await {
@@ -237,17 +236,21 @@ impl NodeStreams {
                 }
             }
         };
+
         tokio::select! {
             biased;
             Ok(from_node) = from_node_rx => Ok(from_node),
-            error = timeout(OPEN_TIMEOUT, calls) => Err(error.unwrap_or_else(|_| OpenError::Timeout(hostname.clone()))),
+            error = timeout(OPEN_TIMEOUT, calls) => {
+                Err(error.unwrap_or_else(|_| OpenError::Timeout(hostname.clone())))
+            }
         }
     }
 
     /// Returns the bytes for the node, or `None` if no stream waits for it under this id.
     fn accept(&self, node: NodeId, id: StreamId, from_node: Body) -> Option<Body> {
         let stream = self.pending.lock().expect("the lock is not poisoned").remove(&(node, id))?;
-        stream.from_node_tx.send(from_node).ok().map(|()| stream.to_node)
+        stream.from_node_tx.send(from_node).ok()?;
+        Some(stream.to_node)
     }
 
     fn end_when_forbidden(&self, node: NodeId, body: Body) -> Body {
@@ -263,6 +266,7 @@ impl NodeStreams {
     fn list_nodes(&self) -> Result<Vec<NodeSummary>, OpenError> {
         let state = self.store.state();
         check_cluster_setting(&state)?;
+
         let nodes = state
             .nodes()
             .map(|node| &node.api)
@@ -284,17 +288,19 @@ impl NodeStreams {
             ("node".into(), state.hostname(node)),
             ("manager".into(), state.hostname(manager)),
         ]);
-        let (kind, id, name) = match container_id.is_empty() {
-            true => ("node", node.to_string(), state.hostname(node)),
-            false => ("container", container_id, container_name),
+
+        let (kind, id, name) = if container_id.is_empty() {
+            ("node", node.to_string(), state.hostname(node))
+        } else {
+            ("container", container_id, container_name)
         };
         let mut actor = Actor { id, name, changed: attributes.into_iter().collect() };
-        actor
-            .changed
-            .iter_mut()
-            .map(|(_, value)| value)
-            .chain([&mut actor.id, &mut actor.name])
-            .for_each(truncate_status_text);
+        for (_, value) in &mut actor.changed {
+            truncate_status_text(value);
+        }
+        truncate_status_text(&mut actor.id);
+        truncate_status_text(&mut actor.name);
+
         let time_nano = crate::now().as_nanos();
         let time = time_nano.div_euclid(1_000_000_000);
         self.events.add([ClusterEvent {

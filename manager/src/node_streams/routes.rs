@@ -42,6 +42,7 @@ pub fn private_router(
         audit(&record);
         record_access(streams, node_id, record)
     };
+
     Router::new()
         .route(paths::INTERNAL_STREAM, post(open))
         .route(paths::INTERNAL_TASK_CONTAINER, post(locate))
@@ -105,8 +106,14 @@ async fn record_access(
     node_id: NodeId,
     Json(record): Json<AccessRecord>,
 ) -> Json<()> {
-    tracing::info!(node = %record.node, container = record.container_name, attributes = ?record.attributes, "remote access");
+    tracing::info!(
+        node = %record.node,
+        container = record.container_name,
+        attributes = ?record.attributes,
+        "remote access"
+    );
     streams.add_event(node_id, record.clone());
+
     // A manager that does not respond must not delay the client.
     tokio::spawn(async move { streams.link.share_record(record).await });
     Json(())
@@ -153,10 +160,11 @@ pub(crate) async fn registry_credentials(
     Extension(peer): Extension<Peer>,
     Msgpack(request): Msgpack<CredentialsRequest>,
 ) -> Result<Msgpack<Option<Arc<RegistryAuth>>>, CallError> {
-    let Some(login) = choose_login(streams.store.state(), node_of(caller(&peer)?)?, &request)
-    else {
+    let node = node_of(caller(&peer)?)?;
+    let Some(login) = choose_login(streams.store.state(), node, &request) else {
         return Ok(Msgpack(None));
     };
+
     let auth = streams
         .helpers
         .credentials(&login)
@@ -175,6 +183,7 @@ pub(crate) async fn needed_images(
         .linearizable()
         .await
         .map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+
     retain_needed(&state, &mut names);
     Ok(Msgpack(names))
 }

@@ -27,10 +27,12 @@ impl QuorumLatency {
     /// Records the round trips to the other voters that responded, in ascending order. Without a
     /// quorum the estimate stays.
     pub(crate) fn record(&self, round_trips: &[Duration], voters: usize) {
+        // This manager is a voter too, with a round trip of zero.
         let Some(sample) = std::iter::once(&Duration::ZERO).chain(round_trips).nth(voters / 2)
         else {
             return;
         };
+
         let mut samples = self.0.lock().expect("the lock is not poisoned");
         samples.rotate_right(1);
         samples[0] = *sample;

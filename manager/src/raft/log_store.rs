@@ -65,6 +65,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             return Ok(());
         }
+
         self.saved_committed = committed;
         self.log.save_committed(committed).await
     }
@@ -84,6 +85,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             self.membership_index = entry.log_id.index;
         }
+
         self.log.append(entries, callback).await
     }
 
@@ -101,6 +103,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             );
             return Ok(());
         }
+
         self.log.purge(log_id).await
     }
 }

@@ -56,19 +56,23 @@ impl LogPosition {
     ) -> Result<(), ImpossibleMessage> {
         self.check_vote(&rpc.vote, true)?;
         self.check_log_id(&rpc.vote, rpc.prev_log_id)?;
+
         let mut before = rpc.prev_log_id;
         for entry in &rpc.entries {
             self.check_log_id(&rpc.vote, Some(entry.log_id))?;
-            let follows = entry.log_id.index == before.map_or(0, |id| id.index + 1)
-                && Some(entry.log_id) > before;
+
+            let next_index = before.map_or(0, |id| id.index + 1);
+            let follows = entry.log_id.index == next_index && Some(entry.log_id) > before;
             if !follows {
                 return Err(ImpossibleMessage::Gap {
                     index: entry.log_id.index,
                     before: before.map_or(0, |id| id.index),
                 });
             }
+
             before = Some(entry.log_id);
         }
+
         Ok(())
     }
 
@@ -86,6 +90,7 @@ impl LogPosition {
         if vote.is_committed() != of_leader {
             return Err(ImpossibleMessage::Vote(vote.to_string()));
         }
+
         // A new member knows no term yet. Half of all terms are left for the elections after it has
         // joined.
         let limit = if self.last_index.is_none() {
@@ -93,17 +98,20 @@ impl LogPosition {
         } else {
             self.term.saturating_add(TERMS_AHEAD_MAX)
         };
+
         let term = vote.leader_id.term;
         if term > limit { Err(ImpossibleMessage::Term { term, known: self.term }) } else { Ok(()) }
     }
 
     fn check_log_id(self, vote: &Vote, id: Option<LogId>) -> Result<(), ImpossibleMessage> {
         let Some(id) = id else { return Ok(()) };
+
         let known = self.last_index.unwrap_or(0);
         let term = vote.leader_id.term;
         if id.index > known.saturating_add(INDEXES_AHEAD_MAX) {
             return Err(ImpossibleMessage::Index { index: id.index, known });
         }
+
         if id.leader_id.term > term {
             Err(ImpossibleMessage::NewerEntry { entry: id.leader_id.term, term })
         } else {

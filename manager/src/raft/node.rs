@@ -95,9 +95,14 @@ impl RaftNode {
     #[must_use]
     pub fn slow_disk_warning(&self) -> Option<String> {
         let average = self.sync_time.average().as_millis();
-        self.sync_time.is_slow().then(|| {
-            format!("WARNING: The disk of this manager is slow: a write takes {average} ms, and each change of the swarm waits for it")
-        })
+        if !self.sync_time.is_slow() {
+            return None;
+        }
+
+        Some(format!(
+            "WARNING: The disk of this manager is slow: a write takes {average} ms, and each \
+             change of the swarm waits for it"
+        ))
     }
 
     /// Adds the metrics of this member, its log and its snapshots. Blocks on the disk.
@@ -105,6 +110,7 @@ impl RaftNode {
         let raft = self.raft.metrics().borrow_watched().clone();
         let last = raft.last_log_index.unwrap_or_default();
         let applied = raft.last_applied.map_or(0, |id| id.index);
+
         out.add_gauge("raft_term", "The current term", raft.current_term);
         out.add_gauge("raft_last_log_index", "The index of the last entry in the log", last);
         out.add_gauge("raft_applied_index", "The index of the last applied entry", applied);
@@ -118,6 +124,7 @@ impl RaftNode {
             "The moving average of the time to sync the log",
             self.sync_time.average().as_secs_f64(),
         );
+
         out.add_gauge(
             "raft_snapshot_index",
             "The index of the last entry in the newest snapshot",
@@ -169,6 +176,7 @@ impl RaftNode {
         if snapshot.meta.last_log_id > applied {
             save(&self.snapshots, &snapshot.meta, &snapshot.snapshot.0, &self.disk_space).await?;
         }
+
         Ok(self.raft.install_full_snapshot(vote, snapshot).await)
     }
 
@@ -178,6 +186,7 @@ impl RaftNode {
         if self.raft.is_initialized().await.map_err(|e| failed(&e))? {
             return Ok(());
         }
+
         self.raft.initialize(BTreeMap::from([(self.raft_id, member)])).await.map_err(|e| failed(&e))
     }
 
@@ -235,13 +244,16 @@ impl RaftNode {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        (membership.get_joint_config().len() > 1).then(|| membership.voter_ids().collect())
+
+        let is_joint = membership.get_joint_config().len() > 1;
+        if is_joint { Some(membership.voter_ids().collect()) } else { None }
     }
 
     /// Waits until the log fails, Raft stops or a supporting loop ends, and returns the reason.
     pub async fn failed(&self) -> String {
         let mut log = self.log_status.clone();
         let mut roles = self.roles.clone();
+
         tokio::select! {
             // A failed log also stops consensus and the loops, so its reason comes first.
             biased;

@@ -79,9 +79,11 @@ fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote) -> Result<(), C
         let member = metrics.membership_config.get_node(&raft_id).cloned();
         (metrics.vote, member, is_membership_committed(&metrics))
     };
+
     if *vote < own_vote {
         return Ok(());
     }
+
     let forbidden = |text: String| Err(CallError::new(StatusCode::FORBIDDEN, text));
     let identity = caller(peer)?;
     let store = routes.node.store();
@@ -90,6 +92,7 @@ fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote) -> Result<(), C
             PermissionDenied::Demoted { node_id: identity.node_id.clone() }.to_string(),
         );
     }
+
     let sender = node_of(identity)?;
     let is_member = match known {
         Some(member) => member.node_id == sender,
@@ -99,6 +102,7 @@ fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote) -> Result<(), C
         // a recorded id means a removed member.
         None => store.state().node(sender).is_none_or(|node| node.raft_id != Some(raft_id)),
     };
+
     if is_member {
         Ok(())
     } else {
@@ -126,11 +130,13 @@ async fn decode_entries(entries: &[Entry]) -> Result<usize, CallError> {
     let proposals: Vec<Proposal> = proposals.cloned().collect();
     let bytes = proposals.iter().map(Proposal::byte_count).sum();
     let is_slow = proposals.iter().any(Proposal::is_compressed) || bytes > INLINE_DECODE_BYTES_MAX;
+
     let decode = move || proposals.iter().try_for_each(Proposal::decode).map(|()| bytes);
     let bad =
         |error: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, error.to_string());
-    if is_slow { blocking::run(decode).await.map_err(|error| bad(&error))? } else { decode() }
-        .map_err(|error| bad(&error))
+    let decoded =
+        if is_slow { blocking::run(decode).await.map_err(|error| bad(&error))? } else { decode() };
+    decoded.map_err(|error| bad(&error))
 }
 
 /// Handles entries and heartbeats from the leader.
@@ -146,8 +152,10 @@ pub async fn append(
 ) -> RaftResponse<AppendResponse> {
     require_active_target(&routes, &to)?;
     require_member(&routes, &peer, &rpc.vote)?;
+
     let bytes = decode_entries(&rpc.entries).await?;
     log_position(&routes).check_append(&rpc)?;
+
     match routes.node.disk_space.check_entries(WriteClass::Removal, bytes as u64) {
         Err(error) if !rpc.entries.is_empty() => {
             Err(append_as_heartbeat(&routes.node, rpc, &error).await)
@@ -168,6 +176,7 @@ async fn append_as_heartbeat(
     {
         tracing::debug!(%stopped, "could not handle an append as a heartbeat");
     }
+
     CallError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
 }
 
@@ -181,6 +190,7 @@ pub async fn vote(
     require_active_target(&routes, &to)?;
     require_member(&routes, &peer, &rpc.vote)?;
     log_position(&routes).check_vote_request(&rpc)?;
+
     Ok(Msgpack(election::vote(&routes.node, rpc).await))
 }
 
@@ -193,22 +203,28 @@ pub async fn snapshot(
     body: Body,
 ) -> Result<Msgpack<Result<SnapshotResponse<TypeConfig>, Fatal<TypeConfig>>>, CallError> {
     require_active_target(&routes, &to)?;
+
     let disk_full =
         |e: &dyn std::fmt::Display| CallError::new(StatusCode::INSUFFICIENT_STORAGE, e.to_string());
     routes.node.check_space_for_snapshot().map_err(|e| disk_full(&e))?;
+
     let received = receive_snapshot(body)
         .await
         .map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
     require_member(&routes, &peer, &received.header.vote)?;
     log_position(&routes).check_snapshot(&received.header.vote, &received.header.meta)?;
+
+    // The size is known now, and the second check includes it.
     routes.node.record_snapshot_size(received.bytes, false);
     routes.node.check_space_for_snapshot().map_err(|e| disk_full(&e))?;
+
     let snapshot = Snapshot { meta: received.header.meta, snapshot: received.state };
     let installed = routes.node.install_snapshot(received.header.vote, snapshot).await;
     routes.node.record_snapshot_size(received.bytes, installed.is_ok());
     if installed.is_ok() {
         tracing::info!(bytes = received.bytes, "installed a snapshot from the leader");
     }
+
     installed.map(Msgpack).map_err(|e| {
         tracing::warn!(error = crate::chain(&e), "a leader's snapshot could not be stored");
         disk_full(&e)
@@ -228,6 +244,7 @@ pub async fn read_index(
             "this manager was removed from the Raft group",
         ));
     }
+
     index.map(Msgpack).map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))
 }
 
@@ -238,11 +255,13 @@ pub async fn status(
     Msgpack(()): Msgpack<()>,
 ) -> Result<Msgpack<MemberStatus>, CallError> {
     require_raft_id(&routes, &to)?;
+
     let has_disk_space = routes.node.disk_space.check(WriteClass::Addition, 0).is_ok();
     let log_end = routes.node.log_end();
     let clock = Some(SystemTime::now());
     let has_clock_fault = routes.node.clock_fault().is_some();
     let version = env!("CARGO_PKG_VERSION").to_owned();
+
     Ok(Msgpack(MemberStatus {
         node_id: routes.node_id,
         raft_id: routes.node.raft_id,
@@ -301,6 +320,7 @@ pub async fn join(
     if peer.identity().is_none_or(|i| i.node_id != request.node_id.as_str()) {
         return Err(CallError::new(StatusCode::FORBIDDEN, "a node can join only for itself"));
     }
+
     request.addr = reachable_addr(&request.addr, from);
     let now = crate::now();
     routes.membership.join(&request, now).await.map_err(membership_status)?;
@@ -320,6 +340,7 @@ pub async fn announce(
             "a node can announce only its own address",
         ));
     }
+
     Ok(Msgpack(AnnounceResponse {
         contacts: routes.membership.accept_address(&request).await.map_err(membership_status)?,
     }))
@@ -334,6 +355,7 @@ pub async fn leave(
     if peer.identity().is_none_or(|i| i.node_id != node_id.as_str()) {
         return Err(CallError::new(StatusCode::FORBIDDEN, "a node can leave only for itself"));
     }
+
     let now = crate::now();
     routes.membership.leave(node_id, now).await.map(Msgpack).map_err(membership_status)
 }
@@ -363,6 +385,7 @@ fn membership_status(error: MembershipError) -> CallError {
         | MembershipError::Raft(_)
         | MembershipError::Record(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
+
     let leader = match &error {
         MembershipError::NotLeader(leader) => leader.as_ref().map(|l| l.addr.clone()),
         _ => None,
@@ -373,6 +396,7 @@ fn membership_status(error: MembershipError) -> CallError {
         MembershipError::LosesQuorum => Some(ErrorCode::QuorumLoss),
         _ => None,
     };
+
     CallError { status, message: crate::chain(&error), leader, code }
 }
 

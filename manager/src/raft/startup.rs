@@ -77,19 +77,20 @@ impl RaftNode {
             let intact = blocking::run(move || StateMachine::load_intact(store, disk_space)).await;
             Ok::<_, OpenError>((snapshots, intact.map_err(|e| OpenError::Raft(e.to_string()))?))
         };
+
         // Both are slow with a large state, so they run concurrently.
         let (log, opened) = futures_util::future::join(opening_log, opening_snapshots).await;
         let mut log = log?;
         let log_status = log.status();
         let log_usage = log.usage();
         let sync_time = log.sync_time();
+
         let loading = async {
             let (snapshots, intact) = opened?;
             snapshots.remove_unfinished()?;
-            Ok((
-                load_machine(intact, Arc::clone(&snapshots), &disk_space, &mut log).await?,
-                snapshots,
-            ))
+            let machine =
+                load_machine(intact, Arc::clone(&snapshots), &disk_space, &mut log).await?;
+            Ok((machine, snapshots))
         };
         let (mut machine, snapshots) = match loading.await {
             Ok(loaded) => loaded,
@@ -101,16 +102,19 @@ impl RaftNode {
                 return Err(error);
             }
         };
+
         let publisher = machine.publisher();
         let changes_since_snapshot = Arc::clone(&machine.changes_since_snapshot);
         let config = build_config(tuning)?;
         let network = Network::new(Arc::clone(&peers));
         let log = LogStore::new(log, Arc::clone(&snapshots));
+
         let loaded_snapshot = machine.pin_snapshot();
         let raft = Raft::new(raft_id, Arc::new(config), network.clone(), log, machine)
             .await
             .map_err(|e| OpenError::Raft(e.to_string()))?;
         drop(loaded_snapshot);
+
         let (roles_tx, roles) = watch::channel(raft.server_metrics().borrow_watched().clone());
         let removal_hint = Arc::new(Notify::new());
         let loops = Loops::default();
@@ -121,6 +125,7 @@ impl RaftNode {
             Arc::clone(&snapshots),
             Arc::clone(&peers),
         );
+
         let is_transferring = Arc::default();
         let (leadership_tx, leadership_rx) = watch::channel(Leadership::None);
         loops.spawn(
@@ -134,6 +139,7 @@ impl RaftNode {
                 Arc::clone(&is_transferring),
             ),
         );
+
         let (store, reads) = create_store(
             leadership_rx,
             &raft,
@@ -143,6 +149,7 @@ impl RaftNode {
             Arc::clone(&removal_hint),
             proposer,
         );
+
         let rejected_snapshot_bytes = Arc::default();
         let is_suspended = Arc::default();
         let may_campaign = Arc::new(watch::Sender::new(true));
@@ -169,6 +176,7 @@ impl RaftNode {
             clock_fault,
             rejected_snapshot_bytes,
         };
+
         node.loops.spawn(
             "log compaction",
             compaction::run(node.clone(), tuning.clone(), changes_since_snapshot),
@@ -181,6 +189,7 @@ impl RaftNode {
         node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
         node.loops
             .spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
+
         Ok(node)
     }
 }
@@ -216,6 +225,7 @@ fn build_config(tuning: &Tuning) -> Result<Config, OpenError> {
         removed_leader_step_down: StepDownPolicy::After(0),
         ..Config::default()
     };
+
     config.validate().map_err(|e| OpenError::Raft(e.to_string()))
 }
 
@@ -236,6 +246,7 @@ async fn load_machine(
     })
     .await;
     let mut machine = machine.map_err(|e| failed(&e))??;
+
     // A crash during `install_snapshot` can leave a log that conflicts with the snapshot. The
     // snapshot holds the committed entries.
     if let (Some(last), _) = machine.applied_state().await.map_err(|e| failed(&e))? {
@@ -245,6 +256,7 @@ async fn load_machine(
             log.truncate_from(last.index).await?;
         }
     }
+
     let purged = log.last_purged().map_or(0, |l| l.index);
     let applied = machine.publisher().state().applied();
     if purged > applied { Err(OpenError::Gap { purged, snapshot: applied }) } else { Ok(machine) }

@@ -82,6 +82,7 @@ impl StateMachine {
         let publisher = Arc::new(Publisher::new(state.clone()));
         let last_applied = meta.last_log_id;
         let membership = meta.last_membership;
+
         Self {
             state,
             last_applied,
@@ -164,6 +165,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some((entry, responder)) = entries.try_next().await? {
             let index = entry.log_id.index;
             self.last_applied = Some(entry.log_id);
+
             let (outcome, events) = match entry.payload {
                 EntryPayload::Blank => (Outcome::new(), Vec::new()),
                 EntryPayload::Membership(membership) => {
@@ -179,6 +181,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     (applied.results, applied.events)
                 }
             };
+
             self.state.skip(index);
             self.changes_since_snapshot.fetch_add(events.len() as u64, Ordering::Relaxed);
             self.publisher.publish(index, self.state.clone(), events);
@@ -186,6 +189,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responder.send(outcome);
             }
         }
+
         Ok(())
     }
 
@@ -206,6 +210,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> io::Result<()> {
         // `RaftNode::install_snapshot` has normally written the file already.
         save(&self.snapshots, meta, &snapshot.0, &self.disk_space).await?;
+
         self.state = snapshot.0;
         self.changes_since_snapshot.store(0, Ordering::Relaxed);
         self.last_applied = meta.last_log_id;
@@ -213,6 +218,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if let Some(last) = meta.last_log_id {
             self.state.skip(last.index);
         }
+
         self.publisher.publish_snapshot(self.state.clone());
         Ok(())
     }
@@ -225,6 +231,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if self.last_applied.is_none() {
             return Ok(None);
         }
+
         Ok(Some(Snapshot { meta: self.meta(), snapshot: StateSnapshot(self.state.clone()) }))
     }
 }
@@ -251,10 +258,12 @@ async fn try_save(
     let meta = meta.clone();
     let state = state.clone();
     let disk_space = disk_space.clone();
+
     let written = blocking::run(move || -> Result<(), SaveError> {
         if snapshots.is_newest(&meta)? {
             return Ok(());
         }
+
         let mut writer = snapshots.create(meta)?;
         state.write_to(&mut SpaceLimitedWriter::new(&mut writer, &disk_space))?;
         writer.commit()?;

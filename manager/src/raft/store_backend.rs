@@ -73,6 +73,7 @@ impl Log for RaftBackedLog {
                     };
                 return Err(ProposeError::NotLeader(leader));
             }
+
             tokio::time::timeout(QUORUM_TIMEOUT, self.proposer.propose(batch))
                 .await
                 .unwrap_or(Err(ProposeError::Unconfirmed))
@@ -107,6 +108,7 @@ impl Log for RaftBackedLog {
         let membership = metrics.membership_config.membership();
         let leads = metrics.state == ServerState::Leader;
         let voters: Vec<u64> = membership.voter_ids().collect();
+
         let peer = |(id, member): (&u64, &Member)| Peer {
             node_id: member.node_id,
             raft_id: *id,
@@ -129,6 +131,7 @@ impl Log for RaftBackedLog {
             if peer.raft_id == self.raft_id {
                 return Some(env!("CARGO_PKG_VERSION").to_owned());
             }
+
             let path = status_path(peer.raft_id);
             let response = tokio::time::timeout(
                 VERSION_TIMEOUT,
@@ -136,6 +139,7 @@ impl Log for RaftBackedLog {
             )
             .await
             .ok()?;
+
             response
                 .inspect_err(|error| tracing::debug!(%error, "the version query failed"))
                 .ok()
@@ -146,12 +150,14 @@ impl Log for RaftBackedLog {
 
 impl RaftBackedLog {
     async fn read_index_once(&self) -> Result<u64, ReadError> {
-        let own = self.raft.metrics().borrow_watched().current_leader == Some(self.raft_id);
-        if own {
+        let is_leader = self.raft.metrics().borrow_watched().current_leader == Some(self.raft_id);
+        if is_leader {
             return self.reads.get().await;
         }
+
         let leader = leadership_of(&self.raft.metrics().borrow_watched(), self.raft_id);
         let Leadership::Other(leader) = leader else { return Err(ReadError::NoLeader) };
+
         let mut metrics = self.raft.metrics();
         let queried_leader = metrics.borrow_watched().current_leader;
         let has_moved = |m: &Metrics| {
@@ -159,12 +165,14 @@ impl RaftBackedLog {
                 .nodes()
                 .any(|(_, n)| n.node_id == leader.node_id && n.addr != leader.addr)
         };
+
         let request = ReadIndexRequest { raft_id: Some(self.raft_id) };
         let response = tokio::select! {
             response = self.peers.call::<_, u64>(&leader.addr, paths::RAFT_READ_INDEX, &request) => response,
             // An unresponsive leader is replaced long before its connection breaks.
             _ = metrics.wait_until(|m| m.current_leader != queried_leader || has_moved(m)) => return Err(ReadError::NoLeader),
         };
+
         response.map_err(|error| {
             tracing::debug!(%error, "the read-index request failed");
             match error {
@@ -197,19 +205,25 @@ async fn leader_read_index(raft: Raft, network: Network, leads: bool) -> Result<
     if !leads {
         return Err(ReadError::NoLeader);
     }
+
     let observed = raft.with_raft_state(|state| {
         let vote = *state.vote_ref();
+        let committed = state.local_committed()?;
+
         // Until an entry of its own is committed, a leader does not know how far its predecessors
         // have committed.
-        let committed = state.local_committed().filter(|id| {
-            state.server_state == ServerState::Leader && id.leader_id == vote.leader_id
-        })?;
+        let is_own_entry = committed.leader_id == vote.leader_id;
+        if state.server_state != ServerState::Leader || !is_own_entry {
+            return None;
+        }
+
         Some((vote, committed.index, Arc::clone(state.membership_state.effective())))
     });
     let (vote, index, membership) = observed
         .await
         .map_err(|fatal| ReadError::Closed(fatal.to_string()))?
         .ok_or(ReadError::NoLeader)?;
+
     let confirmed = ask_quorum(&membership, vote.leader_id.node_id, |raft_id, member| {
         network.confirms_leader(raft_id, member, vote)
     });

@@ -54,6 +54,7 @@ pub(crate) async fn until_unlocked(
         // An unreadable key file is reported later, when the state is opened.
         Ok(_) | Err(_) => return Ok(UnlockOutcome::Unlocked(None)),
     }
+
     tracing::warn!("this manager is locked and waits for the unlock key");
     let (attempts, mut attempts_rx) = mpsc::channel(1);
     let stop = Arc::new(Notify::new());
@@ -72,18 +73,21 @@ pub(crate) async fn until_unlocked(
         )
         .route(paths::INTERNAL_UNLOCK, post(unlock))
         .with_state(UnlockHandler { attempts, stop: Arc::clone(&stop) });
+
     let opened = Arc::new(Notify::new());
     let closing = Arc::clone(&opened);
     // The graceful shutdown sends the unlock response before the socket closes.
     let server = axum::serve(listener, routes)
         .with_graceful_shutdown(async move { closing.notified().await });
     let server = tokio::spawn(server.into_future());
+
     let attempts = async {
         while let Some((kek, result_tx)) = attempts_rx.recv().await {
             let dir = state_dir.to_owned();
             let candidate = kek.clone();
             let result =
                 crate::blocking::run(move || Keys::open(&dir, Some(&candidate)).map(drop)).await?;
+
             let is_open = result.is_ok();
             // The key is valid even if the client has disconnected.
             drop(result_tx.send(result));
@@ -93,11 +97,13 @@ pub(crate) async fn until_unlocked(
         }
         Ok(UnlockOutcome::Stopped)
     };
+
     let end = tokio::select! {
         end = attempts => end,
         stopped = stopped => stopped.map(|()| UnlockOutcome::Stopped),
         () = stop.notified() => Ok(UnlockOutcome::Stopped),
     };
+
     opened.notify_one();
     // An idle connection must not block the start.
     if tokio::time::timeout(CLOSE_TIMEOUT, server).await.is_err() {
@@ -118,9 +124,11 @@ async fn unlock(
 ) -> Result<(), (StatusCode, String)> {
     let kek = parse_kek(&request.unlock_key)
         .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
+
     let (result_tx, result_rx) = oneshot::channel();
     let stopping = || (StatusCode::SERVICE_UNAVAILABLE, "the manager is stopping".to_owned());
     handler.attempts.send((kek, result_tx)).await.map_err(|_| stopping())?;
+
     match result_rx.await.map_err(|_| stopping())? {
         Ok(()) => Ok(()),
         Err(KeysError::WrongKek { .. }) => Err((
@@ -153,6 +161,7 @@ pub(crate) fn unseal_certificate(
     if !uses_autolock || !matches!(Keys::is_locked(state_dir), Ok(Some(_))) {
         return Ok(());
     }
+
     match Keys::open(state_dir, kek) {
         Ok(keys) => publish_sealing_keys(&keys, certs),
         // Opening the state hits the same error and handles it.
@@ -182,6 +191,7 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
     // The version of the last setting that was applied completely.
     let mut applied_version = keys.kek_version();
     let mut has_new_key = false;
+
     loop {
         let desired = clusters.borrow_and_update().as_ref().map(|cluster| cluster.autolock.clone());
         // After a restart the state may lag behind the key file, so older settings are ignored.
@@ -192,6 +202,7 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
             }
             continue;
         };
+
         let is_locked = desired.key.is_some();
         let version = desired.version;
         let certs = certs.clone();
@@ -207,6 +218,7 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
                 return;
             }
         };
+
         match result {
             Ok(()) => {
                 tracing::info!(
@@ -216,6 +228,7 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
                 );
                 backoff.reset();
                 applied_version = version;
+
                 // A new snapshot replaces the data that is encrypted with the old key.
                 if std::mem::take(&mut has_new_key)
                     && let Err(error) = raft.raft.trigger().snapshot().await
@@ -248,6 +261,7 @@ fn reseal(
         .transpose()
         .context("the unlock key in the state is unreadable")?;
     *has_new_key |= keys.reseal(kek.as_ref(), desired.version)?;
+
     // A cluster that never used autolock has no sealing keys to update.
     if keys.are_locked() || certs.active_wrapping_key()?.is_some() {
         publish_sealing_keys(keys, certs)

@@ -48,6 +48,7 @@ pub(crate) fn begin(dir: &Path, member: &mut MemberFile) -> Result<()> {
             "this manager has never been a member of a cluster, so it has no state for a new one"
         );
     }
+
     let former = member.raft_id;
     *member = MemberFile { finished: true, forcing: true, ..MemberFile::new(None) };
     member.save(dir).context("could not write the member file")?;
@@ -56,6 +57,7 @@ pub(crate) fn begin(dir: &Path, member: &mut MemberFile) -> Result<()> {
         raft_id = member.raft_id,
         "forcing a new cluster with only this manager"
     );
+
     remove(&marker)
 }
 
@@ -89,12 +91,14 @@ pub(crate) async fn append_membership(
     if let Some(snapshot_end) = snapshot {
         align_with_snapshot(log, snapshot_end).await?;
     }
+
     let last = log.get_log_state().await?.last_log_id;
     let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     // The new term exceeds every term that this member has seen.
     let term = last.map_or(0, |last| last.leader_id.term).max(voted) + 1;
     let log_id = log_id(term, raft_id, last.map_or(0, |last| last.index + 1));
     let membership = Membership::from(BTreeMap::from([(raft_id, own)]));
+
     log.save_vote(&Vote::new(term, raft_id)).await?;
     log.blocking_append([Entry { log_id, payload: EntryPayload::Membership(membership) }])
         .await
@@ -108,6 +112,7 @@ async fn align_with_snapshot(log: &mut RaftLog<TypeConfig>, snapshot_end: LogId)
     if logged.first().is_some_and(|entry| entry.log_id != snapshot_end) {
         log.truncate_from(snapshot_end.index).await.map_err(io::Error::other)?;
     }
+
     let end = log.get_log_state().await?.last_log_id;
     if end.is_none_or(|last| last.index < snapshot_end.index) {
         log.purge(snapshot_end).await
@@ -126,12 +131,14 @@ pub(crate) async fn finish(
 ) -> Result<()> {
     let store = raft.store();
     store.leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
+
     loop {
         let state = store.linearizable().await.context("could not read the state")?;
         let changes = plan_new_cluster(&state, own, raft.raft_id, addr, unix_time());
         if changes.is_empty() {
             break;
         }
+
         let suspension = swarm_access::plan_suspension(&state);
         let commit = async {
             if !suspension.is_empty() {
@@ -147,6 +154,7 @@ pub(crate) async fn finish(
             Err(error) => return Err(error).context("could not record the new cluster"),
         }
     }
+
     member.forcing = false;
     member.save(dir).context("could not write the member file")?;
     tracing::warn!("created the new cluster; the other managers are now workers");
@@ -174,11 +182,15 @@ pub(crate) fn plan_new_cluster(
             new.role = Role::Worker;
             new.api.spec.role = Role::Worker;
         }
-        (new != **node).then(|| Change::update(Object::Node(Arc::new(new))))
+
+        if new == **node { None } else { Some(Change::update(Object::Node(Arc::new(new)))) }
     };
     let mut changes: Vec<Change> = state.nodes().filter_map(changed).collect();
+
     // The epoch changes in the same batch as the nodes, so a retry does not raise it again.
-    if let Some(cluster) = state.cluster().filter(|_| !changes.is_empty()) {
+    if let Some(cluster) = state.cluster()
+        && !changes.is_empty()
+    {
         let former_managers = former_managers(state, cluster, own);
         let updated = Cluster {
             epoch: next_epoch(state, now),
@@ -188,6 +200,7 @@ pub(crate) fn plan_new_cluster(
         };
         changes.push(Change::update(Object::Cluster(Arc::new(updated))));
     }
+
     changes
 }
 
@@ -197,13 +210,14 @@ fn former_managers(state: &State, cluster: &Cluster, own: NodeId) -> Vec<RemoteM
     let others = others.filter_map(|node| {
         Some(RemoteManager { node_id: node.id(), addr: node.manager_addr.clone()? })
     });
+
+    let successor = cluster.superseded_by.iter().map(|successor| successor.manager.clone());
     let mut former = cluster.former_managers.clone();
-    for manager in
-        others.chain(cluster.superseded_by.iter().map(|successor| successor.manager.clone()))
-    {
+    for manager in others.chain(successor) {
         former.retain(|earlier| earlier.addr != manager.addr);
         former.push(manager);
     }
+
     former.split_off(former.len().saturating_sub(FORMER_MANAGERS_MAX))
 }
 

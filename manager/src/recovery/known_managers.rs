@@ -28,7 +28,11 @@ impl KnownManagers {
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
         match member::load(&dir.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::warn!(path = %dir.join(FILE).display(), %error, "the list of managers is malformed");
+                tracing::warn!(
+                    path = %dir.join(FILE).display(),
+                    %error,
+                    "the list of managers is malformed"
+                );
                 Ok(None)
             }
             read => read,
@@ -45,20 +49,24 @@ impl KnownManagers {
 pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
     let mut roles = raft.roles.clone();
     let mut written: Option<KnownManagers> = None;
+
     loop {
         let current = {
             let roles = roles.borrow_and_update();
             let membership = roles.membership_config.membership();
-            // A removed member keeps its last list.
-            membership.get_node(&raft.raft_id).is_some().then(|| {
+            if membership.get_node(&raft.raft_id).is_some() {
                 let others = membership.nodes().filter(|(_, member)| member.node_id != node_id);
                 let others = others.map(|(_, member)| RemoteManager {
                     node_id: member.node_id,
                     addr: member.addr.clone(),
                 });
-                KnownManagers { node_id, others: others.collect() }
-            })
+                Some(KnownManagers { node_id, others: others.collect() })
+            } else {
+                // A removed member keeps its last list.
+                None
+            }
         };
+
         let mut failed = false;
         if let Some(current) = current.filter(|current| written.as_ref() != Some(current)) {
             match save(&dir, FILE, current.clone()).await {
@@ -69,6 +77,7 @@ pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
                 }
             }
         }
+
         if failed {
             tokio::time::sleep(RETRY_DELAY).await;
         } else if roles.changed().await.is_err() {
@@ -83,6 +92,7 @@ pub(crate) async fn save_epoch(dir: PathBuf, store: Store) {
     let mut cluster_rx = store.watch_cluster();
     // An unreadable file is replaced.
     let mut written: Option<u64> = member::load(&dir.join(EPOCH_FILE)).unwrap_or_default();
+
     while let Ok(Some(epoch)) = cluster_rx
         .wait_for(|c| c.as_ref().map(|c| c.epoch) > written)
         .await

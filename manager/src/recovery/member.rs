@@ -82,6 +82,7 @@ impl MemberFile {
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, message));
         }
+
         load(&dir.join(FILE))
     }
 

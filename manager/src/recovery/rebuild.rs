@@ -25,9 +25,10 @@ const ASIDE_PREFIX: &str = "set-aside-";
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the state of this manager in {dir} is damaged and no other manager is known to rebuild it from: {reason}. \
-     Run `swarm leave --force` and then `swarm restore` with a backup, or copy back the whole directory as it was while the manager was \
-     stopped and run `swarm init --force-new-cluster`"
+    "the state of this manager in {dir} is damaged and no other manager is known to rebuild it \
+     from: {reason}. Run `swarm leave --force` and then `swarm restore` with a backup, or copy \
+     back the whole directory as it was while the manager was stopped and run \
+     `swarm init --force-new-cluster`"
 )]
 pub struct NoOtherManager {
     pub dir: String,
@@ -37,7 +38,7 @@ pub struct NoOtherManager {
 /// Describes the damage if the error requires a rebuild.
 #[must_use]
 pub fn key_damage(error: &KeysError) -> Option<String> {
-    error.needs_rebuild().then(|| crate::chain(error))
+    if error.needs_rebuild() { Some(crate::chain(error)) } else { None }
 }
 
 /// Describes the damage if the error requires a rebuild. A wrong data key counts too, because the
@@ -56,7 +57,8 @@ pub fn state_damage(error: &OpenError) -> Option<String> {
         // The data is authentic but from another version, or openraft failed.
         OpenError::Load(LoadError::State(_)) | OpenError::Raft(_) => false,
     };
-    is_damage.then(|| crate::chain(error))
+
+    if is_damage { Some(crate::chain(error)) } else { None }
 }
 
 /// Loads or creates the member file. `founder` is set if this node should create a cluster.
@@ -70,6 +72,7 @@ pub fn ensure_member(
 ) -> Result<MemberFile> {
     let dir = &config.state_dir;
     let loaded = match MemberFile::load(dir) {
+        // A member keeps its id, and so does a manager whose rebuild or join was interrupted.
         Ok(Some(mut member))
             if member.finished || member.rebuild.is_some() || founder.is_none() =>
         {
@@ -84,6 +87,7 @@ pub fn ensure_member(
         loaded => loaded
             .with_context(|| format!("could not read {}", dir.join(member::FILE).display()))?,
     };
+
     if loaded.is_some() {
         tracing::warn!("creating the cluster was interrupted; starting over");
     } else if is_member_lost(dir, founder, certs)? {
@@ -92,6 +96,7 @@ pub fn ensure_member(
     if founder.is_none() && config.join.is_empty() {
         bail!("{} has no member file, and neither --init nor --join was given", dir.display());
     }
+
     // Any files here remain from an earlier membership, and must not be used under the new id.
     wipe(dir).context("could not wipe an unfinished state")?;
     KnownManagers::remove(dir)
@@ -99,6 +104,7 @@ pub fn ensure_member(
     if founder.is_some() {
         certs.wipe().context("could not wipe unfinished certificates")?;
     }
+
     let member = MemberFile::new(None);
     member.save(dir).context("could not write the member file")?;
     Ok(member)
@@ -123,6 +129,7 @@ fn is_member_lost(dir: &Path, founder: Option<NodeId>, certs: &CertStore) -> Res
         // Only a manager that was ready has written its epoch.
         return Ok(founder.is_none() && dir.join(EPOCH_FILE).exists());
     };
+
     let own = match founder {
         Some(founder) => Some(founder),
         None => {
@@ -143,19 +150,33 @@ pub fn begin(config: &Config, former: Option<&MemberFile>, reason: String) -> Re
     let managers = join_addresses(config, former)?;
     let former_id = former.map(|f| f.raft_id);
     if managers.is_empty() {
-        tracing::error!(reason, raft_id = former_id, directory = %dir.display(), "the state is damaged and no other manager is known");
+        tracing::error!(
+            reason,
+            raft_id = former_id,
+            directory = %dir.display(),
+            "the state is damaged and no other manager is known"
+        );
         return Err(NoOtherManager { dir: dir.display().to_string(), reason }.into());
     }
+
     let mut member = MemberFile::new(None);
     let directory = format!("{ASIDE_PREFIX}{}", member.raft_id);
     tracing::error!(
-        reason, raft_id = former_id, new_raft_id = member.raft_id, directory = %dir.display(), set_aside = directory, ?managers,
-        "the state is damaged: this manager rejoins as a new member and copies the state from the other managers"
+        reason,
+        raft_id = former_id,
+        new_raft_id = member.raft_id,
+        directory = %dir.display(),
+        set_aside = directory,
+        ?managers,
+        "the state is damaged: this manager rejoins as a new member and copies the state from the \
+         other managers"
     );
+
     let keep = former.is_none_or(|former| former.finished);
     member.rebuild =
         Some(Rebuild { reason, managers, set_aside: Some(SetAsideTarget { directory, keep }) });
     member.save(dir).context("could not write the member file")?;
+
     move_damaged_state(dir, &mut member)?;
     Ok(member)
 }
@@ -169,6 +190,7 @@ fn join_addresses(config: &Config, former: Option<&MemberFile>) -> Result<Vec<St
         .and_then(|f| f.rebuild.as_ref())
         .into_iter()
         .flat_map(|rebuild| rebuild.managers.iter().cloned());
+
     let own = config.advertise_addr.clone();
     let mut managers: Vec<String> = Vec::new();
     for addr in config.join.iter().cloned().chain(known).chain(previous) {
@@ -176,6 +198,7 @@ fn join_addresses(config: &Config, former: Option<&MemberFile>) -> Result<Vec<St
             managers.push(addr);
         }
     }
+
     Ok(managers)
 }
 
@@ -186,11 +209,13 @@ fn move_damaged_state(dir: &Path, member: &mut MemberFile) -> Result<()> {
     else {
         return Ok(());
     };
+
     set_aside(dir, &directory).context("could not set the damaged state aside")?;
     if !keep {
         fs::remove_dir_all(dir.join(&directory))
             .with_context(|| format!("could not remove {}", dir.join(&directory).display()))?;
     }
+
     if let Some(rebuild) = &mut member.rebuild {
         rebuild.set_aside = None;
     }
@@ -202,9 +227,14 @@ pub fn finish(dir: &Path, member: &mut MemberFile) -> Result<()> {
     let was_rebuilt = member.rebuild.take().is_some();
     member.finished = true;
     member.save(dir).context("could not write the member file")?;
+
     if was_rebuilt {
         let kept = dir.join(format!("{ASIDE_PREFIX}*"));
-        tracing::info!(raft_id = member.raft_id, kept = %kept.display(), "this manager is rebuilt; the damaged state may be removed");
+        tracing::info!(
+            raft_id = member.raft_id,
+            kept = %kept.display(),
+            "this manager is rebuilt; the damaged state may be removed"
+        );
     }
     Ok(())
 }

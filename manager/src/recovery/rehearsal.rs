@@ -36,12 +36,15 @@ pub(super) fn isolate(state: &mut State, stacks: BTreeSet<String>, now: Timestam
             if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
         bail!("the backup has no stack {unknown}; it has {known}");
     }
+
     for node in Vec::from_iter(state.nodes().map(|node| node.id())) {
         apply(state, |state| swarm_planner::remove_node(state, node, now))?;
     }
+
     let mut rehearsal = Rehearsal { stacks, omitted_services: BTreeSet::new() };
     apply(state, |state| plan_workloads(state, &mut rehearsal, now))?;
     apply(state, plan_silence)?;
+
     let cluster =
         replace_identity(state.cluster().context("the backup contains no cluster")?, rehearsal)?;
     apply(state, |_| vec![Change::update(Object::Cluster(Arc::new(cluster)))])
@@ -53,9 +56,12 @@ fn plan_workloads(state: &State, rehearsal: &mut Rehearsal, now: Timestamp) -> V
     });
     let mut changes =
         Vec::from_iter(stacks.flat_map(|stack| swarm_deploy::delete_stack(state, stack)));
+
     for service in state.services() {
         let spec = &service.current.spec;
-        if stack_of(&spec.labels).is_none_or(|stack| !rehearsal.stacks.contains(stack)) {
+        let is_rehearsed =
+            stack_of(&spec.labels).is_some_and(|stack| rehearsal.stacks.contains(stack));
+        if !is_rehearsed {
             changes.extend(swarm_planner::remove_service(service));
         } else if runnable_templates(state, service)
             .any(|template| shares_resources(state, template))
@@ -70,6 +76,7 @@ fn plan_workloads(state: &State, rehearsal: &mut Rehearsal, now: Timestamp) -> V
             ));
         }
     }
+
     changes
 }
 
@@ -78,14 +85,19 @@ fn runnable_templates<'a>(
     state: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = &'a TaskSpec> {
-    let previous =
-        service.previous.iter().filter(|_| service.rollout.is_some() || service.canary.is_some());
+    let is_updating = service.rollout.is_some() || service.canary.is_some();
+    let previous = if is_updating { service.previous.as_ref() } else { None };
     let of_tasks = state
         .tasks_of_service(service.id)
         .filter(|task| swarm_planner::is_desired(task))
         .map(|task| task.spec);
+
     let specs = BTreeSet::from_iter(
-        previous.chain([&service.current]).map(|stored| stored.template).chain(of_tasks),
+        previous
+            .into_iter()
+            .chain([&service.current])
+            .map(|stored| stored.template)
+            .chain(of_tasks),
     );
     specs.into_iter().filter_map(|id| Some(&state.spec(id)?.template))
 }
@@ -98,6 +110,7 @@ fn shares_resources(state: &State, template: &TaskSpec) -> bool {
         .networks
         .iter()
         .filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
+
     // A plugin may detach a disk from the original even for a reader.
     mounts.any(|mount| Storage::of(mount) == Some(Storage::Network))
         || networks.any(|network| {
@@ -111,6 +124,7 @@ fn plan_silence(state: &State) -> Vec<Change> {
     let alerts = [Key::AlertSettings, Key::AlertLog]
         .into_iter()
         .filter_map(|key| Some(Change::Delete { replaces: state.version(key)?, key }));
+
     let ordered = state
         .certificates()
         .filter(|certificate| certificate.order.is_some() || certificate.dns_record.is_some());
@@ -119,6 +133,7 @@ fn plan_silence(state: &State) -> Vec<Change> {
         dns_record: None,
         ..(**certificate).clone()
     });
+
     alerts
         .chain(idle.map(|certificate| Change::update(Object::Certificate(Arc::new(certificate)))))
         .collect()
@@ -134,12 +149,14 @@ fn replace_identity(original: &Cluster, rehearsal: Rehearsal) -> Result<Cluster>
         ..original.clone()
     };
     install_root(&mut cluster, root.roots(), root.key_pem().to_string());
+
     cluster.api.id = ClusterId::from_random(rand::random());
     cluster.api.spec.ca_config.external_cas.clear();
     if let Some(api) = &mut cluster.api.spec.api {
         api.ui_host.clear();
         api.hosts.clear();
     }
+
     Ok(cluster)
 }
 

@@ -48,11 +48,14 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
         UnixStream::connect(socket).context("could not receive the backup from the agent")?;
     let (mut state, request) =
         blocking::run(move || read_backup(BufReader::with_capacity(64 << 10, stream))).await??;
+
     let peers =
         Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(&trusted_roots(&state)?))));
-    if request.as_ref().is_none_or(|request| request.rehearsal.is_none()) {
+    let is_rehearsal = request.as_ref().is_some_and(|request| request.rehearsal.is_some());
+    if !is_rehearsal {
         require_managers_gone(&state, &peers).await?;
     }
+
     start_epoch(&mut state, node.id(), request, crate::now())?;
     let roots = trusted_roots(&state)?;
 
@@ -63,19 +66,20 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
     let chain = signed.map_err(|error| {
         anyhow::anyhow!("could not sign this node's certificate: {}", error.message)
     })?;
+
     node.key_digest = Some(key.digest());
     let credentials = Credentials::new(&chain, key)?;
     node.certificate_until = Timestamp::from_system(credentials.identity().not_after);
     apply(&mut state, |_| vec![Change::create(Object::Node(Arc::new(node)))])?;
+
     certs.save_roots(&roots).context("could not write the root certificate")?;
     certs.save(&credentials).context("could not write this node's certificate")?;
     Ok(state)
 }
 
 fn trusted_roots(state: &State) -> Result<RootBundle> {
-    Ok(RootBundle::from_pem(
-        &state.cluster().context("the backup contains no cluster")?.api.tls_info.trust_root,
-    )?)
+    let cluster = state.cluster().context("the backup contains no cluster")?;
+    Ok(RootBundle::from_pem(&cluster.api.tls_info.trust_root)?)
 }
 
 /// The agent appends the request to a backup from a target. An older manager rejects that, so it
@@ -84,6 +88,7 @@ fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>
     const DAMAGED: &str = "the backup is damaged or incomplete";
     let header = BackupHeader::read(&mut input)?;
     let state = State::read_from(&mut input).context(DAMAGED)?;
+
     let mut rest = Vec::new();
     input.read_to_end(&mut rest)?;
     let request = match rest.strip_prefix(TRAILER).context(DAMAGED)? {
@@ -91,7 +96,13 @@ fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>
         // The error of the decoder may quote a secret.
         request => Some(serde_json::from_slice(request).ok().context(DAMAGED)?),
     };
-    tracing::info!(cluster = %header.cluster_id, created_at = %header.created_at, index = header.index, "restoring a backup");
+
+    tracing::info!(
+        cluster = %header.cluster_id,
+        created_at = %header.created_at,
+        index = header.index,
+        "restoring a backup"
+    );
     Ok((state, request))
 }
 
@@ -110,10 +121,15 @@ pub(super) fn start_epoch(
     apply(state, |_| vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
     apply(state, swarm_access::plan_suspension)?;
     apply(state, |state| force_new::plan_new_cluster(state, own, 0, "", epochs::unix_time()))?;
+
     let Some(ClusterRestore { target, rehearsal, .. }) = request else { return Ok(()) };
     apply(state, |state| swarm_planner::backups::plan_after_restore(state, target, now))?;
     apply(state, |state| swarm_planner::plan_data_recovery(state, now))?;
-    rehearsal.map_or(Ok(()), |stacks| rehearsal::isolate(state, stacks, now))
+
+    match rehearsal {
+        Some(stacks) => rehearsal::isolate(state, stacks, now),
+        None => Ok(()),
+    }
 }
 
 /// A running manager has a newer state than the backup, and two clusters with one identity would
@@ -135,15 +151,17 @@ async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
         }
         None
     };
+
     let probes = state.managers().filter_map(|node| node.manager_addr.as_deref()).map(probe);
     if let Some((addr, fault)) = join_all(probes).await.into_iter().flatten().next() {
         if let Some(fault) = fault {
             bail!("a manager still runs at {addr}, and {fault}");
         }
         bail!(
-            "a manager of this swarm still runs at {addr}; if it has no quorum, run `swarm init --force-new-cluster` there; \
-             to go back to the backup, run `swarm leave --force` on every manager first; \
-             to test the backup, run `swarm restore URL --rehearsal`"
+            "a manager of this swarm still runs at {addr}; if it has no quorum, run \
+             `swarm init --force-new-cluster` there; to go back to the backup, run \
+             `swarm leave --force` on every manager first; to test the backup, run \
+             `swarm restore URL --rehearsal`"
         );
     }
     Ok(())
@@ -152,8 +170,8 @@ async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
 /// Acts as the planner, the only actor that may orphan tasks.
 pub(super) fn apply(state: &mut State, plan: impl FnOnce(&State) -> Vec<Change>) -> Result<()> {
     let changes = plan(state);
-    let applied = state
-        .apply(state.applied() + 1, vec![Batch { by: Actor::Planner, guards: vec![], changes }]);
+    let batch = Batch { by: Actor::Planner, guards: vec![], changes };
+    let applied = state.apply(state.applied() + 1, vec![batch]);
     applied
         .results
         .into_iter()
@@ -172,6 +190,7 @@ pub(crate) async fn install(raft: &RaftNode, state: State, member: Member) -> Re
     let meta =
         SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, group) };
     let snapshot = Snapshot { meta, snapshot: StateSnapshot(state) };
+
     raft.install_snapshot(Vote::new_committed(term, former_leader), snapshot)
         .await
         .context("could not store the restored state")??;

@@ -44,20 +44,20 @@ impl CredentialHelpers {
     /// Like [`current_credentials`], and shares a recent result.
     pub(crate) async fn credentials(&self, login: &Arc<RegistryLogin>) -> HelperResult {
         let Some(helper) = login.auth.helper() else { return Ok(Arc::clone(&login.auth)) };
+
         let run = {
             let mut runs = self.0.lock().expect("the lock is not poisoned");
             runs.retain(|_, (started_at, _)| started_at.elapsed() < RESULT_LIFETIME);
+
             let own = Arc::clone(login);
             let start = || {
-                (
-                    Instant::now(),
-                    async move { current_credentials(&own.registry, &own.auth).await }
-                        .boxed()
-                        .shared(),
-                )
+                let run = async move { current_credentials(&own.registry, &own.auth).await };
+                (Instant::now(), run.boxed().shared())
             };
-            runs.entry((login.registry.clone(), helper)).or_insert_with(start).1.clone()
+            let (_, run) = runs.entry((login.registry.clone(), helper)).or_insert_with(start);
+            run.clone()
         };
+
         run.await
     }
 }
@@ -73,12 +73,13 @@ struct HelperResponse {
 /// kills the helper.
 pub(crate) async fn current_credentials(registry: &str, auth: &Arc<RegistryAuth>) -> HelperResult {
     let Some(helper) = auth.helper() else { return Ok(Arc::clone(auth)) };
+
     let mut reason = match timeout(HELPER_TIMEOUT, run_helper(&helper, registry)).await {
         Err(_) => format!("no response within {} s", HELPER_TIMEOUT.as_secs()),
         Ok(Err(error)) => error.to_string(),
         Ok(Ok(output)) => match serde_json::from_slice::<HelperResponse>(&output.stdout) {
-            Ok(it) if output.status.success() => {
-                return Ok(Arc::new(RegistryAuth::of_password(registry, &it.username, &it.secret)));
+            Ok(HelperResponse { username, secret }) if output.status.success() => {
+                return Ok(Arc::new(RegistryAuth::of_password(registry, &username, &secret)));
             }
             // The protocol puts the error on the standard output. Any other text there may hold a
             // secret.
@@ -88,6 +89,7 @@ pub(crate) async fn current_credentials(registry: &str, auth: &Arc<RegistryAuth>
             _ => "its response is invalid".to_owned(),
         },
     };
+
     truncate_status_text(&mut reason);
     Err(HelperError { helper, reason: reason.replace(char::is_control, " ") })
 }
@@ -100,6 +102,7 @@ async fn run_helper(helper: &str, registry: &str) -> io::Result<Output> {
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
+
     let written = child
         .stdin
         .take()

@@ -21,8 +21,10 @@ const MANIFEST_BYTES_MAX: usize = 4 << 20;
 /// Further manifests of an index are ignored.
 const PLATFORMS_MAX: usize = 16;
 const REDIRECTS_MAX: usize = 3;
-const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
-    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
+const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
+    application/vnd.oci.image.manifest.v1+json, \
+    application/vnd.docker.distribution.manifest.list.v2+json, \
+    application/vnd.docker.distribution.manifest.v2+json";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ManifestError {
@@ -76,10 +78,12 @@ impl RegistryClient {
         let files = files
             .map(|file| file.path())
             .filter(|path| path.extension().is_some_and(|extension| extension == "crt"));
+
         let mut roots = load_host_roots();
         roots.add_parsable_certificates(
             files.filter_map(|path| CertificateDer::pem_file_iter(path).ok()).flatten().flatten(),
         );
+
         Self { http: build_http_client(roots), image, auth, is_insecure, authorization: None }
     }
 
@@ -92,17 +96,21 @@ impl RegistryClient {
     ) -> Result<BTreeSet<String>, ManifestError> {
         self.check_pull_limit(digest).await?;
         let mut manifests = vec![self.read_manifest(digest).await?];
+
         let mut digests = Vec::new();
         for entry in manifests[0]["manifests"].as_array().into_iter().flatten() {
             let text = |key: &str| entry["platform"][key].as_str().unwrap_or_default().to_owned();
             // Nodes report a variant of `arm`.
             let architecture =
                 Some(text("architecture")).filter(|word| word != "arm").unwrap_or_default();
-            digests.extend(
-                read_digest(entry).filter(|_| is_needed(Platform { architecture, os: text("os") })),
-            );
+            if let Some(digest) = read_digest(entry)
+                && is_needed(Platform { architecture, os: text("os") })
+            {
+                digests.push(digest);
+            }
         }
         digests.truncate(PLATFORMS_MAX);
+
         for digest in digests {
             manifests.push(self.read_manifest(&digest).await?);
         }
@@ -114,21 +122,16 @@ impl RegistryClient {
     async fn check_pull_limit(&mut self, digest: &str) -> Result<(), ManifestError> {
         let response = self.request_with_login(Method::HEAD, digest).await?;
         let count = |name: &str| {
-            response
-                .headers()
-                .get(name)?
-                .to_str()
-                .ok()?
-                .split(';')
-                .next()?
-                .trim()
-                .parse::<u64>()
-                .ok()
+            let value = response.headers().get(name)?.to_str().ok()?;
+            value.split(';').next()?.trim().parse::<u64>().ok()
         };
-        let is_scarce = count("ratelimit-remaining")
-            .zip(count("ratelimit-limit"))
-            .is_some_and(|(remaining, limit)| remaining <= limit / 2);
-        if is_scarce { Err(ManifestError::PullLimit) } else { Ok(()) }
+
+        match (count("ratelimit-remaining"), count("ratelimit-limit")) {
+            (Some(remaining), Some(limit)) if remaining <= limit / 2 => {
+                Err(ManifestError::PullLimit)
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn request_with_login(
@@ -145,11 +148,13 @@ impl RegistryClient {
             self.authorization = self.authorize(challenge.unwrap_or_default()).await?;
             response = self.request_manifest(&method, digest).await?;
         }
+
         Ok(response)
     }
 
     async fn read_manifest(&mut self, expected: &str) -> Result<Value, ManifestError> {
         let body = body_of(self.request_with_login(Method::GET, expected).await?)?;
+
         let hex = digest(&SHA256, &body)
             .as_ref()
             .iter()
@@ -157,6 +162,7 @@ impl RegistryClient {
         if expected != format!("sha256:{hex}") {
             return Err(ManifestError::Digest(expected.to_owned()));
         }
+
         serde_json::from_slice(&body).map_err(request_error)
     }
 
@@ -174,6 +180,7 @@ impl RegistryClient {
             Url::parse(&format!("{scheme}://{host}/v2/{}/manifests/{digest}", self.image.path))
                 .map_err(request_error)
         };
+
         let authorization = self.authorization.as_deref();
         match self.send(method, url("https")?, authorization, None).await {
             Err(_) if self.is_insecure => {
@@ -187,18 +194,22 @@ impl RegistryClient {
     /// `Bearer realm="https://auth.example/token",service="registry.example"`.
     async fn authorize(&self, challenge: &str) -> Result<Option<String>, ManifestError> {
         use base64::{Engine as _, engine::general_purpose::STANDARD};
+
         let field = |name: &str| self.auth.as_ref()?.field(name);
-        let account = field("username")
-            .zip(field("password"))
-            .map(|(user, password)| STANDARD.encode(format!("{user}:{password}")));
-        let basic = account.or_else(|| field("auth")).map(|encoded| format!("Basic {encoded}"));
+        let account = match (field("username"), field("password")) {
+            (Some(user), Some(password)) => Some(STANDARD.encode(format!("{user}:{password}"))),
+            _ => field("auth"),
+        };
+        let basic = account.map(|encoded| format!("Basic {encoded}"));
+
         let parameter =
             |name: &str| Some(challenge.split_once(&format!("{name}=\""))?.1.split_once('"')?.0);
-        let Some(realm) =
-            parameter("realm").filter(|_| challenge.to_ascii_lowercase().starts_with("bearer"))
-        else {
-            return Ok(basic);
+        let realm = match parameter("realm") {
+            Some(realm) if challenge.to_ascii_lowercase().starts_with("bearer") => realm,
+            // The registry has no token service.
+            _ => return Ok(basic),
         };
+
         let mut url = Url::parse(realm).map_err(request_error)?;
         let scope = format!("repository:{}:pull", self.image.path);
         let pairs =
@@ -215,12 +226,11 @@ impl RegistryClient {
                 .finish()
         });
         url.query_pairs_mut().extend_pairs(pairs);
+
         let body = body_of(self.send(&Method::GET, url, basic.as_deref(), form).await?)?;
         let issued: Value = serde_json::from_slice(&body).map_err(request_error)?;
-        Ok(issued["token"]
-            .as_str()
-            .or(issued["access_token"].as_str())
-            .map(|token| format!("Bearer {token}")))
+        let token = issued["token"].as_str().or(issued["access_token"].as_str());
+        Ok(token.map(|token| format!("Bearer {token}")))
     }
 
     /// Posts the `form` if there is one. Follows redirects, and sends no credentials to another
@@ -237,15 +247,17 @@ impl RegistryClient {
             if url.scheme() != "https" && !self.is_insecure {
                 return Err(request_error("the registry refers to an address without TLS"));
             }
+
             let mut request = Request::builder()
                 .method(method)
                 .uri(url.as_str())
                 .header(header::ACCEPT, MANIFEST_TYPES)
                 .header(header::USER_AGENT, "swarm");
-            if let Some(value) = authorization.filter(|_| url.origin() == origin) {
+            let is_same_origin = url.origin() == origin;
+            if is_same_origin && let Some(value) = authorization {
                 request = request.header(header::AUTHORIZATION, value);
             }
-            let form = form.clone().filter(|_| url.origin() == origin);
+            let form = if is_same_origin { form.clone() } else { None };
             if form.is_some() {
                 request = request
                     .method(Method::POST)
@@ -253,21 +265,28 @@ impl RegistryClient {
             }
             let request =
                 request.body(Full::from(form.unwrap_or_default())).map_err(request_error)?;
+
             let (head, body) =
                 self.http.request(request).await.map_err(request_error)?.into_parts();
             if head.status == StatusCode::TOO_MANY_REQUESTS {
                 return Err(ManifestError::PullLimit);
             }
+
             let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
-            let Some(location) = location.filter(|_| head.status.is_redirection()) else {
-                let body = Limited::new(body, MANIFEST_BYTES_MAX)
-                    .collect()
-                    .await
-                    .map_err(ManifestError::Request)?;
-                return Ok(Response::from_parts(head, body.to_bytes()));
-            };
-            url = url.join(location).map_err(request_error)?;
+            if head.status.is_redirection()
+                && let Some(location) = location
+            {
+                url = url.join(location).map_err(request_error)?;
+                continue;
+            }
+
+            let body = Limited::new(body, MANIFEST_BYTES_MAX)
+                .collect()
+                .await
+                .map_err(ManifestError::Request)?;
+            return Ok(Response::from_parts(head, body.to_bytes()));
         }
+
         Err(request_error("the registry redirects too often"))
     }
 }

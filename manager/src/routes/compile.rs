@@ -16,6 +16,7 @@ pub(crate) fn compile_routes(state: &State) -> RouteSet {
 
 pub(crate) fn compile_routes_for(state: &State, shows: Visibility<'_>) -> RouteSet {
     let Some(proxy) = state.proxy() else { return RouteSet::default() };
+
     let mut services: Vec<_> = state.services().collect();
     services.sort_by_key(|service| (service.created_at, service.id));
     let specs: Vec<_> =
@@ -32,6 +33,7 @@ pub(crate) fn compile_specs(
     let restriction = &|labels: &Labels| state.access().restriction(labels).map(|policy| &**policy);
     let mut routes =
         swarm_routing::compile_within(specs, proxy, StackBoundaries { restriction, shows });
+
     if let Some((host, managers)) = web_ui(state) {
         routes.add_web_ui(&host, &managers, proxy);
     }
@@ -44,14 +46,10 @@ pub(crate) fn web_ui(state: &State) -> Option<(String, ManagerPorts)> {
     let addresses =
         state.managers().filter_map(|node| node.manager_addr.as_ref()?.rsplit_once(':'));
     let hosts = addresses.map(|(host, _)| host.trim_matches(['[', ']']).to_owned()).collect();
-    Some((
-        host,
-        ManagerPorts {
-            hosts,
-            port: state.api_port()?.port,
-            ca_certificate: state.cluster()?.user_ca.as_ref()?.chain.clone(),
-        },
-    ))
+
+    let port = state.api_port()?.port;
+    let ca_certificate = state.cluster()?.user_ca.as_ref()?.chain.clone();
+    Some((host, ManagerPorts { hosts, port, ca_certificate }))
 }
 
 /// Ignores a policy that a write under a quota has only renewed.

@@ -16,6 +16,7 @@ pub(super) fn routed_names(state: &State, routes: &[Route]) -> RoutedNames {
     let of_cluster = state.cluster().map(|cluster| cluster.spec_version).unwrap_or_default();
     let mut names = RoutedNames::from([(String::new(), of_cluster)]);
     names.extend(list_domains(state).map(|name| (name.clone(), of_cluster)));
+
     for route in routes {
         let of_service =
             state.service(route.service).map(|service| service.spec_version).unwrap_or_default();
@@ -65,6 +66,7 @@ impl SecretIndex {
             let Ok(parsed) = ServerCertificate::from_pem(secret.spec.data.bytes()) else {
                 continue;
             };
+
             let restriction = state.access().restriction(&secret.spec.labels);
             let certificate = SecretCertificate {
                 expires_at: Timestamp::from_system(parsed.not_after),
@@ -78,11 +80,13 @@ impl SecretIndex {
             let names = Vec::from_iter(
                 parsed.names.into_iter().filter(|name| is_certifiable(name) && is_granted(name)),
             );
+
             counts.push((&**secret, names.len()));
             for name in names {
                 index.by_name.entry(name).or_default().push(certificate);
             }
         }
+
         let sizes = SecretSizes::new(counts);
         Self { excluded: sizes.list_excluded(), excessive: sizes.list_excessive(), ..index }
     }
@@ -103,6 +107,7 @@ impl SecretIndex {
         let by_wildcard =
             name.split_once('.').and_then(|(_, parent)| self.by_name.get(&format!("*.{parent}")));
         let is_ui_host = self.ui_host.as_deref() == Some(name);
+
         self.by_name
             .get(name)
             .into_iter()
@@ -114,8 +119,8 @@ impl SecretIndex {
     pub(super) fn best(&self, name: &str, now: Timestamp) -> Option<&SecretCertificate> {
         self.covering(name)
             .filter(|secret| {
-                (secret.starts_at..secret.expires_at).contains(&now)
-                    && !self.excluded.contains(&secret.id)
+                let is_valid = (secret.starts_at..secret.expires_at).contains(&now);
+                is_valid && !self.excluded.contains(&secret.id)
             })
             .max()
     }

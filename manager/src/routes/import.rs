@@ -29,21 +29,28 @@ pub(crate) fn import_certificates(
         }
     }
     if acme.email.is_empty() && !valid.is_empty() {
-        plan.warnings.push("the certificates will not be renewed until you run `swarm update --acme-email ADDRESS`".to_owned());
+        let warning = "the certificates will not be renewed until you run \
+                       `swarm update --acme-email ADDRESS`";
+        plan.warnings.push(warning.to_owned());
     }
+
+    // Each name gets the certificate that expires last.
     valid.sort_by_key(|(_, keyed)| keyed.expires_at);
     let latest = BTreeMap::from_iter(
         valid.iter().flat_map(|(names, keyed)| names.iter().map(move |name| (name, keyed))),
     );
+
     let directory = directory_url(acme);
     let mut changes = Vec::new();
     for (name, keyed) in latest.into_iter().filter(|(name, _)| is_certifiable(name)) {
         let stored = state.certificate_named(name);
-        if stored.and_then(|stored| stored.acme.as_ref()).is_some_and(|own| {
+        let keeps_own = stored.and_then(|stored| stored.acme.as_ref()).is_some_and(|own| {
             own.directory == directory && own.keyed.expires_at >= keyed.expires_at
-        }) {
+        });
+        if keeps_own {
             continue;
         }
+
         plan.changes.push(format!("certificate of {name}, valid until {}", keyed.expires_at));
         let create = || Certificate::new(CertificateId::from_random(rand::random()), name.clone());
         let acme = Some(AcmeCertificate {
@@ -62,14 +69,17 @@ pub(crate) fn import_certificates(
             Change::create(object)
         });
     }
+
     changes
 }
 
 fn parse_valid(pem: &Payload, now: Timestamp) -> Result<(Vec<String>, KeyedChain), String> {
     let parsed = ServerCertificate::from_pem(pem.bytes()).map_err(|error| error.to_string())?;
-    let [start, end] = [parsed.not_before, parsed.not_after].map(Timestamp::from_system);
+    let start = Timestamp::from_system(parsed.not_before);
+    let end = Timestamp::from_system(parsed.not_after);
     if !(start..end).contains(&now) {
         return Err(format!("it is valid only from {start} until {end}"));
     }
+
     Ok((parsed.names.clone(), to_stored(parsed, start)))
 }

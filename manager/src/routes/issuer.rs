@@ -60,6 +60,7 @@ impl CachedInputs {
         if self.names_index.replace(index) != Some(index) {
             self.names = routed_names(state, &compile_routes(state).routes);
         }
+
         let index = state.changed(Table::Secrets).max(state.changed(Table::Cluster)).max(policies);
         if self.secrets_index.replace(index) != Some(index) {
             self.secrets = SecretIndex::new(state);
@@ -122,12 +123,12 @@ impl Issuer {
 
     async fn plan_and_commit(&mut self) -> Result<Duration, AcmeError> {
         let state = self.store.state();
+        let Some(cluster) = state.cluster() else { return Ok(IDLE_MAX) };
         // With other settings, the caller is about to drop this issuer.
-        let Some((cluster, proxy)) =
-            state.cluster().zip(state.proxy().filter(|proxy| proxy.acme == self.settings))
-        else {
+        let Some(proxy) = state.proxy().filter(|proxy| proxy.acme == self.settings) else {
             return Ok(IDLE_MAX);
         };
+
         self.inputs.refresh(&state);
         let now = crate::now();
         let CachedInputs { names, secrets, .. } = &self.inputs;
@@ -140,10 +141,12 @@ impl Issuer {
             now,
         };
         let plan = plan_certificates(&input, &mut rand::random::<[u8; 16]>);
+
         let changes = sign_changes(cluster, &plan, now)?;
         if !changes.is_empty() {
             self.store.propose_in_parts(Actor::Planner, changes).await?;
         }
+
         for (name, spec_version) in plan.orders {
             self.jobs.ordering_names.insert(name.clone());
             let client = Arc::clone(&self.client);
@@ -159,9 +162,10 @@ impl Issuer {
                 name
             });
         }
-        Ok(self
-            .start_checks(&state, proxy)
-            .min(plan.wake_at.map_or(IDLE_MAX, |time| time.since(now))))
+
+        let until_check = self.start_checks(&state, proxy);
+        let until_wake = plan.wake_at.map_or(IDLE_MAX, |time| time.since(now));
+        Ok(until_check.min(until_wake))
     }
 
     /// Returns the time until the next check, at most [`IDLE_MAX`].
@@ -176,15 +180,16 @@ impl Issuer {
                 certificate.name.clone(),
                 checked_result(certificate, directory_url(&proxy.acme))?,
             );
-            Some((previous.get(&key).copied().unwrap_or(Some(now)), key, Arc::clone(certificate)))
+            let due = previous.get(&key).copied().unwrap_or(Some(now));
+            Some((due, key, Arc::clone(certificate)))
         });
         let mut checks: Vec<_> = checks.collect();
         checks.sort_by_key(|(due, ..)| *due);
+
         for (mut due, key, certificate) in checks {
-            if due
-                .take_if(|due| *due <= now && self.jobs.checks.len() < RUNNING_CHECKS_MAX)
-                .is_some()
-            {
+            let is_due = due.is_some_and(|due| due <= now);
+            if is_due && self.jobs.checks.len() < RUNNING_CHECKS_MAX {
+                due = None;
                 let client = Arc::clone(&self.client);
                 let key = key.clone();
                 self.jobs
@@ -193,6 +198,7 @@ impl Issuer {
             }
             self.jobs.next_checks.insert(key, due);
         }
+
         self.jobs
             .next_checks
             .values()
@@ -215,24 +221,22 @@ pub(super) fn sign_changes(
         Some(root) => root.clone(),
         None => {
             let root = to_stored(ServerCertificate::create_root(cluster.id().as_str(), time)?, now);
-            changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
-                route_ca: Some(root.clone()),
-                ..cluster.clone()
-            }))));
+            let updated = Cluster { route_ca: Some(root.clone()), ..cluster.clone() };
+            changes.push(Change::update(Object::Cluster(Arc::new(updated))));
             root
         }
     };
+
     for CertificatePut { certificate, needs_signature } in &plan.puts {
         let mut certificate = certificate.clone();
         if *needs_signature {
             let name = if certificate.name.is_empty() { FALLBACK_NAME } else { &certificate.name };
-            certificate.cluster_signed = Some(to_stored(
-                ServerCertificate::issue(name, &root.chain, &root.key.0, time)?,
-                now,
-            ));
+            let issued = ServerCertificate::issue(name, &root.chain, &root.key.0, time)?;
+            certificate.cluster_signed = Some(to_stored(issued, now));
         }
         changes.push(Change::update(Object::Certificate(Arc::new(certificate))));
     }
+
     changes.extend(
         plan.deletions
             .iter()

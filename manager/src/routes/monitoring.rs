@@ -20,19 +20,23 @@ use swarm_types::{
 pub(crate) fn check_proxy(state: &State, list: &RouteList) -> Vec<Finding> {
     let of_zones = list.dns_zones.iter().flat_map(|zone| &zone.problems);
     let mut findings: Vec<_> = of_zones
-        .filter(|it| list.routes.iter().all(|route| !route.problems.contains(it)))
+        .filter(|problem| list.routes.iter().all(|route| !route.problems.contains(problem)))
         .cloned()
         .collect();
+
     let Some(proxy) = state.proxy() else { return findings };
     findings.extend(check_nodes(state, proxy));
+
     for (check, message) in [
         (ROUTE_CHECK, "every route has a healthy task"),
         (CERTIFICATE_CHECK, "every route has its certificates"),
     ] {
         let mut problems = list.routes.iter().flat_map(|route| &route.problems).chain(&findings);
-        if problems
-            .all(|finding| (finding.check == CERTIFICATE_CHECK) != (check == CERTIFICATE_CHECK))
-        {
+        // A problem that is not about a certificate counts against the routes.
+        let is_of_certificates = check == CERTIFICATE_CHECK;
+        let has_failed =
+            problems.any(|finding| (finding.check == CERTIFICATE_CHECK) == is_of_certificates);
+        if !has_failed {
             findings.push(Finding::ok(check, message));
         }
     }
@@ -41,6 +45,7 @@ pub(crate) fn check_proxy(state: &State, list: &RouteList) -> Vec<Finding> {
 
 pub(crate) fn add_route_metrics(out: &mut Exposition, state: &State, now: Timestamp) {
     let Some(proxy) = state.proxy() else { return };
+
     let routes = list_routes(state, now).routes;
     let labels =
         |route: &RouteStatus| LabelSet::new(&[("route", &route.name), ("service", &route.service)]);
@@ -49,6 +54,7 @@ pub(crate) fn add_route_metrics(out: &mut Exposition, state: &State, now: Timest
         .filter(|route| !route.name.is_empty())
         .map(|route| (labels(route), route.healthy_tasks));
     out.add_gauges("route_healthy_tasks", "Tasks that can serve a route", healthy);
+
     let count_errors = |route: &RouteStatus| {
         route.problems.iter().filter(|problem| problem.severity == Severity::Error).count()
     };
@@ -74,6 +80,7 @@ pub(crate) fn add_route_metrics(out: &mut Exposition, state: &State, now: Timest
         "Days until the served certificate of a host expires",
         days_left,
     );
+
     let failures =
         served.keys().filter(|name| uses_acme(state, &proxy.acme, name)).filter_map(|name| {
             let certificate =

@@ -73,12 +73,14 @@ pub(super) fn plan_certificates(input: &PlanInput<'_>, ids: &mut dyn IdSource) -
         certificate.secret.is_none() && !input.names.contains_key(&certificate.name)
     });
     let keeps_unrouted = unrouted.count() <= UNROUTED_NAMES_MAX;
-    for name in
-        input.names.keys().chain(input.secrets.names()).chain(stored_names).collect::<BTreeSet<_>>()
-    {
+    let names: BTreeSet<_> =
+        input.names.keys().chain(input.secrets.names()).chain(stored_names).collect();
+
+    for name in names {
         let stored = input.state.certificate_named(name);
         let create = || Certificate::new(CertificateId::from_random(ids.random()), name.clone());
         let mut certificate = stored.map_or_else(create, |stored| (**stored).clone());
+
         let needs_signature = choose_source(input, &mut certificate, &mut plan);
         end_abandoned_order(input, &mut certificate);
         if is_obsolete(input, &certificate, keeps_unrouted, &mut plan) {
@@ -86,14 +88,16 @@ pub(super) fn plan_certificates(input: &PlanInput<'_>, ids: &mut dyn IdSource) -
         } else if needs_signature || stored.is_none_or(|stored| **stored != certificate) {
             plan.puts.push(CertificatePut { certificate, needs_signature });
         }
+
         if plan.puts.len() + plan.deletions.len() == WRITES_PER_PASS_MAX {
             break;
         }
     }
+
     // Orders follow in the next pass, so that they start from stored objects. A validation without
     // a proxy would fail.
-    if plan.puts.is_empty() && plan.deletions.is_empty() && has_ready_node(input.state, input.proxy)
-    {
+    let has_writes = !plan.puts.is_empty() || !plan.deletions.is_empty();
+    if !has_writes && has_ready_node(input.state, input.proxy) {
         plan_orders(input, &mut plan);
     }
     plan
@@ -107,27 +111,34 @@ fn choose_source(
 ) -> bool {
     let PlanInput { names, secrets, now, .. } = *input;
     let is_routed = names.contains_key(&certificate.name);
-    for time in
-        secrets.covering(&certificate.name).flat_map(|secret| [secret.starts_at, secret.expires_at])
-    {
-        plan.is_due(time, now);
+
+    // The plan wakes when a secret becomes valid or expires.
+    for secret in secrets.covering(&certificate.name) {
+        plan.is_due(secret.starts_at, now);
+        plan.is_due(secret.expires_at, now);
     }
+
     let is_served = is_routed || secrets.has_name(&certificate.name);
-    certificate.secret =
-        secrets.best(&certificate.name, now).filter(|_| is_served).map(|secret| secret.id);
+    certificate.secret = match secrets.best(&certificate.name, now) {
+        Some(secret) if is_served => Some(secret.id),
+        _ => None,
+    };
+
     let has_acme = latest_acme(input.state, certificate)
         .is_some_and(|keyed| !plan.is_due(keyed.expires_at, now));
     if certificate.secret.is_some() || has_acme {
         certificate.cluster_signed = None;
         return false;
     }
+
+    if !is_routed {
+        return false;
+    }
+    let Some(signed) = &certificate.cluster_signed else { return true };
+
     // A leader with a clock in the future has signed a certificate that no client accepts yet.
-    let is_postdated = |issued_at| issued_at > now.after(swarm_pki::NODE_BACKDATE);
-    let signed = certificate.cluster_signed.as_ref();
-    is_routed
-        && signed.is_none_or(|keyed| {
-            is_postdated(keyed.issued_at) || plan.is_due(default_renewal(keyed), now)
-        })
+    let is_postdated = signed.issued_at > now.after(swarm_pki::NODE_BACKDATE);
+    is_postdated || plan.is_due(default_renewal(signed), now)
 }
 
 /// Whether the name needs its own certificate from ACME.
@@ -151,26 +162,29 @@ pub(super) fn ordered_wildcard<'a>(
     names: &RoutedNames,
     host: &Certificate,
 ) -> Option<&'a Certificate> {
-    let wildcard = wildcard_of(state, host)
-        .filter(|wildcard| host.secret.is_none() && needs_acme(state, proxy, names, wildcard))?;
-    let has_failed =
-        schedule::failure_at(wildcard, directory_url(&proxy.acme)).is_some_and(|failure| {
-            let has_time = wildcard.acme.as_ref().is_some_and(|acme| {
-                failure.at.since(acme.renew_at) < acme.keyed.expires_at.since(failure.at)
-            });
-            failure.count >= WILDCARD_FAILURES_MAX && !has_time
-        });
+    let wildcard = wildcard_of(state, host)?;
+    if host.secret.is_some() || !needs_acme(state, proxy, names, wildcard) {
+        return None;
+    }
+
+    let Some(failure) = schedule::failure_at(wildcard, directory_url(&proxy.acme)) else {
+        return Some(wildcard);
+    };
+    let has_time = wildcard.acme.as_ref().is_some_and(|acme| {
+        failure.at.since(acme.renew_at) < acme.keyed.expires_at.since(failure.at)
+    });
+    let has_failed = failure.count >= WILDCARD_FAILURES_MAX && !has_time;
     (!has_failed).then_some(wildcard)
 }
 
 /// An order without a URL may have reached the server under an earlier leader, so it counts against
 /// the limits.
 fn end_abandoned_order(input: &PlanInput<'_>, certificate: &mut Certificate) {
-    let Some(order) =
-        certificate.order.as_ref().filter(|_| !input.running.contains(&certificate.name))
-    else {
+    let Some(order) = &certificate.order else { return };
+    if input.running.contains(&certificate.name) {
         return;
-    };
+    }
+
     let can_continue = order.url.is_some() && order.directory == directory_url(&input.proxy.acme);
     if !can_continue || !needs_acme(input.state, input.proxy, input.names, certificate) {
         let may_be_issued = order.key.is_some();
@@ -190,7 +204,8 @@ fn is_obsolete(
     if input.names.contains_key(&certificate.name) || certificate.secret.is_some() || is_busy {
         return false;
     }
-    let cluster_signed = certificate.cluster_signed.as_ref().filter(|_| keeps_unrouted);
+
+    let cluster_signed = if keeps_unrouted { certificate.cluster_signed.as_ref() } else { None };
     let expiries = certificate
         .acme
         .iter()
@@ -205,10 +220,12 @@ fn plan_orders(input: &PlanInput<'_>, plan: &mut CertificatePlan) {
     let PlanInput { state, proxy, names, running, now, .. } = *input;
     let directory = directory_url(&proxy.acme);
     let mut limits = RateLimits::new(state, directory, now);
+
     let is_candidate = |certificate: &&Arc<Certificate>| {
         needs_acme(state, proxy, names, certificate) && !running.contains(&certificate.name)
     };
     let mut candidates: Vec<_> = state.certificates().filter(is_candidate).collect();
+    // Renewals come before new names. In each group, the newest failure comes last.
     candidates.sort_by_key(|certificate| {
         (
             certificate.acme.is_none(),
@@ -216,15 +233,17 @@ fn plan_orders(input: &PlanInput<'_>, plan: &mut CertificatePlan) {
             &certificate.name,
         )
     });
+
     for certificate in candidates {
         let spec_version = names[&certificate.name];
-        let start = schedule::next_attempt(certificate, directory, spec_version)
-            .max(limits.earliest_order(certificate).0);
+        let (allowed_at, _) = limits.earliest_order(certificate);
+        let start = schedule::next_attempt(certificate, directory, spec_version).max(allowed_at);
         let running_max =
             if certificate.failure.is_some() { RUNNING_RETRIES_MAX } else { RUNNING_ORDERS_MAX };
         if !plan.is_due(start, now) || running.len() + plan.orders.len() >= running_max {
             continue;
         }
+
         plan.orders.push((certificate.name.clone(), spec_version));
         if certificate.order.is_none() {
             let is_renewal = schedule::issued_by(certificate, directory).is_some();

@@ -29,13 +29,12 @@ impl<'a> SecretSizes<'a> {
     /// Counts the names that the leader has given to each secret, so it parses no secret.
     pub(super) fn of_stored_names(state: &'a State) -> Self {
         let mut counts = BTreeMap::<SecretId, usize>::new();
-        for id in state
-            .certificates()
-            .filter(|certificate| !is_served_by_wildcard(state, certificate))
-            .filter_map(|certificate| certificate.secret)
-        {
+        let with_copy =
+            state.certificates().filter(|certificate| !is_served_by_wildcard(state, certificate));
+        for id in with_copy.filter_map(|certificate| certificate.secret) {
             *counts.entry(id).or_default() += 1;
         }
+
         Self::new(counts.into_iter().filter_map(|(id, count)| Some((&**state.secret(id)?, count))))
     }
 
@@ -66,7 +65,7 @@ impl<'a> SecretSizes<'a> {
 
 /// Only admins of the cluster create secrets outside of stacks.
 fn limit_of(stack: Option<&str>) -> usize {
-    stack.map_or(TABLE_BYTES_MAX, |_| STACK_BYTES_MAX)
+    if stack.is_some() { STACK_BYTES_MAX } else { TABLE_BYTES_MAX }
 }
 
 fn measure_copies(data: &[u8], names: usize) -> usize {
@@ -101,27 +100,34 @@ pub(crate) fn check_secret_size(
     if names == 0 {
         return Ok(());
     }
+
+    // The stored secrets of the same name do not count.
     let mut sizes = SecretSizes::of_stored_names(state);
     let former: usize = sizes
         .0
         .extract_if(.., |(secret, _)| secret.spec.name == name)
         .map(|(_, bytes)| bytes)
         .sum();
+
     let stack = stack_of(labels);
     let mut totals = BTreeMap::<_, usize>::new();
     for (stack, bytes) in sizes.by_stack() {
         *totals.entry(stack).or_default() += bytes;
     }
+
     let bytes = measure_copies(data, names);
     let own = totals.remove(&stack).unwrap_or(0) + bytes;
     let others = totals.into_iter().map(|(stack, total)| total.min(limit_of(stack))).sum();
     let limit = limit_of(stack).min(TABLE_BYTES_MAX.saturating_sub(others));
+
     // A renewed chain may be a little longer.
     if own <= limit || bytes <= former + former / 4 {
         return Ok(());
     }
+
     Err(format!(
-        "the certificates of the stack take {} KiB in the proxy's table, and {} KiB are available; a secret counts once for each of its names",
+        "the certificates of the stack take {} KiB in the proxy's table, and {} KiB are \
+         available; a secret counts once for each of its names",
         own.div_ceil(1024),
         limit / 1024
     ))

@@ -26,14 +26,17 @@ pub(super) fn select<'a>(
     certificate: &'a Certificate,
     now: Timestamp,
 ) -> Option<Selection<'a>> {
-    let secret =
-        certificate.secret.and_then(|id| state.secret(id)).map(|secret| Selection::Secret(secret));
+    if let Some(secret) = certificate.secret.and_then(|id| state.secret(id)) {
+        return Some(Selection::Secret(secret));
+    }
+
     let stand_in = certificate.cluster_signed.as_ref();
     // The leader signs a stand-in at the expiry. Until then, a wrong clock on this manager removes
     // no certificate.
-    let acme = latest_acme(state, certificate)
-        .filter(|keyed| stand_in.is_none() || now < keyed.expires_at);
-    secret.or(acme.map(Selection::Acme)).or(stand_in.map(Selection::ClusterCa))
+    match latest_acme(state, certificate) {
+        Some(keyed) if stand_in.is_none() || now < keyed.expires_at => Some(Selection::Acme(keyed)),
+        _ => stand_in.map(Selection::ClusterCa),
+    }
 }
 
 /// Returns the name's own certificate from ACME or that of its wildcard, whichever lasts longer.
@@ -59,6 +62,7 @@ pub(crate) fn served_certificates(
     if state.proxy().is_none() {
         return BTreeMap::new();
     }
+
     let names: BTreeSet<_> = routes
         .iter()
         .flat_map(Route::certificate_names)
@@ -71,6 +75,7 @@ pub(crate) fn served_certificates(
         .filter(|certificate| certificate.secret.is_some() || names.contains(&certificate.name));
     // The leader gives no name to such a secret, but an earlier release may have.
     let excluded = SecretSizes::of_stored_names(state).list_excluded();
+
     let mut secrets = BTreeMap::new();
     let served = certificates.filter_map(|certificate| {
         let keyed = match select(state, certificate, now)? {
@@ -99,16 +104,19 @@ fn to_message(keyed: &KeyedChain) -> KeyedCertificate {
 }
 
 pub(crate) fn pending_challenges(state: &State) -> BTreeMap<String, Arc<Challenge>> {
-    let challenges =
-        state.proxy().into_iter().flat_map(|_| state.certificates()).filter_map(|certificate| {
-            let challenge = match certificate.order.as_ref()?.challenge.clone()? {
-                ChallengeResponse::Http01 { token, key_authorization } => {
-                    Challenge::Http01 { token, key_authorization }
-                }
-                ChallengeResponse::TlsAlpn01(keyed) => Challenge::TlsAlpn01(to_message(&keyed)),
-            };
-            Some((certificate.name.clone(), Arc::new(challenge)))
-        });
+    if state.proxy().is_none() {
+        return BTreeMap::new();
+    }
+
+    let challenges = state.certificates().filter_map(|certificate| {
+        let challenge = match certificate.order.as_ref()?.challenge.clone()? {
+            ChallengeResponse::Http01 { token, key_authorization } => {
+                Challenge::Http01 { token, key_authorization }
+            }
+            ChallengeResponse::TlsAlpn01(keyed) => Challenge::TlsAlpn01(to_message(&keyed)),
+        };
+        Some((certificate.name.clone(), Arc::new(challenge)))
+    });
     challenges.collect()
 }
 

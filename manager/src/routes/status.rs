@@ -43,12 +43,14 @@ pub(super) fn list_routes(state: &State, now: Timestamp) -> RouteList {
 
 pub(crate) fn visible_routes(view: &View, now: Timestamp) -> RouteList {
     let mut list = list_routes_for(&view.state, now, &|labels| view.covers(labels));
-    list.routes.retain(|route| {
-        view.state
-            .service_named(&route.service)
-            .map_or(view.principal.rights.cluster, |service| view.shows_service(service))
+
+    list.routes.retain(|route| match view.state.service_named(&route.service) {
+        Some(service) => view.shows_service(service),
+        None => view.principal.rights.cluster,
     });
-    list.dns_zones.retain(|_| view.principal.is_cluster_admin());
+    if !view.principal.is_cluster_admin() {
+        list.dns_zones.clear();
+    }
     list
 }
 
@@ -62,6 +64,7 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
     let Some(proxy) = state.proxy() else {
         return RouteList { ca_cert, dns_zones, ..RouteList::default() };
     };
+
     let compiled = compile_routes_for(state, shows);
     let mut services = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
     for route in compiled.routes.iter().filter(|route| !route.is_redirect_twin()) {
@@ -70,6 +73,7 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
     for problem in &compiled.problems {
         services.entry(problem.service).or_default().1.push(problem);
     }
+
     let view = StatusView {
         state,
         shows,
@@ -87,14 +91,14 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
         .flat_map(|(id, (routes, problems))| view.list_rows(id, &routes, problems))
         .collect();
     routes.sort_by(|a, b| (&a.host, &a.service, &a.name).cmp(&(&b.host, &b.service, &b.name)));
+
     for zone in &mut dns_zones {
         for certificate in zone.domains.iter().filter_map(|name| state.certificate_named(name)) {
-            zone.problems.extend(
-                view.describe_certificate(certificate)
-                    .and_then(|served| view.check_acme(certificate, served.source)),
-            );
+            let Some(served) = view.describe_certificate(certificate) else { continue };
+            zone.problems.extend(view.check_acme(certificate, served.source));
         }
     }
+
     RouteList { enabled: true, ca_cert, routes, dns_zones }
 }
 
@@ -109,6 +113,7 @@ fn describe_zone(state: &State, (name, spec): NamedZone<'_>) -> DnsZoneStatus {
         Some(Finding::warning(CERTIFICATE_CHECK, message, ZONE_ADVICE))
     });
     let problems = problems.collect();
+
     DnsZoneStatus {
         name: name.clone(),
         provider: spec.provider,
@@ -119,17 +124,16 @@ fn describe_zone(state: &State, (name, spec): NamedZone<'_>) -> DnsZoneStatus {
 }
 
 pub(super) fn check_nodes(state: &State, proxy: &ProxySpec) -> Option<Finding> {
+    if has_ready_node(state, proxy) {
+        return None;
+    }
+
     let message = format!(
         "no ready node satisfies the proxy's constraints [{}]",
         proxy.constraints.join(", ")
     );
-    (!has_ready_node(state, proxy)).then(|| {
-        Finding::error(
-            ROUTE_CHECK,
-            message,
-            "Label a node, or change `swarm update --proxy-constraint`",
-        )
-    })
+    let advice = "Label a node, or change `swarm update --proxy-constraint`";
+    Some(Finding::error(ROUTE_CHECK, message, advice))
 }
 
 struct StatusView<'a> {
@@ -165,6 +169,7 @@ impl StatusView<'_> {
         let closes = |problem: &Problem, route: &Route| {
             route.closed.as_ref().is_some_and(|reason| problem.message.contains(reason))
         };
+
         let describe = |route: &&Route| {
             let own = problems
                 .iter()
@@ -173,12 +178,13 @@ impl StatusView<'_> {
             self.describe_route(route, &Vec::from_iter(own))
         };
         let mut rows = Vec::from_iter(routes.iter().map(describe));
+
         problems.retain(|problem| {
             !routes.iter().any(|route| concerns(problem, route) || closes(problem, route))
         });
-        rows.extend(
-            (!problems.is_empty()).then(|| self.describe_service(id, [id].into(), &problems)),
-        );
+        if !problems.is_empty() {
+            rows.push(self.describe_service(id, [id].into(), &problems));
+        }
         rows
     }
 
@@ -190,14 +196,14 @@ impl StatusView<'_> {
     ) -> RouteStatus {
         let mut status =
             RouteStatus { service: self.service_name(id).to_owned(), ..RouteStatus::default() };
+
         // A task with a health check is running only after the check has passed.
-        for tasks in backends
-            .into_iter()
-            .filter_map(|id| Some(service_status(self.state, self.state.service(id)?)))
-        {
+        for service in backends.into_iter().filter_map(|id| self.state.service(id)) {
+            let tasks = service_status(self.state, service);
             status.healthy_tasks += tasks.running_tasks;
             status.desired_tasks += tasks.desired_tasks;
         }
+
         for problem in problems {
             let message = format!("service {}: {}", status.service, problem.message);
             status.problems.push(Finding {
@@ -215,6 +221,8 @@ impl StatusView<'_> {
             host: route.summary(),
             ..self.describe_service(route.service, pool.clone(), problems)
         };
+
+        // The route of the web UI leads to the managers, which count as its tasks.
         if route.managers.is_some() {
             status.service.clone_from(&route.service_name);
             for node in self.state.managers() {
@@ -222,17 +230,13 @@ impl StatusView<'_> {
                 status.healthy_tasks += u64::from(node.api.status.state == NodeState::Ready);
             }
         }
+
         if let Some(reason) = &route.closed {
-            status.problems.insert(
-                0,
-                Finding::error(
-                    ROUTE_CHECK,
-                    format!("the route {} is closed: {reason}", status.host),
-                    LABEL_ADVICE,
-                ),
-            );
+            let message = format!("the route {} is closed: {reason}", status.host);
+            status.problems.insert(0, Finding::error(ROUTE_CHECK, message, LABEL_ADVICE));
         }
         status.problems.extend(self.node_problem.clone());
+
         // One task serves the pool. A middleware needs a task of its own service.
         let required = route
             .all_backends()
@@ -244,6 +248,7 @@ impl StatusView<'_> {
         status
             .problems
             .extend(route.all_backends().filter_map(|backend| self.check_port(route, backend)));
+
         let mut names = route.certificate_names();
         // The proxy selects the certificate by the client's name, so any secret may serve a route
         // without names.
@@ -255,6 +260,7 @@ impl StatusView<'_> {
             };
             names.extend(self.secrets.names().filter(is_shown).cloned().chain([String::new()]));
         }
+
         for name in &names {
             let Some(certificate) = self.state.certificate_named(name) else {
                 let advice = "If this lasts, check the spelling of the name and the leader's log";
@@ -266,6 +272,7 @@ impl StatusView<'_> {
                 continue;
             };
             let Some(served) = self.describe_certificate(certificate) else { continue };
+
             let ordered = ordered_wildcard(self.state, self.proxy, &self.names, certificate)
                 .unwrap_or(certificate);
             let of_acme = self
@@ -274,27 +281,35 @@ impl StatusView<'_> {
             status.problems.extend(self.check_source(&served).into_iter().chain(of_acme));
             status.certificates.push(served);
         }
+
         status
     }
 
     fn check_tasks(&self, id: ServiceId) -> Option<Finding> {
         let tasks = service_status(self.state, self.state.service(id)?);
+        if tasks.running_tasks != 0 {
+            return None;
+        }
+
         let name = self.service_name(id);
         let finding = if tasks.desired_tasks == 0 { Finding::warning } else { Finding::error };
         let advice = format!("See `swarm service ps --no-trunc {name}`");
-        (tasks.running_tasks == 0)
-            .then(|| finding(Finding::TASKS, format!("service {name} has no healthy task"), advice))
+        Some(finding(Finding::TASKS, format!("service {name} has no healthy task"), advice))
     }
 
     fn check_port(&self, route: &Route, backend: Backend) -> Option<Finding> {
         let message = route.describe_refusal(backend);
         let is_reported = self.node_messages.iter().any(|reported| reported.contains(&message));
+        if !is_reported {
+            return None;
+        }
+
         let advice = if route.task_tls.is_some() {
             "Correct the port, the scheme or the serverstransport"
         } else {
             "Correct the port, or make the tasks listen on 0.0.0.0"
         };
-        is_reported.then(|| Finding::error(ROUTE_CHECK, message, advice))
+        Some(Finding::error(ROUTE_CHECK, message, advice))
     }
 
     fn describe_certificate(&self, certificate: &Certificate) -> Option<CertificateStatus> {
@@ -326,6 +341,7 @@ impl StatusView<'_> {
             format!("Create a secret with a valid certificate and the label {CERTIFICATE_LABEL}");
         let size_advice = "Remove unused certificates, or use certificates with fewer names";
         let lacks_zone = name.starts_with('*') && validating_zone(self.state, name).is_none();
+
         match (source, self.secrets.covering(name).max()) {
             (_, Some(newest)) if self.secrets.excluded.contains(&newest.id) => {
                 let message = format!(
@@ -341,11 +357,8 @@ impl StatusView<'_> {
                     "the certificate in the secret {} exceeds the limit of its stack",
                     self.secret_name(newest.id)
                 );
-                check_secret_expiry(secret, *expires_at, self.now).or(Some(Finding::warning(
-                    CERTIFICATE_CHECK,
-                    message,
-                    size_advice,
-                )))
+                let of_size = Finding::warning(CERTIFICATE_CHECK, message, size_advice);
+                check_secret_expiry(secret, *expires_at, self.now).or(Some(of_size))
             }
             (CertificateSource::Secret, _) => check_secret_expiry(secret, *expires_at, self.now),
             (CertificateSource::ClusterCa, Some(unused))
@@ -353,17 +366,13 @@ impl StatusView<'_> {
             {
                 let reason =
                     if unused.expires_at <= self.now { "has expired" } else { "is not valid yet" };
-                Some(Finding::error(
-                    CERTIFICATE_CHECK,
-                    format!(
-                        "the certificate in the secret {} {reason}",
-                        self.secret_name(unused.id)
-                    ),
-                    advice,
-                ))
+                let secret = self.secret_name(unused.id);
+                let message = format!("the certificate in the secret {secret} {reason}");
+                Some(Finding::error(CERTIFICATE_CHECK, message, advice))
             }
             _ if lacks_zone && !acme.email.is_empty() && !is_internal(acme, name) => {
-                let advice = "Add its DNS zone with `swarm route zone set`, or provide the certificate in a secret";
+                let advice = "Add its DNS zone with `swarm route zone set`, or provide the \
+                              certificate in a secret";
                 Some(Finding::warning(
                     CERTIFICATE_CHECK,
                     format!("ACME cannot validate the wildcard {name}"),
@@ -387,34 +396,36 @@ impl StatusView<'_> {
         if !needs_acme(self.state, self.proxy, &self.names, certificate) {
             return None;
         }
+
         let name = &certificate.name;
         let directory = directory_url(&self.proxy.acme);
         let due = next_attempt(certificate, directory, self.names[name]);
         let (allowed, limit) = self.limits.earliest_order(certificate);
         let is_limited = allowed > due.max(self.now);
-        let next = match due > self.now {
-            _ if is_limited => format!(
-                "next attempt in {}, because of the limit of {limit}",
-                format_delay(allowed, self.now)
-            ),
-            true => format!("next attempt in {}", format_delay(due, self.now)),
-            false => "next attempt now".to_owned(),
+        let next = if is_limited {
+            let delay = format_delay(allowed, self.now);
+            format!("next attempt in {delay}, because of the limit of {limit}")
+        } else if due > self.now {
+            format!("next attempt in {}", format_delay(due, self.now))
+        } else {
+            "next attempt now".to_owned()
         };
+
         let Some(failure) = failure_at(certificate, directory) else {
             let is_waiting =
                 issued_by(certificate, directory).is_none() || (is_limited && due <= self.now);
+            if !is_waiting {
+                return None;
+            }
+
             let message = format!(
                 "{name} waits for a certificate from ACME{}",
                 if is_limited { format!("; {next}") } else { String::new() }
             );
-            return is_waiting.then(|| {
-                Finding::warning(
-                    CERTIFICATE_CHECK,
-                    message,
-                    "Wait, or provide the certificate in a secret",
-                )
-            });
+            let advice = "Wait, or provide the certificate in a secret";
+            return Some(Finding::warning(CERTIFICATE_CHECK, message, advice));
         };
+
         let explanation =
             failure.addresses.as_ref().and_then(|addresses| self.explain_addresses(addresses));
         let subject = explanation
@@ -424,22 +435,20 @@ impl StatusView<'_> {
         let advice = match failure.addresses {
             _ if failure.dns_message.is_some() => ZONE_ADVICE,
             Some(_) => {
-                "Point the name to the proxy's nodes, and open port 80 or 443. `swarm update --proxy=on` retries at once"
+                "Point the name to the proxy's nodes, and open port 80 or 443. \
+                 `swarm update --proxy=on` retries at once"
             }
             None => {
-                "Check the ACME settings and the leader's path to the server. `swarm update --proxy=on` retries at once"
+                "Check the ACME settings and the leader's path to the server. \
+                 `swarm update --proxy=on` retries at once"
             }
         };
+
+        // A failure is only a warning while a certificate from ACME still serves the name.
         let severity =
             if source == CertificateSource::Acme { Severity::Warning } else { Severity::Error };
-        Some(Finding {
-            severity,
-            ..Finding::error(
-                CERTIFICATE_CHECK,
-                format!("{subject} {}{of_dns}; {next}", failure.message),
-                advice,
-            )
-        })
+        let message = format!("{subject} {}{of_dns}; {next}", failure.message);
+        Some(Finding { severity, ..Finding::error(CERTIFICATE_CHECK, message, advice) })
     }
 
     /// The addresses only explain a failure. They never prevent an order, because NAT or a load
@@ -448,6 +457,7 @@ impl StatusView<'_> {
         if addresses.is_empty() {
             return Some("does not resolve".to_owned());
         }
+
         addresses.iter().find_map(|address| {
             let Some(node) = self.nodes.get(address) else {
                 return Some(format!("resolves to {address}, which is no node"));
@@ -479,14 +489,17 @@ impl StatusView<'_> {
 }
 
 fn check_secret_expiry(secret: &str, expires_at: Timestamp, now: Timestamp) -> Option<Finding> {
+    if expires_at.since(now) >= SECRET_TIME_LEFT_MIN {
+        return None;
+    }
+
     let message = format!(
         "the certificate in the secret {secret} expires in {}",
         format_delay(expires_at, now)
     );
     let advice =
         format!("Create a secret with a new certificate and the label {CERTIFICATE_LABEL}");
-    (expires_at.since(now) < SECRET_TIME_LEFT_MIN)
-        .then(|| Finding::warning(CERTIFICATE_CHECK, message, advice))
+    Some(Finding::warning(CERTIFICATE_CHECK, message, advice))
 }
 
 fn format_delay(time: Timestamp, now: Timestamp) -> String {

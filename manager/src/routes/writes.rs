@@ -28,7 +28,7 @@ pub(super) async fn commit_cluster(
 fn edited<T: Clone + PartialEq>(stored: &Arc<T>, edit: impl Fn(&mut T)) -> Option<Arc<T>> {
     let mut object = T::clone(stored);
     edit(&mut object);
-    (object != **stored).then(|| Arc::new(object))
+    if object == **stored { None } else { Some(Arc::new(object)) }
 }
 
 async fn commit(
@@ -38,14 +38,9 @@ async fn commit(
     let mut conflicts = 0;
     loop {
         let Some(object) = plan(&store.state()) else { return Ok(()) };
-        match store
-            .propose(Batch {
-                by: Actor::Planner,
-                guards: vec![],
-                changes: vec![Change::update(object)],
-            })
-            .await
-        {
+
+        let changes = vec![Change::update(object)];
+        match store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await {
             Err(ProposeError::Conflict(_)) if conflicts < CONFLICT_RETRIES_MAX => conflicts += 1,
             result => return result.map(drop),
         }

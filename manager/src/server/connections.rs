@@ -67,15 +67,16 @@ pub type LiveTls = Arc<RwLock<Arc<ServerConfig>>>;
 pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
     let connections_max = descriptors::connections_max();
     let share = |divisor: usize, count_max: usize| (connections_max / divisor).clamp(1, count_max);
-    let [silent, handshakes, anonymous] =
-        [(); 3].map(|()| HostPool::new(share(6, ANONYMOUS_CONNECTIONS_MAX)));
+    let pool_size = share(6, ANONYMOUS_CONNECTIONS_MAX);
+    let silent = HostPool::new(pool_size);
     let server = Arc::new(Server {
         tls,
         router,
-        handshakes,
-        anonymous,
+        handshakes: HostPool::new(pool_size),
+        anonymous: HostPool::new(pool_size),
         node_connections: Quota::new(share(4, NODE_CONNECTIONS_MAX)),
     });
+
     loop {
         let (tcp, from, permit) = descriptors::accept(&listener).await;
         let lease = silent.lease(from.ip()).await;
@@ -111,6 +112,7 @@ impl Server {
     ) -> Result<(), CloseReason> {
         const TOO_MANY: &str = "the peer has too many connections";
         tcp.set_nodelay(true)?;
+
         // Without the boxes this future would hold several copies of the TLS state for as long as
         // the connection lives.
         let accept = Box::pin(async move {
@@ -121,11 +123,13 @@ impl Server {
             let mut handshake =
                 silent.run(self.handshakes.lease(from.ip())).await.ok_or(TOO_MANY)?;
             drop(silent);
+
             let tls = Arc::clone(&self.tls.read().expect("the lock is not poisoned"));
             let stream = handshake.run(hello.into_stream(tls)).await.ok_or(TOO_MANY)??;
             Ok::<_, CloseReason>((Box::new(stream), handshake))
         });
         let (stream, mut handshake) = timeout(HANDSHAKE_TIMEOUT, accept).await??;
+
         let peer = Peer::from_chain(stream.get_ref().1.peer_certificates()).inspect_err(
             |error| tracing::warn!(%from, %error, "refused a certificate that is not a node's"),
         )?;
@@ -141,9 +145,11 @@ impl Server {
                 .await
                 .ok_or(TOO_MANY)?;
         };
+
         drop(handshake);
         let _reservation =
             self.node_connections.reserve(identity.node_id.clone(), 1).ok_or(TOO_MANY)?;
+
         // A duration instead of a wall-clock time, so that setting the clock closes no connection.
         let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
         self.serve_http(stream, peer, from, (valid_for + EXPIRED_GRACE).min(LIFETIME_MAX)).await
@@ -161,6 +167,7 @@ impl Server {
             Peer::Worker(_) => (64, 256 << 10, 512 << 10),
             Peer::Manager(_) => (1024, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
         };
+
         let mut server = auto::Builder::new(TokioExecutor::new());
         server.http1().timer(TokioTimer::new()).max_buf_size(HEAD_BYTES_MAX);
         let mut http2 = server.http2();
@@ -179,6 +186,7 @@ impl Server {
             // Managers forward API requests with the client's query and headers.
             http2.max_header_list_size(swarm_types::limits::REQUEST_HEAD_BYTES_MAX as u32);
         }
+
         // Not `Router::layer`, which copies every route for each connection.
         let router = self.router.clone();
         let service =
@@ -187,6 +195,7 @@ impl Server {
                 request.extensions_mut().insert(PeerAddr(from));
                 router.clone().oneshot(request.map(Body::new))
             });
+
         timeout(lifetime, server.serve_connection(TokioIo::new(stream), service)).await?
     }
 }

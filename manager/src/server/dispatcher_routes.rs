@@ -71,6 +71,7 @@ pub(super) async fn attach(
     Msgpack(request): Msgpack<AttachRequest>,
 ) -> Result<Msgpack<AttachResponse>, CallError> {
     let node = node_of(caller(&peer)?)?;
+
     let texts = request.aliases.iter().chain([&request.container, &request.name, &request.network]);
     let bytes = texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
         + size_of_val(&*request.addresses);
@@ -79,6 +80,7 @@ pub(super) async fn attach(
             "the names and addresses of the container take more than {ATTACH_BYTES_MAX} bytes"
         ))));
     }
+
     Ok(Msgpack(dispatcher.attach(node, request).await))
 }
 

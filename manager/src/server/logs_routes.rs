@@ -24,6 +24,7 @@ pub(super) async fn stream_logs(
 ) -> Result<Response, CallError> {
     let identity = caller(&peer)?;
     let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
+
     let response = logs.accept_connection(node_of(identity)?, query, valid_for, body).await;
     response.ok_or_else(|| CallError::new(StatusCode::NOT_FOUND, "the log subscription has ended"))
 }

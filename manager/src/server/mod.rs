@@ -89,6 +89,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
     let ca = handlers.ca.clone();
     let dispatcher = handlers.dispatcher.clone();
     let route = |path, permission, handler| Route { path, permission, handler };
+
     vec![
         route(paths::CA_ROOT, Permission::Anyone, get(ca::root).with_state(ca.clone())),
         route(paths::CA_ISSUE, Permission::Anyone, post(ca::issue).with_state(ca.clone())),
@@ -291,10 +292,12 @@ pub fn router(handlers: &Handlers) -> Router {
             },
         )
     };
+
     let mut router = Router::new();
     for Route { path, permission, handler } in table(handlers) {
         router = router.route(path, handler.layer(admit(permission)));
     }
+
     // A nested router would respond with 404 before the permission check.
     let api = handlers.api.clone();
     let forwarded = any(move |request: Request| forwarded(api.clone(), request));
@@ -314,6 +317,7 @@ async fn forwarded(api: Router, mut request: Request) -> Response {
                 .into_response();
         }
     }
+
     request.extensions_mut().insert(crate::api::ForwardedMarker);
     api.oneshot(request).await.into_response()
 }
@@ -338,17 +342,18 @@ impl Admission {
                 authorization::role_in_state(&self.store, identity)
             })
         };
+
         // A manager may call every route.
         if check(Permission::ManagerOnly).is_ok() {
             // Only Raft must trust a certificate that is newer than the local state, because its
             // messages deliver that state.
-            if permission == Permission::ManagerOnly
-                && !request.uri().path().starts_with(paths::RAFT_PREFIX)
-            {
+            let is_raft = request.uri().path().starts_with(paths::RAFT_PREFIX);
+            if permission == Permission::ManagerOnly && !is_raft {
                 self.require_recorded_manager(node_of(caller(&peer)?)?).await?;
             }
             return Ok(next.run(request).await);
         }
+
         let mut reservation =
             peer.identity().map(|identity| self.limits.reserve(&identity.node_id)).transpose()?;
         let response = async {
@@ -358,6 +363,7 @@ impl Admission {
             }
             Ok::<_, CallError>(next.run(request).await)
         };
+
         Ok(response.await.into_response().map(|body| reserve_until_sent(body, reservation)))
     }
 

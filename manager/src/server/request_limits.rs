@@ -52,6 +52,7 @@ pub(super) async fn buffer_body(
             format!("the request did not end within {BODY_TIMEOUT:?}"),
         )
     };
+
     let mut chunks = std::mem::take(body).into_data_stream();
     let mut bytes = Vec::new();
     while let Some(chunk) =
@@ -65,11 +66,14 @@ pub(super) async fn buffer_body(
                 format!("the request has more than {bytes_max} bytes"),
             ));
         }
-        if reservation.as_mut().is_some_and(|reservation| !reservation.grow(chunk.len())) {
+        if let Some(reservation) = &mut reservation
+            && !reservation.grow(chunk.len())
+        {
             return Err(too_many());
         }
         bytes.extend_from_slice(&chunk);
     }
+
     *body = bytes.into();
     Ok(())
 }

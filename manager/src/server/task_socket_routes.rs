@@ -23,6 +23,7 @@ pub(super) async fn serve_task(
     from_task: Body,
 ) -> Result<Body, CallError> {
     let node = node_of(caller(&peer)?)?;
+
     // A task never changes its node, so only a refusal needs the newest state.
     let is_assigned =
         |state: swarm_state::State| state.task(task).is_some_and(|task| task.node_id == Some(node));
@@ -38,13 +39,16 @@ pub(super) async fn serve_task(
             ));
         }
     }
+
     let (chunks_tx, to_task) = chunk_channel();
     let stream = byte_stream(from_task, chunks_tx.clone(), |_| ());
     tokio::spawn(async move {
+        let task_caller = Caller::new(format!("task {task}"));
         tokio::select! {
-            _ = port.serve_stream(stream, Subject::Task(task), Caller::new(format!("task {task}"))) => {}
+            _ = port.serve_stream(stream, Subject::Task(task), task_caller) => {}
             () = chunks_tx.closed() => {}
         }
     });
+
     Ok(to_task)
 }

@@ -12,34 +12,34 @@ use swarm_types::{
 
 pub(crate) fn add_backup_metrics(out: &mut Exposition, state: &State) {
     let view = View { state: state.clone(), principal: Principal::local() };
+
     // The list costs a pass over all tasks.
-    let rows = state
-        .backups()
-        .settings()
-        .map(|_| swarm_health::list_backups(&view, None, crate::now()).sources)
-        .unwrap_or_default();
-    let count = |of: &BackupCondition| {
-        (
-            LabelSet::new(&[("state", of.as_str())]),
-            rows.iter().filter(|row| row.condition == *of).count(),
-        )
+    let rows = match state.backups().settings() {
+        Some(_) => swarm_health::list_backups(&view, None, crate::now()).sources,
+        None => Vec::new(),
     };
-    out.add_gauges(
-        "backup_sources",
-        "The rows of `swarm backup ls` by state",
-        BackupCondition::ALL.iter().filter(|_| !rows.is_empty()).map(count),
-    );
+
+    let mut counts = Vec::new();
+    if !rows.is_empty() {
+        for condition in BackupCondition::ALL.iter() {
+            let count = rows.iter().filter(|row| row.condition == *condition).count();
+            counts.push((LabelSet::new(&[("state", condition.as_str())]), count));
+        }
+    }
+    out.add_gauges("backup_sources", "The rows of `swarm backup ls` by state", counts);
     out.add_gauge(
         "backup_runs",
         "Backups and verifications that have not ended",
         state.backups().active_runs().count(),
     );
+
     let is_active = |row: &&BackupSourceStatus| {
         row.id.and_then(|id| state.backups().source(id)).is_some_and(|source| !source.is_retired)
     };
     // Two nodes may have one host name, and a series must not repeat.
     let active =
         BTreeMap::from_iter(rows.iter().filter(is_active).map(|row| (to_labels(&row.source), row)));
+
     let mut add = |name, help, value: fn(&BackupSourceStatus) -> Option<u64>| {
         out.add_gauges(
             name,

@@ -126,14 +126,12 @@ pub trait BackupRunner: Send + Sync {
 /// Writes the stream that [`swarm_types::backup`] describes. It blocks, and makes many small
 /// writes.
 pub fn write_state_backup(state: &State, time: Timestamp, out: &mut impl Write) -> io::Result<()> {
+    let cluster = state.cluster().ok_or_else(|| io::Error::other("the state has no cluster"))?;
     let header = BackupHeader {
         format: FORMAT,
         version: VERSION.to_owned(),
         created_at: time,
-        cluster_id: state
-            .cluster()
-            .ok_or_else(|| io::Error::other("the state has no cluster"))?
-            .id(),
+        cluster_id: cluster.id(),
         index: state.applied(),
         nodes: state.node_count(),
         services: state.services().count(),
@@ -142,6 +140,7 @@ pub fn write_state_backup(state: &State, time: Timestamp, out: &mut impl Write) 
         secrets: state.secrets().count(),
         configs: state.configs().count(),
     };
+
     writeln!(out, "{}", serde_json::to_string(&header)?)?;
     state.write_to(out).map_err(|error| match error {
         swarm_state::snapshot::SnapshotError::Io(error) => error,

@@ -34,12 +34,9 @@ impl MoveProgress {
 pub(crate) fn add_volume_metrics(out: &mut Exposition, state: &State) {
     let mut counts = BTreeMap::from([("available", 0_u64), ("kept", 0), ("unreachable", 0)]);
     counts.extend([("lost", 0_u64), ("outdated", 0), ("left behind", 0)]);
-    for (node, copy) in state
-        .volumes()
-        .iter()
-        .filter(|volume| !is_bind_path(&volume.name))
-        .flat_map(|volume| &volume.copies)
-    {
+
+    let volumes = state.volumes().iter().filter(|volume| !is_bind_path(&volume.name));
+    for (node, copy) in volumes.flat_map(|volume| &volume.copies) {
         let word = match state.node(*node).map(|node| node.api.status.state) {
             _ if copy.state == CopyState::Kept => "kept",
             None | Some(NodeState::Down) => "unreachable",
@@ -47,6 +44,7 @@ pub(crate) fn add_volume_metrics(out: &mut Exposition, state: &State) {
         };
         *counts.entry(copy.problem().unwrap_or(word)).or_default() += 1;
     }
+
     out.add_gauges(
         "volumes",
         "Recorded local volumes by state",

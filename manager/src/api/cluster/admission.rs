@@ -86,11 +86,13 @@ impl StatefulSteps for UpdateSwarm {
         let cluster = require_cluster(&state)?;
         let root =
             rotation::requested_root(&cluster.api.spec.ca_config, &self.spec.ca_config, self.now)?;
+
         // An outdated request must not reach an external CA.
         self.check(context, &state, cluster)?;
         if self.spec.encrypt_data_path == Some(true) && !state.encrypts_data_path() {
             encryption::check_nodes(context).await?;
         }
+
         let cross_signed =
             rotation::prepare(&context.external, cluster, &self.spec.ca_config, root.as_ref())
                 .await?;
@@ -99,7 +101,8 @@ impl StatefulSteps for UpdateSwarm {
     }
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
-        (self.spec.proxy.is_some() || self.spec.api.is_some()).then_some(&context.ports_lock)
+        let may_claim_ports = self.spec.proxy.is_some() || self.spec.api.is_some();
+        may_claim_ports.then_some(&context.ports_lock)
     }
 
     fn resolve(&self, view: &View, _: &str) -> ApiResult<Cluster> {
@@ -116,10 +119,11 @@ impl StatefulSteps for UpdateSwarm {
         if !(oldest..=cluster.api.version).contains(&self.version) {
             return Err(ApiError::OutOfSequence);
         }
-        self.spec
-            .proxy
-            .as_deref()
-            .map_or(Ok(Vec::new()), |settings| routes::admission::check_settings(state, settings))
+
+        match self.spec.proxy.as_deref() {
+            Some(settings) => routes::admission::check_settings(state, settings),
+            None => Ok(Vec::new()),
+        }
     }
 
     fn plan(&self, state: &State, mut cluster: Cluster) -> ApiResult<WritePlan<()>> {
@@ -127,6 +131,7 @@ impl StatefulSteps for UpdateSwarm {
         // The API shows the stored spec, so it must not contain the signing key.
         spec.ca_config.signing_ca_cert.clear();
         spec.ca_config.signing_ca_key.clear();
+
         // Docker's client drops these fields, because it does not know them.
         spec.dispatcher.join_timeout =
             spec.dispatcher.join_timeout.or(cluster.api.spec.dispatcher.join_timeout);
@@ -143,24 +148,31 @@ impl StatefulSteps for UpdateSwarm {
         spec.proxy = spec.proxy.or(cluster.api.spec.proxy.take());
         spec.api = spec.api.or(cluster.api.spec.api.take());
         spec.audit = spec.audit.or(cluster.api.spec.audit);
+
         let mut guards = api_port::check_settings(state, &spec)?;
         guards.extend(host_access::check_settings(state, &spec)?);
         api_port::check_ui_host(state, &spec)?;
+
         let mut changes = Vec::new();
-        if state.api_port().is_some() && spec.api.as_ref().is_some_and(|api| !api.enabled) {
+        let closes_api_port =
+            state.api_port().is_some() && spec.api.as_ref().is_some_and(|api| !api.enabled);
+        if closes_api_port {
             changes.extend(state.access().sessions().map(session_admission::delete_session));
             guards.push(session_admission::guard_sessions(state));
             cluster.api_certificate = None;
         }
+
         cluster.api.spec = spec;
         ensure_user_ca(&mut cluster)?;
         cluster.spec_version = Version::default();
         cluster.api.updated_at = crate::now();
+
         rotate_tokens(&mut cluster.api, self.rotate_worker_token, self.rotate_manager_token)?;
         update_unlock_key(&mut cluster, self.rotate_unlock_key);
         if let Some((root, cross_signed)) = &self.new_root {
             rotation::begin(&mut cluster, root, cross_signed.clone(), self.now)?;
         }
+
         changes.push(Change::update(Object::Cluster(Arc::new(cluster))));
         Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     }
@@ -177,6 +189,7 @@ fn update_unlock_key(cluster: &mut Cluster, rotate: bool) {
         (true, _) => Some(UnlockKey::new(rand::random()).to_string()),
         (false, Some(_)) => None,
     };
+
     *autolock = Autolock { key, version: autolock.version + 1 };
 }
 
@@ -184,6 +197,7 @@ fn rotate_tokens(swarm: &mut Swarm, worker: bool, manager: bool) -> ApiResult<()
     if !worker && !manager {
         return Ok(());
     }
+
     let roots = RootBundle::from_pem(&swarm.tls_info.trust_root).map_err(|error| {
         tracing::error!(
             error = crate::chain(&error),
@@ -191,6 +205,7 @@ fn rotate_tokens(swarm: &mut Swarm, worker: bool, manager: bool) -> ApiResult<()
         );
         ApiError::RootCa
     })?;
+
     let token = || JoinToken::new(roots.digest(), rand::random()).to_string();
     let tokens = swarm.join_tokens.get_or_insert_default();
     if worker {

@@ -39,6 +39,7 @@ pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
 
 pub(crate) async fn add(context: &Context, request: &ApiRequest) -> ApiResult {
     let channel = parse_channel(&request.target, request.json()?)?;
+
     let plan_write = |view: &View| {
         let mut settings = view.state.alerts().settings().cloned().unwrap_or_default();
         let name = &channel.api.name;
@@ -49,9 +50,11 @@ pub(crate) async fn add(context: &Context, request: &ApiRequest) -> ApiResult {
                 format!("alert channel {name} already exists"),
             ));
         };
+
         settings.channels.insert(position, channel.clone());
         plan_settings(settings, format!("{} at {}", channel.api.kind, channel.api.host))
     };
+
     commit(context, request, plan_write).await?;
     json(StatusCode::CREATED, &channel.api)
 }
@@ -65,12 +68,15 @@ fn parse_channel(
             "the name of a channel has up to 63 letters and digits, with '-' and '_' between them",
         ));
     }
+
     let Destination { kind, host, .. } =
         Destination::parse(&url, heartbeat).map_err(ApiError::bad_request)?;
+
     let after = after.unwrap_or(DEFAULT_WAIT);
     if !WAITS.contains(&after) {
         return Err(ApiError::bad_request("the wait of a channel is from 1s to 1h"));
     }
+
     if heartbeat && !stacks.is_empty() {
         return Err(ApiError::bad_request(
             "a heartbeat is for the whole cluster, so it takes no stacks",
@@ -83,6 +89,7 @@ fn parse_channel(
             "a channel takes at most {ITEMS_MAX} stacks, with names of 1 to 63 characters"
         )));
     }
+
     let id = AlertChannelId::from_random(rand::random());
     Ok(AlertChannel {
         api: api::AlertChannel { id, name: name.to_owned(), kind, host, stacks, after },
@@ -97,6 +104,7 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
         settings.channels.retain(|channel| channel.api.id != id);
         plan_settings(settings, String::new())
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
@@ -106,6 +114,7 @@ pub(crate) async fn test(request: &ApiRequest, view: &View) -> ApiResult {
     let channel = find_channel(&view.state, &request.target)?;
     let message =
         Message::test(view.state.cluster().map(|cluster| cluster.id()), &channel.api.name);
+
     deliver(channel, &message)
         .await
         .map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error))?;
@@ -117,6 +126,7 @@ pub(crate) async fn silence(context: &Context, request: &ApiRequest) -> ApiResul
     if !SILENCE_DURATIONS.contains(&duration) {
         return Err(ApiError::bad_request("a silence lasts at most a year"));
     }
+
     let plan_write = |View { state, .. }: &View| {
         let now = crate::now();
         let mut settings = state.alerts().settings().cloned().unwrap_or_default();
@@ -129,10 +139,12 @@ pub(crate) async fn silence(context: &Context, request: &ApiRequest) -> ApiResul
             && state.alerts().silences(now).all(|silence| silence.subject != subject)
         {
             let message = format!(
-                "no stack, service or node has the name {subject:?}, and no recorded problem has that check or key"
+                "no stack, service or node has the name {subject:?}, and no recorded problem has \
+                 that check or key"
             );
             return Err(ApiError::with_status(StatusCode::NOT_FOUND, message));
         }
+
         let silence = Silence {
             subject: subject.clone(),
             until: now.after(Duration::from_nanos(duration.unsigned_abs())),
@@ -140,14 +152,16 @@ pub(crate) async fn silence(context: &Context, request: &ApiRequest) -> ApiResul
         settings.silences.retain(|other| other.subject != subject);
         settings.silences.push(silence.clone());
         settings.silences.retain(|other| now < other.until);
+
         let detail = format!(
             "{} until {}",
             if subject.is_empty() { "all" } else { &subject },
             silence.until
         );
-        plan_settings(settings, detail)
-            .map(|plan| WritePlan { detail: plan.detail, ..WritePlan::new(plan.changes, silence) })
+        let plan = plan_settings(settings, detail)?;
+        Ok(WritePlan { detail: plan.detail, ..WritePlan::new(plan.changes, silence) })
     };
+
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
@@ -158,6 +172,7 @@ fn is_known_subject(state: &State, subject: &str) -> bool {
         .log()
         .into_iter()
         .flat_map(|log| log.open.values().map(|open| &open.api).chain(&log.closed));
+
     subject.is_empty()
         || state.service_named(subject).is_some_and(|service| service.current.spec.name == subject)
         || state.stack_objects(subject).next().is_some()
@@ -176,10 +191,9 @@ fn plan_settings(settings: AlertSettings, detail: String) -> ApiResult<WritePlan
             "a cluster has at most {ITEMS_MAX} alert channels and {ITEMS_MAX} silences"
         )));
     }
-    Ok(WritePlan {
-        detail,
-        ..WritePlan::new(vec![Change::update(Object::AlertSettings(Arc::new(settings)))], ())
-    })
+
+    let change = Change::update(Object::AlertSettings(Arc::new(settings)));
+    Ok(WritePlan { detail, ..WritePlan::new(vec![change], ()) })
 }
 
 /// Returns the problems of an admin. Those of workloads have the texts of a viewer, which quote no
@@ -189,9 +203,11 @@ pub(crate) fn survey_for_alerts(context: &Context, state: &State) -> (Vec<Proble
     if state.alerts().shortest_wait().is_none() {
         return (Vec::new(), checks);
     }
+
     let mut view = View { state: state.clone(), principal: Principal::local() };
     let survey = ClusterSurvey::new(&view, context.store.peers());
     let mut problems = survey.list_problems(context, &view);
+
     let is_of_workload =
         |problem: &Problem| problem.object.as_ref().is_some_and(|object| object.kind != Kind::Node);
     if problems.iter().any(is_of_workload) {
@@ -205,5 +221,6 @@ pub(crate) fn survey_for_alerts(context: &Context, state: &State) -> (Vec<Proble
             .map(|problem| redacted.remove(&problem.key).unwrap_or(problem))
             .collect();
     }
+
     (problems, checks)
 }

@@ -18,8 +18,10 @@ use swarm_types::access::AuditRecord;
 
 pub(crate) fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let since = parse_time(request.query.get("since"), "since")?;
-    let [user, stack] = ["user", "stack"].map(|name| request.query.get(name).to_owned());
+    let user = request.query.get("user").to_owned();
+    let stack = request.query.get("stack").to_owned();
     let follows = request.query.strict_flag("follow")?;
+
     let rights = view.principal.rights.clone();
     let is_match = move |record: &AuditRecord| {
         rights.covers(Some(&record.stack))
@@ -27,12 +29,14 @@ pub(crate) fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiR
             && (stack.is_empty() || stack == record.stack)
             && since.is_none_or(|since| record.time >= since)
     };
+
     let start = (context.store.watch_state(), last_sequence(&view.state));
     let later = stream::unfold(follows.then_some(start), async |position| {
         let (mut state_rx, sequence) = position?;
         let state = state_rx.wait_for(|state| last_sequence(state) > sequence).await.ok()?.clone();
         Some((records_after(&state, sequence), Some((state_rx, last_sequence(&state)))))
     });
+
     let records = stream::iter([records_after(&view.state, 0)]).chain(later).flat_map(stream::iter);
     let lines = records
         .filter(move |record| ready(is_match(record)))
@@ -53,6 +57,7 @@ pub(crate) async fn append(context: &Context, request: &ApiRequest) -> ApiResult
     if request.subject != Subject::Local {
         return Err(ApiError::PageNotFound);
     }
+
     let change = audit::to_change(request.json()?);
     commit(context, request, |_| Ok(WritePlan::new(vec![change.clone()], empty(StatusCode::OK))))
         .await

@@ -30,17 +30,16 @@ const BUSY_BYTES_PER_SECOND: f64 = 16e6;
 pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let state = view.state.clone();
     require_cluster(&state)?;
+
     tracing::info!(
         index = state.applied(),
         caller = request.caller.name(),
         "a client reads a backup"
     );
+
     let body = write_body(move |out| write_state_backup(&state, crate::now(), out));
-    Ok((
-        [(CONTENT_TYPE, "application/octet-stream")],
-        yield_to_writes(body, context.store.watch_state()),
-    )
-        .into_response())
+    let body = yield_to_writes(body, context.store.watch_state());
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], body).into_response())
 }
 
 /// Records the time of a backup for the metrics. The end of the stream proves nothing, because the
@@ -55,6 +54,7 @@ pub(crate) async fn record_saved(context: &Context, request: &ApiRequest) -> Api
             empty(StatusCode::OK),
         ))
     };
+
     commit(context, request, plan).await
 }
 
@@ -68,10 +68,8 @@ fn yield_to_writes(body: Body, state_rx: watch::Receiver<State>) -> Body {
         let is_busy = std::mem::replace(&mut last_index, index) != index;
         async move {
             if is_busy && let Ok(bytes) = &chunk {
-                tokio::time::sleep(Duration::from_secs_f64(
-                    bytes.len() as f64 / BUSY_BYTES_PER_SECOND,
-                ))
-                .await;
+                let delay = Duration::from_secs_f64(bytes.len() as f64 / BUSY_BYTES_PER_SECOND);
+                tokio::time::sleep(delay).await;
             }
             chunk
         }

@@ -41,15 +41,16 @@ impl ClusterSurvey {
                 .and_then(|id| view.state.node(id))
                 .is_some_and(|node| is_responsive(node)),
         };
+
         let has_readers =
             view.state.api_port().is_some() || view.state.alerts().shortest_wait().is_some();
-        let cached =
-            (view.principal.is_cluster_admin() && has_readers).then(|| context.findings.current());
-        self.evaluate(
-            context,
-            view,
-            &mut cached.unwrap_or_default().iter().filter(is_current).cloned().collect(),
-        )
+        let mut findings: Vec<Finding> = if view.principal.is_cluster_admin() && has_readers {
+            context.findings.current().iter().filter(is_current).cloned().collect()
+        } else {
+            Vec::new()
+        };
+
+        self.evaluate(context, view, &mut findings)
     }
 
     /// Adds the checks of the managers to the `findings` of the nodes.
@@ -67,6 +68,7 @@ impl ClusterSurvey {
             findings.push(check_root(&cluster.api.tls_info.trust_root, now));
             merge_adoption(findings, &cluster.api.spec.labels);
         }
+
         let is_leader = context.store.leadership().borrow().is_own();
         let LeaderFaults {
             controllers,
@@ -79,6 +81,7 @@ impl ClusterSurvey {
             context.summarizer.leader_report().faults.clone()
         };
         findings.extend(controllers);
+
         let observations = Observations {
             view,
             now,
@@ -110,12 +113,14 @@ fn observe_leader_faults(context: &Context, state: &State) -> LeaderFaults {
         let message = format!("the leader's controller {name:?} keeps failing: {error}");
         controllers.push(Finding::error("controller", message, "Read the log of the leader"));
     }
+
     let statuses = state
         .services()
         .filter_map(|service| Some((service.id, context.autoscaling.status(service)?)));
     let blocked = statuses.filter(|(_, status)| status.obstacle.is_some());
     let login_failures = context.login_failures.borrow().clone();
     let autoscale_obstacles = blocked.map(|(id, status)| (id, status.message)).collect();
+
     LeaderFaults {
         controllers,
         login_failures,
@@ -132,10 +137,12 @@ pub(crate) fn read_leader_faults(context: &Context, view: &View) -> ApiResult {
 pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let survey = ClusterSurvey::new(view, context.store.peers());
+
     let responses =
         context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
     let mut responses: BTreeMap<_, _> =
         responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
+
     let mut findings = Vec::new();
     for node in view.state.nodes() {
         let id = Some(node.id());
@@ -145,15 +152,14 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
             of_node.into_iter().map(|finding| finding.on_node(id, &node.api.description.hostname)),
         );
     }
+
     let problems = survey.evaluate(context, view, &mut findings);
     findings.retain(|finding| finding.severity == Severity::Ok);
-    findings.extend(
-        problems
-            .iter()
-            .all(|it| it.check != Finding::TASKS)
-            .then(|| Finding::ok(Finding::TASKS, "no service has a fault")),
-    );
+    if problems.iter().all(|problem| problem.check != Finding::TASKS) {
+        findings.push(Finding::ok(Finding::TASKS, "no service has a fault"));
+    }
     findings.extend(check_missing_backups(&view.state));
+
     for problem in problems {
         let hostname = problem
             .node
@@ -166,6 +172,7 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
                 .map(|line| Finding { hostname: hostname.clone().unwrap_or_default(), ..line }),
         );
     }
+
     json(StatusCode::OK, &findings)
 }
 
@@ -174,6 +181,7 @@ fn merge_adoption(findings: &mut Vec<Finding>, cluster_labels: &Labels) {
     let of_nodes = findings.extract_if(.., |finding| finding.check == Finding::ADOPTION);
     let mut hosts: Vec<_> = of_nodes.map(|finding| finding.hostname).collect();
     hosts.sort();
+
     if !hosts.is_empty() {
         findings.push(Finding::unfinished_adoption(format!(
             "dockerd is in its own swarm mode on {}",
@@ -193,6 +201,7 @@ fn check_quorum(state: &State, peers: &[Peer]) -> Vec<Finding> {
     let unreachable: Vec<_> =
         voters.clone().filter(|peer| peer.reachable == Some(false)).map(locate).collect();
     let total = voters.count();
+
     let message = format!(
         "{} of {total} managers are reachable, and the quorum is {}",
         total - unreachable.len(),
@@ -209,6 +218,7 @@ fn check_quorum(state: &State, peers: &[Peer]) -> Vec<Finding> {
         ),
         _ => Finding::ok("quorum", message),
     };
+
     let learners = peers.iter().filter(|peer| !peer.voter).map(|peer| {
         Finding::warning(
             "quorum",
@@ -231,6 +241,7 @@ fn check_root(pem: &str, now: Timestamp) -> Finding {
             );
         }
     };
+
     let message = format!("the root certificate has {days} days left");
     match days {
         0 => Finding::error("certificate", message, ADVICE),

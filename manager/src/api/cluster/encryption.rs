@@ -15,6 +15,7 @@ pub(in crate::api) async fn check_nodes(context: &Context) -> ApiResult<()> {
         context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
     let responses: BTreeMap<_, _> =
         responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
+
     let describe = |node: &Node| {
         let obstacle =
             find_obstacle(node, responses.get(&Some(node.id())).map_or(&[], Vec::as_slice))?;
@@ -24,6 +25,7 @@ pub(in crate::api) async fn check_nodes(context: &Context) -> ApiResult<()> {
             if hostname.is_empty() { node.id().to_string() } else { hostname.clone() }
         ))
     };
+
     // A node that has joined in the meantime counts too.
     let mut obstacles =
         Vec::from_iter(context.store.state().nodes().filter_map(|node| describe(node)));
@@ -32,6 +34,7 @@ pub(in crate::api) async fn check_nodes(context: &Context) -> ApiResult<()> {
         let others = obstacles.split_off(OBSTACLES_MAX);
         obstacles.push(format!("and {} more; see `swarm doctor`", others.len()));
     }
+
     if obstacles.is_empty() { Ok(()) } else { Err(ApiError::EncryptionUnavailable { obstacles }) }
 }
 
@@ -41,6 +44,7 @@ fn find_obstacle(node: &Node, findings: &[Finding]) -> Option<String> {
     let problem = of_check(Finding::WIREGUARD)
         .chain(of_check(Finding::WIREGUARD_PATH))
         .find(|finding| finding.severity != Severity::Ok);
+
     let obstacle = if findings.is_empty() && node.api.status.state != NodeState::Ready {
         "it is not ready. Start it, or remove it with `swarm node rm`"
     } else if of_check(Finding::WIREGUARD_PATH).next().is_none() {
@@ -60,17 +64,20 @@ fn find_obstacle(node: &Node, findings: &[Finding]) -> Option<String> {
 /// Warns of plain text between public addresses.
 pub(in crate::api) fn check_exposure(state: &State) -> Finding {
     const CHECK: &str = "encryption";
+
+    if state.encrypts_data_path() {
+        return Finding::ok(CHECK, "all traffic between the hosts is encrypted");
+    }
+
     let mut addresses = state
         .nodes()
         .filter_map(|node| node.data_path_addr.or_else(|| node.api.status.addr.parse().ok()));
     match addresses.find(|address| is_public_address(*address)) {
-        _ if state.encrypts_data_path() => {
-            Finding::ok(CHECK, "all traffic between the hosts is encrypted")
-        }
         Some(address) if state.node_count() > 1 => Finding::warning(
             CHECK,
             format!(
-                "tasks, published ports and routes send plain text over public addresses, such as {address}"
+                "tasks, published ports and routes send plain text over public addresses, such as \
+                 {address}"
             ),
             "Run `swarm update --encrypt=on`",
         ),

@@ -36,6 +36,7 @@ const OTHER_FILTERS: &[&str] = &["event", "label", "scope", "type"];
 pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let accepted: Vec<&str> = OBJECT_FILTERS.iter().chain(OTHER_FILTERS).copied().collect();
     let filters = Filters::parse(request.query.get("filters"), &accepted)?;
+
     let now = crate::now();
     let since = parse_time(request.query.get("since"), "since")?;
     let until = parse_time(request.query.get("until"), "until")?;
@@ -47,6 +48,7 @@ pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> Ap
             until: request.query.get("until").to_owned(),
         });
     }
+
     let mut reader = context.events.reader();
     // Past events are sent only with `since`. Live events are not filtered by time, because the
     // managers' clocks differ slightly.
@@ -61,6 +63,7 @@ pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> Ap
         rights: view.principal.rights.clone(),
         deadline: until.map(|until| Instant::now() + until.since(now)),
     };
+
     let lines = stream::unfold(events, |mut events| async move {
         Some((Ok::<_, Infallible>(events.next_line().await?), events))
     });
@@ -93,9 +96,11 @@ impl EventStream {
                     tokio::time::timeout_at(deadline, self.reader.next()).await.ok().flatten()?
                 }
             };
+
             // A remote access has the command line of another client.
+            let needs_audit_right = event.action == "remote_access";
             let is_shown = self.rights.covers(event.stack.as_deref())
-                && (event.action != "remote_access" || self.rights.has(Right::Audit));
+                && (!needs_audit_right || self.rights.has(Right::Audit));
             if is_shown && is_match(&self.filters, &event) {
                 let mut line = serde_json::to_vec(&*event).expect("events are plain JSON");
                 line.push(b'\n');
@@ -125,12 +130,14 @@ pub(in crate::api) fn parse_time(
     if text.is_empty() {
         return Ok(None);
     }
+
     let bad = || QueryError::Time { name, text: text.to_owned() };
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
     if !digits(whole) || !digits(fraction) {
         return Err(bad());
     }
+
     let seconds: u64 = whole.parse().map_err(|_| bad())?;
     let nanos: u32 = format!("{fraction:0<9}")[..9].parse().map_err(|_| bad())?;
     Ok(Some(Timestamp::default().after(Duration::new(seconds, nanos))))

@@ -38,6 +38,7 @@ pub(crate) fn unlock_key(_: &Context, _: &ApiRequest, view: &View) -> ApiResult 
     struct UnlockKey {
         unlock_key: String,
     }
+
     let unlock_key = require_cluster(&view.state)?.autolock.key.clone().unwrap_or_default();
     json(StatusCode::OK, &UnlockKey { unlock_key })
 }
@@ -60,10 +61,12 @@ pub(crate) fn renew_expired(context: &Context, _: &ApiRequest, _: &View) -> ApiR
 pub fn cluster_info(state: &State, peers: &[Peer]) -> (u64, u64, Option<Swarm>) {
     let managers =
         state.nodes().filter(|node| peers.iter().any(|peer| peer.node_id == node.id())).count();
+
     let mut cluster =
         state.cluster().map(|cluster| Swarm { join_tokens: None, ..cluster.api.clone() });
     if let Some(proxy) = cluster.as_mut().and_then(|cluster| cluster.spec.proxy.as_mut()) {
         proxy.middlewares = None;
     }
+
     (state.node_count() as u64, managers as u64, cluster)
 }

@@ -60,15 +60,18 @@ impl StatefulSteps for ValidNetwork {
         if let Some(admission) = Admission::of(view, &spec.labels, None)? {
             admission.admit_network(&self.request)?;
         }
+
         let driver = &spec.driver_configuration.name;
-        if spec.is_node_local()
-            && !view
+        if spec.is_node_local() {
+            let is_installed = view
                 .state
                 .nodes()
-                .any(|node| node.api.description.engine.has_plugin("Network", driver))
-        {
-            return Err(InvalidNetwork::PluginNotFound(driver.clone()).into());
+                .any(|node| node.api.description.engine.has_plugin("Network", driver));
+            if !is_installed {
+                return Err(InvalidNetwork::PluginNotFound(driver.clone()).into());
+            }
         }
+
         Ok(restriction_warning(view, &spec.labels))
     }
 

@@ -21,9 +21,11 @@ pub(crate) async fn networks(context: &Context, request: &ApiRequest, view: &Vie
         "" => None,
         input => Some(networks::resolve_network(view, input)?.id),
     };
+
     let responses = context.forward.diagnose(DiagnoseRequest { network, run_checks: false }).await;
     let mut responses: BTreeMap<NodeId, NodeDiagnosis> =
         responses.into_iter().filter_map(|response| Some((response.node_id?, response))).collect();
+
     let mut diagnoses: Vec<NodeDiagnosis> =
         view.state.nodes().map(|node| node_diagnosis(node, responses.remove(&node.id()))).collect();
     diagnoses.sort_by(|a, b| (&a.hostname, a.node_id).cmp(&(&b.hostname, b.node_id)));

@@ -35,10 +35,12 @@ const LOW_ADDRESS_DIVISOR: u128 = 10;
 pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let state = &view.state;
     require_cluster(state)?;
+
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     limit_patterns(view, &filters)?;
     let dangling = parse_dangling(&filters)?;
     let custom = includes_custom_type(&filters)?;
+
     let is_match = |network: &Network| {
         custom
             && view.shows_network(network)
@@ -49,6 +51,7 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
             && filters.matches_labels("label", &network.spec.labels)
             && dangling.is_none_or(|expected| expected == is_dangling(state, network))
     };
+
     let networks: Vec<swarm_types::Network> =
         state.live_networks().filter(|n| is_match(n)).map(|n| n.to_api()).collect();
     json(StatusCode::OK, &networks)
@@ -58,11 +61,13 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
 /// that size.
 fn limit_patterns(view: &View, filters: &Filters) -> Result<(), Denial> {
     const BYTES_MAX: usize = 1024;
+
     let patterns = ["id", "name"].map(|key| filters.words(key).concat()).concat();
-    if view.principal.is_cluster_admin() || (patterns.len() <= BYTES_MAX && !patterns.contains('{'))
-    {
+    let is_cheap = patterns.len() <= BYTES_MAX && !patterns.contains('{');
+    if view.principal.is_cluster_admin() || is_cheap {
         return Ok(());
     }
+
     Err(Denial(format!(
         "the filters id and name of {} may have {BYTES_MAX} bytes, and no counted repetition",
         view.principal
@@ -78,11 +83,17 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
             ResolveError::NotFound { kind: "network", input: request.target.clone() }.into()
         );
     }
+
     let network = resolve_network(view, &request.target)?;
-    let held =
-        || view.state.addresses_of(network.id).map(|(address, _)| address).collect::<Vec<_>>();
-    let status = (request.version >= AddressUsage::SINCE && view.covers(&network.spec.labels))
-        .then(|| AddressUsage::count(&network.subnets, &held()));
+    let shows_usage = request.version >= AddressUsage::SINCE && view.covers(&network.spec.labels);
+    let status = if shows_usage {
+        let held: Vec<_> =
+            view.state.addresses_of(network.id).map(|(address, _)| address).collect();
+        Some(AddressUsage::count(&network.subnets, &held))
+    } else {
+        None
+    };
+
     json(
         StatusCode::OK,
         &NetworkInspection { network: network.to_api(), status, ..NetworkInspection::default() },
@@ -91,6 +102,7 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
     let (id, restriction) = admit::<CreateNetwork>(context, request).await?;
+
     let ineffective = context
         .store
         .state()
@@ -116,9 +128,11 @@ async fn commit_removal(context: &Context, request: &ApiRequest, target: &str) -
         let network = resolve_network(view, target)?;
         // Only the owner learns whether the network is in use.
         check_ownership(view, &[Change::delete(&Object::Network(Arc::clone(network)))])?;
+
         let (guards, changes) = remove_network(state, network, crate::now())?;
         Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     };
+
     commit(context, request, plan_write).await
 }
 
@@ -134,6 +148,7 @@ pub(crate) async fn prune(context: &Context, request: &ApiRequest) -> ApiResult 
     let until = parse_until(&filters, crate::now())?;
     let state = linearizable_state(&context.store).await?;
     require_cluster(&state)?;
+
     let is_match = |network: &Network| {
         !network.spec.ingress
             && until.is_none_or(|until| network.created_at <= until)
@@ -141,6 +156,7 @@ pub(crate) async fn prune(context: &Context, request: &ApiRequest) -> ApiResult 
             && (filters.get("label!").is_none()
                 || !filters.matches_labels("label!", &network.spec.labels))
     };
+
     let mut networks_deleted = Vec::new();
     for network in state.live_networks().filter(|n| is_match(n)) {
         match commit_removal(context, request, network.id.as_str()).await {
@@ -163,23 +179,31 @@ pub(crate) async fn prune(context: &Context, request: &ApiRequest) -> ApiResult 
             }
         }
     }
+
     json(StatusCode::OK, &PruneResponse { networks_deleted })
 }
 
 /// Parses the latest creation time: a duration before `now`, a timestamp, or Unix seconds.
 fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, FilterError> {
     let Some(words) = filters.get("until") else { return Ok(None) };
-    let word = words.first().filter(|_| words.len() == 1);
-    let read = word.and_then(|word| {
-        let ago = swarm_template::duration::parse(word)
-            .ok()
-            .and_then(|span| now.as_nanos().checked_sub(span));
-        let seconds =
-            || word.parse().ok().and_then(|seconds: i64| seconds.checked_mul(1_000_000_000));
-        ago.or_else(seconds).map(Timestamp::from_nanos).or_else(|| Timestamp::parse(word).ok())
-    });
-    let words = || words.iter().cloned().collect::<Vec<_>>().join(",");
-    read.map(Some).ok_or_else(|| FilterError::Value { key: "until", value: words() })
+
+    if words.len() == 1
+        && let Some(word) = words.first()
+        && let Some(until) = parse_until_value(word, now)
+    {
+        return Ok(Some(until));
+    }
+
+    let value = words.iter().cloned().collect::<Vec<_>>().join(",");
+    Err(FilterError::Value { key: "until", value })
+}
+
+fn parse_until_value(word: &str, now: Timestamp) -> Option<Timestamp> {
+    let ago = swarm_template::duration::parse(word)
+        .ok()
+        .and_then(|span| now.as_nanos().checked_sub(span));
+    let seconds = || word.parse().ok().and_then(|seconds: i64| seconds.checked_mul(1_000_000_000));
+    ago.or_else(seconds).map(Timestamp::from_nanos).or_else(|| Timestamp::parse(word).ok())
 }
 
 /// Resolves a network, with the ambiguity message of Docker's network endpoints.
@@ -233,8 +257,10 @@ pub(in crate::api) fn address_shortage_warnings(state: &State, id: ServiceId) ->
     };
     let has_vip =
         spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or_default() == EndpointMode::Vip;
-    let short = |network: &Arc<Network>| {
+
+    let shortage_warning = |network: &Arc<Network>| {
         let FreeAddresses { all, free } = FreeAddresses::of(state, network);
+
         // Iterate over this service's tasks only: the network may have thousands of others.
         let of_tasks = state
             .tasks_of_service(id)
@@ -250,6 +276,7 @@ pub(in crate::api) fn address_shortage_warnings(state: &State, id: ServiceId) ->
             address.is_ipv4() && state.address_holder(network.id, *address) == Some(*holder)
         };
         let held = own.chain(of_tasks).filter(is_held).count() as u128;
+
         let more = (tasks + u128::from(has_vip)).saturating_sub(held);
         let name = &network.spec.name;
         if more > free {
@@ -267,10 +294,11 @@ pub(in crate::api) fn address_shortage_warnings(state: &State, id: ServiceId) ->
             None
         }
     };
+
     required_networks(state, spec)
         .unwrap_or_default()
         .into_iter()
         .filter(|network| !network.spec.is_node_local())
-        .filter_map(short)
+        .filter_map(shortage_warning)
         .collect()
 }

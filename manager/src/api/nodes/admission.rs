@@ -39,6 +39,7 @@ impl StatelessSteps for UpdateNode {
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let NodeUpdate { name, labels, role, availability } = request.json()?;
         let version = request.query.version("node")?;
+
         let invalid = |error: InvalidWord| {
             ApiError::bad_request(format!("invalid {}: {:?}", error.kind, error.word))
         };
@@ -66,11 +67,13 @@ impl StatefulSteps for UpdateNode {
 
     fn check(&self, context: &Context, state: &State, node: &Node) -> ApiResult<Vec<Guard>> {
         check_role_change(state, &context.store.peers(), node, self.spec.role)?;
+
         // Any version since the last spec change is accepted, so that status updates do not fail
         // the request.
         if !(node.spec_version..=node.api.version).contains(&self.version) {
             return Err(ApiError::OutOfSequence);
         }
+
         // Concurrent demotions must conflict, because together they could leave no manager.
         let demotes = node.api.spec.role == Role::Manager && self.spec.role == Role::Worker;
         Ok(if demotes { vec![Guard::Unchanged(Table::Nodes, state.applied())] } else { Vec::new() })
@@ -80,12 +83,14 @@ impl StatefulSteps for UpdateNode {
         if self.spec.availability != Availability::Drain {
             node.drained_slots.clear();
         } else if node.api.spec.availability != Availability::Drain {
+            // The drain begins with this update.
             let replicas = state
                 .tasks_of_node(node.id())
                 .filter(|task| is_desired(task) && task.slot > 0 && task.job_iteration.is_none());
             node.drained_slots =
                 replicas.filter_map(|task| Some((task.service_id?, task.slot))).collect();
         }
+
         node.api.spec = self.spec.clone();
         node.api.updated_at = crate::now();
         node.spec_version = Version::default();
@@ -99,33 +104,37 @@ impl StatefulSteps for UpdateNode {
 /// Managers with a pending demotion count as workers. Demoting a node that is no voter cannot
 /// affect the quorum.
 fn check_role_change(state: &State, peers: &[Peer], node: &Node, desired: Role) -> ApiResult<()> {
-    if (node.api.spec.role, desired) == (Role::Worker, Role::Manager)
-        && let Some(fault) = swarm_pki::ClockFault::find_in(&node.api.status.message)
-    {
+    let promotes = node.api.spec.role == Role::Worker && desired == Role::Manager;
+    if promotes && let Some(fault) = swarm_pki::ClockFault::find_in(&node.api.status.message) {
         return Err(ApiError::failed_precondition(format!(
             "node {} cannot be promoted, it reports: {fault}",
             node.id()
         )));
     }
+
     if node.api.spec.role == Role::Worker || desired == Role::Manager {
         return Ok(());
     }
+
     let stays = |other: &Node| other.id() != node.id() && other.api.spec.role == Role::Manager;
     if !state.nodes().any(|other| stays(other)) {
         return Err(ApiError::failed_precondition(
             "attempting to demote the last manager of the swarm",
         ));
     }
+
     if !peers.iter().any(|peer| peer.voter && peer.node_id == node.id()) {
         return Ok(());
     }
+
     let remaining = || {
         peers
             .iter()
             .filter(|peer| peer.voter && state.node(peer.node_id).is_some_and(|other| stays(other)))
     };
     let reachable = remaining().filter(|peer| peer.leader || peer.reachable != Some(false)).count();
-    if reachable < remaining().count() / 2 + 1 {
+    let quorum = remaining().count() / 2 + 1;
+    if reachable < quorum {
         Err(ApiError::failed_precondition(
             "can't remove member from the raft: this would result in a loss of quorum",
         ))

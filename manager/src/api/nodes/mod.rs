@@ -31,6 +31,7 @@ pub(crate) fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiR
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     let roles: Vec<Role> = filters.parse_values("role")?;
     let memberships: Vec<Membership> = filters.parse_values("membership")?;
+
     let is_match = |node: &Node| {
         let shown = view.trim_node(&node.api);
         let host = &shown.description;
@@ -41,6 +42,7 @@ pub(crate) fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiR
             && (roles.is_empty() || roles.contains(&node.role))
             && (memberships.is_empty() || memberships.contains(&Membership::Accepted))
     };
+
     let peers = context.store.peers();
     let nodes: Vec<swarm_types::Node> =
         view.state.nodes().filter(|n| is_match(n)).map(|n| to_api(view, n, &peers)).collect();
@@ -49,16 +51,15 @@ pub(crate) fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiR
 
 pub(crate) fn inspect(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
-    json(
-        StatusCode::OK,
-        &to_api(view, resolve::node(view, &request.target)?, &context.store.peers()),
-    )
+    let node = resolve::node(view, &request.target)?;
+    json(StatusCode::OK, &to_api(view, node, &context.store.peers()))
 }
 
 /// A client of named stacks sees neither the resources of nodes nor the tasks of other stacks.
 pub(crate) fn devices(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let node = resolve::node(view, &request.target)?;
+
     let devices = if view.principal.rights.cluster {
         swarm_planner::device_statuses(&view.state, node)
     } else {
@@ -111,6 +112,7 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
     let plan_write = |view: &View| {
         let state = &view.state;
         let node = resolve::node(view, &request.target)?;
+
         // A learner may be removed. The leader then drops it from Raft.
         if context.store.peers().iter().any(|peer| peer.voter && peer.node_id == node.id()) {
             return Err(ApiError::RemoveManager(node.id()));
@@ -121,10 +123,12 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
                 node.id()
             )));
         }
+
         // The removal orphans the node's tasks, which only the planner may do.
         let changes = remove_node(state, node.id(), crate::now());
         Ok(WritePlan { by: Actor::Planner, ..WritePlan::new(changes, ()) })
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }

@@ -23,6 +23,7 @@ pub(crate) async fn plan(context: &Context, view: &View) -> ApiResult {
 pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult {
     let view = request.authorize(linearizable_state(&context.store).await?)?;
     let plan = search_moves(context, &view).await?;
+
     let plan_write = |view: &View| {
         let changes = plan.start(&view.state, crate::now())?;
         Ok(WritePlan {
@@ -36,11 +37,13 @@ pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult 
 pub(crate) async fn cancel(context: &Context, request: &ApiRequest) -> ApiResult {
     // A deposed leader may lack the rebalance, and would report success without a write.
     linearizable_state(&context.store).await?;
+
     let plan_write = |view: &View| {
         let changes = cancel_rebalance(&view.state, crate::now());
         Ok(WritePlan { detail: format!("moves: {}", changes.len()), ..WritePlan::new(changes, ()) })
     };
     commit(context, request, plan_write).await?;
+
     json(StatusCode::OK, &rebalance_status(&context.store.state()))
 }
 

@@ -42,10 +42,8 @@ impl<K: PayloadKind> StatelessSteps for CreatePayload<K> {
 impl<K: PayloadKind> CreatePayload<K> {
     pub(in crate::api) fn new(spec: PayloadSpec) -> Self {
         // In a config, `Driver` is an unknown field and therefore ignored.
-        Self {
-            spec: PayloadSpec { driver: spec.driver.filter(|_| K::HAS_DRIVER), ..spec },
-            kind: PhantomData,
-        }
+        let driver = if K::HAS_DRIVER { spec.driver } else { None };
+        Self { spec: PayloadSpec { driver, ..spec }, kind: PhantomData }
     }
 
     pub(in crate::api) fn into_object(self) -> ApiResult<Arc<PayloadObject<K>>> {
@@ -54,6 +52,7 @@ impl<K: PayloadKind> CreatePayload<K> {
         }
         check_payload(&self.spec, K::NOUN, K::BYTES_LIMIT)?;
         check_certificate::<K>(&self.spec.labels, &self.spec.data)?;
+
         let now = crate::now();
         let id = K::from(PayloadId::from_random(rand::random()));
         Ok(Arc::new(PayloadObject {
@@ -73,13 +72,11 @@ impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
 
     fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {
         if let Some(admission) = Admission::of(view, &self.spec.labels, None)? {
-            admission.admit_payload(
-                K::GRANT,
-                &self.spec,
-                &check_certificate::<K>(&self.spec.labels, &self.spec.data)?,
-            )?;
+            let hosts = check_certificate::<K>(&self.spec.labels, &self.spec.data)?;
+            admission.admit_payload(K::GRANT, &self.spec, &hosts)?;
         }
         check_certificate_size::<K>(&view.state, &self.spec, &self.spec.data)?;
+
         match K::named(&view.state, &self.spec.name) {
             Some(_) => Err(ApiError::already_exists(format!(
                 "{} {} already exists",
@@ -92,12 +89,8 @@ impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
 
     fn plan(&self, state: &State, author: Self::Resolved) -> ApiResult<WritePlan<K>> {
         let mut changes = vec![Change::create(K::into_object(Arc::clone(self)))];
-        attribute_payload_version(
-            state,
-            author,
-            PayloadVersionId { payload: self.id.into(), number: 1 },
-            &mut changes,
-        );
+        let first_version = PayloadVersionId { payload: self.id.into(), number: 1 };
+        attribute_payload_version(state, author, first_version, &mut changes);
         Ok(WritePlan::new(changes, self.id))
     }
 }
@@ -122,6 +115,7 @@ impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
             .query
             .version(K::NOUN)
             .map_err(|_| ApiError::bad_request(format!("invalid {} version", K::NOUN)))?;
+
         Ok(Self {
             spec,
             version,
@@ -143,7 +137,8 @@ impl<K> UpdatePayload<K> {
 
     /// Clients send back the spec that they read, which has no data for a secret.
     fn new_data(&self, stored: &PayloadSpec) -> Option<&Payload> {
-        Some(&self.spec.data).filter(|data| !data.is_empty() && **data != stored.data)
+        let data = &self.spec.data;
+        if data.is_empty() || *data == stored.data { None } else { Some(data) }
     }
 }
 
@@ -154,6 +149,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
         let object = resolve::payload::<K>(view, target)?;
+
         // This refuses a granted object before any comparison, so only a client that can mount the
         // data learns whether it is equal.
         if let Some(admission) = Admission::of(view, &self.spec.labels, Some(&object.spec.labels))?
@@ -162,6 +158,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
             let hosts =
                 check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
             admission.admit_payload(K::GRANT, &self.spec, &hosts)?;
+
             if new_data.is_some() && !self.is_staged {
                 check_new_payload_data(view, object.id.into())?;
                 check_payload_canaries(view, object.id.into())?;
@@ -170,6 +167,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
                 check_version_space(view, object.id.into())?;
             }
         }
+
         Ok((PayloadObject::clone(object), view.principal.limited_author()))
     }
 
@@ -182,6 +180,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         if self.spec.name != object.spec.name {
             return Err(ApiError::invalid_argument("only updates to Labels are allowed"));
         }
+
         let new_data = self.new_data(&object.spec);
         if new_data.is_some() {
             check_payload(
@@ -189,13 +188,15 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
                 K::NOUN,
                 K::BYTES_LIMIT,
             )?;
-            let [old, new] = [&object.spec, &self.spec]
-                .map(|spec| spec.templating.as_ref().map_or("", |driver| &driver.name));
+
+            let old = templating_driver(&object.spec);
+            let new = templating_driver(&self.spec);
             if !new.is_empty() && new != old {
                 return Err(ApiError::TemplatingChange(K::NOUN));
             }
         }
         check_certificate_size::<K>(state, &self.spec, new_data.unwrap_or(&object.spec.data))?;
+
         if self.version == object.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
     }
 
@@ -206,6 +207,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
     ) -> ApiResult<WritePlan<()>> {
         object.spec.labels.clone_from(&self.spec.labels);
         object.updated_at = crate::now();
+
         let mut plan = WritePlan::new(Vec::new(), ());
         let payload = object.id.into();
         let mut number = state.current_payload_version(payload);
@@ -218,6 +220,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
             );
             plan.detail = format!("version {number}");
         }
+
         if !self.spec.data.is_empty() {
             attribute_payload_version(
                 state,
@@ -226,9 +229,14 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
                 &mut plan.changes,
             );
         }
+
         plan.changes.insert(0, Change::update(K::into_object(Arc::new(object))));
         Ok(plan)
     }
+}
+
+fn templating_driver(spec: &PayloadSpec) -> &str {
+    spec.templating.as_ref().map_or("", |driver| &driver.name)
 }
 
 fn check_certificate_size<K: PayloadKind>(
@@ -243,14 +251,14 @@ fn check_certificate_size<K: PayloadKind>(
 
 /// Returns the names for which the proxy would use the data.
 fn check_certificate<K: PayloadKind>(labels: &Labels, data: &Payload) -> ApiResult<Vec<String>> {
-    if K::NOUN == SecretId::NOUN && labels.contains_key(CERTIFICATE_LABEL) {
-        return Ok(Vec::from_iter(
-            swarm_pki::ServerCertificate::from_pem(data.bytes())
-                .map_err(ApiError::CertificateSecret)?
-                .names,
-        ));
+    let is_certificate = K::NOUN == SecretId::NOUN && labels.contains_key(CERTIFICATE_LABEL);
+    if !is_certificate {
+        return Ok(Vec::new());
     }
-    Ok(Vec::new())
+
+    let certificate = swarm_pki::ServerCertificate::from_pem(data.bytes())
+        .map_err(ApiError::CertificateSecret)?;
+    Ok(Vec::from_iter(certificate.names))
 }
 
 /// Checks that the referenced secrets and configs exist under the given names, and returns guards
@@ -262,6 +270,7 @@ pub(in crate::api) fn check_references_exist(
     let Some(container) = container else { return Ok(Vec::new()) };
     let secrets = container.secrets.iter().map(|r| (r.secret_id.as_str(), r.secret_name.as_str()));
     let configs = container.configs.iter().map(|r| (r.config_id.as_str(), r.config_name.as_str()));
+
     let mut guards = guard_references::<SecretId>(state, secrets)?;
     guards.extend(guard_references::<ConfigId>(state, configs)?);
     Ok(guards)
@@ -286,6 +295,7 @@ fn guard_references<'a, K: PayloadKind>(
             None => names.push(name.to_owned()),
         }
     }
+
     if names.is_empty() {
         Ok(guards)
     } else {

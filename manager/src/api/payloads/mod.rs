@@ -28,6 +28,7 @@ use swarm_types::{
 pub(crate) fn list<K: PayloadKind>(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let filters = Filters::parse(request.query.get("filters"), K::FILTERS)?;
+
     let is_match = |object: &PayloadObject<K>| {
         view.shows_payload(K::GRANT, &object.spec)
             && filters.matches_prefix("id", &object.id.to_string())
@@ -35,6 +36,7 @@ pub(crate) fn list<K: PayloadKind>(_: &Context, request: &ApiRequest, view: &Vie
             && filters.matches_exactly("names", &object.spec.name)
             && filters.matches_labels("label", &object.spec.labels)
     };
+
     let mut objects: Vec<Arc<PayloadObject<K>>> =
         K::all(&view.state).filter(|o| is_match(o)).map(|o| to_api(view, o)).collect();
     objects.sort_unstable_by_key(|object| object.id);
@@ -52,9 +54,11 @@ pub(crate) fn versions<K: PayloadKind>(_: &Context, _: &ApiRequest, view: &View)
 }
 
 fn to_api<K: PayloadKind>(view: &View, object: &Arc<PayloadObject<K>>) -> Arc<PayloadObject<K>> {
-    if K::GRANT == GrantKind::Config && view.principal.rights.has(Right::Configs) {
+    let shows_data = K::GRANT == GrantKind::Config && view.principal.rights.has(Right::Configs);
+    if shows_data {
         return Arc::clone(object);
     }
+
     let PayloadSpec { name, labels, data: _, driver, templating } = &object.spec;
     let spec = PayloadSpec {
         name: name.clone(),
@@ -73,10 +77,8 @@ struct CreateResponse<K> {
 }
 
 pub(crate) async fn create<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
-    json(
-        StatusCode::CREATED,
-        &CreateResponse { id: admit::<CreatePayload<K>>(context, request).await? },
-    )
+    let id = admit::<CreatePayload<K>>(context, request).await?;
+    json(StatusCode::CREATED, &CreateResponse { id })
 }
 
 pub(crate) async fn update<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -99,6 +101,7 @@ pub(in crate::api) fn plan_removal<K: PayloadKind>(
     let state = &view.state;
     let mut changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
     changes.extend(remove_payload_versions(state, object.id.into()));
+
     // Only the owner learns whether the object is in use.
     check_ownership(view, &changes)?;
     let services = services_using(state, object.id);
@@ -109,6 +112,7 @@ pub(in crate::api) fn plan_removal<K: PayloadKind>(
             services,
         });
     }
+
     // The guard conflicts with a concurrent write that starts to use the object.
     let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
     Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })

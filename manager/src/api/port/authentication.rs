@@ -54,6 +54,7 @@ pub(super) async fn authenticate(
 ) -> ApiResult<Client> {
     let Port { context, limits, .. } = port;
     let header = request.headers_mut().remove(AUTHORIZATION);
+
     if let (Peer::Tls { source, has_certificate, .. }, None) = (peer, &header) {
         // A page without a login, or one whose session has ended, makes no failed attempt.
         if let Some(proof) = read_session(request) {
@@ -71,6 +72,7 @@ pub(super) async fn authenticate(
             return Err(InvalidCredential::Missing.into());
         }
     }
+
     let words = header.as_ref().and_then(|value| value.to_str().ok()?.split_once(' '));
     let token = words
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
@@ -81,6 +83,7 @@ pub(super) async fn authenticate(
             (Some(*source), token.as_ref().or(certificate.as_ref()))
         }
     };
+
     let identify = |state: &State| {
         let subject = match peer {
             Peer::Verified(subject) => *subject,
@@ -99,12 +102,15 @@ pub(super) async fn authenticate(
             source,
         })
     };
+
     let failures = || source.map_or(0, |source| limits.failures.add(source, 0));
     let mut result = identify(&context.store.state());
     // The credential or the task may be newer than the state of this manager.
-    if result.is_err() && (proof.is_some() || source.is_none()) && failures() < FAILURES_MAX {
+    let may_be_new = proof.is_some() || source.is_none();
+    if result.is_err() && may_be_new && failures() < FAILURES_MAX {
         result = identify(&current_state(context).await?);
     }
+
     match result {
         Ok(client) => Ok(client),
         Err((subject, error)) => Err(refuse_attempt(port, source, subject, caller, error).await),
@@ -122,9 +128,11 @@ pub(super) async fn find_session(
     if let Some(found) = proof.verify(&context.store.state()) {
         return Ok(Some(found));
     }
+
     if limits.unknown_sessions.add(source, 1) <= FAILURES_MAX {
         return Ok(proof.verify(&current_state(context).await?));
     }
+
     tokio::time::sleep(FAILURE_DELAY).await;
     // Without a quorum the session may exist, and the page must not drop its key.
     if port.watchdog.has_quorum().await {
@@ -147,13 +155,8 @@ pub(super) async fn refuse_attempt(
         tokio::time::sleep(FAILURE_DELAY).await;
         return ApiError::TooManyFailures(error);
     }
-    record_refusal(
-        context,
-        audit::refused(
-            audit::new_record(&context.store.state(), subject, caller, LOGIN_ACTION),
-            &error,
-        ),
-    )
-    .await;
+
+    let record = audit::new_record(&context.store.state(), subject, caller, LOGIN_ACTION);
+    record_refusal(context, audit::refused(record, &error)).await;
     error.into()
 }

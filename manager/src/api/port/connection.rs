@@ -101,6 +101,7 @@ impl Connection {
             self.signals.wait_until_idle(IDLE_TIMEOUT).await;
             Some(())
         };
+
         tokio::select! {
             served = Box::pin(self.serve_http(stream)) => if let Err(error) = served {
                 tracing::debug!(from = self.caller.name(), %error, "a connection to the API broke");
@@ -117,6 +118,7 @@ impl Connection {
         let handlers = Arc::new(());
         let stream = DelayedEnd::new(stream, Arc::downgrade(&handlers));
         let service = ConnectionService { connection: Arc::clone(self), handlers };
+
         let mut server = auto::Builder::new(TokioExecutor::new());
         server.http1().max_buf_size(HEAD_BYTES_MAX as usize).title_case_headers(true);
         server
@@ -126,6 +128,7 @@ impl Connection {
             .max_send_buf_size(HEAD_BYTES_MAX as usize)
             .initial_stream_window_size(HTTP2_WINDOW_BYTES)
             .initial_connection_window_size(HTTP2_WINDOW_BYTES);
+
         {
             let mut serving =
                 pin!(server.serve_connection_with_upgrades(TokioIo::new(stream), service));
@@ -135,6 +138,7 @@ impl Connection {
             };
             served?;
         }
+
         // An upgraded connection outlives hyper's future.
         self.signals.wait_until_idle(Duration::ZERO).await;
         Ok(())
@@ -144,6 +148,7 @@ impl Connection {
         if self.signals.stop.is_cancelled() {
             return Err(ApiError::AccessEnded);
         }
+
         let mut caller = self.caller.clone();
         if let Peer::Tls { source, .. } = self.peer {
             caller = name_forwarded_caller(&self.port.context.store, &caller, request.headers())
@@ -152,7 +157,9 @@ impl Connection {
                 return response;
             }
         }
+
         let client = authenticate(&self.port, &self.peer, &caller, &mut request).await?;
+
         let Client { subject, group, .. } = &client;
         let limits = &self.port.limits;
         if !self.share.initialized() {
@@ -160,6 +167,7 @@ impl Connection {
             drop(self.share.set(limits.reserve_connection(*subject, group)?));
         }
         let share = limits.reserve_request(*subject, group, request.body().size_hint().exact())?;
+
         dispatch(&self.port, client, request, OpenRequest::new(&self.signals, share)).await
     }
 }
@@ -181,11 +189,13 @@ impl Service<Request<Incoming>> for ConnectionService {
         Box::pin(async move {
             let is_head = request.method() == Method::HEAD;
             let mut response = connection.respond(request.map(Body::new)).await.into_response();
+
             add_server_headers(&mut response);
             // hyper drops this body only in HTTP/1.
             if is_head {
                 *response.body_mut() = Body::empty();
             }
+
             drop(handlers);
             Ok(response)
         })

@@ -39,28 +39,31 @@ pub(super) async fn dispatch(
     let method = request.method().clone();
     let decoded = decode_path(request.uri().path()).ok_or(ApiError::PageNotFound)?;
     let (version, path) = split_version(&decoded)?;
+
     let refuse = async |reason: &str| {
         let error = Denial(format!(
             "{method} {} is not supported for users and service accounts{reason}",
             path.escape_debug()
         ));
-        record_refusal(
-            &port.context,
-            audit::refused(describe(port, &client, "request", path), &error),
-        )
-        .await;
+        let record = audit::refused(describe(port, &client, "request", path), &error);
+        record_refusal(&port.context, record).await;
         Err(error.into())
     };
-    if is_cross_origin(&request, matches!(client.subject, Subject::Browser(_))) {
+
+    let is_browser = matches!(client.subject, Subject::Browser(_));
+    if is_cross_origin(&request, is_browser) {
         return refuse(" from a web page of another origin").await;
     }
+
     let route = routes::find(&method, path);
     let is_first_use =
         client.source.is_some_and(|source| port.limits.uses.add((client.subject, source), 1) == 1);
-    if is_first_use && route.is_none_or(|(route, _)| route.action != LOGIN_ACTION) {
+    let is_login = route.is_some_and(|(route, _)| route.action == LOGIN_ACTION);
+    if is_first_use && !is_login {
         // A failure does not refuse the request, because an admin must be able to free a full disk.
         record_in_background(&port.context, describe(port, &client, LOGIN_ACTION, "")).await;
     }
+
     if path == "/networks/" {
         *request.uri_mut() = request
             .uri()
@@ -69,15 +72,13 @@ pub(super) async fn dispatch(
             .parse()
             .map_err(|_| ApiError::PageNotFound)?;
     }
+
     let mut response = if let Some((route, target)) = route {
         let result =
             Box::pin(serve_route(port, &client, route, (version, target), request, &open)).await;
         if let Some(error) = result.as_ref().err().filter(|error| is_refusal(route, error)) {
-            record_refusal(
-                &port.context,
-                audit::refused(describe(port, &client, route.action, target), error),
-            )
-            .await;
+            let record = audit::refused(describe(port, &client, route.action, target), error);
+            record_refusal(&port.context, record).await;
         }
         result?
     } else if !INTERNAL_PATHS.contains(&path)
@@ -90,14 +91,18 @@ pub(super) async fn dispatch(
         return refuse("; an admin of the host can use its local socket, or a context with ssh://")
             .await;
     };
+
     let length = response.body().size_hint().exact();
     if let Some(length) = length.filter(|length| *length > 0) {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     }
     let is_large = method == Method::GET && length > Some(SMALL_RESPONSE_BYTES);
-    let share = is_large
-        .then(|| port.limits.reserve_request(client.subject, &client.group, length))
-        .transpose()?;
+    let share = if is_large {
+        Some(port.limits.reserve_request(client.subject, &client.group, length)?)
+    } else {
+        None
+    };
+
     Ok(response.map(|body| open.guard_body(body, share)))
 }
 
@@ -126,9 +131,11 @@ async fn serve_route(
     let context = Arc::clone(&port.context);
     let state =
         if route.is_linearizable { current_state(&context).await? } else { context.store.state() };
+
     let principal = Principal::of(&state, client.subject, crate::now())?;
     principal.require(route.right)?;
     port.watchdog.watch(open, client.subject, principal.clone());
+
     let request = PortRequest {
         context,
         view: View { state, principal },

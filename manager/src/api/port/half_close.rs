@@ -46,6 +46,8 @@ impl AsyncRead for DelayedEnd {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             result => return Poll::Ready(result),
         }
+
+        // The input has ended.
         if self.handlers.strong_count() > 1 {
             ready!(self.grace.get_or_insert_with(|| Box::pin(sleep(GRACE))).as_mut().poll(context));
         }

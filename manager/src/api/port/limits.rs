@@ -70,6 +70,7 @@ impl Limits {
             .and_then(|bytes| usize::try_from(bytes).ok())
             .unwrap_or(usize::MAX)
             .min(REQUEST_BYTES_MAX);
+
         self.bytes
             .reserve(subject, group, OVERHEAD_BYTES + bytes)
             .ok_or(ApiError::TooMany("unfinished requests"))
@@ -108,13 +109,9 @@ impl TieredQuota {
     fn reserve(&self, subject: Subject, group: &ClientGroup, amount: usize) -> Option<Share> {
         let is_admin = *group == ClientGroup::ClusterAdmins;
         let of_subject = self.subjects.reserve(subject, amount)?;
-        Some(Share {
-            _reservations: (
-                of_subject,
-                self.groups.reserve(group.clone(), amount)?,
-                self.totals.reserve(is_admin, amount)?,
-            ),
-        })
+        let of_group = self.groups.reserve(group.clone(), amount)?;
+        let of_total = self.totals.reserve(is_admin, amount)?;
+        Some(Share { _reservations: (of_subject, of_group, of_total) })
     }
 }
 
@@ -142,12 +139,14 @@ impl<K: Copy + Eq + Hash> PeriodCounter<K> {
     pub(super) fn add(&self, key: K, events: u64) -> u64 {
         let Periods { counts, starts } =
             &mut *self.periods.lock().expect("the lock is not poisoned");
+
         while let Some((start, oldest)) = starts.front()
             && (start.elapsed() >= self.period || starts.len() > KEYS_MAX)
         {
             counts.remove(oldest);
             starts.pop_front();
         }
+
         let count = counts.entry(key).or_insert_with(|| {
             starts.push_back((Instant::now(), key));
             0

@@ -52,6 +52,7 @@ impl Port {
     ) {
         let mut cluster_rx = self.context.store.watch_cluster();
         let desired = || self.context.store.state().api_port().map(|api| api.port);
+
         loop {
             let number = desired();
             let serve = async {
@@ -64,6 +65,7 @@ impl Port {
                 }
                 Some(())
             };
+
             tokio::select! {
                 never = serve => match never {},
                 change = change => if change.is_none() { return },
@@ -81,8 +83,11 @@ impl Port {
         // The other descriptors stay free for the nodes.
         let connections_max = descriptors::connections_max().div_ceil(2);
         let connections = Arc::new(Semaphore::new(connections_max));
-        let [silent, handshakes, strangers] =
-            [(); 3].map(|()| HostPool::new((connections_max / 6).clamp(1, STRANGERS_MAX)));
+        let pool_size = (connections_max / 6).clamp(1, STRANGERS_MAX);
+        let silent = HostPool::new(pool_size);
+        let handshakes = HostPool::new(pool_size);
+        let strangers = HostPool::new(pool_size);
+
         let stop = CancellationToken::new();
         let _stop_on_drop = stop.clone().drop_guard();
         let server = Arc::new(TlsServer {
@@ -93,6 +98,7 @@ impl Port {
             strangers,
             stop,
         });
+
         loop {
             let permit = Arc::clone(&connections)
                 .acquire_owned()
@@ -100,6 +106,7 @@ impl Port {
                 .expect("the semaphore is never closed");
             let (tcp, from, descriptor) = descriptors::accept(&listener).await;
             let lease = silent.lease(source_of(from.ip())).await;
+
             let server = Arc::clone(&server);
             tokio::spawn(async move {
                 if let Err(reason) = server.serve(tcp, from.ip(), lease).await {
@@ -114,6 +121,7 @@ impl Port {
 async fn bind_with_retries(port: u16, fault_tx: &watch::Sender<Option<Finding>>) -> TcpListener {
     const ADVICE: &str =
         "Stop the program that has the port, or choose another with `swarm update --api-port`";
+
     loop {
         match bind(port) {
             Ok(listener) => {
@@ -132,6 +140,7 @@ async fn bind_with_retries(port: u16, fault_tx: &watch::Sender<Option<Finding>>)
                 }
             }
         }
+
         sleep(BIND_RETRY_DELAY).await;
     }
 }
@@ -147,6 +156,7 @@ fn bind(port: u16) -> io::Result<TcpListener> {
         }
         Err(error) => return Err(error),
     };
+
     socket.set_reuseaddr(true)?;
     socket.bind((address, port).into())?;
     socket.listen(BACKLOG)
@@ -174,10 +184,12 @@ struct ServedCertificate {
 impl TlsServer {
     async fn serve(&self, tcp: TcpStream, from: IpAddr, mut silent: Lease) -> anyhow::Result<()> {
         const EVICTED: &str = "the address has too many connections without a credential";
+
         tcp.set_nodelay(true)?;
         SockRef::from(&tcp).set_tcp_keepalive(&KEEPALIVE)?;
         let local = tcp.local_addr()?.ip().to_canonical();
         let source = source_of(from);
+
         let accept = Box::pin(async move {
             let hello = silent
                 .run(LazyConfigAcceptor::new(Acceptor::default(), tcp))
@@ -185,17 +197,17 @@ impl TlsServer {
                 .context(EVICTED)??;
             let mut handshake = silent.run(self.handshakes.lease(source)).await.context(EVICTED)?;
             drop(silent);
+
             let config = self.tls_config(local).inspect_err(|error| {
                 tracing::error!("the API port has no certificate: {error:#}")
             })?;
             let stream =
                 Box::new(handshake.run(hello.into_stream(config)).await.context(EVICTED)??);
-            anyhow::Ok((
-                stream,
-                handshake.run(self.strangers.lease(source)).await.context(EVICTED)?,
-            ))
+            let lease = handshake.run(self.strangers.lease(source)).await.context(EVICTED)?;
+            anyhow::Ok((stream, lease))
         });
         let (stream, lease) = timeout(HANDSHAKE_TIMEOUT, accept).await??;
+
         let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let peer = Peer::Tls {
             source,
@@ -213,6 +225,7 @@ impl TlsServer {
     fn tls_config(&self, local: IpAddr) -> anyhow::Result<Arc<ServerConfig>> {
         let state = self.port.context.store.state();
         let addresses = self.addresses_rx.borrow().clone();
+
         let mut names = BTreeSet::from(LOOPBACK_NAMES.map(str::to_owned));
         names.insert(host_of(&addresses.advertise).to_owned());
         names.extend(addresses.ip.into_iter().chain([local]).map(|ip| ip.to_string()));
@@ -221,12 +234,14 @@ impl TlsServer {
         );
         names.extend(state.api_port().into_iter().flat_map(|api| api.hosts.clone()));
         let names: Vec<_> = names.into_iter().filter(|name| is_api_host(name)).collect();
+
         let stored = state.cluster().and_then(|cluster| cluster.api_certificate.as_ref());
         let stored = stored.filter(|stored| {
             stored.keyed.expires_at.since(crate::now()) > CERTIFICATE_AGE_MAX
                 && names.iter().all(|name| stored.names.contains(name))
         });
         let fingerprint = stored.map(|stored| stored.fingerprint.clone());
+
         let mut served = self.certificate.lock().expect("the lock is not poisoned");
         if let Some(served) = &*served
             && served.names == names
@@ -235,6 +250,7 @@ impl TlsServer {
         {
             return Ok(Arc::clone(&served.config));
         }
+
         let root = state
             .cluster()
             .and_then(|cluster| cluster.user_ca.as_ref())
@@ -244,6 +260,7 @@ impl TlsServer {
             Some(stored) => UserCa::server_config_with(&stored.keyed.chain, &stored.keyed.key.0)?,
             None => user_ca(root).server_config(&names, issued_at)?,
         });
+
         *served =
             Some(ServedCertificate { names, fingerprint, issued_at, config: Arc::clone(&config) });
         Ok(config)

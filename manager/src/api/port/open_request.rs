@@ -104,6 +104,7 @@ impl OpenRequest {
                 },
             ));
         }
+
         let guard = Arc::new((self, share));
         Body::new(
             body.map_frame(move |frame| {
@@ -132,6 +133,7 @@ impl Watchdog {
         let watchdog = self.clone();
         let connection = request.0.connection.clone();
         let revoked = request.0.revoked.clone();
+
         tokio::spawn(request.0.finished.clone().run_until_cancelled_owned(async move {
             // Most requests finish before their first check.
             sleep(CHECK_INTERVAL).await;
@@ -140,6 +142,7 @@ impl Watchdog {
                 () = Box::pin(watchdog.wait_for_quorum_loss()) => {}
                 () = connection.stop.cancelled() => {}
             }
+
             revoked.cancel();
             sleep(CLOSE_DELAY).await;
             connection.close.cancel();

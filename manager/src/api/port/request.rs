@@ -48,6 +48,10 @@ pub(super) fn new_record(
     action: &str,
 ) -> AuditRecord {
     let stacks = &view.principal.rights.stacks;
-    let stack = stacks.first().filter(|_| stacks.len() == 1).cloned().unwrap_or_default();
+    let stack = match stacks.first() {
+        Some(only) if stacks.len() == 1 => only.clone(),
+        _ => String::new(),
+    };
+
     AuditRecord { stack, ..audit::new_record(&view.state, subject, caller, action) }
 }

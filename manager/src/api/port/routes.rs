@@ -111,9 +111,12 @@ impl Route {
         let Some((prefix, rest)) = self.path.split_once('{') else {
             return (self.path == path).then_some("");
         };
+
         let (parameter, suffix) = rest.split_once('}')?;
         let target = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
-        (!target.is_empty() && (parameter == "name" || !target.contains('/'))).then_some(target)
+        let may_have_slash = parameter == "name";
+        let is_match = !target.is_empty() && (may_have_slash || !target.contains('/'));
+        is_match.then_some(target)
     }
 }
 

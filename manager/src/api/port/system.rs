@@ -23,6 +23,7 @@ const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// print the refusal.
 pub(super) fn add_server_headers(response: &mut Response) {
     static VERSION: LazyLock<String> = LazyLock::new(|| ApiVersion::NEWEST.to_string());
+
     let challenge =
         (response.status() == StatusCode::UNAUTHORIZED).then_some(("www-authenticate", "Bearer"));
     let constants = [
@@ -34,6 +35,7 @@ pub(super) fn add_server_headers(response: &mut Response) {
     for (name, value) in constants.into_iter().chain(challenge) {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
+
     // Only the files of the web UI have other values.
     for (name, value) in [
         (header::CACHE_CONTROL, "no-store"),
@@ -48,18 +50,14 @@ pub(super) async fn ping() -> ApiResult {
 }
 
 pub(super) async fn version(request: PortRequest) -> ApiResult {
-    let description = &request
-        .view
-        .state
-        .node(request.context.node_id)
-        .ok_or(ApiError::NotReady)?
-        .api
-        .description;
+    let node = request.view.state.node(request.context.node_id).ok_or(ApiError::NotReady)?;
+    let description = &node.api.description;
     let architecture = match &*description.platform.architecture {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => other,
     };
+
     let mut version = json!({
         "ApiVersion": ApiVersion::NEWEST.to_string(),
         "MinAPIVersion": ApiVersion::OLDEST.to_string(),
@@ -67,9 +65,13 @@ pub(super) async fn version(request: PortRequest) -> ApiResult {
         "Arch": architecture,
     });
     let engine = &description.engine.engine_version;
-    version["Components"] = json!([{"Name": "Engine", "Version": engine, "Details": version}, {"Name": "Swarm", "Version": RELEASE}]);
+    version["Components"] = json!([
+        {"Name": "Engine", "Version": engine, "Details": version},
+        {"Name": "Swarm", "Version": RELEASE},
+    ]);
     version["Version"] = json!(engine);
     version["Platform"] = json!({"Name": "Swarm"});
+
     json(StatusCode::OK, &version)
 }
 
@@ -79,6 +81,7 @@ pub(super) async fn info(PortRequest { context, view, .. }: PortRequest) -> ApiR
     let node = view.trim_node(&view.state.node(context.node_id).ok_or(ApiError::NotReady)?.api);
     let peers = context.store.peers();
     let (nodes, managers, cluster) = cluster_info(&view.state, &peers);
+
     let addresses =
         peers.into_iter().map(|peer| RemoteManager { node_id: peer.node_id, addr: peer.addr });
     let swarm = SwarmInfo {
@@ -86,12 +89,17 @@ pub(super) async fn info(PortRequest { context, view, .. }: PortRequest) -> ApiR
         node_addr: node.status.addr.clone(),
         local_node_state: LocalNodeState::Active,
         control_available: true,
-        remote_managers: view.principal.rights.cluster.then(|| addresses.collect()),
+        remote_managers: if view.principal.rights.cluster {
+            Some(addresses.collect())
+        } else {
+            None
+        },
         nodes,
         managers,
-        cluster: cluster.filter(|_| view.principal.is_cluster_admin()),
+        cluster: if view.principal.is_cluster_admin() { cluster } else { None },
         ..SwarmInfo::default()
     };
+
     let description = &node.description;
     let info = json!({
         "ID": node.id,
@@ -112,15 +120,12 @@ pub(super) async fn login(request: PortRequest) -> ApiResult {
         return Err(Denial("only a user can log in".to_owned()).into());
     };
     let user = request.view.state.access().user(id).ok_or(InvalidCredential::Unknown)?;
+
     let login = request.new_record();
     record(&request.context, login).await?;
-    json(
-        StatusCode::OK,
-        &swarm_types::access::User {
-            rights: request.view.principal.rights.clone(),
-            ..user.api.clone()
-        },
-    )
+
+    let rights = request.view.principal.rights.clone();
+    json(StatusCode::OK, &swarm_types::access::User { rights, ..user.api.clone() })
 }
 
 /// Clients look up each network of a service before they create it. Admission decides whether the

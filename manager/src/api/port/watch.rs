@@ -65,7 +65,8 @@ pub(super) struct WatchMessage {
 #[derive(Debug, thiserror::Error)]
 enum WatchError {
     #[error(
-        "expected the text {{\"Queries\": [...]}} with at most {QUERIES_MAX} queries and {REQUEST_BYTES_MAX} bytes"
+        "expected the text {{\"Queries\": [...]}} with at most {QUERIES_MAX} queries and \
+         {REQUEST_BYTES_MAX} bytes"
     )]
     InvalidRequest,
     #[error("the client does not read")]
@@ -80,9 +81,11 @@ pub(super) async fn accept(mut call: PortRequest) -> ApiResult {
     let upgrade = WebSocketUpgrade::new(&mut call)?;
     let PortRequest { context, view, subject, limits, .. } = call;
     let principal = view.principal;
+
     let group = ClientGroup::of(&context.store.state(), &principal);
     let memory = Arc::new(MemoryReservation { limits, subject, group, shares: Mutex::default() });
     memory.grow(0)?;
+
     Ok(upgrade.accept(async move |socket| {
         let mut watch = Watch {
             context,
@@ -119,6 +122,7 @@ impl Watch {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut requests = RateBudget::new(REQUEST_BURST);
         let mut changes = RateBudget::new(Duration::ZERO);
+
         loop {
             tokio::select! {
                 // Both are cancel-safe.
@@ -130,9 +134,16 @@ impl Watch {
                 }
                 _ = ticks.tick() => {
                     let is_allowed = changes.delay().is_zero() && !self.subscriptions.is_empty();
-                    let results = if is_allowed { self.refresh(0, Subscription::is_due).await? } else { BTreeMap::new() };
+                    let results = if is_allowed {
+                        self.refresh(0, Subscription::is_due).await?
+                    } else {
+                        BTreeMap::new()
+                    };
+
                     if !results.is_empty() || self.sent_at.elapsed() >= SILENCE_MAX {
-                        changes.charge(Duration::from_secs_f64(self.send(results).await? as f64 / CHANGE_BYTES_PER_SECOND));
+                        let bytes = self.send(results).await?;
+                        let seconds = bytes as f64 / CHANGE_BYTES_PER_SECOND;
+                        changes.charge(Duration::from_secs_f64(seconds));
                     }
                 }
             }
@@ -157,12 +168,17 @@ impl Watch {
             timeout(SEND_TIMEOUT, self.socket.close(Some(frame))).await??;
             return Err(WatchError::InvalidRequest);
         };
+
+        // Afterwards `queries` has only the new ones.
         self.subscriptions.retain(|subscription| queries.remove(&subscription.query));
         if queries.is_empty() {
-            self.snapshot.take_if(|_| self.subscriptions.is_empty());
+            if self.subscriptions.is_empty() {
+                self.snapshot = None;
+            }
             return Ok(());
         }
         self.subscriptions.extend(queries.into_iter().map(Subscription::new));
+
         // A page often opens an object that it has just created through the leader.
         let change = match timeout(READ_INDEX_WAIT, self.context.store.linearizable()).await {
             Ok(Ok(state)) => state.last_change(),
@@ -180,6 +196,7 @@ impl Watch {
     ) -> ApiResult<BTreeMap<String, QueryResult>> {
         let snapshot =
             self.snapshot.insert(take_snapshot(&self.context, &self.principal, change).await?);
+
         let mut results = BTreeMap::new();
         while let Some(index) =
             self.subscriptions.iter().position(|subscription| is_due(subscription, snapshot))
@@ -188,6 +205,7 @@ impl Watch {
             let other_bytes: usize = self.subscriptions.iter().map(Subscription::held_bytes).sum();
             let snapshot = Arc::clone(snapshot);
             let memory = Arc::clone(&self.memory);
+
             let job = run_in_turn(&self.context, &self.principal, move |context, principal| {
                 let result = subscription.refresh(context, principal, &snapshot, |bytes| {
                     memory.grow(other_bytes + bytes)
@@ -195,9 +213,11 @@ impl Watch {
                 (subscription, result)
             });
             let (subscription, result) = job.await?;
+
             results.extend(result.map(|result| (subscription.query.clone(), result)));
             self.subscriptions.push(subscription);
         }
+
         Ok(results)
     }
 
@@ -206,6 +226,7 @@ impl Watch {
         let text = serde_json::to_string(&WatchMessage { time: crate::now(), results })
             .expect("the results are plain JSON");
         let bytes = text.len();
+
         timeout(SEND_TIMEOUT, self.socket.send(Message::text(text))).await??;
         self.sent_at = Instant::now();
         Ok(bytes)
@@ -229,6 +250,7 @@ impl MemoryReservation {
                 limit: RESULT_BYTES_MAX,
             });
         }
+
         let mut shares = self.shares.lock().expect("the lock is not poisoned");
         // The subscription and the write buffer each hold a result.
         let missing = shares.len()..=2 * result_bytes / RESERVATION_BYTES;

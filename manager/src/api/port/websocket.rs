@@ -39,24 +39,22 @@ impl WebSocketUpgrade {
         };
         let is_valid =
             has(header::UPGRADE, "websocket") && has(header::SEC_WEBSOCKET_VERSION, "13");
-        let key = headers
-            .get(header::SEC_WEBSOCKET_KEY)
-            .filter(|_| is_valid)
-            .ok_or(ApiError::NoWebSocket)?;
+        if !is_valid {
+            return Err(ApiError::NoWebSocket);
+        }
+
+        let key = headers.get(header::SEC_WEBSOCKET_KEY).ok_or(ApiError::NoWebSocket)?;
+        let key_digest =
+            digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), ACCEPT_SUFFIX].concat());
         let mut response = Response::builder()
             .status(StatusCode::SWITCHING_PROTOCOLS)
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "websocket")
-            .header(
-                header::SEC_WEBSOCKET_ACCEPT,
-                STANDARD.encode(digest(
-                    &SHA1_FOR_LEGACY_USE_ONLY,
-                    &[key.as_bytes(), ACCEPT_SUFFIX].concat(),
-                )),
-            );
+            .header(header::SEC_WEBSOCKET_ACCEPT, STANDARD.encode(key_digest));
         if has(header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL) {
             response = response.header(header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL);
         }
+
         Ok(Self {
             upgrade,
             open: request.open.clone(),
@@ -76,18 +74,14 @@ impl WebSocketUpgrade {
             .max_write_buffer_size(UNSENT_BYTES_MAX)
             .max_frame_size(Some(MESSAGE_BYTES_MAX))
             .max_message_size(Some(MESSAGE_BYTES_MAX));
+
         self.open.spawn(async move {
             match self.upgrade.await {
                 Ok(stream) => {
-                    serve(
-                        WebSocketStream::from_raw_socket(
-                            TokioIo::new(stream),
-                            Role::Server,
-                            Some(config),
-                        )
-                        .await,
-                    )
-                    .await
+                    let stream = TokioIo::new(stream);
+                    let socket =
+                        WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await;
+                    serve(socket).await
                 }
                 Err(error) => tracing::debug!(%error, "a client left before its WebSocket opened"),
             }

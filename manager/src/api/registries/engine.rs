@@ -34,18 +34,26 @@ pub(crate) async fn check_login(
     registry: &str,
     auth: &RegistryAuth,
 ) -> LoginVerdict {
-    let [username, password, identitytoken] =
-        ["username", "password", "identitytoken"].map(|name| auth.field(name).unwrap_or_default());
+    let username = auth.field("username").unwrap_or_default();
+    let password = auth.field("password").unwrap_or_default();
+    let identitytoken = auth.field("identitytoken").unwrap_or_default();
     if password.is_empty() && identitytoken.is_empty() {
         return LoginVerdict::Unknown(
             "the engine cannot check this kind of credentials".to_owned(),
         );
     }
-    let login = json!({"username": username, "password": password, "identitytoken": identitytoken, "serveraddress": server_address(registry)});
+
+    let login = json!({
+        "username": username,
+        "password": password,
+        "identitytoken": identitytoken,
+        "serveraddress": server_address(registry),
+    });
     let request = Request::post("/auth")
         .header(header::HOST, "docker")
         .header(header::CONTENT_TYPE, "application/json");
     let request = request.body(Body::from(login.to_string())).expect("the parts are valid");
+
     let check = async {
         let stream = connect(context).await?;
         match send(stream, request).await {
@@ -70,21 +78,20 @@ pub(crate) async fn is_insecure_registry(context: &Context, registry: &str) -> A
         .body(Body::empty())
         .expect("the parts are valid");
     let info: Value = read_json(send(connect(context).await?, request).await?).await?;
+
     let config = &info["RegistryConfig"];
     if let Some(is_secure) = config["IndexConfigs"][registry]["Secure"].as_bool() {
         return Ok(!is_secure);
     }
+
     let subnets = config["InsecureRegistryCIDRs"].as_array().into_iter().flatten();
     let subnets: Vec<ipnet::IpNet> =
         subnets.filter_map(|subnet| subnet.as_str()?.parse().ok()).collect();
+
     let has_port = registry.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let host_port = if has_port { registry.to_owned() } else { format!("{registry}:443") };
     // The request to the registry reports a name that does not resolve.
-    let addresses = tokio::net::lookup_host(if has_port {
-        registry.to_owned()
-    } else {
-        format!("{registry}:443")
-    })
-    .await;
+    let addresses = tokio::net::lookup_host(host_port).await;
     Ok(addresses
         .into_iter()
         .flatten()

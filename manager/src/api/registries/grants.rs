@@ -10,12 +10,9 @@ use swarm_types::{
 
 /// Returns the host of the address, if a stack of the client may use a repository there.
 pub(in crate::api) fn check_registry(view: &View, address: &str) -> ApiResult<String> {
-    let host = address
-        .split_once("://")
-        .map_or(address, |(_, rest)| rest)
-        .split('/')
-        .next()
-        .unwrap_or_default();
+    let without_scheme = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = without_scheme.split('/').next().unwrap_or_default();
+
     let policies = view
         .state
         .access()
@@ -24,18 +21,23 @@ pub(in crate::api) fn check_registry(view: &View, address: &str) -> ApiResult<St
     let mut granted = policies.flat_map(|policy| {
         policy.grants.values(GrantKind::Registry).chain(policy.grants.values(GrantKind::Image))
     });
+
     let image = format!("{host}/any/any");
     // A word without a dot or a port would parse as a repository of the default registry, which
     // needs no grant.
-    let parsed = ImageName::parse(&image)
-        .zip(ImageReference::parse(&image).ok())
-        .filter(|(_, reference)| reference.path == "any/any");
-    let (name, reference) = parsed.ok_or_else(|| {
-        Denial("the address of a registry needs a host name with a dot or a port".to_owned())
-    })?;
-    if !granted.any(|prefix| prefix.split('/').next() == Some(host)) {
+    let (name, reference) = match (ImageName::parse(&image), ImageReference::parse(&image)) {
+        (Some(name), Ok(reference)) if reference.path == "any/any" => (name, reference),
+        _ => {
+            let reason = "the address of a registry needs a host name with a dot or a port";
+            return Err(Denial(reason.to_owned()).into());
+        }
+    };
+
+    let has_grant_for_host = granted.any(|prefix| prefix.split('/').next() == Some(host));
+    if !has_grant_for_host {
         check_image(view, &name, &reference)?;
     }
+
     Ok(host.to_owned())
 }
 
@@ -50,25 +52,32 @@ pub(in crate::api) fn check_image(
     if principal.is_cluster_admin() {
         return Ok(true);
     }
+
     let no_grants = Grants::default();
     let policies =
         state.access().policies().filter(|policy| principal.rights.covers(Some(&policy.name)));
     let mut stacks: Vec<_> =
         policies.map(|policy| (policy.name.as_str(), &policy.grants)).collect();
     stacks.extend(principal.rights.stacks.iter().map(|stack| (stack.as_str(), &no_grants)));
+
+    // The registry needs a grant, and no stack of the client has it.
     if let Some(grant) = missing_registry_grant(&no_grants, reference)
         && stacks.iter().all(|(_, grants)| missing_registry_grant(grants, reference).is_some())
     {
-        let command = Grants([grant].into())
-            .command(principal.rights.stacks.first().map_or("STACK", String::as_str));
+        let stack = principal.rights.stacks.first().map_or("STACK", String::as_str);
+        let command = Grants([grant].into()).command(stack);
         return Err(Denial(format!(
             "{principal} may not use the registry {}; an admin grants it with `{command}`",
             reference.domain
         )));
     }
+
     // A deployer of the whole cluster may create the stack that owns the repository.
-    Ok(principal.rights.cluster
-        || stacks
-            .iter()
-            .any(|(stack, grants)| StackNames::new(state, stack).may_use_image_copy(grants, name)))
+    if principal.rights.cluster {
+        return Ok(true);
+    }
+
+    Ok(stacks
+        .iter()
+        .any(|(stack, grants)| StackNames::new(state, stack).may_use_image_copy(grants, name)))
 }

@@ -34,6 +34,7 @@ const LOGIN_BYTES_MAX: usize = 8 << 10;
 
 pub(crate) fn list(context: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
+
     let failures = context.login_failures.borrow();
     let describe = |login: &Arc<RegistryLogin>| {
         let failure = failures.iter().find(|failure| {
@@ -48,6 +49,7 @@ pub(crate) fn list(context: &Context, _: &ApiRequest, view: &View) -> ApiResult 
             error: failure.map(|failure| failure.error.clone()).unwrap_or_default(),
         }
     };
+
     let visible = view
         .state
         .access()
@@ -67,6 +69,7 @@ pub(crate) async fn log_in(context: &Context, request: &ApiRequest) -> ApiResult
         Ok(RegistryLogin::new(&registry, stack, read_auth(&registry, &body)?, crate::now()))
     };
     let login = admit(&request.authorize(linearizable_state(&context.store).await?)?)?;
+
     let credentials =
         current_credentials(&login.registry, &login.auth).await.map_err(ApiError::bad_request)?;
     let warning = match check_login(context, &login.registry, &credentials).await {
@@ -81,24 +84,29 @@ pub(crate) async fn log_in(context: &Context, request: &ApiRequest) -> ApiResult
             Some(format!("the login is stored, but the leader could not check it: {reason}"))
         }
     };
+
     let plan_write = |view: &View| {
         let mut login = admit(view)?;
         let access = view.state.access();
+
         let mut guards = Vec::new();
         if let Some(stored) = access.registry_login(&login.registry, login.stack.as_deref()) {
             login.version = stored.version;
-        } else if access.registry_logins().filter(|other| other.stack == login.stack).count()
-            >= LOGINS_MAX
-        {
-            return Err(ApiError::bad_request(format!(
-                "the cluster and each stack have at most {LOGINS_MAX} logins"
-            )));
         } else {
+            let count = access.registry_logins().filter(|other| other.stack == login.stack).count();
+            if count >= LOGINS_MAX {
+                return Err(ApiError::bad_request(format!(
+                    "the cluster and each stack have at most {LOGINS_MAX} logins"
+                )));
+            }
+
+            // Concurrent new logins must conflict, because together they could exceed the limit.
             guards.push(Guard::Unchanged(
                 Table::RegistryLogins,
                 view.state.changed(Table::RegistryLogins),
             ));
         }
+
         let detail = if body.helper.is_empty() {
             format!("user {}", body.username)
         } else {
@@ -111,15 +119,19 @@ pub(crate) async fn log_in(context: &Context, request: &ApiRequest) -> ApiResult
         })
     };
     commit(context, request, plan_write).await?;
+
     // The state does not have the releases of the workers.
     let has_workers =
         context.store.state().nodes().any(|node| node.role == swarm_types::Role::Worker);
-    let of_workers = (has_workers && !body.helper.is_empty())
-        .then(|| "a worker that still runs release 0.1 cannot use a helper, and pulls from this registry without a login".to_owned());
-    json(
-        StatusCode::OK,
-        &serde_json::json!({"Warnings": Vec::from_iter(warning.into_iter().chain(of_workers))}),
-    )
+    let mut warnings = Vec::from_iter(warning);
+    if has_workers && !body.helper.is_empty() {
+        warnings.push(
+            "a worker that still runs release 0.1 cannot use a helper, and pulls from this \
+             registry without a login"
+                .to_owned(),
+        );
+    }
+    json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
 }
 
 pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -129,6 +141,7 @@ pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResul
         let login = login.ok_or(ResolveError::NotFound { kind: "login to", input: registry })?;
         Ok(WritePlan::new(vec![Change::delete(&Object::RegistryLogin(Arc::clone(login)))], ()))
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
@@ -141,11 +154,13 @@ fn read_scope<'a>(
 ) -> ApiResult<(String, Option<&'a str>)> {
     let stack = Some(request.query.get("stack")).filter(|stack| !stack.is_empty());
     check_login_scope(&view.principal, stack, has_helper)?;
+
     if stack.is_some_and(|stack| !is_plain_name(stack)) {
         return Err(ApiError::bad_request(format!(
             "the name of a stack has up to {NAME_CHARS_MAX} letters, digits, `-`, `_` and `.`"
         )));
     }
+
     let invalid = || {
         ApiError::bad_request(
             "a registry needs a host name with a dot or a port, such as docker.io",
@@ -161,10 +176,14 @@ fn read_auth(
     if registry.len() + username.len() + password.len() > LOGIN_BYTES_MAX {
         return Err(ApiError::bad_request(format!("a login has at most {LOGIN_BYTES_MAX} bytes")));
     }
-    match [username, password, helper].map(|text| !text.is_empty()) {
-        [true, true, false] => Ok(RegistryAuth::of_password(registry, username, password)),
-        [false, false, true] if is_plain_name(helper) => Ok(RegistryAuth::of_helper(helper)),
-        [false, false, true] => Err(ApiError::bad_request(
+
+    let has_username = !username.is_empty();
+    let has_password = !password.is_empty();
+    let has_helper = !helper.is_empty();
+    match (has_username, has_password, has_helper) {
+        (true, true, false) => Ok(RegistryAuth::of_password(registry, username, password)),
+        (false, false, true) if is_plain_name(helper) => Ok(RegistryAuth::of_helper(helper)),
+        (false, false, true) => Err(ApiError::bad_request(
             "a helper is named by what follows docker-credential-, such as ecr-login",
         )),
         _ => Err(ApiError::bad_request(

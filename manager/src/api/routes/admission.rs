@@ -16,7 +16,8 @@ use swarm_types::{
     NetworkId, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, ServiceId, ServiceSpec, Severity,
 };
 
-const IMPORT_ADVICE: &str = "; the proxy replaces Traefik, and `swarm route import STACK_FILE` takes over its settings and certificates";
+const IMPORT_ADVICE: &str = "; the proxy replaces Traefik, and `swarm route import STACK_FILE` \
+    takes over its settings and certificates";
 
 type ErrorsByService = BTreeMap<ServiceId, Vec<String>>;
 
@@ -28,9 +29,12 @@ pub(in crate::api) fn check_service(
     existing: Option<&Service>,
 ) -> ApiResult<()> {
     let id = existing.map_or(ServiceId::from_random([0; 16]), |service| service.id);
-    list_new_errors(view, &view.state, &[(id, spec)], &BTreeSet::new())
-        .remove(&id)
-        .map_or(Ok(()), |errors| Err(ApiError::Routes(errors)))
+    let mut errors = list_new_errors(view, &view.state, &[(id, spec)], &BTreeSet::new());
+
+    match errors.remove(&id) {
+        Some(errors) => Err(ApiError::Routes(errors)),
+        None => Ok(()),
+    }
 }
 
 /// Checks the services of the view that were `written` since `base`. The routes of the `ignored`
@@ -60,6 +64,7 @@ fn list_new_errors(
     let compiled = compile_written(view, specs, ignored);
     let before = View { state: base.clone(), principal: view.principal.clone() };
     let former_specs = stored_specs(base, specs.iter().map(|(id, _)| *id));
+
     let compile_former = || {
         base.proxy()
             .map(|proxy| compile_with(&before, proxy, &former_specs, &BTreeSet::new()))
@@ -69,14 +74,16 @@ fn list_new_errors(
     if !refusals.is_empty() {
         return refusals;
     }
+
     let mut errors = list_errors(&view.state, specs, &compiled);
     if !errors.is_empty() {
-        for (id, stored) in
-            list_errors(base, &former_specs, &compile_written(&before, &former_specs, ignored))
-        {
+        // An error that the stored spec already has refuses no write.
+        let former = compile_written(&before, &former_specs, ignored);
+        for (id, stored) in list_errors(base, &former_specs, &former) {
             errors.entry(id).or_default().retain(|error| !stored.contains(error));
         }
     }
+
     errors.retain(|_, errors| !errors.is_empty());
     errors
 }
@@ -87,11 +94,12 @@ fn compile_written(
     specs: &[(ServiceId, &ServiceSpec)],
     ignored: &BTreeSet<ServiceId>,
 ) -> RouteSet {
-    let proxy = view
-        .state
-        .proxy()
-        .filter(|_| specs.iter().any(|(_, spec)| has_routing_labels(&spec.labels)));
-    proxy.map(|proxy| compile_with(view, proxy, specs, ignored)).unwrap_or_default()
+    match view.state.proxy() {
+        Some(proxy) if specs.iter().any(|(_, spec)| has_routing_labels(&spec.labels)) => {
+            compile_with(view, proxy, specs, ignored)
+        }
+        _ => RouteSet::default(),
+    }
 }
 
 /// The first written service with routing labels also gets the excesses of the other services,
@@ -116,6 +124,7 @@ fn assign_excesses(
                 .push(format!("{message} (see the service {})", other.current.spec.name));
         }
     }
+
     errors
 }
 
@@ -124,6 +133,7 @@ fn list_errors(
     specs: &[(ServiceId, &ServiceSpec)],
     compiled: &RouteSet,
 ) -> ErrorsByService {
+    // While the proxy is off, only the labels themselves are checked.
     let Some(proxy) = state.proxy() else {
         return specs
             .iter()
@@ -132,31 +142,37 @@ fn list_errors(
             })
             .collect();
     };
+
     let backends: BTreeSet<_> = compiled
         .routes
         .iter()
         .flat_map(Route::all_backends)
         .map(|backend| backend.service)
         .collect();
+
     let check = |&(id, spec): &(ServiceId, &ServiceSpec)| {
         let taken = find_proxy_port(proxy, spec.claimed_ports());
         let advice = advise_import(spec).unwrap_or("; give the service a route instead");
         let mut errors = Vec::from_iter(
             taken.map(|port| format!("port '{port}' is already in use by the proxy{advice}")),
         );
+
         let own = compiled
             .problems
             .iter()
             .filter(|problem| problem.service == id && problem.severity == Severity::Error);
         errors.extend(own.map(|problem| problem.message.clone()));
+
         if errors.is_empty() && backends.contains(&id) && !has_overlay(state, spec) {
             errors.push(
                 "the proxy reaches a task only on an overlay network; add one to the service"
                     .to_owned(),
             );
         }
+
         (!errors.is_empty()).then_some((id, errors))
     };
+
     specs.iter().filter_map(check).collect()
 }
 
@@ -172,6 +188,7 @@ pub(super) fn compile_with(
     let mut others: Vec<_> =
         view.state.services().filter(|service| !skipped.contains(&service.id)).collect();
     others.sort_by_key(|service| service.created_at);
+
     let services: Vec<_> = others
         .iter()
         .map(|service| (service.id, &*service.current.spec))
@@ -191,19 +208,21 @@ fn has_overlay(state: &State, spec: &ServiceSpec) -> bool {
 
 /// Rejects settings that give the proxy a port which a service publishes.
 pub(in crate::api) fn check_settings(state: &State, proxy: &ProxySpec) -> ApiResult<Vec<Guard>> {
-    if state.cluster().is_some_and(|cluster| cluster.api.spec.proxy.as_deref() == Some(proxy)) {
+    let is_unchanged =
+        state.cluster().is_some_and(|cluster| cluster.api.spec.proxy.as_deref() == Some(proxy));
+    if is_unchanged {
         return Ok(Vec::new());
     }
+
     swarm_planner::parse_constraints(&proxy.constraints)?;
     if !proxy.enabled {
         return Ok(Vec::new());
     }
+
     for service in state.services() {
-        if let Some(port) = find_proxy_port(
-            proxy,
-            service.current.spec.claimed_ports().chain(service.endpoint.ports.iter().cloned()),
-        ) {
-            let spec = &service.current.spec;
+        let spec = &service.current.spec;
+        let ports = spec.claimed_ports().chain(service.endpoint.ports.iter().cloned());
+        if let Some(port) = find_proxy_port(proxy, ports) {
             return Err(ApiError::ProxyPort {
                 port,
                 service: spec.name.clone(),
@@ -211,6 +230,7 @@ pub(in crate::api) fn check_settings(state: &State, proxy: &ProxySpec) -> ApiRes
             });
         }
     }
+
     Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
 }
 
@@ -219,10 +239,12 @@ pub(in crate::api) fn check_settings(state: &State, proxy: &ProxySpec) -> ApiRes
 pub(in crate::api) fn complete_settings(state: &State, proxy: &mut ProxySpec) -> ApiResult<()> {
     let stored = state.cluster().and_then(|cluster| cluster.api.spec.proxy.as_deref());
     proxy.inherit(stored);
+
     let known = stored.map(|stored| list_undefined_defaults(state, stored)).unwrap_or_default();
     match list_undefined_defaults(state, proxy).difference(&known).next() {
         Some(name) => Err(ApiError::bad_request(format!(
-            "an entry point needs the middleware {name}; give its file to `swarm route import`, or deploy the service that defines it"
+            "an entry point needs the middleware {name}; give its file to `swarm route import`, \
+             or deploy the service that defines it"
         ))),
         None => Ok(()),
     }
@@ -243,6 +265,7 @@ fn list_undefined_defaults(state: &State, proxy: &ProxySpec) -> BTreeSet<String>
         find_proxy_middleware(reference, |name| configured.contains_key(name)).is_some()
             || defined_name(reference).is_some_and(is_in_labels)
     };
+
     let settings = proxy.entry_points();
     settings
         .http
@@ -255,11 +278,8 @@ fn list_undefined_defaults(state: &State, proxy: &ProxySpec) -> BTreeSet<String>
 }
 
 fn advise_import(spec: &ServiceSpec) -> Option<&'static str> {
-    spec.task_template
-        .container_spec
-        .as_ref()
-        .filter(|container| is_traefik_image(&container.image))
-        .map(|_| IMPORT_ADVICE)
+    let container = spec.task_template.container_spec.as_ref()?;
+    is_traefik_image(&container.image).then_some(IMPORT_ADVICE)
 }
 
 fn describe_unused_proxy(spec: &ServiceSpec) -> Option<String> {
@@ -269,6 +289,7 @@ fn describe_unused_proxy(spec: &ServiceSpec) -> Option<String> {
                 .to_owned(),
         );
     }
+
     let port = find_proxy_port(&ProxySpec::default(), spec.claimed_ports())?;
     Some(format!(
         "Traefik takes port {port}, which the built-in proxy can serve{}",
@@ -304,6 +325,7 @@ pub(in crate::api) fn stack_route_warnings(
             .filter_map(|service| Some((service.id, describe_unused_proxy(&service.current.spec)?)))
             .collect();
     };
+
     let has_labels = |spec: &ServiceSpec| {
         has_routing_labels(&spec.labels)
             || spec
@@ -320,6 +342,7 @@ pub(in crate::api) fn stack_route_warnings(
     if routed.is_empty() {
         return Vec::new();
     }
+
     let problems = compile_with(view, proxy, &[], pruned).problems.into_iter();
     problems
         .filter(|problem| routed.contains(&problem.service))

@@ -25,6 +25,7 @@ use swarm_types::{
 pub(crate) async fn store(context: &Context, request: &ApiRequest) -> ApiResult {
     let import: RouteImport = request.json()?;
     let is_dry_run = request.query.strict_flag("dry-run")?;
+
     let _lock = context.ports_lock.lock().await;
     let plan = |view: &View| {
         let plan = plan_import(context, request, view, &import)?;
@@ -49,11 +50,13 @@ fn plan_import(
     let Some(Change::Put { object: Object::Cluster(cluster), .. }) = changes.last_mut() else {
         unreachable!("an update of the swarm ends with the cluster")
     };
+
     let proxy = cluster.api.spec.proxy.clone().unwrap_or_default();
     let mut output = RouteImportPlan {
         changes: add_zones(Arc::make_mut(cluster), import)?,
         warnings: swarm_routing::check_proxy_definitions(&proxy),
     };
+
     let known = list_problems(view, &stored.proxy.clone().unwrap_or_default());
     // While the proxy is off, nothing else shows the problems.
     output.warnings.extend(
@@ -61,6 +64,7 @@ fn plan_import(
             .into_iter()
             .filter(|problem| !proxy.enabled || !known.contains(problem)),
     );
+
     changes.extend(import_certificates(
         &view.state,
         &proxy.acme,
@@ -68,6 +72,7 @@ fn plan_import(
         crate::now(),
         &mut output,
     ));
+
     for (name, data) in &import.secrets {
         match plan_secret(context, view, name, data) {
             Err(ApiError::CertificateSecret(reason)) => {
@@ -75,13 +80,14 @@ fn plan_import(
             }
             result => {
                 let of_secret = result?;
-                output.changes.extend(
-                    (!of_secret.is_empty()).then(|| format!("secret {name} with a certificate")),
-                );
+                if !of_secret.is_empty() {
+                    output.changes.push(format!("secret {name} with a certificate"));
+                }
                 changes.extend(of_secret);
             }
         }
     }
+
     Ok(WritePlan { guards, ..WritePlan::new(changes, output) })
 }
 
@@ -99,6 +105,7 @@ fn add_zones(cluster: &mut Cluster, import: &RouteImport) -> ApiResult<Vec<Strin
             insert_zone(cluster, &name, spec)?;
         }
     }
+
     Ok(descriptions)
 }
 
@@ -126,20 +133,17 @@ fn plan_secret(
     let labels = [(CERTIFICATE_LABEL.to_owned(), String::new())].into();
     let spec =
         PayloadSpec { name: name.to_owned(), labels, data: data.clone(), ..PayloadSpec::default() };
-    Ok(match view.state.secret_named(name).filter(|stored| stored.spec.labels == spec.labels) {
-        Some(stored) if stored.spec.data == spec.data => Vec::new(),
+
+    let imported = view.state.secret_named(name).filter(|stored| stored.spec.labels == spec.labels);
+    match imported {
+        Some(stored) if stored.spec.data == spec.data => Ok(Vec::new()),
         Some(stored) => {
-            plan_write(
-                &UpdatePayload::<SecretId>::staged(spec, stored.version),
-                context,
-                view,
-                name,
-            )?
-            .changes
+            let update = UpdatePayload::<SecretId>::staged(spec, stored.version);
+            Ok(plan_write(&update, context, view, name)?.changes)
         }
         None => {
-            plan_write(&CreatePayload::<SecretId>::new(spec).into_object()?, context, view, name)?
-                .changes
+            let secret = CreatePayload::<SecretId>::new(spec).into_object()?;
+            Ok(plan_write(&secret, context, view, name)?.changes)
         }
-    })
+    }
 }

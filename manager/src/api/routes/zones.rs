@@ -23,12 +23,14 @@ const ZONES_MAX: usize = 32;
 pub(crate) async fn store(context: &Context, request: &ApiRequest) -> ApiResult {
     let spec: DnsZoneSpec = request.json()?;
     let name = &request.target;
+
     let plan_write = |view: &View| {
         let mut cluster = Cluster::clone(require_cluster(&view.state)?);
         insert_zone(&mut cluster, name, spec.clone())?;
         Ok(plan_update(cluster, format!("zone {name}, provider {}", spec.provider)))
     };
     commit(context, request, plan_write).await?;
+
     let is_unused = context.store.state().proxy().is_none_or(|proxy| proxy.acme.email.is_empty());
     let warning = is_unused.then_some(
         "the zone has no effect until you run `swarm update --proxy=on --acme-email ADDRESS`",
@@ -43,6 +45,7 @@ pub(in crate::api) fn insert_zone(
 ) -> ApiResult<()> {
     spec.check(name).map_err(ApiError::bad_request)?;
     check_dns_variables(&spec).map_err(ApiError::bad_request)?;
+
     cluster.dns_zones.insert(name.to_owned(), spec);
     if cluster.dns_zones.len() > ZONES_MAX {
         return Err(ApiError::bad_request(format!(
@@ -55,28 +58,30 @@ pub(in crate::api) fn insert_zone(
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
     let name = &request.target;
     let is_forced = request.query.flag("force")?.unwrap_or(false);
+
     let plan_write = |view: &View| {
         let mut cluster = Cluster::clone(require_cluster(&view.state)?);
         cluster
             .dns_zones
             .remove(name)
             .ok_or_else(|| ResolveError::NotFound { kind: "DNS zone", input: name.clone() })?;
+
         let guards = if is_forced { Vec::new() } else { vec![check_no_record(&view.state, name)?] };
         Ok(WritePlan { guards, ..plan_update(cluster, format!("zone {name}")) })
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// The leader needs the zone's credentials to remove a record.
 fn check_no_record(state: &State, zone: &str) -> ApiResult<Guard> {
-    match state
-        .certificates()
-        .filter_map(|certificate| certificate.dns_record.as_ref())
-        .find(|record| record.zone == zone)
-    {
+    let mut records =
+        state.certificates().filter_map(|certificate| certificate.dns_record.as_ref());
+    match records.find(|record| record.zone == zone) {
         Some(record) => Err(ApiError::bad_request(format!(
-            "the leader has not removed the TXT record {} yet; wait, or use --force and delete the record by hand",
+            "the leader has not removed the TXT record {} yet; wait, or use --force and delete \
+             the record by hand",
             record.name
         ))),
         None => Ok(Guard::Unchanged(Table::Certificates, state.changed(Table::Certificates))),

@@ -71,12 +71,14 @@ impl StatelessSteps for CreateService {
             // Validation needs a name. `resolve` replaces it with an unused one.
             self.spec.name = random_names::name(rand::random());
         }
+
         Self { spec: service_spec::complete(self.spec), ..self }
     }
 
     fn validate(self, request: &ApiRequest) -> ApiResult<Self> {
         templates::check_count(request.subject, &self.spec)?;
-        service_spec::validate(&self.spec).map(|()| self)
+        service_spec::validate(&self.spec)?;
+        Ok(self)
     }
 }
 
@@ -97,20 +99,22 @@ impl StatefulSteps for CreateService {
     fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {
         let mut spec = self.spec.clone();
         apply_policy(view, &mut spec, None)?;
+
         if self.is_unnamed {
             spec.name = unused_name(&view.state);
         } else if view.state.service_named(&spec.name).is_some() {
             return Err(ApiError::ServiceExists(spec.name));
         }
         let mut spec = resolve_networks(view, spec)?;
-        let restored = if let Some(StackStep::Restore(_, author)) = &self.step {
-            author.clone()
-        } else {
-            None
+
+        let restored_author = match &self.step {
+            Some(StackStep::Restore(_, author)) => author.clone(),
+            _ => None,
         };
-        let limited_author = view.principal.limited_author().or(restored);
+        let limited_author = view.principal.limited_author().or(restored_author);
         let versions = choose_versions(&view.state, None, &spec, self.step.as_ref());
         complete_placement(&view.state, &mut spec, limited_author.is_some(), &versions);
+
         check_exposure(view, &spec, None, self.step.as_ref())?;
         let warning = describe_consequences(view, &spec, None);
         Ok(ResolvedCreation { spec, limited_author, warning })
@@ -138,6 +142,8 @@ impl StatefulSteps for CreateService {
         set_registry_auth(&mut changes, self.auth.clone());
         set_limited_author(&mut changes, limited_author);
         track_writers(state, &mut changes, self.connection);
+
+        // The plan of a stack has the data warnings for all its services.
         let warning = if self.step.is_none() {
             add_data_warnings(warning, state, id, &changes)
         } else {
@@ -170,6 +176,7 @@ impl StatelessSteps for UpdateService {
                 return Err(ApiError::bad_request(format!("unrecognized rollback option {other}")));
             }
         };
+
         Ok(Self {
             spec,
             version,
@@ -187,10 +194,13 @@ impl StatelessSteps for UpdateService {
     fn validate(self, request: &ApiRequest) -> ApiResult<Self> {
         match &self.spec {
             Some(spec) if spec.name.is_empty() => return Err(ApiError::Rename),
-            Some(spec) => templates::check_count(request.subject, spec)
-                .and_then(|()| service_spec::validate(spec))?,
+            Some(spec) => {
+                templates::check_count(request.subject, spec)?;
+                service_spec::validate(spec)?;
+            }
             None => {}
         }
+
         // This parameter is read here, because errors in the spec take precedence.
         match request.query.get("registryAuthFrom") {
             "" | "spec" => Ok(self),
@@ -219,25 +229,23 @@ impl StatefulSteps for UpdateService {
     type Output = (ServiceId, Option<String>);
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
-        self.spec
-            .as_ref()
-            .is_none_or(|spec| depends_on_all_services(context, spec))
-            .then_some(&context.ports_lock)
+        let needs_lock = match &self.spec {
+            Some(spec) => depends_on_all_services(context, spec),
+            // The spec of a rollback is not known yet.
+            None => true,
+        };
+        needs_lock.then_some(&context.ports_lock)
     }
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
         let service = resolve::service(view, target)?;
-        let keeps_versions = |spec: &_| {
-            choose_versions(&view.state, Some(service), spec, self.step.as_ref())
-                == service.current.payload_versions
-        };
-        let scaled = self
-            .as_scaling(view, service)
-            .filter(|spec| self.step.is_none() || keeps_versions(spec));
+
+        let scaled = self.as_scaling(view, service);
         if scaled.is_none() {
             view.principal.require(Right::Deploy)?;
         }
         self.check_applies_to(service)?;
+
         let service = Arc::clone(service);
         if let Some(spec) = scaled {
             let auth = service.current.registry_auth.clone();
@@ -253,6 +261,7 @@ impl StatefulSteps for UpdateService {
                 warning: None,
             });
         }
+
         // A rollback resolves and checks the previous spec again, because its dependencies or its
         // grants may have been removed.
         let rollback =
@@ -265,9 +274,11 @@ impl StatefulSteps for UpdateService {
             .or(previous_spec)
             .ok_or(ApiError::NoPreviousSpec(service.id))?
             .clone();
+
         let pin_warning = self.keep_pin(&service, &mut spec);
         let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
         let mut spec = resolve_networks(view, spec)?;
+
         let limited_author = self.choose_author(view, &service, previous, &spec);
         let restored = previous.map(|previous| previous.payload_versions.clone());
         let versions = restored.clone().unwrap_or_else(|| {
@@ -275,27 +286,35 @@ impl StatefulSteps for UpdateService {
         });
         complete_placement(&view.state, &mut spec, limited_author.is_some(), &versions);
         check_exposure(view, &spec, Some(&service), self.step.as_ref())?;
-        let takeover = limited_author
-            .is_none()
-            .then(|| describe_takeover(view, &service.current, &spec))
-            .flatten();
-        let warnings = takeover
-            .into_iter()
-            .chain(describe_consequences(view, &spec, Some(&service.current.spec)).or(pin_warning));
-        let may_roll_back = CanaryPolicy::of(&spec).count > 0
-            || spec
-                .update_config
-                .as_ref()
-                .is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
+
+        let takeover = if limited_author.is_none() {
+            describe_takeover(view, &service.current, &spec)
+        } else {
+            None
+        };
+        let consequences = describe_consequences(view, &spec, Some(&service.current.spec));
+        let warnings = takeover.into_iter().chain(consequences.or(pin_warning));
+
+        let has_canary = CanaryPolicy::of(&spec).count > 0;
+        let rolls_back_on_failure = spec
+            .update_config
+            .as_ref()
+            .is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
+        let drops_previous = match admission {
+            // The update of a deployer may return to the fallback without a further admission.
+            Some(admission) if has_canary || rolls_back_on_failure => {
+                let fallback = service.stable().unwrap_or(&service.current);
+                admission.is_privileged(&fallback.spec)
+            }
+            _ => false,
+        };
+
         Ok(ResolvedUpdate {
             auth: self.choose_auth(view, &service, previous, &spec),
             restored,
             limited_author,
             only_scales: false,
-            drops_previous: may_roll_back
-                && admission.is_some_and(|admission| {
-                    admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)
-                }),
+            drops_previous,
             warning: warnings
                 .reduce(|first, second| format!("{first}\n{second}"))
                 .or_else(|| rollback?.warning),
@@ -326,34 +345,37 @@ impl StatefulSteps for UpdateService {
             drops_previous,
             warning,
         } = update;
-        let warning = warning.or_else(|| {
-            autoscale::ignored_count_warning(
-                self.spec.as_ref().filter(|_| self.step.is_none())?,
-                &service,
-            )
+
+        let warning = warning.or_else(|| match (&self.spec, &self.step) {
+            (Some(sent), None) => autoscale::ignored_count_warning(sent, &service),
+            _ => None,
         });
-        let previous = service.previous.as_ref().filter(|_| self.spec.is_none());
+
+        let previous = if self.spec.is_none() { service.previous.as_ref() } else { None };
         let keeps_rotation =
             previous.is_some_and(|previous| restored.as_ref() != Some(&previous.payload_versions));
+
         // A rollback whose spec has gained limits, constraints or a rotation is stored as an
         // update.
-        let mut changes =
-            if !keeps_rotation && previous.is_some_and(|previous| *previous.spec == spec) {
-                rollback_service(&service, crate::now())
-                    .map_err(|_| ApiError::NoPreviousSpec(service.id))?
-            } else {
-                let versions = restored
-                    .unwrap_or_else(|| self.choose_admitted_versions(state, &service, &spec));
-                update_service_with(
-                    &service,
-                    spec,
-                    versions,
-                    crate::now(),
-                    &mut rand::random::<[u8; 16]>,
-                )
-            };
+        let is_exact_rollback =
+            !keeps_rotation && previous.is_some_and(|previous| *previous.spec == spec);
+        let mut changes = if is_exact_rollback {
+            rollback_service(&service, crate::now())
+                .map_err(|_| ApiError::NoPreviousSpec(service.id))?
+        } else {
+            let versions =
+                restored.unwrap_or_else(|| self.choose_admitted_versions(state, &service, &spec));
+            update_service_with(
+                &service,
+                spec,
+                versions,
+                crate::now(),
+                &mut rand::random::<[u8; 16]>,
+            )
+        };
         set_registry_auth(&mut changes, auth);
         set_limited_author(&mut changes, limited_author);
+
         let is_rollback = self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(..)));
         for change in &mut changes {
             if let Change::Put { object: Object::Service(updated), .. } = change {
@@ -367,6 +389,7 @@ impl StatefulSteps for UpdateService {
                 }
             }
         }
+
         track_writers(state, &mut changes, self.connection);
         let warning = if self.step.is_none() {
             add_data_warnings(warning, state, service.id, &changes)
@@ -386,11 +409,18 @@ impl UpdateService {
         restored: Option<&StoredSpec>,
         spec: &ServiceSpec,
     ) -> Option<String> {
-        view.principal.limited_author().or_else(|| match (&self.spec, &self.step) {
+        if let Some(deployer) = view.principal.limited_author() {
+            return Some(deployer);
+        }
+
+        match (&self.spec, &self.step) {
+            // An admin rolls back to the previous spec.
             (None, _) => restored?.limited_author.clone(),
+            // An admin restores a revision.
             (_, Some(StackStep::Restore(_, author))) => author.clone(),
+            // An admin sends a spec.
             _ => attribute_update(view, &service.current, spec),
-        })
+        }
     }
 
     /// A version that the service may not follow must not keep a client from scaling it.
@@ -405,6 +435,7 @@ impl UpdateService {
             payload_versions: choose_versions(state, Some(service), spec, self.step.as_ref()),
             ..stored.clone()
         };
+
         let is_withheld = self.step.is_none()
             && check_user_data(state, &chosen).is_err()
             && is_same_spec(&stored.spec, spec);
@@ -414,12 +445,23 @@ impl UpdateService {
     /// Returns the spec to store if the request needs only the right to scale. The spec of an admin
     /// is always stored as sent.
     fn as_scaling(&self, view: &View, service: &Service) -> Option<ServiceSpec> {
+        let sent = self.spec.as_ref()?;
         let keeps_auth = self.auth.is_none() && !self.uses_previous_auth;
-        scaled_spec(
-            view,
-            &service.current.spec,
-            self.spec.as_ref().filter(|_| keeps_auth && !view.principal.is_cluster_admin())?,
-        )
+        if !keeps_auth || view.principal.is_cluster_admin() {
+            return None;
+        }
+
+        let scaled = scaled_spec(view, &service.current.spec, sent)?;
+
+        // A step of a deployment may bring other versions of secrets and configs to the same spec.
+        if let Some(step) = &self.step {
+            let versions = choose_versions(&view.state, Some(service), &scaled, Some(step));
+            if versions != service.current.payload_versions {
+                return None;
+            }
+        }
+
+        Some(scaled)
     }
 
     /// Serves `docker stack deploy`, which sends no platforms after a failed look-up. A client that
@@ -428,7 +470,7 @@ impl UpdateService {
     fn keep_pin(&self, service: &Service, spec: &mut ServiceSpec) -> Option<String> {
         let is_from_file =
             self.spec.is_some() && self.step.is_none() && !has_platforms(&spec.task_template);
-        is_from_file.then(|| keep_stack_pin(&service.current.spec, spec))?
+        if is_from_file { keep_stack_pin(&service.current.spec, spec) } else { None }
     }
 
     /// Stored credentials may be an admin's. A deployer must neither send them to another registry
@@ -441,33 +483,41 @@ impl UpdateService {
         spec: &ServiceSpec,
     ) -> Option<Arc<RegistryAuth>> {
         let StoredSpec { spec: source, registry_auth, .. } = match (&self.spec, &self.auth) {
+            // The update brings its own credentials.
             (Some(_), Some(auth)) => return Some(Arc::clone(auth)),
+            // The update keeps the current ones.
             (Some(_), None) if !self.uses_previous_auth => &service.current,
+            // A rollback, or `registryAuthFrom=previous-spec`.
             _ => restored.or(service.previous.as_ref())?,
         };
-        registry_auth.clone().filter(|_| {
-            view.principal.is_cluster_admin() || repository_of(source) == repository_of(spec)
-        })
+        let stored_auth = registry_auth.as_ref()?;
+
+        let may_reuse =
+            view.principal.is_cluster_admin() || repository_of(source) == repository_of(spec);
+        if may_reuse { Some(Arc::clone(stored_auth)) } else { None }
     }
 
     /// Checks that the request fits this service and version. These errors take precedence over
     /// unknown network names.
     fn check_applies_to(&self, service: &Service) -> ApiResult<()> {
-        match &self.spec {
-            _ if self.uses_previous_auth && service.previous.is_none() => {
-                Err(ApiError::bad_request("service does not have a previous spec"))
-            }
-            Some(spec)
-                if primary_name(&spec.labels) != primary_name(&service.current.spec.labels) =>
-            {
-                Err(SidecarError::PrimaryChange.into())
-            }
-            Some(spec) if mode_name(&spec.mode) != mode_name(&service.current.spec.mode) => {
-                Err(ApiError::ModeChange)
-            }
-            Some(spec) if spec.name != service.current.spec.name => Err(ApiError::Rename),
-            _ => check_version(service, Some(self.version)),
+        if self.uses_previous_auth && service.previous.is_none() {
+            return Err(ApiError::bad_request("service does not have a previous spec"));
         }
+
+        if let Some(spec) = &self.spec {
+            let stored = &service.current.spec;
+            if primary_name(&spec.labels) != primary_name(&stored.labels) {
+                return Err(SidecarError::PrimaryChange.into());
+            }
+            if mode_name(&spec.mode) != mode_name(&stored.mode) {
+                return Err(ApiError::ModeChange);
+            }
+            if spec.name != stored.name {
+                return Err(ApiError::Rename);
+            }
+        }
+
+        check_version(service, Some(self.version))
     }
 }
 
@@ -499,15 +549,13 @@ pub(in crate::api) fn plan_stack_service(
     step: StackStep,
 ) -> ApiResult<WritePlan<(ServiceId, Option<String>)>> {
     validate_stack_service(view, &spec)?;
+
     let step = Some(step);
     let Some(stored) = view.state.service_named(&spec.name) else {
-        return plan_write(
-            &CreateService { spec, is_unnamed: false, auth, step, connection: 0 },
-            context,
-            view,
-            "",
-        );
+        let creation = CreateService { spec, is_unnamed: false, auth, step, connection: 0 };
+        return plan_write(&creation, context, view, "");
     };
+
     let update = UpdateService {
         spec: Some(spec),
         version: stored.version,
@@ -546,10 +594,10 @@ fn choose_versions(
         Some(StackStep::Deploy(versions)) => {
             choose_payload_versions(state, existing, spec, Some(versions))
         }
-        Some(StackStep::Restore(versions, _)) => existing.map_or_else(
-            || versions.clone(),
-            |service| rollback_versions(state, service, spec, versions),
-        ),
+        Some(StackStep::Restore(versions, _)) => match existing {
+            Some(service) => rollback_versions(state, service, spec, versions),
+            None => versions.clone(),
+        },
     }
 }
 
@@ -565,14 +613,22 @@ fn check_exposure(
     check_sidecar_pairs(&view.state, spec)?;
     check_canary_sidecars(&view.state, spec)?;
     check_sidecar_group(view, spec, existing.map(|service| &*service.current.spec))?;
-    existing
-        .filter(|_| step.is_none())
-        .map_or(Ok(()), |service| bound_ports::check_stays_bound(&service.current.spec, spec))?;
+
+    if let Some(old) = existing
+        && step.is_none()
+    {
+        bound_ports::check_stays_bound(&old.current.spec, spec)?;
+    }
+
     // A rollback returns to the data of its revision, and must not fail halfway.
-    if let Some(old) = existing.filter(|_| !matches!(step, Some(StackStep::Restore(..)))) {
+    let is_restore = matches!(step, Some(StackStep::Restore(..)));
+    if let Some(old) = existing
+        && !is_restore
+    {
         swarm_deploy::check_project_data_kept(&old.current.spec, spec)
             .map_err(ApiError::invalid_stack)?;
     }
+
     if step.is_some() { Ok(()) } else { routes::admission::check_service(view, spec, existing) }
 }
 
@@ -585,16 +641,23 @@ fn describe_consequences(
 ) -> Option<String> {
     let is_compose =
         |spec: &ServiceSpec| spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL);
-    let lost_mode = (stored.is_some_and(is_compose) && !is_compose(spec))
-        .then(|| "the service was deployed with --compose, and this update is not: check its variables, mounts and ports".to_owned());
+    let loses_compose = stored.is_some_and(is_compose) && !is_compose(spec);
+
     let lines = [
         restriction_warning(view, &spec.labels),
         host_access::describe_new_access(stored, spec),
         describe_second_writer(view, spec),
-        lost_mode,
     ];
-    let lines = Vec::from_iter(lines.into_iter().flatten());
-    (!lines.is_empty()).then(|| lines.join("\n"))
+    let mut lines = Vec::from_iter(lines.into_iter().flatten());
+    if loses_compose {
+        lines.push(
+            "the service was deployed with --compose, and this update is not: check its \
+             variables, mounts and ports"
+                .to_owned(),
+        );
+    }
+
+    if lines.is_empty() { None } else { Some(lines.join("\n")) }
 }
 
 /// Checks the canary that the update has started. A rollback starts none.
@@ -606,10 +669,14 @@ fn finish_update(
     if is_rollback && updated.canary.take().is_some() {
         updated.update = None;
     }
-    if drops_previous && updated.canary.is_some() {
-        return Err(CanaryError::Privileged);
+
+    if drops_previous {
+        if updated.canary.is_some() {
+            return Err(CanaryError::Privileged);
+        }
+        updated.previous = None;
     }
-    updated.previous.take_if(|_| drops_previous);
+
     check_canary_update(updated)
 }
 
@@ -631,36 +698,31 @@ fn apply_policy<'a>(
         }
         return Ok(None);
     };
+
     // Admission must see the network that an id prefix selects. It reports the missing ones
     // together with all other violations.
-    for config in spec
-        .task_template
-        .networks
-        .iter_mut()
-        .filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str()))
-    {
+    let networks = spec.task_template.networks.iter_mut();
+    for config in networks.filter(|config| !ENGINE_NETWORKS.contains(&config.target.as_str())) {
         if let Ok(network) = resolve::network(view, &config.target) {
             config.target = network.id.to_string();
         }
     }
+
     admission.admit_service(spec)?;
     Ok(Some(admission))
 }
 
 /// Replaces network names with ids. The engine's predefined networks keep their names.
 fn resolve_networks(view: &View, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
-    for config in spec
-        .task_template
-        .networks
-        .iter_mut()
-        .filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str()))
-    {
+    let networks = spec.task_template.networks.iter_mut();
+    for config in networks.filter(|config| !ENGINE_NETWORKS.contains(&config.target.as_str())) {
         let network = resolve::network(view, &config.target)?;
         if network.spec.ingress {
             return Err(ApiError::ExplicitIngress(network.spec.name.clone()));
         }
         config.target = network.id.to_string();
     }
+
     Ok(spec)
 }
 
@@ -671,21 +733,26 @@ pub(in crate::api) fn check_labels(
     existing: Option<&Service>,
 ) -> ApiResult<()> {
     let (extensions, malformed) = Extensions::parse(&spec.labels);
-    if extensions.service_account.is_some_and(|account| !account.cluster)
-        && stack_of(&spec.labels).is_none()
-    {
+    let has_stack_account = extensions.service_account.is_some_and(|account| !account.cluster);
+    if has_stack_account && stack_of(&spec.labels).is_none() {
         return Err(ApiError::bad_request(
-            "the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster",
+            "the label swarm.api needs a stack: add the label com.docker.stack.namespace, or \
+             write ROLE:cluster",
         ));
     }
+
     swarm_planner::check_schedule_spec(spec, existing, crate::now())?;
     swarm_planner::check_sticky_spec(spec)?;
     swarm_planner::backups::check_backup_spec(spec, existing)?;
     check_canary_spec(spec)?;
-    let new = malformed.into_iter().find(|label| {
+
+    let newly_malformed = malformed.into_iter().find(|label| {
         existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value))
     });
-    new.map_or(Ok(()), |label| Err(label.into()))
+    match newly_malformed {
+        Some(label) => Err(label.into()),
+        None => Ok(()),
+    }
 }
 
 /// Checks the ports, networks, secrets and configs of a resolved spec. `existing` is the service
@@ -698,20 +765,18 @@ fn check_dependencies(
     let has_same_ports = existing
         .is_some_and(|service| service.current.spec.claimed_ports().eq(spec.claimed_ports()));
     let mut guards = if has_same_ports { Vec::new() } else { check_ports(state, spec, existing)? };
-    guards.extend(
-        is_sidecar(&spec.labels)
-            .then(|| Guard::Unchanged(Table::Services, state.changed(Table::Services))),
-    );
+
+    if is_sidecar(&spec.labels) {
+        guards.push(Guard::Unchanged(Table::Services, state.changed(Table::Services)));
+    }
     guards.extend(host_access::check_service(state, spec, existing)?);
-    guards.extend(
-        required_networks(state, spec)?
-            .into_iter()
-            .map(|network| Guard::At(Key::Network(network.id), network.version)),
-    );
-    guards.extend(payloads::admission::check_references_exist(
-        state,
-        spec.task_template.container_spec.as_ref(),
-    )?);
+
+    for network in required_networks(state, spec)? {
+        guards.push(Guard::At(Key::Network(network.id), network.version));
+    }
+
+    let container = spec.task_template.container_spec.as_ref();
+    guards.extend(payloads::admission::check_references_exist(state, container)?);
     Ok(guards)
 }
 
@@ -725,6 +790,7 @@ fn check_ports(
     if !has_fixed_ports(spec) {
         return Ok(Vec::new());
     }
+
     let others = state.services().filter(|s| existing.is_none_or(|existing| existing.id != s.id));
     let claims =
         Vec::from_iter(others.map(|s| (s, Vec::from_iter(s.current.spec.claimed_ports()))));
@@ -733,6 +799,7 @@ fn check_ports(
         name: &s.current.spec.name,
         ports: [ports, &s.endpoint.ports],
     });
+
     check_ports_free(&Vec::from_iter(spec.claimed_ports()), holders)?;
     Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
 }
@@ -744,6 +811,7 @@ pub(in crate::api) fn required_networks<'a>(
 ) -> ApiResult<Vec<&'a Arc<Network>>> {
     let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
+
     if swarm_planner::needs_ingress(spec) {
         needed.push(state.ingress().ok_or(ApiError::failed_precondition(
             "service needs ingress network, but no ingress network is present",
@@ -778,10 +846,12 @@ fn unused_name(state: &State) -> String {
 }
 
 fn depends_on_all_services(context: &Context, spec: &ServiceSpec) -> bool {
-    has_fixed_ports(spec)
-        || is_sidecar(&spec.labels)
-        || swarm_routing::has_routing_labels(&spec.labels)
-            && context.store.state().proxy().is_some()
+    if has_fixed_ports(spec) || is_sidecar(&spec.labels) {
+        return true;
+    }
+
+    // Routes conflict only while the proxy is on.
+    swarm_routing::has_routing_labels(&spec.labels) && context.store.state().proxy().is_some()
 }
 
 fn has_fixed_ports(spec: &ServiceSpec) -> bool {

@@ -23,14 +23,23 @@ fn describe_reversion(
 ) -> Option<String> {
     let successor =
         current.iter().find(|mount| mount.target == *target).map_or("", |mount| &mount.source);
+
     if source.ends_with("/swarm.sock") && successor.ends_with("/docker.sock") {
         return Some(format!(
-            "{successor} replaces {source}, but the engine's own socket shows no services of this swarm"
+            "{successor} replaces {source}, but the engine's own socket shows no services of this \
+             swarm"
         ));
     }
+
     let was_anonymous = *kind == MountType::Volume && is_generated_name(source);
-    (was_anonymous && successor.is_empty())
-        .then(|| format!("new tasks start without the data in {target}; to keep it, mount the external volume {source} there"))
+    if was_anonymous && successor.is_empty() {
+        return Some(format!(
+            "new tasks start without the data in {target}; to keep it, mount the external volume \
+             {source} there"
+        ));
+    }
+
+    None
 }
 
 #[cfg(test)]

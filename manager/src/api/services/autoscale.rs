@@ -20,14 +20,17 @@ pub(in crate::api) fn check_spec(
     else {
         return Ok(());
     };
+
     let mut stored =
         existing.into_iter().flat_map(|service| service.previous.iter().chain([&service.current]));
-    if stored.any(|stored| {
+    let is_stored_without_effect = stored.any(|stored| {
         stored.spec.labels.get(AUTOSCALE_LABEL) == Some(text)
             && AutoscalePolicy::of(&stored.spec).is_none()
-    }) {
+    });
+    if is_stored_without_effect {
         return Ok(());
     }
+
     let needs_route = AutoscalePolicy::parse(text, spec)?.targets.contains_key(&Metric::Requests);
     if needs_route && !swarm_routing::has_routing_labels(&spec.labels) {
         Err(AutoscaleError::NoRoute)
@@ -41,7 +44,13 @@ pub(in crate::api) fn ignored_count_warning(
     spec: &ServiceSpec,
     service: &Service,
 ) -> Option<String> {
-    let kept = autoscaled_count(spec, Some(service)).filter(|count| *count == replicas(service))?;
-    (spec.mode != service.current.spec.mode)
-        .then(|| format!("{}: {}", spec.name, explain_ignored_count(kept)))
+    let count = autoscaled_count(spec, Some(service))?;
+    let keeps_count = count == replicas(service);
+    let asks_for_change = spec.mode != service.current.spec.mode;
+
+    if keeps_count && asks_for_change {
+        Some(format!("{}: {}", spec.name, explain_ignored_count(count)))
+    } else {
+        None
+    }
 }

@@ -11,29 +11,28 @@ use swarm_types::{
 /// task on the ingress network lacks.
 pub(super) fn check_spec(spec: &ServiceSpec) -> ApiResult<()> {
     let bound = BoundPort::of(&spec.labels);
+    if bound.is_empty() {
+        return Ok(());
+    }
+
     let is_bound = |open: &PortConfig| {
-        bound.iter().any(|it| {
-            (it.protocol, u32::from(it.published.port())) == (open.protocol, open.published_port)
+        bound.iter().any(|port| {
+            port.protocol == open.protocol
+                && u32::from(port.published.port()) == open.published_port
         })
     };
-    let obstacle = match () {
-        () if bound.is_empty() => return Ok(()),
-        () if swarm_planner::needs_ingress(spec) => {
-            "the ingress network; publish the other ports with mode=host, and give a service with a route an overlay network"
-        }
-        () if spec
-            .task_template
-            .networks
-            .iter()
-            .any(|it| matches!(it.target.as_str(), "host" | "none")) =>
-        {
-            "the network host or none"
-        }
-        () if open_ports(spec).any(|open| open.published_port != 0 && is_bound(open)) => {
-            "the same port on all addresses"
-        }
-        () => return Ok(()),
+    let networks = &spec.task_template.networks;
+    let obstacle = if swarm_planner::needs_ingress(spec) {
+        "the ingress network; publish the other ports with mode=host, and give a service with a \
+         route an overlay network"
+    } else if networks.iter().any(|network| matches!(network.target.as_str(), "host" | "none")) {
+        "the network host or none"
+    } else if open_ports(spec).any(|open| open.published_port != 0 && is_bound(open)) {
+        "the same port on all addresses"
+    } else {
+        return Ok(());
     };
+
     Err(ApiError::invalid_argument(format!(
         "the label {PUBLISH_LABEL} cannot be combined with {obstacle}"
     )))
@@ -49,14 +48,16 @@ pub(in crate::api) fn check_stays_bound(stored: &ServiceSpec, spec: &ServiceSpec
         })
     };
     let kept = BoundPort::of(&spec.labels);
-    match BoundPort::of(&stored.labels)
+    let newly_open = BoundPort::of(&stored.labels)
         .into_iter()
-        .find(|port| !kept.contains(port) && opens(spec, port) && !opens(stored, port))
-    {
+        .find(|port| !kept.contains(port) && opens(spec, port) && !opens(stored, port));
+
+    match newly_open {
         None => Ok(()),
         Some(port) => Err(ApiError::invalid_argument(format!(
-            "port {port} of service {0} would be open on all addresses; deploy the file with `swarm stack deploy --compose`, or accept \
-             this with `swarm service update --label-rm {PUBLISH_LABEL} {0}` first",
+            "port {port} of service {0} would be open on all addresses; deploy the file with \
+             `swarm stack deploy --compose`, or accept this with `swarm service update --label-rm \
+             {PUBLISH_LABEL} {0}` first",
             spec.name
         ))),
     }

@@ -10,13 +10,15 @@ use swarm_state::{Batch, Change, State};
 use swarm_types::{Actor, ServiceId, ServiceSpec, claims::DataClaim};
 
 pub(super) fn describe_second_writer(view: &View, spec: &ServiceSpec) -> Option<String> {
-    DataClaim::of_spec(spec).find(|claim| claim.has_home() && claim.writes())?;
+    let writes_local_data =
+        DataClaim::of_spec(spec).any(|claim| claim.has_home() && claim.writes());
+    if !writes_local_data {
+        return None;
+    }
+
     view.services().into_iter().find_map(|other| {
-        Some(format!(
-            "service {} writes {} too",
-            other.current.spec.name,
-            contested_sticky_data(&view.state, spec, other)?
-        ))
+        let data = contested_sticky_data(&view.state, spec, other)?;
+        Some(format!("service {} writes {data} too", other.current.spec.name))
     })
 }
 
@@ -36,17 +38,16 @@ pub(super) fn add_data_warnings(
     if !has_home && !state.tasks_of_service(id).any(|task| has_anonymous_data(state, task)) {
         return warning;
     }
+
     let mut after = state.clone();
     after.apply(
         state.applied() + 1,
         vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }],
     );
-    let lines = Vec::from_iter(
-        warning
-            .into_iter()
-            .chain(describe_forecast(preview_placement(&after, &[id])).map(|(_, line)| line)),
-    );
-    (!lines.is_empty()).then(|| lines.join("\n"))
+
+    let forecast = describe_forecast(preview_placement(&after, &[id])).map(|(_, line)| line);
+    let lines = Vec::from_iter(warning.into_iter().chain(forecast));
+    if lines.is_empty() { None } else { Some(lines.join("\n")) }
 }
 
 pub(in crate::api) fn describe_forecast(
@@ -54,8 +55,9 @@ pub(in crate::api) fn describe_forecast(
 ) -> impl Iterator<Item = (ServiceId, String)> {
     let failures = forecast.failures.into_iter();
     failures
-        .map(|it| {
-            (it.service, format!("{} would not fit: {}", count_tasks(it.tasks as u64), it.reason))
+        .map(|failure| {
+            let tasks = count_tasks(failure.tasks as u64);
+            (failure.service, format!("{tasks} would not fit: {}", failure.reason))
         })
         .chain(forecast.data_warnings)
 }

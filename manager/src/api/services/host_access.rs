@@ -23,11 +23,14 @@ pub(in crate::api) fn check_service(
     existing: Option<&Service>,
 ) -> ApiResult<Option<Guard>> {
     let stored = existing.map(|service| list_requests(&service.current.spec)).unwrap_or_default();
+
     match list_requests(spec).difference(&stored).next() {
         None => Ok(None),
         Some(request) if !state.has_host_access() => Err(ApiError::bad_request(format!(
-            "{request} needs host access, which is off; an admin turns it on with `swarm update --host-access=on`"
+            "{request} needs host access, which is off; an admin turns it on with \
+             `swarm update --host-access=on`"
         ))),
+        // The guard conflicts with a concurrent write that turns host access off.
         Some(_) => Ok(state.cluster().map(|cluster| Guard::At(Key::Cluster, cluster.api.version))),
     }
 }
@@ -44,6 +47,7 @@ fn list_requests(spec: &ServiceSpec) -> BTreeSet<String> {
                 GenericResource::Discrete { .. } => None,
             }
         });
+
     HostOption::in_labels(&spec.labels)
         .map(|(option, value)| format!("{}={value}", option.label()))
         .chain(named)
@@ -55,9 +59,12 @@ pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResu
     if is_on == state.has_host_access() {
         return Ok(None);
     }
+
     let stored = state.services().flat_map(|service| {
         active_labels(state, service).map(|labels| (&service.current.spec.name, labels))
     });
+
+    // A running deployment may still write its target or its fallback.
     let running = state
         .stacks()
         .iter()
@@ -68,6 +75,7 @@ pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResu
     let deployed = revisions
         .filter_map(|id| state.stacks().revision(id))
         .flat_map(|revision| &revision.services);
+
     let all = stored.chain(deployed.map(|service| (&service.spec.name, &service.spec.labels)));
     let users = all.filter_map(|(name, labels)| {
         Some(format!("{name} ({})", HostOption::in_labels(labels).next()?.0.label()))
@@ -76,8 +84,11 @@ pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResu
     if services.is_empty() {
         return Ok(Some(Guard::Unchanged(Table::Services, state.changed(Table::Services))));
     }
+
     let more = services.split_off(services.len().min(NAMES_MAX)).len();
-    services.extend((more > 0).then(|| format!("and {more} more")));
+    if more > 0 {
+        services.push(format!("and {more} more"));
+    }
     Err(ApiError::HostAccessInUse {
         setting: if is_on { "on" } else { "off" },
         services: services.join(", "),
@@ -87,20 +98,21 @@ pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResu
 /// Returns the labels with which tasks of the service run, or may start without a further
 /// admission.
 fn active_labels<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Labels> {
-    let may_roll_back =
-        service.update.as_ref().is_none_or(|update| update.state == UpdateState::Updating)
-            && service
-                .current
-                .spec
-                .update_config
-                .as_ref()
-                .is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
-    let specs = service.active_specs().chain(service.previous.as_ref().filter(|_| may_roll_back));
+    let may_still_fail =
+        service.update.as_ref().is_none_or(|update| update.state == UpdateState::Updating);
+    let update_config = service.current.spec.update_config.as_ref();
+    let rolls_back_on_failure =
+        update_config.is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
+    let fallback =
+        if may_still_fail && rolls_back_on_failure { service.previous.as_ref() } else { None };
+    let specs = service.active_specs().chain(fallback);
+
     let live = state
         .tasks_of_service(service.id)
         .filter(|task| is_desired(task) && !task.status.state.is_terminal());
     let templates =
         BTreeSet::from_iter(live.map(|task| task.spec)).into_iter().filter_map(|id| state.spec(id));
+
     specs
         .map(|stored| &stored.spec.labels)
         .chain(templates.map(|template| &template.service_labels))
@@ -116,6 +128,10 @@ pub(in crate::api) fn describe_new_access(
         old.and_then(|old| old.labels.get(option.label())).is_none_or(|old| old != value)
     };
     let added: Vec<_> = HostOption::in_labels(&new.labels).filter(is_new).collect();
+    if added.is_empty() {
+        return None;
+    }
+
     let settings = HostSettings::of(&new.labels);
     let risk = if added.iter().any(|(option, _)| settings.equals_root(*option)) {
         ", which can equal root on their nodes"
@@ -123,28 +139,28 @@ pub(in crate::api) fn describe_new_access(
         ""
     };
     let options: Vec<_> = added.iter().map(|(option, value)| format!("{option}={value}")).collect();
-    (!options.is_empty())
-        .then(|| format!("the tasks get host access{risk}: {}", options.join("; ")))
+    Some(format!("the tasks get host access{risk}: {}", options.join("; ")))
 }
 
 /// Names the access that the failure of a stack's deployment would give back to its services.
 pub(in crate::api) fn describe_fallback_access(state: &State, stack: &str) -> Vec<String> {
+    if !state.has_host_access() {
+        return Vec::new();
+    }
+
     let stacks = state.stacks();
-    let Some(deployment) =
-        stacks.named(stack).map(|stack| &stack.deployment).filter(|_| state.has_host_access())
-    else {
+    let Some(deployment) = stacks.named(stack).map(|stack| &stack.deployment) else {
         return Vec::new();
     };
+
     let services = deployment
         .fallback
         .and_then(|id| stacks.revision(id))
         .into_iter()
         .flat_map(|revision| &revision.services);
     let describe = |spec: &ServiceSpec| {
-        let access = describe_new_access(
-            state.service_named(&spec.name).map(|service| &*service.current.spec),
-            spec,
-        )?;
+        let current = state.service_named(&spec.name).map(|service| &*service.current.spec);
+        let access = describe_new_access(current, spec)?;
         Some(format!("service {}: if the deployment fails, {access}", spec.name))
     };
     services.filter_map(|service| describe(&service.spec)).collect()

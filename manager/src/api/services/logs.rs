@@ -30,6 +30,7 @@ const FRAMED_SINCE: u16 = 42;
 pub(crate) fn service_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     check_outputs(request)?;
     require_cluster(&view.state)?;
+
     let service = resolve::service(view, &request.target)?;
     stream(
         context,
@@ -43,6 +44,7 @@ pub(crate) fn service_logs(context: &Context, request: &ApiRequest, view: &View)
 pub(crate) fn task_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     check_outputs(request)?;
     require_cluster(&view.state)?;
+
     let task = resolve::task(view, &request.target)?;
     let spec = view.state.spec(task.spec).ok_or(LogsError::NoContainer)?;
     stream(context, request, view, LogSource::Task(task.id), container(&spec.template)?)
@@ -71,12 +73,16 @@ fn parse_search(request: &ApiRequest, view: &View) -> Result<LogQuery, ApiError>
     require_cluster(&view.state)?;
     let includes_kept = request.query.lenient_flag("all");
     let source = resolve_source(request, view, includes_kept)?;
+
     let time = |name: &'static str| {
         Timestamp::parse(request.query.get(name)).map_err(|_| LogsError::Time(name))
     };
     let query = LogQuery {
-        kept: KeptLogScope::new(&view.state, &source, &view.principal.rights)
-            .filter(|_| includes_kept),
+        kept: if includes_kept {
+            KeptLogScope::new(&view.state, &source, &view.principal.rights)
+        } else {
+            None
+        },
         follow: request.query.lenient_flag("follow"),
         tail: parse_tail(request.query.get("tail"))?,
         since: time("since")?,
@@ -84,6 +90,7 @@ fn parse_search(request: &ApiRequest, view: &View) -> Result<LogQuery, ApiError>
         grep: request.query.get("grep").to_owned(),
         ..LogQuery::new(source)
     };
+
     LogPattern::parse(&query.grep).map_err(LogsError::from)?;
     if query.follow && !query.until.is_zero() {
         return Err(LogsError::FollowUntil.into());
@@ -96,32 +103,29 @@ fn resolve_source(
     view: &View,
     includes_removed: bool,
 ) -> Result<LogSource, ApiError> {
-    Ok(
-        match ["stack", "service", "task"]
-            .map(|name| Some(request.query.get(name)).filter(|value| !value.is_empty()))
-        {
-            [Some(stack), None, None] => {
-                LogSource::Stack(resolve_stack(view, stack, includes_removed)?)
+    let parameter =
+        |name: &'static str| Some(request.query.get(name)).filter(|value| !value.is_empty());
+
+    match (parameter("stack"), parameter("service"), parameter("task")) {
+        (Some(stack), None, None) => {
+            Ok(LogSource::Stack(resolve_stack(view, stack, includes_removed)?))
+        }
+        (None, Some(name), None) if includes_removed => match resolve::service(view, name) {
+            // The name of a removed service, such as `db`, may also be the start of an id.
+            Ok(service) if service.id.as_str() == name || service.current.spec.name == name => {
+                Ok(LogSource::Service(service.id))
             }
-            [None, Some(name), None] => match resolve::service(view, name) {
-                // The name of a removed service, such as `db`, may also be the start of an id.
-                Ok(service)
-                    if !includes_removed
-                        || [service.id.as_str(), &service.current.spec.name].contains(&name) =>
-                {
-                    LogSource::Service(service.id)
-                }
-                Err(error) if !includes_removed => return Err(error.into()),
-                _ => LogSource::RemovedService(name.to_owned()),
-            },
-            [None, None, Some(task)] => {
-                let task = resolve::task(view, task)?;
-                container(&view.state.spec(task.spec).ok_or(LogsError::NoContainer)?.template)?;
-                LogSource::Task(task.id)
-            }
-            _ => return Err(LogsError::Source.into()),
+            _ => Ok(LogSource::RemovedService(name.to_owned())),
         },
-    )
+        (None, Some(name), None) => Ok(LogSource::Service(resolve::service(view, name)?.id)),
+        (None, None, Some(task)) => {
+            let task = resolve::task(view, task)?;
+            let spec = view.state.spec(task.spec).ok_or(LogsError::NoContainer)?;
+            container(&spec.template)?;
+            Ok(LogSource::Task(task.id))
+        }
+        _ => Err(LogsError::Source.into()),
+    }
 }
 
 fn resolve_stack(
@@ -132,6 +136,7 @@ fn resolve_stack(
     let exists = includes_removed
         || state.stack_objects(name).next().is_some()
         || state.access().policy(name).is_some();
+
     let input = name.to_owned();
     if exists && principal.rights.covers(Some(name)) {
         Ok(input)
@@ -152,8 +157,8 @@ fn container(template: &TaskSpec) -> Result<&ContainerSpec, LogsError> {
 
 /// As in Docker, this check comes before the object is looked up.
 fn check_outputs(request: &ApiRequest) -> Result<(), LogsError> {
-    let any = ["stdout", "stderr"].into_iter().any(|output| request.query.lenient_flag(output));
-    any.then_some(()).ok_or(LogsError::NoOutput)
+    let has_output = request.query.lenient_flag("stdout") || request.query.lenient_flag("stderr");
+    if has_output { Ok(()) } else { Err(LogsError::NoOutput) }
 }
 
 fn stream(
@@ -175,6 +180,7 @@ fn stream(
         since: parse_since(request.query.get("since"))?,
         ..LogQuery::new(source)
     };
+
     let content =
         if query.framed && !request.version.is_before(FRAMED_SINCE) { FRAMED } else { RAW };
     Ok(respond(context.logs.read(query), content))
@@ -185,6 +191,7 @@ fn parse_tail(text: &str) -> Result<Option<u64>, LogsError> {
     if matches!(text, "" | "all") {
         return Ok(None);
     }
+
     let lines: i64 = text.parse().map_err(|_| LogsError::Tail)?;
     u64::try_from(lines).map(Some).map_err(|_| LogsError::NegativeTail)
 }
@@ -195,6 +202,7 @@ fn parse_since(text: &str) -> Result<Timestamp, LogsError> {
     if text.is_empty() {
         return Ok(Timestamp::default());
     }
+
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let bad = |part: &str| LogsError::Since(part.to_owned());
     let seconds: i64 = whole.parse().map_err(|_| bad(whole))?;
@@ -202,9 +210,11 @@ fn parse_since(text: &str) -> Result<Timestamp, LogsError> {
         return Err(bad(fraction));
     }
     let nanos = format!("{fraction:0<9}")[..9].parse().map_err(|_| bad(fraction))?;
-    Ok(u64::try_from(seconds).map_or(Timestamp::default(), |seconds| {
-        Timestamp::default().after(Duration::new(seconds, nanos))
-    }))
+
+    match u64::try_from(seconds) {
+        Ok(seconds) => Ok(Timestamp::default().after(Duration::new(seconds, nanos))),
+        Err(_) => Ok(Timestamp::default()),
+    }
 }
 
 #[cfg(test)]

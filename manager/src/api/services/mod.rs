@@ -45,6 +45,7 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     // API 1.41 introduced the task counts.
     let status = !request.version.is_before(41) && request.query.strict_flag("status")?;
+
     let is_match = |service: &swarm_state::Service| {
         let spec = &service.current.spec;
         filters.matches_prefix("id", service.id.as_str())
@@ -54,9 +55,10 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
             && filters.matches_exactly("runtime", "container")
     };
     let with_status = |service: &swarm_state::Service| Service {
-        service_status: status.then(|| service_status(state, service)),
+        service_status: if status { Some(service_status(state, service)) } else { None },
         ..to_api(view, service)
     };
+
     let services: Vec<Service> =
         view.services().into_iter().filter(|s| is_match(s)).map(|s| with_status(s)).collect();
     json(StatusCode::OK, &services)
@@ -65,6 +67,7 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
 pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let defaults = request.query.strict_flag("insertDefaults")?;
+
     let mut service = to_api(view, resolve::service(view, &request.target)?);
     if defaults {
         service.spec = insert_defaults(&service.spec);
@@ -76,12 +79,14 @@ fn to_api(view: &View, service: &swarm_state::Service) -> Service {
     let mode = view.state.effective_mode(service);
     let mut service = service.to_api();
     service.spec.mode = mode;
-    service
-        .previous_spec
-        .iter_mut()
-        .chain([&mut service.spec])
-        .for_each(|spec| view.redact(&mut spec.task_template));
-    service.update_status.iter_mut().for_each(|update| view.redact_error(&mut update.message));
+
+    for spec in service.previous_spec.iter_mut().chain([&mut service.spec]) {
+        view.redact(&mut spec.task_template);
+    }
+    if let Some(update) = &mut service.update_status {
+        view.redact_error(&mut update.message);
+    }
+
     service
 }
 
@@ -96,10 +101,8 @@ struct CreateResponse {
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
     let (id, warning) = admit::<CreateService>(context, request).await?;
-    json(
-        StatusCode::CREATED,
-        &CreateResponse { id, warnings: warnings(context, request, id, warning) },
-    )
+    let warnings = warnings(context, request, id, warning);
+    json(StatusCode::CREATED, &CreateResponse { id, warnings })
 }
 
 #[derive(Serialize, schemars::JsonSchema)]
@@ -118,12 +121,9 @@ pub(super) fn respond_to_update(
     request: &ApiRequest,
     (id, warning): (ServiceId, Option<String>),
 ) -> ApiResult {
-    json(
-        StatusCode::OK,
-        &UpdateResponse {
-            warnings: Some(warnings(context, request, id, warning)).filter(|list| !list.is_empty()),
-        },
-    )
+    let warnings = warnings(context, request, id, warning);
+    let warnings = if warnings.is_empty() { None } else { Some(warnings) };
+    json(StatusCode::OK, &UpdateResponse { warnings })
 }
 
 pub(crate) fn inspect_autoscaling(
@@ -144,25 +144,27 @@ pub(crate) fn inspect_canary(context: &Context, request: &ApiRequest, view: &Vie
 
 pub(crate) fn inspect_obstacles(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
-    json(
-        StatusCode::OK,
-        &swarm_deploy::find_obstacles(view, resolve::service(view, &request.target)?, crate::now()),
-    )
+    let service = resolve::service(view, &request.target)?;
+    json(StatusCode::OK, &swarm_deploy::find_obstacles(view, service, crate::now()))
 }
 
 pub(crate) async fn promote(context: &Context, request: &ApiRequest) -> ApiResult {
-    let version = (!request.query.get("version").is_empty())
-        .then(|| request.query.version("service"))
-        .transpose()?;
+    let version = match request.query.get("version") {
+        "" => None,
+        _ => Some(request.query.version("service")?),
+    };
+
     let plan_write = |view: &View| {
         let service = resolve::service(view, &request.target)?;
         check_version(service, version)?;
+
         // The client sends no spec, so the promotion restricts no stack.
         Ok(WritePlan {
             only_scales: true,
             ..WritePlan::new(vec![promote_canary(&view.state, service, crate::now())?], ())
         })
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
@@ -182,24 +184,25 @@ fn warnings(
     of_admission: Option<String>,
 ) -> Vec<String> {
     let mut warnings = Vec::from_iter(of_admission);
-    warnings
-        .extend(RegistryAuth::parse(request.registry_auth()).err().map(|error| error.to_string()));
+    if let Err(error) = RegistryAuth::parse(request.registry_auth()) {
+        warnings.push(error.to_string());
+    }
+
     let state = context.store.state();
     warnings.extend(networks::address_shortage_warnings(&state, id));
-    warnings.extend(
-        state
-            .service(id)
-            .iter()
-            .flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)),
-    );
-    warnings.extend(state.service(id).iter().flat_map(|service| reverted_mount_warnings(service)));
-    warnings.extend(state.service(id).and_then(|service| count_warning(&state, service, request)));
-    // The client may have lost its rights since the write.
-    if let Ok(view) = request.authorize(state) {
-        warnings.extend(
-            view.state.service(id).iter().flat_map(|service| route_warnings(&view, service)),
-        );
+    if let Some(service) = state.service(id) {
+        warnings.extend(ineffective::service_warnings(&state, &service.current.spec));
+        warnings.extend(reverted_mount_warnings(service));
+        warnings.extend(count_warning(&state, service, request));
     }
+
+    // The client may have lost its rights since the write.
+    if let Ok(view) = request.authorize(state)
+        && let Some(service) = view.state.service(id)
+    {
+        warnings.extend(route_warnings(&view, service));
+    }
+
     warnings
 }
 
@@ -214,7 +217,14 @@ fn count_warning(
     if state.primary_of(&service.current.spec).is_none() {
         return Some(format!("the sidecar has no task until a service named {primary} exists"));
     }
+
     let sent = request.json::<ServiceSpec>().ok()?.mode;
-    (sent.replicated.as_ref()?.replicas.is_some() && sent != state.effective_mode(service))
-        .then(|| format!("the number of replicas has no effect: a sidecar has one task for each task of {primary}"))
+    let has_count = sent.replicated.as_ref()?.replicas.is_some();
+    if !has_count || sent == state.effective_mode(service) {
+        return None;
+    }
+
+    Some(format!(
+        "the number of replicas has no effect: a sidecar has one task for each task of {primary}"
+    ))
 }

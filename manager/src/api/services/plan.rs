@@ -21,15 +21,18 @@ pub(in crate::api) fn plan(context: &Context, request: &ApiRequest, view: &View)
         .map_err(|error| hide_other_stacks(view, error))?;
     check_ownership(view, &write.changes)?;
     stack_policy::enforce(view, &mut write.changes, write.only_scales)?;
+
     let mut staging = Staging::new(context, view, "");
     staging.add(write.guards, write.changes)?;
     let (id, warning) = write.output;
     let mut plan = plan_update(&view.state, staging.view(), id);
+
     // Admission has the forecast only for a service with local data.
     let forecast =
         describe_forecast(preview_placement(staging.state(), &[id])).map(|(_, line)| line);
     plan.warnings
         .extend(forecast.filter(|line| warning.as_ref().is_none_or(|known| !known.contains(line))));
     plan.warnings.extend(warning);
+
     json(StatusCode::OK, &plan)
 }

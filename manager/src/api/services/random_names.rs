@@ -99,6 +99,7 @@ pub(in crate::api) fn name(random: u64) -> String {
         let index = random % words.len() as u64;
         words[usize::try_from(index).expect("an index into a short list")]
     };
+
     let adjective = pick(ADJECTIVES, random);
     format!("{adjective}_{}", pick(SURNAMES, random / ADJECTIVES.len() as u64))
 }

@@ -28,15 +28,10 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
 pub(crate) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let service = resolve::service(view, &request.target)?;
-    json(
-        StatusCode::OK,
-        &diff_service_revisions(
-            view,
-            service,
-            parse_number(request, "from")?,
-            parse_number(request, "to")?,
-        )?,
-    )
+    let from = parse_number(request, "from")?;
+    let to = parse_number(request, "to")?;
+
+    json(StatusCode::OK, &diff_service_revisions(view, service, from, to)?)
 }
 
 /// The old spec passes admission again, because its dependencies or its grants may have been
@@ -44,9 +39,11 @@ pub(crate) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
 pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResult {
     let number = parse_number(request, "to")?;
     let version = parse_number(request, "version")?.map(|index| swarm_types::Version { index });
+
     let plan_write = |view: &View| {
         let service = resolve::service(view, &request.target)?;
         check_version(service, version)?;
+
         let old = restored_spec(&view.state, service, number)?;
         let mut plan = plan_stack_service(
             context,
@@ -55,10 +52,12 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
             None,
             StackStep::Restore(old.payload_versions, old.limited_author),
         )?;
+
         // The current credentials are newer, but they are only meant for their own repository.
         if repository_of(&old.spec) != repository_of(&service.current.spec) {
             set_registry_auth(&mut plan.changes, old.registry_auth);
         }
+
         for change in &mut plan.changes {
             if let Change::Put { object: Object::Service(restored), .. } = change {
                 routes::admission::check_service(view, &restored.current.spec, Some(service))?;
@@ -69,8 +68,10 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
                 );
             }
         }
+
         Ok(plan)
     };
+
     let _lock = context.ports_lock.lock().await;
     respond_to_update(context, request, commit(context, request, plan_write).await?)
 }

@@ -18,11 +18,10 @@ pub(in crate::api) fn list_runs(_: &Context, request: &ApiRequest, view: &View) 
     let service = resolve::service(view, &request.target)?;
     let mut status = schedule_status(&view.state, service)
         .ok_or_else(|| RunError::NoSchedule(service.current.spec.name.clone()))?;
-    status
-        .runs
-        .iter_mut()
-        .flat_map(|run| &mut run.tasks)
-        .for_each(|task| view.redact_error(&mut task.error));
+
+    for task in status.runs.iter_mut().flat_map(|run| &mut run.tasks) {
+        view.redact_error(&mut task.error);
+    }
     json(StatusCode::OK, &status)
 }
 
@@ -35,6 +34,7 @@ pub(in crate::api) async fn run(context: &Context, request: &ApiRequest) -> ApiR
             ..WritePlan::new(vec![change], StartedRun { number })
         })
     };
+
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
@@ -47,6 +47,7 @@ pub(in crate::api) async fn suspend(
         let change = suspend_job(resolve::service(view, &request.target)?, suspends, crate::now())?;
         Ok(WritePlan { only_scales: true, ..WritePlan::new(vec![change], ()) })
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }

@@ -25,15 +25,18 @@ pub(in crate::api) fn complete(mut spec: ServiceSpec) -> ServiceSpec {
         let concurrent = *job.max_concurrent.get_or_insert(1);
         job.total_completions.get_or_insert(concurrent);
     }
+
     if let Some(endpoint) = &mut spec.endpoint_spec {
         endpoint.mode.get_or_insert(EndpointMode::Vip);
     }
+
     let template = &mut spec.task_template;
     // Older clients put networks in the service spec instead of the task template.
     let old_networks = std::mem::take(&mut spec.networks);
     if template.networks.is_empty() {
         template.networks = old_networks;
     }
+
     if template.runtime.is_empty() {
         template.runtime = "container".to_owned();
     }
@@ -48,6 +51,7 @@ pub(in crate::api) fn complete(mut spec: ServiceSpec) -> ServiceSpec {
     if let Some(placement) = &mut template.placement {
         placement.preferences.retain(|preference| preference.spread.is_some());
     }
+
     complete_sidecar(&mut spec);
     spec
 }
@@ -56,10 +60,12 @@ pub(in crate::api) fn complete(mut spec: ServiceSpec) -> ServiceSpec {
 pub(in crate::api) fn validate(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_form(spec)?;
     unsupported::reject(unsupported::SERVICE, spec)?;
+
     check_service_name(&spec.name)?;
     check_template(spec)?;
     check_mode(spec)?;
     check_sidecar_spec(spec)?;
+
     spec.update_config.as_ref().map_or(Ok(()), check_update)?;
     spec.rollback_config.as_ref().map_or(Ok(()), check_update)?;
     spec.endpoint_spec.as_ref().map_or(Ok(()), check_endpoint)?;
@@ -77,6 +83,7 @@ fn check_form(spec: &ServiceSpec) -> Result<(), ApiError> {
         ("plugin", _) => return Err(unsupported::PLUGINS.into()),
         _ => return Err(MalformedSpec::Runtime.into()),
     }
+
     template.resources.as_ref().map_or(Ok(()), check_resources_form)?;
     Ok(check_mode_form(&spec.mode)?)
 }
@@ -91,15 +98,18 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
         parse_constraints(&placement.constraints)?;
     }
     swarm_types::placement::check_affinity(spec)?;
+
     let expanded = templates::expand_sample(spec).map_err(ApiError::invalid_argument)?;
     check_references(&expanded)?;
     check_socket_target(spec, &expanded)?;
+
     // The error may quote an expanded template, and a plan collects the errors of all its services.
     check_container(&expanded).map_err(|error| {
         let mut message = error.to_string();
         if message.len() <= STATUS_TEXT_BYTES_MAX {
             return error.into();
         }
+
         truncate_status_text(&mut message);
         ApiError::invalid_argument(message)
     })

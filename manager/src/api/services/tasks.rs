@@ -24,12 +24,14 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
     require_cluster(state)?;
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     let filter = TaskFilter::resolve(view, &filters)?;
+
     let mut tasks: Vec<Arc<Task>> = filter
         .candidates(state)
         .filter(|task| view.shows_task(task) && filter.is_match(state, &filters, task))
         .cloned()
         .collect();
     tasks.sort_by_cached_key(|task| task.id);
+
     let view = view.clone();
     json_list(tasks.into_iter().filter_map(move |task| to_api(&view, &task)))
 }
@@ -46,6 +48,7 @@ pub(crate) fn to_api(view: &View, task: &Task) -> Option<swarm_types::Task> {
     let mut api_task = view.state.api_task(task)?;
     view.redact(&mut api_task.spec);
     view.redact_status(&mut api_task.status);
+
     api_task.explanation = swarm_health::explain_cause(view, task);
     if api_task.spec.network_attachment_spec.is_none() {
         api_task.spec.runtime.clear();
@@ -68,6 +71,7 @@ impl TaskFilter {
         let nodes = filters
             .get("node")
             .map(|inputs| inputs.iter().map(|i| resolve::node(view, i).map(|n| n.id())).collect());
+
         Ok(Self {
             services: services.transpose()?,
             nodes: nodes.transpose()?,
@@ -89,6 +93,7 @@ impl TaskFilter {
 
     fn is_match(&self, state: &State, filters: &Filters, task: &Task) -> bool {
         let Some(spec) = state.spec(task.spec) else { return false };
+
         self.nodes.as_ref().is_none_or(|nodes| task.node_id.is_some_and(|id| nodes.contains(&id)))
             && (self.desired.is_empty() || self.desired.contains(&task.desired_state))
             && filters.matches_prefix("id", task.id.as_str())

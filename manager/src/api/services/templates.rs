@@ -27,9 +27,10 @@ pub(in crate::api) fn limit_count(spec: &ServiceSpec) -> ApiResult<()> {
             .values()
             .chain(volume.driver_config.iter().flat_map(|driver| driver.options.values()))
     });
-    if container.env.iter().chain(paths).chain(options).filter(|text| text.contains("{{")).count()
-        > TEMPLATES_MAX
-    {
+    let texts = container.env.iter().chain(paths).chain(options);
+
+    let template_count = texts.filter(|text| text.contains("{{")).count();
+    if template_count > TEMPLATES_MAX {
         return Err(ApiError::TooManyItems {
             items: "values with a template",
             limit: TEMPLATES_MAX,
@@ -42,15 +43,18 @@ pub(in crate::api) fn limit_count(spec: &ServiceSpec) -> ApiResult<()> {
 pub(in crate::api) fn expand_sample(spec: &ServiceSpec) -> Result<ContainerSpec, String> {
     let mut container = spec.task_template.container_spec.clone().unwrap_or_default();
     let mut sample = SampleTask { data: sample_context(spec), bytes_left: EXPANDED_BYTES_MAX };
+
     for entry in &mut container.env {
         let Some((name, value)) = entry.split_once('=') else { continue };
         let value = expand(&mut sample, value)
             .map_err(|e| format!("expanding env failed: expanding env {entry:?}: {e}"))?;
         *entry = format!("{name}={value}");
     }
+
     for mount in &mut container.mounts {
         expand_mount(&mut sample, mount).map_err(|e| format!("expanding mounts failed: {e}"))?;
     }
+
     container.hostname = expand(&mut sample, &container.hostname)
         .map_err(|e| format!("expanding hostname failed: {e}"))?;
     Ok(container)
@@ -67,6 +71,7 @@ fn expand_mount(sample: &mut SampleTask, mount: &mut Mount) -> Result<(), String
         .map_err(|e| format!("expanding mount source {:?}: {e}", mount.source))?;
     mount.target = expand(sample, &mount.target)
         .map_err(|e| format!("expanding mount target {:?}: {e}", mount.target))?;
+
     let Some(options) = &mut mount.volume_options else { return Ok(()) };
     for (name, value) in &mut options.labels {
         *value =
@@ -83,10 +88,12 @@ fn expand(sample: &mut SampleTask, text: &str) -> Result<String, String> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
     }
+
     let template =
         swarm_template::service_template(text, &Functions::new()).map_err(|e| e.to_string())?;
     let limits = Limits { bytes_max: LIMITS.bytes_max.min(sample.bytes_left), ..LIMITS };
     let expanded = template.limits(limits).render(&sample.data).map_err(|e| e.to_string())?;
+
     sample.bytes_left = sample.bytes_left.saturating_sub(expanded.len());
     Ok(expanded)
 }
@@ -108,6 +115,7 @@ fn sample_context(spec: &ServiceSpec) -> Value {
         .field("ID", "taskid")
         .field("Name", "taskname")
         .field("Slot", "1");
+
     Struct::pointer("template.Context")
         .field("Service", service)
         .field("Node", node)

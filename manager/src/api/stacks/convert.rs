@@ -38,6 +38,7 @@ pub(in crate::api) async fn convert(
 ) -> ApiResult {
     require_cluster(&view.state)?;
     require_stack(view, &request.target)?;
+
     let request = request.clone();
     let own_view = view.clone();
     run_in_turn(context, &view.principal, move |_, _| {
@@ -55,6 +56,7 @@ fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertRes
         };
         spec.is_some_and(|spec| stack_of(&spec.labels) == Some(name))
     };
+
     let deadline = Instant::now() + CONVERSION_TIMEOUT;
     let upload = Upload {
         stack: name,
@@ -69,11 +71,15 @@ fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertRes
         find_error: &|spec| validate(view, spec).err().map(|error| error.to_string()),
         is_late: &|| Instant::now() > deadline,
     };
+
     let (stack, diagnostics) = upload.convert();
-    let source = stack
-        .as_ref()
-        .filter(|stack| !stack.has_inline_secret)
-        .map(|_| StackSource { text: request.text.clone(), ..StackSource::default() });
+    // The text of a file with an inline secret must not be stored as the source.
+    let source = match &stack {
+        Some(stack) if !stack.has_inline_secret => {
+            Some(StackSource { text: request.text.clone(), ..StackSource::default() })
+        }
+        _ => None,
+    };
     ConvertResponse { source, stack: stack.map(|stack| stack.spec), diagnostics }
 }
 
@@ -84,6 +90,7 @@ fn validate(view: &View, spec: &ServiceSpec) -> ApiResult<()> {
     if let Some(container) = &mut spec.task_template.container_spec {
         fill_ids(container, |name| Ok(name.to_owned()), |name| Ok(name.to_owned()))?;
     }
+
     validate_stack_service(view, &spec)?;
     check_route_labels(&spec.labels).map_err(|error| ApiError::Routes(vec![error.to_string()]))?;
     check_labels(&spec, None)

@@ -54,6 +54,7 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
     let body: DeployRequest = request.json()?;
     let name = &request.target;
     let services = &body.stack.services;
+
     let surveys = match body.stack.project {
         Some(_) => {
             let view = request.authorize(linearizable_state(&context.store).await?)?;
@@ -62,8 +63,10 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
         }
         None => Surveys::new(),
     };
+
     let plan_write = |view: &View| {
         let run = dry_run(context, view, name, body.clone(), &surveys).accept()?;
+
         let dependencies: BTreeMap<_, _> =
             services.iter().map(|service| (&service.spec.name, &service.depends_on)).collect();
         let mut revision = capture_revision(&run.outcome, name, &mut rand::random::<[u8; 16]>);
@@ -80,6 +83,7 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
             is_trusted: view.principal.is_cluster_admin(),
             ..source
         });
+
         let order =
             deploy_order(services).map_err(|error| ApiError::invalid_stack(error.to_string()))?;
         let services = order.into_iter().map(|index| services[index].spec.name.clone()).collect();
@@ -91,6 +95,7 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
         };
         AdmittedDeployment { plan: run.plan, revision, options }.start(run.prepared, name)
     };
+
     let _locks = lock_stack_writes(context).await;
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
@@ -101,10 +106,12 @@ pub(in crate::api) async fn roll_back(context: &Context, request: &ApiRequest) -
         let view = request.authorize(linearizable_state(&context.store).await?)?;
         return json(StatusCode::OK, &admit_rollback(context, &view, request)?.plan);
     }
+
     let name = &request.target;
     let plan_write = |view: &View| {
         admit_rollback(context, view, request)?.start(Staging::new(context, view, name), name)
     };
+
     let _locks = lock_stack_writes(context).await;
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
@@ -118,6 +125,7 @@ fn admit_rollback(
     let state = &view.state;
     require_stack(view, name)?;
     check_base(state, name, Some(request.query.get("base")).filter(|base| !base.is_empty()))?;
+
     let (number, restored) = plan_rollback(view, name, parse_number(request, "to")?)?;
     let mut staging = Staging::new(context, view, name);
     // An admin may have added a service that the client could not deploy.
@@ -127,15 +135,17 @@ fn admit_rollback(
     let changed: Vec<_> = restored
         .services
         .iter()
-        .filter(|it| !is_deployed(state, it) || is_scaled(&it.spec))
+        .filter(|service| !is_deployed(state, service) || is_scaled(&service.spec))
         .cloned()
         .collect();
+
     StackWriter::put_services(&mut staging, &changed, None)?;
-    for (live, old) in
-        changed.iter().filter_map(|old| Some((state.service_named(&old.spec.name)?, old)))
-    {
-        crate::api::services::bound_ports::check_stays_bound(&live.current.spec, &old.spec)?;
+    for old in &changed {
+        if let Some(live) = state.service_named(&old.spec.name) {
+            crate::api::services::bound_ports::check_stays_bound(&live.current.spec, &old.spec)?;
+        }
     }
+
     let mut revision = capture_revision(staging.state(), name, &mut rand::random::<[u8; 16]>);
     let mut changes = diff_payloads(state, &revision, &restored);
     for id in changes.iter().filter_map(|change| PayloadId::parse(&change.id).ok()) {
@@ -143,35 +153,39 @@ fn admit_rollback(
         staging.make_payload_current(id, version)?;
         revision.payload_versions.insert(id.to_string(), version);
     }
+
     revision.services.retain_mut(|service| {
         let staged = staging
             .state()
             .service_named(&service.spec.name)
             .expect("the revision was captured from this state");
         let old = restored.service(&service.spec.name);
-        let is_kept = old.is_some() || swarm_planner::runs_on_update(staged);
         service.depends_on = old.map(|old| old.depends_on.clone()).unwrap_or_default();
-        changes.extend(if is_kept {
-            old.and_then(|_| describe_service(state, staging.view(), staged))
+
+        if old.is_some() {
+            changes.extend(describe_service(state, staging.view(), staged));
+            true
+        } else if swarm_planner::runs_on_update(staged) {
+            // A job that runs on each update stays, although the restored revision lacks it.
+            true
         } else {
-            Some(describe_removal(state, staged))
-        });
-        is_kept
+            changes.push(describe_removal(state, staged));
+            false
+        }
     });
     revision.source = restored.source;
+
     let mut warnings = std::mem::take(&mut staging.warnings);
     let id_of = |name| staging.state().service_named(name).map(|service| service.id);
     let written = Vec::from_iter(changed.iter().filter_map(|service| id_of(&service.spec.name)));
     let removals = changes.iter().filter(|change| {
         change.kind == ObjectKind::Service && change.action == ObjectAction::Remove
     });
-    warnings.extend(placement_warnings(
-        state,
-        staging.state(),
-        &written,
-        &removals.filter_map(|change| id_of(&change.name)).collect(),
-    ));
+    let pruned = removals.filter_map(|change| id_of(&change.name)).collect();
+    warnings.extend(placement_warnings(state, staging.state(), &written, &pruned));
+
     stack_policy::enforce(view, &mut staging.finish(()).changes, false)?;
+
     let services = restored.services.iter().map(|service| service.spec.name.clone()).collect();
     let options =
         DeploymentOptions { services, restores: Some(number), ..authored_by(view, request) };
@@ -210,6 +224,7 @@ impl AdmittedDeployment {
             .restores
             .map(|number| format!(", to revision {number}"))
             .unwrap_or_default();
+
         let (number, changes) = start_deployment(
             staging.state(),
             name,
@@ -220,7 +235,9 @@ impl AdmittedDeployment {
         );
         staging.add(Vec::new(), changes)?;
         self.plan.warnings.extend(describe_fallback_access(staging.state(), name));
+
         advance_deployment(&mut staging, name, LeaderTime { now, leader_since: now })?;
+
         let revision = staging
             .state()
             .stacks()
@@ -241,6 +258,7 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     let name = &request.target;
     let plan_write = |view: &View| {
         require_stack(view, name)?;
+
         let state = &view.state;
         let mut removals: Vec<_> = state
             .stack_objects(name)
@@ -251,15 +269,17 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
         removals.sort_by_cached_key(|(change, _)| {
             (order.iter().position(|kind| *kind == change.kind), change.name.clone())
         });
+
         let mut staging = Staging::new(context, view, name);
         removals.iter().try_for_each(|(_, object)| staging.remove(object))?;
-        staging.add(
-            Vec::new(),
-            state.stacks().named(name).map(|stack| delete_stack(state, stack)).unwrap_or_default(),
-        )?;
+        let history_removal =
+            state.stacks().named(name).map(|stack| delete_stack(state, stack)).unwrap_or_default();
+        staging.add(Vec::new(), history_removal)?;
+
         let changes: Vec<_> = removals.into_iter().map(|(change, _)| change).collect();
         Ok(WritePlan { detail: format!("objects: {}", changes.len()), ..staging.finish(changes) })
     };
+
     let _locks = lock_stack_writes(context).await;
     // An empty plan is not proposed, so it must not come from a stale state.
     linearizable_state(&context.store).await?;
@@ -278,6 +298,7 @@ fn describe_removed(object: &Object) -> Option<ObjectChange> {
         }
         _ => return None,
     };
+
     Some(ObjectChange {
         kind,
         name: name.clone(),

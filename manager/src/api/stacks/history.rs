@@ -27,15 +27,9 @@ pub(in crate::api) fn list(_: &Context, request: &ApiRequest, view: &View) -> Ap
 }
 
 pub(in crate::api) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    json(
-        StatusCode::OK,
-        &diff_revisions(
-            view,
-            &request.target,
-            parse_number(request, "from")?,
-            parse_number(request, "to")?,
-        )?,
-    )
+    let from = parse_number(request, "from")?;
+    let to = parse_number(request, "to")?;
+    json(StatusCode::OK, &diff_revisions(view, &request.target, from, to)?)
 }
 
 pub(in crate::api) fn source(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -46,11 +40,13 @@ pub(in crate::api) fn source(_: &Context, request: &ApiRequest, view: &View) -> 
 }
 
 pub(in crate::api) fn parse_number(request: &ApiRequest, name: &str) -> ApiResult<Option<u64>> {
-    let text = Some(request.query.get(name)).filter(|text| !text.is_empty());
-    text.map(|text| {
-        text.parse().map_err(|_| {
-            ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))
-        })
-    })
-    .transpose()
+    let text = request.query.get(name);
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let number: u64 = text.parse().map_err(|_| {
+        ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))
+    })?;
+    Ok(Some(number))
 }

@@ -51,14 +51,21 @@ pub(in crate::api) async fn plan(
 ) -> ApiResult {
     require_cluster(&view.state)?;
     require_stack(view, &request.target)?;
+
     let body: DeployRequest = request.json()?;
     let surveys = survey_nodes(context, view, &request.target, &body.stack).await?;
+
     let request = request.clone();
     let own_view = view.clone();
     run_in_turn(context, &view.principal, move |context, _| {
         let mut plan = dry_run(context, &own_view, &request.target, body, &surveys).plan;
-        if own_view.state.stacks().named(&request.target).is_some_and(|stack| !stack.deployment.outcome.is_final()) {
-            plan.warnings.push("a deployment of this stack is running; the plan starts from the steps that it has taken".to_owned());
+        let stack = own_view.state.stacks().named(&request.target);
+        if stack.is_some_and(|stack| !stack.deployment.outcome.is_final()) {
+            plan.warnings.push(
+                "a deployment of this stack is running; the plan starts from the steps that it \
+                 has taken"
+                    .to_owned(),
+            );
         }
         json(StatusCode::OK, &plan)
     })
@@ -73,6 +80,7 @@ pub(super) fn require_stack(view: &View, stack: &str) -> ApiResult<()> {
             "the name of a stack has at most {NAME_CHARS_MAX} characters"
         )));
     }
+
     Admission::of(view, &Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]), None)?;
     Ok(())
 }
@@ -104,19 +112,24 @@ pub(in crate::api) fn dry_run<'a>(
         outcome: view.state.clone(),
         refusal: None,
     };
+
     let project = plan_project(view, stack, &mut request.stack, surveys);
     run.plan.warnings = project.notes;
-    let result = match project.errors.is_empty() {
-        true => run.prepared.add(Vec::new(), project.changes),
-        false => Err(ApiError::invalid_stack(project.errors.join("\n"))),
+    let result = if project.errors.is_empty() {
+        run.prepared.add(Vec::new(), project.changes)
+    } else {
+        Err(ApiError::invalid_stack(project.errors.join("\n")))
     };
     let Some(()) = run.record(result) else { return run };
+
     let request = &request;
     let Some(order) = run.record(check_request(view, stack, request)) else { return run };
     run.plan.base = describe_base(&view.state, stack);
+
     for network in &request.stack.networks {
         let result = run.prepared.put_network(network);
-        if run.record(result).is_some() && view.state.network_named(&network.name).is_none() {
+        let is_admitted = run.record(result).is_some();
+        if is_admitted && view.state.network_named(&network.name).is_none() {
             let plain =
                 NetworkCreate { driver: DRIVER_OVERLAY.to_owned(), ..NetworkCreate::default() };
             run.plan.changes.push(creation(
@@ -126,14 +139,19 @@ pub(in crate::api) fn dry_run<'a>(
             ));
         }
     }
+
     run.stage_payloads::<SecretId>(&view.state, ObjectKind::Secret, &request.stack.secrets);
     run.stage_payloads::<ConfigId>(&view.state, ObjectKind::Config, &request.stack.configs);
     run.plan.warnings.append(&mut run.prepared.warnings);
+
     // The services would only miss the refused objects.
     if run.refusal.is_none() {
         run.stage_services(view, request, &order);
     }
-    run.record(project.running_writer.map(ApiError::invalid_stack).map_or(Ok(()), Err));
+
+    if let Some(message) = project.running_writer {
+        run.record::<()>(Err(ApiError::invalid_stack(message)));
+    }
     run
 }
 
@@ -141,6 +159,7 @@ impl DryRun<'_> {
     /// Fails with all errors of the plan.
     pub(in crate::api) fn accept(self) -> ApiResult<Self> {
         let Some(status) = self.refusal else { return Ok(self) };
+
         let message = format!("{}\n\nNothing was deployed.", self.plan.errors.join("\n"));
         Err(if status == StatusCode::FORBIDDEN {
             Denial(message).into()
@@ -167,22 +186,26 @@ impl DryRun<'_> {
             let result = self.prepared.put_payload::<K>(spec);
             let Some((id, version)) = self.record(result) else { continue };
             self.versions.insert(id.to_string(), version);
+
             let without_data = PayloadSpec { data: Payload::default(), ..spec.clone() };
             let mut change =
                 creation(kind, &spec.name, diff_fields(&PayloadSpec::default(), &without_data));
             if let Some(old) = K::get(before, id) {
-                let [old_labels, labels] = [&old.spec, spec].map(|spec| PayloadSpec {
+                let only_labels = |spec: &PayloadSpec| PayloadSpec {
                     labels: spec.labels.clone(),
                     ..PayloadSpec::default()
-                });
-                let mut fields = diff_fields(&old_labels, &labels);
-                let [old, new] = [before.current_payload_version(id.into()), version]
-                    .map(|version| Some(version.to_string()));
-                fields.extend((old != new).then(|| FieldChange {
-                    path: "Version".to_owned(),
-                    old,
-                    new,
-                }));
+                };
+                let mut fields = diff_fields(&only_labels(&old.spec), &only_labels(spec));
+
+                let old_version = before.current_payload_version(id.into());
+                if old_version != version {
+                    fields.push(FieldChange {
+                        path: "Version".to_owned(),
+                        old: Some(old_version.to_string()),
+                        new: Some(version.to_string()),
+                    });
+                }
+
                 if fields.is_empty() {
                     continue;
                 }
@@ -193,6 +216,7 @@ impl DryRun<'_> {
                     ..change
                 };
             }
+
             self.plan.changes.push(change);
         }
     }
@@ -203,42 +227,44 @@ impl DryRun<'_> {
         for spec in &mut specs {
             let stored =
                 view.state.service_named(&spec.name).filter(|stored| view.shows_service(stored));
-            let warning = stored.and_then(|stored| keep_stack_pin(&stored.current.spec, spec));
-            self.plan
-                .warnings
-                .extend(warning.map(|warning| format!("service {}: {warning}", spec.name)));
+            if let Some(stored) = stored
+                && let Some(warning) = keep_stack_pin(&stored.current.spec, spec)
+            {
+                self.plan.warnings.push(format!("service {}: {warning}", spec.name));
+            }
         }
+
         let mut steps = Vec::new();
         for spec in &specs {
             let auth = RegistryAuth::parse(
                 request.registry_auth.get(&spec.name).map_or("", String::as_str),
             );
-            self.plan
-                .warnings
-                .extend(auth.as_ref().err().map(|error| format!("service {}: {error}", spec.name)));
+            if let Err(error) = &auth {
+                self.plan.warnings.push(format!("service {}: {error}", spec.name));
+            }
             steps.push(ServiceStep {
                 spec,
                 auth: auth.ok().flatten().map(Arc::new),
                 restored: None,
             });
         }
+
         let mut staging = self.prepared.clone();
         let pruned = if request.prune { staging.services_beside(&steps) } else { BTreeSet::new() };
         let results = staging.put_each_service(&steps, &self.versions, &pruned);
         let staged: Vec<_> = results.into_iter().filter_map(|result| self.record(result)).collect();
         self.plan.warnings.append(&mut staging.warnings);
         self.outcome = staging.state().clone();
-        for holder in staging
-            .services_beside(&steps)
-            .difference(&pruned)
-            .filter_map(|id| view.state.service(*id))
-        {
-            self.record(
-                steps
-                    .iter()
-                    .try_for_each(|step| check_second_writer(&view.state, step.spec, holder)),
-            );
+
+        // A service that the file lacks keeps running unless it is pruned.
+        let unlisted = staging.services_beside(&steps);
+        for holder in unlisted.difference(&pruned).filter_map(|id| view.state.service(*id)) {
+            let result = steps
+                .iter()
+                .try_for_each(|step| check_second_writer(&view.state, step.spec, holder));
+            self.record(result);
         }
+
         self.describe_services(view, staging.view(), &staged, &pruned);
         if self.refusal.is_none() {
             self.record(check_new_data(staging.clone(), &self.versions, &pruned));
@@ -252,6 +278,7 @@ impl DryRun<'_> {
                 .and_then(|id| make_payload_current(staging.state(), id, version, crate::now()));
             self.record(staging.add(Vec::new(), changes.unwrap_or_default()));
         }
+
         // With an order, a service may grow before another one shrinks.
         let is_ordered =
             request.stack.services.iter().any(|service| !service.depends_on.is_empty());
@@ -259,9 +286,8 @@ impl DryRun<'_> {
         let result =
             stack_policy::enforce_beside(view, others, &mut staging.finish(()).changes, false)
                 .map_err(|Denial(reason)| {
-                    let has_overlap = !pruned.is_empty()
-                        || (is_ordered
-                            && staged.iter().any(|(id, _)| view.state.service(*id).is_some()));
+                    let has_update = staged.iter().any(|(id, _)| view.state.service(*id).is_some());
+                    let has_overlap = !pruned.is_empty() || (is_ordered && has_update);
                     let note = if has_overlap {
                         " (what this deployment frees counts until its end)"
                     } else {
@@ -286,6 +312,7 @@ impl DryRun<'_> {
             .filter_map(|(id, _)| state.service(*id))
             .map(|service| &**service)
             .collect();
+
         let mut own_warnings = stack_route_warnings(after, &services, pruned);
         for service in &services {
             let spec = &service.current.spec;
@@ -305,12 +332,14 @@ impl DryRun<'_> {
                     .map(|warning| (service.id, warning)),
             );
         }
+
         let mut removals: Vec<_> = pruned
             .iter()
             .filter_map(|id| Some(describe_removal(state, state.service(*id)?)))
             .collect();
         removals.sort_by(|one, other| one.name.cmp(&other.name));
         changes.extend(removals);
+
         let written: Vec<_> =
             staged.iter().filter(|(_, is_written)| *is_written).map(|(id, _)| *id).collect();
         for service in services.iter().filter(|service| written.contains(&service.id)) {
@@ -318,6 +347,7 @@ impl DryRun<'_> {
                 reverted_mount_warnings(service).into_iter().map(|warning| (service.id, warning)),
             );
         }
+
         let first = written.first().and_then(|id| state.service(*id));
         warnings.extend(first.and_then(|service| {
             stack_policy::restriction_warning(before, &service.current.spec.labels)
@@ -337,10 +367,10 @@ fn check_new_data(
     pruned: &BTreeSet<ServiceId>,
 ) -> ApiResult<()> {
     let state = staging.state().clone();
-    pruned
-        .iter()
-        .filter_map(|id| state.service(*id))
-        .try_for_each(|service| staging.remove(&Object::Service(Arc::clone(service))))?;
+    for service in pruned.iter().filter_map(|id| state.service(*id)) {
+        staging.remove(&Object::Service(Arc::clone(service)))?;
+    }
+
     let mut changed = versions.iter().filter_map(|(id, number)| {
         PayloadId::parse(id).ok().filter(|id| state.current_payload_version(*id) != *number)
     });
@@ -359,11 +389,11 @@ pub(super) fn placement_warnings(
     let mut changes = Vec::new();
     for holder in pruned.iter().filter_map(|id| after.service(*id)) {
         let old = &holder.current.spec;
-        if let Some(new) = written
+        let successor = written
             .iter()
             .filter_map(|id| after.service(*id))
-            .find(|new| takes_over(before, &new.current.spec, old))
-        {
+            .find(|new| takes_over(before, &new.current.spec, old));
+        if let Some(new) = successor {
             warnings.push(format!(
                 "service {} stops before {} starts, which takes its data or its port",
                 old.name, new.current.spec.name
@@ -371,11 +401,13 @@ pub(super) fn placement_warnings(
             changes.push(Change::delete(&Object::Service(Arc::clone(holder))));
         }
     }
+
     let mut at_start = after.clone();
     at_start.apply(
         after.applied() + 1,
         vec![Batch { by: Actor::Operator, guards: Vec::new(), changes }],
     );
+
     let lines = describe_forecast(preview_placement(&at_start, written));
     warnings.extend(lines.filter_map(|(id, text)| {
         Some(format!("service {}: {text}", after.service(id)?.current.spec.name))
@@ -385,13 +417,13 @@ pub(super) fn placement_warnings(
 
 /// Refuses the rename of a database without a prune. `holder` is not in the file.
 fn check_second_writer(state: &State, spec: &ServiceSpec, holder: &Service) -> ApiResult<()> {
-    contested_sticky_data(state, spec, holder).map_or(Ok(()), |data| {
-        Err(ApiError::invalid_stack(format!(
-            "service {}: it would write {data} beside service {}, which the file lacks; \
+    let Some(data) = contested_sticky_data(state, spec, holder) else { return Ok(()) };
+
+    Err(ApiError::invalid_stack(format!(
+        "service {}: it would write {data} beside service {}, which the file lacks; \
              deploy with --prune to replace that service, or list both in the file",
-            spec.name, holder.current.spec.name
-        )))
-    })
+        spec.name, holder.current.spec.name
+    )))
 }
 
 fn creation(kind: ObjectKind, name: &str, fields: Vec<FieldChange>) -> ObjectChange {
@@ -413,10 +445,12 @@ fn check_request(view: &View, stack: &str, request: &DeployRequest) -> ApiResult
         return Err(ApiError::TooManyItems { items: "objects", limit: STACK_OBJECTS_MAX });
     }
     check_base(&view.state, stack, request.base.as_deref())?;
+
     check_unique("network", networks.iter().map(|spec| (&spec.name, spec)))?;
     check_unique("secret", secrets.iter().map(|spec| (&spec.name, spec)))?;
     check_unique("config", configs.iter().map(|spec| (&spec.name, spec)))?;
     check_unique("service", services.iter().map(|service| (&service.spec.name, service)))?;
+
     if !view.principal.is_cluster_admin() {
         let services =
             services.iter().map(|service| service_spec::complete(service.spec.clone())).collect();
@@ -426,11 +460,13 @@ fn check_request(view: &View, stack: &str, request: &DeployRequest) -> ApiResult
             secrets: secrets.clone(),
             configs: configs.clone(),
         };
+
         let violations = check_stack(view, stack, &objects);
         if !violations.is_empty() {
             return Err(Denial(format_violations(violations, stack)).into());
         }
     }
+
     deploy_order(services).map_err(|error| ApiError::invalid_stack(error.to_string()))
 }
 
@@ -440,9 +476,11 @@ fn check_unique<'a, T: PartialEq + 'a>(
     mut specs: impl Iterator<Item = (&'a String, &'a T)>,
 ) -> ApiResult<()> {
     let mut earlier = BTreeMap::new();
-    match specs.find(|(name, spec)| {
+    let conflict = specs.find(|(name, spec)| {
         earlier.insert(name.to_lowercase(), *spec).is_some_and(|other| other != *spec)
-    }) {
+    });
+
+    match conflict {
         Some((name, _)) => {
             Err(ApiError::invalid_stack(format!("{kind} {name}: the stack defines it twice")))
         }
@@ -468,6 +506,7 @@ pub(super) fn describe_base(state: &State, stack: &str) -> String {
     });
     let (count, highest) =
         indexes.fold((0, 0), |(count, highest), index| (count + 1, index.max(highest)));
+
     // A deployment may have been accepted and not have written anything yet.
     let deployments = state.stacks().named(stack).map_or(0, |stack| stack.deployment.number);
     format!("{deployments}-{count}-{highest}")

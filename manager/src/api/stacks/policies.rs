@@ -22,13 +22,9 @@ use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate};
 
 pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
-    json(
-        StatusCode::OK,
-        &group_services(view)
-            .into_keys()
-            .map(|name| describe_stack(&view.state, name))
-            .collect::<Vec<_>>(),
-    )
+    let stacks: Vec<_> =
+        group_services(view).into_keys().map(|name| describe_stack(&view.state, name)).collect();
+    json(StatusCode::OK, &stacks)
 }
 
 pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -39,17 +35,18 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 pub(crate) fn check(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let stack = visible_stack(view, request)?;
     let mut objects: StackCheck = request.json()?;
-    if objects.services.len()
+
+    let object_count = objects.services.len()
         + objects.networks.len()
         + objects.secrets.len()
-        + objects.configs.len()
-        > STACK_OBJECTS_MAX
-    {
+        + objects.configs.len();
+    if object_count > STACK_OBJECTS_MAX {
         return Err(ApiError::TooManyItems {
             items: "objects in a check",
             limit: STACK_OBJECTS_MAX,
         });
     }
+
     objects.services = objects.services.into_iter().map(service_spec::complete).collect();
     json(StatusCode::OK, &check_stack(view, stack, &objects))
 }
@@ -60,25 +57,28 @@ pub(crate) fn host_access(_: &Context, request: &ApiRequest, view: &View) -> Api
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let update: StackPolicyUpdate = request.json()?;
+
     let plan_write = |view @ View { state, .. }: &View| {
         let mut policy = stack_policy::stored_or_new(state, &request.target);
         let mut warnings = update_policy(state, Arc::make_mut(&mut policy), &update)?;
+
         let adds_bind = update.grant.values(GrantKind::Bind).next().is_some();
-        let guards =
-            Vec::from_iter(adds_bind.then(|| {
-                Guard::Unchanged(Table::StackPolicies, state.changed(Table::StackPolicies))
-            }));
+        let mut guards = Vec::new();
+        if adds_bind {
+            guards
+                .push(Guard::Unchanged(Table::StackPolicies, state.changed(Table::StackPolicies)));
+        }
+
         let changes = vec![Change::update(Object::StackPolicy(policy))];
-        warnings.extend(describe_held_services(
-            &stack_policy::state_after(view, &changes),
-            &request.target,
-        ));
+        let after = stack_policy::state_after(view, &changes);
+        warnings.extend(describe_held_services(&after, &request.target));
         Ok(WritePlan {
             guards,
             detail: describe_update(&update),
             ..WritePlan::new(changes, warnings)
         })
     };
+
     let warnings = commit(context, request, plan_write).await?;
     json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
 }
@@ -92,10 +92,14 @@ fn describe_held_services(after: &State, stack: &str) -> Option<String> {
             .filter(|stored| check_user_data(after, stored).is_err())
             .map(|stored| stored.spec.name.clone()),
     );
+    if names.is_empty() {
+        return None;
+    }
+
     names.sort();
-    let effect = "they keep their tasks, and get no further replica and no run until they are deployed within it";
-    (!names.is_empty())
-        .then(|| format!("these services exceed the policy: {}; {effect}", names.join(", ")))
+    let effect = "they keep their tasks, and get no further replica and no run until they are \
+        deployed within it";
+    Some(format!("these services exceed the policy: {}; {effect}", names.join(", ")))
 }
 
 pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -103,21 +107,26 @@ pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult 
         let stack = &request.target;
         let policy =
             state.access().policy(stack).ok_or_else(|| not_found("policy of stack", request))?;
-        if let Some(user) = state.access().users().find(|user| {
+
+        let deployer = state.access().users().find(|user| {
             user.api.rights.has(Right::Deploy) && user.api.rights.stacks.contains(stack)
-        }) {
+        });
+        if let Some(user) = deployer {
             return Err(PolicyError::HasDeployer {
                 stack: stack.clone(),
                 user: user.api.name.clone(),
             }
             .into());
         }
+
+        // The guard conflicts with a concurrent write that gives the stack a deployer.
         let guards = vec![Guard::Unchanged(Table::Users, state.changed(Table::Users))];
         Ok(WritePlan {
             guards,
             ..WritePlan::new(vec![Change::delete(&Object::StackPolicy(Arc::clone(policy)))], ())
         })
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -42,9 +42,11 @@ pub(crate) async fn advance_stack(
     let view = View { state: context.store.state(), principal: Principal::local() };
     let state = &view.state;
     let Some(stack) = state.stacks().named(name) else { return Ok(()) };
+
     if orphan_deadline(state, stack).is_some_and(|deadline| deadline <= time.now) {
         return commit_progress(context, WritePlan::new(delete_stack(state, stack), ())).await;
     }
+
     let mut writer = ProgressWriter(Staging::new(context, &view, name));
     let refusal = match advance_deployment(&mut writer, name, time) {
         Ok(()) => return commit_progress(context, writer.0.finish(())).await,
@@ -55,6 +57,7 @@ pub(crate) async fn advance_stack(
             Err(error) => error,
         },
     };
+
     // The rounds before the refusal may have changed the stack, for example into a rollback.
     let mut failed = Stack::clone(writer.0.state().stacks().named(name).unwrap_or(stack));
     let mut changes = fail_deployment(writer.0.state(), &mut failed, refusal.to_string(), time.now);
@@ -70,6 +73,7 @@ async fn commit_progress(
     if changes.is_empty() {
         return Ok(());
     }
+
     let _lock = context.stacks_lock.lock().await;
     match context.store.propose(Batch { by: Actor::Planner, guards, changes }).await {
         // The conflicting change causes the next pass.
@@ -81,8 +85,10 @@ async fn commit_progress(
 async fn commit_as_author(context: &Context, stack: &Stack, time: LeaderTime) -> ApiResult<()> {
     let request = ApiRequest::of_deployment(stack);
     let _locks = super::deploy::lock_stack_writes(context).await;
+
     let plan_write = |view: &View| {
         require_stack(view, &stack.name)?;
+
         let mut staging = Staging::new(context, view, &stack.name);
         // A newer deployment has its own author.
         if view.state.version(Key::Stack(stack.id)) == Some(stack.version) {
@@ -90,6 +96,7 @@ async fn commit_as_author(context: &Context, stack: &Stack, time: LeaderTime) ->
         }
         Ok(staging.finish(()))
     };
+
     commit(context, &request, plan_write).await
 }
 

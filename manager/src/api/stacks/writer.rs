@@ -29,6 +29,7 @@ impl StackWriter for Staging<'_> {
             auth: service.registry_auth.clone(),
             restored: deployed.is_none().then_some(service),
         });
+
         Staging::put_services(
             self,
             &steps.collect::<Vec<_>>(),
@@ -43,15 +44,12 @@ impl StackWriter for Staging<'_> {
 
     fn make_payload_current(&mut self, id: PayloadId, version: u64) -> ApiResult<()> {
         check_new_payload_data(self.view(), id)?;
+
         let changes = swarm_planner::make_payload_current(self.state(), id, version, crate::now());
-        self.add(
-            Vec::new(),
-            changes.ok_or_else(|| {
-                ApiError::invalid_stack(format!(
-                    "version {version} of secret or config {id} is gone"
-                ))
-            })?,
-        )
+        let changes = changes.ok_or_else(|| {
+            ApiError::invalid_stack(format!("version {version} of secret or config {id} is gone"))
+        })?;
+        self.add(Vec::new(), changes)
     }
 }
 

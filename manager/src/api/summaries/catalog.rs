@@ -108,6 +108,7 @@ pub(super) fn compute(
 ) -> ApiResult<Box<RawValue>> {
     let parameters = &Parameters::parse(query)?;
     let view = &View { state: snapshot.state.clone(), principal: principal.clone() };
+
     let peers = snapshot.survey.peers.iter();
     let managers: Vec<_> = peers
         .map(|peer| ManagerState {
@@ -116,6 +117,7 @@ pub(super) fn compute(
             is_reachable: peer.reachable != Some(false),
         })
         .collect();
+
     let usage = context.usage.current();
     let inputs = &Inputs {
         view,
@@ -124,6 +126,7 @@ pub(super) fn compute(
         tally: &snapshot.survey.tally,
         managers: &managers,
     };
+
     select(name, context, &snapshot.survey, &usage, inputs, view, parameters)
 }
 

@@ -19,6 +19,7 @@ pub(super) struct EventRow {
 pub(super) fn list(log: &EventLog, view: &View, parameters: &Parameters) -> Page<EventRow> {
     let mut reader = log.reader();
     let events: Vec<_> = std::iter::from_fn(|| reader.try_next()).collect();
+
     let is_match = |event: &ClusterEvent| {
         view.principal.rights.covers(event.stack.as_deref())
             && parameters.matches(&event.actor.name, &event.actor.id)
@@ -28,13 +29,17 @@ pub(super) fn list(log: &EventLog, view: &View, parameters: &Parameters) -> Page
         .rev()
         .filter(|event| is_match(event))
         .filter_map(|event| Some((event, listed_kind(event)?)));
+
     parameters.page(shown).map(|(event, kind)| {
         let ClusterEvent { actor, action, time_nano, .. } = &**event;
         // A node has no name yet when it joins.
         let node = actor.id.parse().ok().and_then(|id| view.state.node(id));
         let name = if actor.name.is_empty() { &actor.id } else { &actor.name };
-        let object = node
-            .map_or_else(|| Reference::new(kind, &actor.id, name), |node| Reference::node(node));
+        let object = match node {
+            Some(node) => Reference::node(node),
+            None => Reference::new(kind, &actor.id, name),
+        };
+
         EventRow {
             time: Timestamp::from_nanos(*time_nano),
             object,
@@ -67,6 +72,7 @@ fn describe_changes(changed: &[(String, String)]) -> String {
             .iter()
             .find(|(key, _)| key.strip_suffix(".old") == Some(name))
             .map(|(_, old)| without_digest(old));
+
         Some(match (name, old, without_digest(new)) {
             ("updatestate", _, new) if new.starts_with("rollback") => new.replace('_', " "),
             ("updatestate", _, new) => format!("update {}", new.replace("updating", "started")),

@@ -38,12 +38,14 @@ pub(super) async fn get(context: &Context, request: &ApiRequest, view: &View) ->
     if request.target == "drain" && request.query.lenient_flag("containers") {
         return preview_drain_with_containers(context, request, view).await;
     }
+
     let snapshot = take_snapshot(context, &view.principal, view.state.last_change()).await?;
     let name = request.target.clone();
     let query = request.query.clone();
     let work = move |context: &Context, principal: &Principal| {
         catalog::compute(context, principal, &snapshot, &name, query)
     };
+
     json(StatusCode::OK, &run_in_turn(context, &view.principal, work).await??)
 }
 
@@ -59,6 +61,7 @@ async fn preview_drain_with_containers(
         drain::preview(&View { state, principal: principal.clone() }, &parameters)
     };
     let mut preview = run_in_turn(context, &view.principal, work).await??;
+
     let node = resolve::node(view, request.query.get("node"))?.id();
     let containers = list_standalone_containers(context, view, node).await;
     preview.add_containers(&view.state.hostname(node), containers);
@@ -73,11 +76,8 @@ pub(super) async fn take_snapshot(
 ) -> ApiResult<Arc<Snapshot>> {
     let peers = peers::current(context).await;
     run_in_turn(context, principal, move |context, principal| {
-        context.summarizer.snapshots.get(
-            View { state: context.store.state(), principal: principal.clone() },
-            peers,
-            change,
-        )
+        let view = View { state: context.store.state(), principal: principal.clone() };
+        context.summarizer.snapshots.get(view, peers, change)
     })
     .await
 }

@@ -29,11 +29,12 @@ pub(super) async fn current(context: &Context) -> Vec<Peer> {
         }
         Leadership::Other(_) | Leadership::None => {}
     }
+
     let mut peers = context.store.peers();
     let report = context.summarizer.leader_report();
-    peers.iter_mut().for_each(|peer| {
-        peer.reachable = Some(peer.leader || !report.unreachable.contains(&peer.node_id))
-    });
+    for peer in &mut peers {
+        peer.reachable = Some(peer.leader || !report.unreachable.contains(&peer.node_id));
+    }
     peers
 }
 
@@ -47,11 +48,14 @@ fn begin_refresh(context: &Context) -> bool {
 }
 
 async fn refresh(context: Context, leader: RemoteManager) {
-    if let Err(error) = timeout(REFRESH_INTERVAL, update_report(&context, &leader))
+    let result = timeout(REFRESH_INTERVAL, update_report(&context, &leader))
         .await
-        .unwrap_or_else(|elapsed| Err(elapsed.into()))
-    {
-        tracing::debug!(%error, "could not ask the leader for its unreachable managers and its faults");
+        .unwrap_or_else(|elapsed| Err(elapsed.into()));
+    if let Err(error) = result {
+        tracing::debug!(
+            %error,
+            "could not ask the leader for its unreachable managers and its faults"
+        );
     }
 }
 
@@ -65,6 +69,7 @@ async fn update_report(context: &Context, leader: &RemoteManager) -> Result<(), 
     };
     context.summarizer.leader_report().unreachable =
         nodes.iter().filter(is_unreachable).map(|node| node.id).collect();
+
     // A leader of 0.1 lacks this endpoint. The faults of its predecessor must not remain.
     let faults: Result<LeaderFaults, _> = fetch(context, leader, LEADER_FAULTS_PATH).await;
     context.summarizer.leader_report().faults = faults.as_ref().cloned().unwrap_or_default();
@@ -80,5 +85,6 @@ async fn fetch<T: serde::de::DeserializeOwned>(
     if !response.status().is_success() {
         return Err(format!("the leader responded with {}", response.status()).into());
     }
+
     Ok(serde_json::from_slice(&to_bytes(response.into_body(), OPERATOR_BATCH_BYTES_MAX).await?)?)
 }

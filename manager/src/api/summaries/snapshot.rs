@@ -48,6 +48,7 @@ impl SnapshotCache {
                 return snapshot;
             }
         }
+
         let taken_at = Instant::now();
         let survey = ClusterSurvey::new(&view, peers);
         let lifetime = (taken_at.elapsed() * AGE_PER_COST).clamp(AGE_MIN, AGE_MAX);
@@ -58,6 +59,7 @@ impl SnapshotCache {
             taken_at,
             lifetime,
         });
+
         lock().retain(|other| other.strong_count() > 0);
         lock().push(Arc::downgrade(&snapshot));
         snapshot

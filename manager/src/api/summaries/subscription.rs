@@ -77,6 +77,7 @@ impl Subscription {
             status: error.status().as_u16(),
             message: error.to_string(),
         });
+
         let change = match (self.last.replace(new.clone()), &new) {
             (Some(QueryResult::Error { message: old, .. }), QueryResult::Error { message, .. })
                 if old == *message =>
@@ -93,6 +94,7 @@ impl Subscription {
             }
             _ => Some(new),
         };
+
         self.snapshot = Arc::downgrade(snapshot);
         self.paused_until = start + (start.elapsed() * PAUSE_PER_COST).min(PAUSE_MAX);
         change
@@ -100,8 +102,9 @@ impl Subscription {
 }
 
 fn shorter_patch(old: &RawValue, new: &RawValue) -> Option<Box<RawValue>> {
-    let [from, to] =
-        [old, new].map(|text| serde_json::from_str(text.get()).expect("a summary is shallow JSON"));
-    Some(encode(json_patch::diff(&from, &to)).expect("a patch is plain JSON"))
-        .filter(|patch| patch.get().len() < new.get().len())
+    let from = serde_json::from_str(old.get()).expect("a summary is shallow JSON");
+    let to = serde_json::from_str(new.get()).expect("a summary is shallow JSON");
+
+    let patch = encode(json_patch::diff(&from, &to)).expect("a patch is plain JSON");
+    if patch.get().len() < new.get().len() { Some(patch) } else { None }
 }

@@ -44,10 +44,9 @@ pub(super) struct LaneKey(ClientGroup, Option<String>);
 
 impl LaneKey {
     pub(super) fn of(state: &State, principal: &Principal) -> Self {
-        Self(
-            ClientGroup::of(state, principal),
-            principal.is_cluster_admin().then(|| principal.name.to_string()),
-        )
+        let admin =
+            if principal.is_cluster_admin() { Some(principal.name.to_string()) } else { None };
+        Self(ClientGroup::of(state, principal), admin)
     }
 }
 
@@ -69,6 +68,7 @@ impl WorkQueue {
         let mut budget = self.lane(key).lock_owned().await;
         budget.wait().await;
         let thread = Arc::clone(&self.thread).lock_owned().await;
+
         let job = crate::blocking::run(move || {
             let start = Instant::now();
             let result = work();
@@ -82,14 +82,14 @@ impl WorkQueue {
     fn lane(&self, key: LaneKey) -> Arc<Mutex<RateBudget>> {
         let now = Instant::now();
         let mut lanes = self.lanes.lock().expect("the lock is not poisoned");
+
+        // A lane stays while it has a job or a debt.
         lanes.retain(|_, lane| {
             Arc::get_mut(lane).is_none_or(|unused| unused.get_mut().repaid_at > now)
         });
-        Arc::clone(
-            lanes.entry(key).or_insert_with(|| {
-                Arc::new(Mutex::new(RateBudget::new(WORK_BURST * SHARE_DIVISOR)))
-            }),
-        )
+
+        let new_lane = || Arc::new(Mutex::new(RateBudget::new(WORK_BURST * SHARE_DIVISOR)));
+        Arc::clone(lanes.entry(key).or_insert_with(new_lane))
     }
 }
 

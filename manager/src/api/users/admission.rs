@@ -33,7 +33,11 @@ pub(in crate::api) fn check_name(state: &State, name: &str) -> Result<(), UserEr
     if !is_name(name, ".@-") {
         return Err(UserError::Name);
     }
-    state.access().user_named(name).map_or(Ok(()), |_| Err(UserError::Exists(name.to_owned())))
+    if state.access().user_named(name).is_some() {
+        return Err(UserError::Exists(name.to_owned()));
+    }
+
+    Ok(())
 }
 
 fn is_name(name: &str, punctuation: &str) -> bool {
@@ -53,6 +57,7 @@ pub(in crate::api) fn plan_rights(
 ) -> ApiResult<WritePlan<Vec<String>>> {
     let View { state, principal } = view;
     check_rights(rights)?;
+
     let name = &user.api.name;
     if !principal.rights.includes(rights) {
         return Err(Denial(format!(
@@ -60,51 +65,65 @@ pub(in crate::api) fn plan_rights(
         ))
         .into());
     }
+
+    // The existing credentials gain the rights too, and must not keep them longer than the client.
     let outlives = |end| user.api.credentials.iter().any(|credential| credential.expires_at > end);
-    if !user.api.rights.includes(rights) && expiry_max(view, request.subject).is_some_and(outlives)
-    {
-        return Err(
-            Denial(format!("a credential of user {name} outlives that of {principal}; run `swarm user rotate {name}` first")).into()
-        );
+    let gains_rights = !user.api.rights.includes(rights);
+    if gains_rights && expiry_max(view, request.subject).is_some_and(outlives) {
+        return Err(Denial(format!(
+            "a credential of user {name} outlives that of {principal}; run \
+             `swarm user rotate {name}` first"
+        ))
+        .into());
     }
+
     let now = crate::now();
     check_promotion(&user.api, rights, now)?;
+
     let is_full = |stack: &&String| {
         state.access().users().filter(|user| user.api.rights.stacks.contains(*stack)).count()
             >= STACK_USERS_MAX
     };
-    if let Some(stack) = rights
-        .stacks
-        .difference(&user.api.rights.stacks)
-        .filter(|_| !principal.is_cluster_admin())
-        .find(is_full)
+    let mut added_stacks = rights.stacks.difference(&user.api.rights.stacks);
+    if !principal.is_cluster_admin()
+        && let Some(stack) = added_stacks.find(is_full)
     {
         return Err(Denial(format!(
             "stack {stack} has {STACK_USERS_MAX} users; only an admin of the cluster can add more"
         ))
         .into());
     }
+
     let mut plan =
         WritePlan { detail: describe_rights(rights), ..WritePlan::new(Vec::new(), Vec::new()) };
-    if rights.has(Right::Cluster) && !user.api.rights.has(Right::Cluster) {
+    let becomes_cluster_admin = rights.has(Right::Cluster) && !user.api.rights.has(Right::Cluster);
+    if becomes_cluster_admin {
         plan.output.push(CLUSTER_ADMIN_WARNING.to_owned());
     }
-    if !rights.includes(&user.api.rights) {
+    let loses_rights = !rights.includes(&user.api.rights);
+    if loses_rights {
         plan.output.extend(describe_dependents(view, user, "lose the same rights"));
     }
+
     user.api.rights = rights.clone();
-    if user
-        .api
-        .unexpired_credentials(now)
-        .any(|it| !it.suspended && credential_rights(state, &user.api, it).as_ref() != Ok(rights))
-    {
-        plan.output
-            .push(format!("a credential of user {name} has only the rights of its issuer; replace it with `swarm user rotate {name}`"));
+    let has_limited_credential = user.api.unexpired_credentials(now).any(|credential| {
+        !credential.suspended
+            && credential_rights(state, &user.api, credential).as_ref() != Ok(rights)
+    });
+    if has_limited_credential {
+        plan.output.push(format!(
+            "a credential of user {name} has only the rights of its issuer; replace it with \
+             `swarm user rotate {name}`"
+        ));
     }
+
     let is_forced = request.query.strict_flag("force")?;
-    for stack in rights.stacks.iter().filter(|_| rights.has(Right::Deploy)) {
-        restrict_stack(view, stack, is_forced, &mut plan)?;
+    if rights.has(Right::Deploy) {
+        for stack in &rights.stacks {
+            restrict_stack(view, stack, is_forced, &mut plan)?;
+        }
     }
+
     Ok(plan)
 }
 
@@ -122,20 +141,29 @@ fn describe_dependents(
 }
 
 fn check_rights(rights: &Rights) -> Result<(), UserError> {
-    let is_valid = |stack: &String| match rights.role >= UserRole::Deployer {
-        true => is_name(stack, "-"),
-        false => is_name(&stack.to_ascii_lowercase(), "-_."),
-    };
-    if rights.cluster != rights.stacks.is_empty() || rights.stacks.len() > STACKS_MAX {
-        Err(UserError::Scope(STACKS_MAX))
-    } else if let Some(stack) = rights.stacks.iter().find(|stack| !is_valid(stack)) {
-        Err(UserError::Stack(stack.chars().take(2 * NAME_BYTES_MAX).collect()))
+    let has_valid_scope = if rights.cluster {
+        rights.stacks.is_empty()
     } else {
-        rights
-            .allow
-            .iter()
-            .find(|right| !Right::OPTIONAL.contains(right))
-            .map_or(Ok(()), |right| Err(UserError::Right(*right)))
+        (1..=STACKS_MAX).contains(&rights.stacks.len())
+    };
+    if !has_valid_scope {
+        return Err(UserError::Scope(STACKS_MAX));
+    }
+
+    for stack in &rights.stacks {
+        let is_valid = if rights.role >= UserRole::Deployer {
+            is_name(stack, "-")
+        } else {
+            is_name(&stack.to_ascii_lowercase(), "-_.")
+        };
+        if !is_valid {
+            return Err(UserError::Stack(stack.chars().take(2 * NAME_BYTES_MAX).collect()));
+        }
+    }
+
+    match rights.allow.iter().find(|right| !Right::OPTIONAL.contains(right)) {
+        Some(right) => Err(UserError::Right(*right)),
+        None => Ok(()),
     }
 }
 
@@ -155,23 +183,29 @@ fn restrict_stack(
     plan: &mut WritePlan<Vec<String>>,
 ) -> ApiResult<()> {
     let state = &view.state;
-    if state
+    let differs_only_in_case = state
         .access()
         .policies()
-        .any(|other| other.name != stack && other.name.eq_ignore_ascii_case(stack))
-    {
+        .any(|other| other.name != stack && other.name.eq_ignore_ascii_case(stack));
+    if differs_only_in_case {
         return Err(UserError::StackCase(stack.to_owned()).into());
     }
+
     let mut policy = stack_policy::stored_or_new(state, stack);
-    if !policy.grants.has(GrantKind::Managers, "")
-        && state.nodes().all(|node| node.api.spec.role == Role::Manager)
-    {
-        plan.output.push(format!("the cluster has no worker to run stack {stack}; add one, or run `swarm stack grant {stack} --managers`"));
+    let may_use_managers = policy.grants.has(GrantKind::Managers, "");
+    if !may_use_managers && state.nodes().all(|node| node.api.spec.role == Role::Manager) {
+        plan.output.push(format!(
+            "the cluster has no worker to run stack {stack}; add one, or run \
+             `swarm stack grant {stack} --managers`"
+        ));
     }
+
     if policy.restricted {
+        // The guard conflicts with a concurrent reset of the stack.
         plan.guards.push(Guard::At(Key::StackPolicy(policy.id), policy.version));
         return Ok(());
     }
+
     stack_policy::restrict(view, &mut policy, is_forced)
         .map_err(|reason| Denial(format!("{reason}\n--force restricts the stack anyway")))?;
     plan.output.extend(stack_policy::describe_isolation(state, stack));
@@ -189,6 +223,7 @@ pub(in crate::api) fn plan_credential(
 ) -> ApiResult<WritePlan<IssuedCredential>> {
     let WritePlan { guards, mut changes, output: mut warnings, detail, .. } = plan;
     let now = crate::now();
+
     let expiry = u64::try_from(request.expiry)
         .ok()
         .map(Duration::from_nanos)
@@ -196,31 +231,43 @@ pub(in crate::api) fn plan_credential(
         .ok_or(UserError::Expiry)?;
     let mut expires_at = now.after(if expiry.is_zero() { EXPIRY_DEFAULT } else { expiry });
     if let Some(end) = expiry_max(view, subject).filter(|end| *end < expires_at) {
-        warnings.push(format!("the credential expires with your own, at {end}; an admin of the cluster can issue a longer one"));
+        warnings.push(format!(
+            "the credential expires with your own, at {end}; an admin of the cluster can issue a \
+             longer one"
+        ));
         expires_at = end;
     }
+
     if view.state.api_port().is_none() {
         warnings.push(
             "the API port is off, so the credential has no use yet; run `swarm update --api=on`"
                 .to_owned(),
         );
     }
-    if !request.keep {
+
+    if request.keep {
+        user.api.credentials.retain(|credential| credential.expires_at > now);
+    } else {
         warnings.extend(describe_dependents(view, &user, "stay valid"));
+        user.api.credentials.clear();
     }
-    user.api.credentials.retain(|credential| request.keep && credential.expires_at > now);
     user.digests.retain(|id, _| user.api.credentials.iter().any(|credential| credential.id == *id));
     if user.api.credentials.len() >= CREDENTIALS_MAX {
         return Err(UserError::Credentials(CREDENTIALS_MAX).into());
     }
+
     let cluster = require_cluster(&view.state)?;
-    let root = cluster.user_ca.clone().map_or_else(|| credentials::create_root(cluster), Ok)?;
-    if cluster.user_ca.is_none() {
-        changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
-            user_ca: Some(root.clone()),
-            ..Cluster::clone(cluster)
-        }))));
-    }
+    let root = match &cluster.user_ca {
+        Some(root) => root.clone(),
+        // This is the first credential, and the API port has never been on.
+        None => {
+            let root = credentials::create_root(cluster)?;
+            let cluster = Cluster { user_ca: Some(root.clone()), ..Cluster::clone(cluster) };
+            changes.push(Change::update(Object::Cluster(Arc::new(cluster))));
+            root
+        }
+    };
+
     let origin = plan_origin(view, subject, user.api.id)?;
     let credential = Credential {
         id: CredentialId::from_random(rand::random()),
@@ -232,10 +279,12 @@ pub(in crate::api) fn plan_credential(
     };
     let credentials::CredentialMaterial { certificate, key, token, digest } =
         credentials::issue(&root, user.api.id, &credential)?;
+
     user.digests.insert(credential.id, digest);
     user.api.credentials.push(credential);
     user.api.updated_at = now;
     changes.push(Change::update(Object::User(Arc::new(user.clone()))));
+
     let issued = IssuedCredential {
         user: user.api,
         expires_at,
@@ -256,6 +305,9 @@ pub(in crate::api) fn plan_credential(
 /// Returns the expiry of the client's own credential. An admin of the cluster has no such limit,
 /// because it is root on the managers.
 fn expiry_max(view: &View, subject: Subject) -> Option<Timestamp> {
+    if view.principal.is_cluster_admin() {
+        return None;
+    }
+
     super::session_admission::expiry_of(&view.state, subject)
-        .filter(|_| !view.principal.is_cluster_admin())
 }

@@ -83,10 +83,19 @@ impl SessionProof {
 
     /// Returns `None` also if the link or the session has ended.
     pub(in crate::api) fn verify(&self, state: &State) -> Option<(BrowserSession, Principal)> {
-        let session =
-            state.access().session(self.id?).filter(|session| session.stage == self.stage)?;
-        bool::from(session.digest.as_bytes().ct_eq(self.digest.as_bytes())).then_some(())?;
-        Some((BrowserSession::clone(session), Principal::of_session(state, session, crate::now())?))
+        let session = state.access().session(self.id?)?;
+        // The code of a link is no session, and a session cannot be redeemed again.
+        if session.stage != self.stage {
+            return None;
+        }
+
+        let has_secret = bool::from(session.digest.as_bytes().ct_eq(self.digest.as_bytes()));
+        if !has_secret {
+            return None;
+        }
+
+        let principal = Principal::of_session(state, session, crate::now())?;
+        Some((BrowserSession::clone(session), principal))
     }
 }
 
@@ -141,7 +150,8 @@ pub(in crate::api) fn user_ca(root: &KeyedChain) -> UserCa<'_> {
 
 /// Gives the cluster a CA for users if its API port is on.
 pub(crate) fn ensure_user_ca(cluster: &mut Cluster) -> Result<(), IssueError> {
-    if cluster.user_ca.is_none() && cluster.api.spec.api.as_ref().is_some_and(|api| api.enabled) {
+    let is_port_on = cluster.api.spec.api.as_ref().is_some_and(|api| api.enabled);
+    if is_port_on && cluster.user_ca.is_none() {
         cluster.user_ca = Some(create_root(cluster)?);
     }
     Ok(())
@@ -173,6 +183,7 @@ pub(in crate::api) fn plan_certificate(
         );
     }
     names.retain(|name| is_api_host(name));
+
     let issued_at = crate::now();
     if let Some(stored) = &cluster.api_certificate
         && stored.names.is_superset(&names)
@@ -180,10 +191,12 @@ pub(in crate::api) fn plan_certificate(
     {
         return Ok(stored.clone());
     }
+
     // Interfaces come and go, so their addresses alone cause no new certificate.
     names.extend(state.managers().flat_map(|node| &node.host_addresses).map(ToString::to_string));
     let (issued, fingerprint) =
         user_ca(root).issue_server(&Vec::from_iter(names.clone()), SystemTime::now())?;
+
     let expires_at = Timestamp::from_system(issued.not_after);
     let keyed = KeyedChain {
         chain: issued.chain,
@@ -203,6 +216,7 @@ pub(in crate::api) fn port_addresses(store: &Store) -> Vec<String> {
         .unwrap_or_default();
     let mut peers = store.peers();
     peers.sort_by_key(|peer| !peer.leader);
+
     let hosts =
         api.hosts.iter().map(String::as_str).chain(peers.iter().map(|peer| host_of(&peer.addr)));
     hosts.map(|host| join_host_port(host, api.port)).collect()

@@ -25,6 +25,7 @@ use swarm_types::{
 
 pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
+
     let mut users: Vec<_> = view
         .state
         .access()
@@ -43,6 +44,7 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
     let UserCreate { name, rights, credential } = request.json()?;
+
     let plan_write = |view: &View| {
         let now = crate::now();
         let api = access::User {
@@ -55,37 +57,36 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
             credentials: Vec::new(),
         };
         let mut user = User { api, digests: BTreeMap::new() };
+
         let plan = plan_rights(view, request, &mut user, &rights)?;
         check_name(&view.state, &name)?;
         plan_credential(view, request.subject, user, &credential, plan)
     };
-    json(
-        StatusCode::CREATED,
-        &complete_credential(context, commit(context, request, plan_write).await?),
-    )
+
+    let issued = commit(context, request, plan_write).await?;
+    json(StatusCode::CREATED, &complete_credential(context, issued))
 }
 
 pub(crate) async fn rotate(context: &Context, request: &ApiRequest) -> ApiResult {
     let credential: CredentialRequest = request.json()?;
+
     let plan_write = |view: &View| {
         let user = User::clone(resolve::user(view, &request.target)?);
         let detail =
             format!("earlier credentials {}", if credential.keep { "kept" } else { "revoked" });
-        plan_credential(
-            view,
-            request.subject,
-            user,
-            &credential,
-            WritePlan { detail, ..WritePlan::new(Vec::new(), Vec::new()) },
-        )
+        let plan = WritePlan { detail, ..WritePlan::new(Vec::new(), Vec::new()) };
+        plan_credential(view, request.subject, user, &credential, plan)
     };
-    json(StatusCode::OK, &complete_credential(context, commit(context, request, plan_write).await?))
+
+    let issued = commit(context, request, plan_write).await?;
+    json(StatusCode::OK, &complete_credential(context, issued))
 }
 
 /// Adds the addresses of the port, and the version of the stored user.
 fn complete_credential(context: &Context, mut issued: IssuedCredential) -> IssuedCredential {
     let state = context.store.state();
     issued.addresses = port_addresses(&context.store);
+
     if let Some(stored) =
         state.access().user(issued.user.id).filter(|stored| stored.api.rights == issued.user.rights)
     {
@@ -97,16 +98,19 @@ fn complete_credential(context: &Context, mut issued: IssuedCredential) -> Issue
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let rights: Rights = request.json()?;
     let version = request.query.version("user")?;
+
     let plan_write = |view: &View| {
         let mut user = User::clone(resolve::user(view, &request.target)?);
         if user.api.version != version {
             return Err(ApiError::OutOfSequence);
         }
+
         let mut plan = plan_rights(view, request, &mut user, &rights)?;
         user.api.updated_at = crate::now();
         plan.changes.push(Change::update(Object::User(Arc::new(user))));
         Ok(plan)
     };
+
     let warnings = commit(context, request, plan_write).await?;
     json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
 }
@@ -114,12 +118,16 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
 pub(crate) async fn resume(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |view: &View| {
         let mut user = User::clone(resolve::user(view, &request.target)?);
-        user.api.credentials.iter_mut().for_each(|credential| credential.suspended = false);
+        for credential in &mut user.api.credentials {
+            credential.suspended = false;
+        }
+
         Ok(WritePlan::new(
             vec![Change::update(Object::User(Arc::new(user)))],
             empty(StatusCode::NO_CONTENT),
         ))
     };
+
     commit(context, request, plan_write).await
 }
 
@@ -127,19 +135,23 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
     let plan_write = |view: &View| {
         let user = resolve::user(view, &request.target)?;
         let own_name = view.principal.name.to_string();
+
         // The last admin with a credential may have no login on a manager.
-        if view.principal.is_cluster_admin()
+        let removes_own_issuer = view.principal.is_cluster_admin()
             && user.api.name != own_name
-            && users_behind(&view.state, request.subject).any(|id| id == user.api.id)
-        {
+            && users_behind(&view.state, request.subject).any(|id| id == user.api.id);
+        if removes_own_issuer {
             let reason = format!(
-                "your own access would end with its issuer {}; first run `swarm user rotate {own_name}`",
+                "your own access would end with its issuer {}; first run \
+                 `swarm user rotate {own_name}`",
                 user.api.name
             );
             return Err(Denial(reason).into());
         }
+
         let user = Object::User(Arc::clone(user));
         Ok(WritePlan::new(vec![Change::delete(&user)], empty(StatusCode::NO_CONTENT)))
     };
+
     commit(context, request, plan_write).await
 }

@@ -36,21 +36,28 @@ pub(in crate::api) fn resolve_owner(
             view.state.access().session(id).expect("the view has authorized the session").user
         }
     };
-    if name.is_empty()
-        || matches!(&view.principal.name, PrincipalName::User(own_name) if own_name == name)
-    {
+
+    let is_own_name =
+        matches!(&view.principal.name, PrincipalName::User(own_name) if own_name == name);
+    if name.is_empty() || is_own_name {
         return Ok(own);
     }
+
     view.principal.require(Right::Users)?;
     let user = &resolve::user(view, name)?.api;
+
+    // A valid credential with all rights of the user ranks first, then one that its issuer limits.
+    // Among equals, the one that expires last wins.
     let now = crate::now();
     let best = user.credentials.iter().max_by_key(|credential| {
-        let rights = credential_rights(&view.state, user, credential)
-            .ok()
-            .filter(|_| credential.expires_at > now);
-        (rights.map(|rights| rights == user.rights), credential.expires_at)
+        let (is_valid, has_all_rights) = match credential_rights(&view.state, user, credential) {
+            Ok(rights) if credential.expires_at > now => (true, rights == user.rights),
+            _ => (false, false),
+        };
+        (is_valid, has_all_rights, credential.expires_at)
     });
-    Ok(Some((user.id, best.ok_or_else(|| no_credential(name))?.id)))
+    let credential = best.ok_or_else(|| no_credential(name))?;
+    Ok(Some((user.id, credential.id)))
 }
 
 fn no_credential(name: &str) -> Denial {
@@ -87,12 +94,17 @@ pub(in crate::api) fn new_link(
         digest: String::new(),
         expires_at: now,
     };
+
     state.api_port().ok_or(ApiError::PortOff)?;
     if issuer_chain(state, &link).count() > CHAIN_LENGTH_MAX {
-        return Err(
-            Denial("this browser has logged in through too many other browsers; request the link with `swarm ui`".to_owned()).into()
-        );
+        return Err(Denial(
+            "this browser has logged in through too many other browsers; request the link with \
+             `swarm ui`"
+                .to_owned(),
+        )
+        .into());
     }
+
     link.expires_at = limit_expiry(state, &link, now.after(LINK_VALIDITY));
     let owner = Principal::of_session(state, &link, now).ok_or_else(|| no_credential(name))?;
     Ok((link, owner))
@@ -115,24 +127,17 @@ pub(in crate::api) fn redeem_link(
 fn limit_expiry(state: &State, session: &BrowserSession, desired: Timestamp) -> Timestamp {
     let of_credentials = credentials_of(session)
         .filter_map(|(user, credential)| expiry_of(state, Subject::User(user, credential)));
-    of_credentials
-        .chain(issuer_chain(state, session).skip(1).map(|issuer| issuer.expires_at))
-        .fold(desired, Ord::min)
+    let of_issuers = issuer_chain(state, session).skip(1).map(|issuer| issuer.expires_at);
+    of_credentials.chain(of_issuers).fold(desired, Ord::min)
 }
 
 /// Returns the expiry of the client's credential or session.
 pub(in crate::api) fn expiry_of(state: &State, subject: Subject) -> Option<Timestamp> {
     match subject {
-        Subject::User(user, id) => Some(
-            state
-                .access()
-                .user(user)?
-                .api
-                .credentials
-                .iter()
-                .find(|stored| stored.id == id)?
-                .expires_at,
-        ),
+        Subject::User(user, id) => {
+            let credentials = &state.access().user(user)?.api.credentials;
+            Some(credentials.iter().find(|stored| stored.id == id)?.expires_at)
+        }
         Subject::Browser(id) => Some(state.access().session(id)?.expires_at),
         Subject::Local | Subject::Task(_) | Subject::Anonymous => None,
     }
@@ -166,6 +171,7 @@ pub(in crate::api) fn guard_rights(state: &State, subject: Subject) -> Vec<Guard
             state.access().session(id).into_iter().flat_map(|session| issuer_chain(state, session));
         keys.extend(chain.map(|session| Key::BrowserSession(session.id)));
     }
+
     keys.into_iter().filter_map(|key| Some(Guard::At(key, state.version(key)?))).collect()
 }
 
@@ -175,35 +181,48 @@ pub(in crate::api) fn plan_session(
     new: BrowserSession,
     now: Timestamp,
 ) -> Vec<Change> {
+    // The new session depends on its issuers, so no limit ends them.
     let chain: Vec<_> = issuer_chain(state, &new).map(|session| session.id).collect();
     let mut stored: Vec<_> =
         state.access().sessions().filter(|session| !chain.contains(&session.id)).collect();
     stored.sort_by_key(|session| Reverse(session.version));
+
     // A credential that its issuer limits must not end the sessions with more rights.
     let new_owner = Principal::of_session(state, &new, now);
     let is_sibling = |session: &BrowserSession| {
         session.stage == new.stage
-            && session.user.unzip().0 == new.user.unzip().0
+            && session.user.map(|(id, _)| id) == new.user.map(|(id, _)| id)
             && Principal::of_session(state, session, now) == new_owner
     };
     let mut siblings = issuer_chain(state, &new).filter(|session| is_sibling(session)).count();
+
     let mut ended = Vec::new();
     let mut by_group = BTreeMap::<_, Vec<_>>::new();
     for session in stored {
-        match Principal::of_session(state, session, now) {
-            Some(owner) if !is_sibling(session) || siblings < USER_SESSIONS_MAX => {
-                siblings += usize::from(is_sibling(session));
-                by_group.entry(ClientGroup::of(state, &owner)).or_default().push(session);
+        let Some(owner) = Principal::of_session(state, session, now) else {
+            ended.push(session);
+            continue;
+        };
+
+        if is_sibling(session) {
+            // The newest come first, so the oldest exceed the limit.
+            if siblings >= USER_SESSIONS_MAX {
+                ended.push(session);
+                continue;
             }
-            _ => ended.push(session),
+            siblings += 1;
         }
+        by_group.entry(ClientGroup::of(state, &owner)).or_default().push(session);
     }
-    if by_group.values().map(Vec::len).sum::<usize>() + chain.len() > SESSIONS_MAX {
+
+    let total = by_group.values().map(Vec::len).sum::<usize>() + chain.len();
+    if total > SESSIONS_MAX {
         let largest = by_group
             .into_iter()
             .max_by_key(|(group, sessions)| (*group != ClientGroup::ClusterAdmins, sessions.len()));
         ended.extend(largest.and_then(|(_, mut sessions)| sessions.pop()));
     }
+
     ended
         .into_iter()
         .map(delete_session)

@@ -49,12 +49,14 @@ pub(in crate::api) struct SessionKey {
 
 pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiResult {
     let LoginLinkRequest { user } = request.json()?;
+
     let plan_write = |view: &View| {
         let state = &view.state;
         let now = crate::now();
         let (mut link, owner) = new_link(view, request.subject, &user, now)?;
         let code = format!("{}-{}", link.id, new_secret::<SECRET_BYTES>()?);
         link.digest = SessionProof::of_code(&code).digest;
+
         let cluster = require_cluster(state)?;
         let certificate =
             plan_certificate(state, cluster, cluster.user_ca.as_ref().ok_or(ApiError::PortOff)?)?;
@@ -66,6 +68,7 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
             uses_proxy: state.ui_host().is_some(),
             fingerprint: certificate.fingerprint.clone(),
         };
+
         let record = describe(state, request, &link);
         let mut changes = plan_session(state, link, now);
         if cluster.api_certificate.as_ref() != Some(&certificate) {
@@ -76,6 +79,7 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
         }
         complete_plan(state, changes, Some(record), json(StatusCode::CREATED, &issued)?)
     };
+
     let _lock = context.sessions_lock.lock().await;
     commit(context, request, plan_write).await
 }
@@ -85,6 +89,7 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
 pub(crate) fn ui_origin(store: &crate::store::Store) -> Option<String> {
     let state = store.state();
     state.api_port()?;
+
     proxy_address(&state)
         .or_else(|| port_addresses(store).into_iter().next())
         .map(|address| format!("https://{address}"))
@@ -99,9 +104,11 @@ fn proxy_address(state: &State) -> Option<String> {
 /// The API port calls this for a browser, which has no credential yet.
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
     let proof = SessionProof::of_code(&request.json::<SessionCreate>()?.code);
+
     let plan_write = |View { state, .. }: &View| {
         let now = crate::now();
         let (link, owner) = proof.verify(state).ok_or(InvalidCredential::LoginLink)?;
+
         let key = format!("{}-{}", link.id, new_secret::<SECRET_BYTES>()?);
         let cookie = new_secret::<SECRET_BYTES>()?;
         let session =
@@ -110,6 +117,7 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
             StatusCode::CREATED,
             &IssuedSession { key, cookie, expires_at: session.expires_at },
         )?;
+
         let group = ClientGroup::of(state, &owner).to_string();
         let record = AuditRecord {
             user: owner.name.to_string(),
@@ -118,6 +126,7 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
         };
         complete_plan(state, plan_session(state, session, now), Some(record), response)
     };
+
     let _lock = context.sessions_lock.lock().await;
     commit(context, request, plan_write).await
 }
@@ -129,6 +138,7 @@ pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResul
             request.subject == Subject::Browser(session.id)
         })
     };
+
     let _lock = context.sessions_lock.lock().await;
     commit(context, request, plan_write).await
 }
@@ -141,10 +151,13 @@ pub(crate) async fn remove_all(context: &Context, request: &ApiRequest) -> ApiRe
             Principal::of_session(&view.state, session, crate::now())
                 .is_none_or(|owner| view.principal.rights.includes(&owner.rights))
         };
+
         plan_removal(&view.state, request, |session| {
-            session.user.unzip().0 == owner.unzip().0 && may_end(session)
+            let is_of_owner = session.user.map(|(id, _)| id) == owner.map(|(id, _)| id);
+            is_of_owner && may_end(session)
         })
     };
+
     let _lock = context.sessions_lock.lock().await;
     // A deposed leader would find nothing to delete, and report success.
     linearizable_state(&context.store).await?;
@@ -160,18 +173,16 @@ fn plan_removal(
     let detail = format!("ended {}", ended.len());
     let record =
         ended.first().map(|session| AuditRecord { detail, ..describe(state, request, session) });
-    complete_plan(
-        state,
-        ended.into_iter().map(delete_session).collect(),
-        record,
-        empty(StatusCode::NO_CONTENT),
-    )
+
+    let changes = ended.into_iter().map(delete_session).collect();
+    complete_plan(state, changes, record, empty(StatusCode::NO_CONTENT))
 }
 
 /// The id in the detail connects a login with the request for its link.
 fn describe(state: &State, request: &ApiRequest, session: &BrowserSession) -> AuditRecord {
     let user = session.user.and_then(|(id, _)| state.access().user(id));
     let stacks = user.map(|user| &user.api.rights.stacks).filter(|stacks| stacks.len() == 1);
+
     AuditRecord {
         object: user
             .map_or_else(|| PrincipalName::LocalBrowser.to_string(), |user| user.api.name.clone()),
@@ -188,7 +199,12 @@ fn complete_plan<T>(
     output: T,
 ) -> ApiResult<WritePlan<T>> {
     let cluster = require_cluster(state)?;
-    changes.extend(record.filter(|_| audit::is_on(cluster, false)).map(audit::to_change));
+    if let Some(record) = record
+        && audit::is_on(cluster, false)
+    {
+        changes.push(audit::to_change(record));
+    }
+
     Ok(WritePlan {
         guards: vec![Guard::At(Key::Cluster, cluster.api.version), guard_sessions(state)],
         ..WritePlan::new(changes, output)

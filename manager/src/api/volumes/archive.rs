@@ -69,23 +69,26 @@ pub(in crate::api) fn local_routes() -> Router<Arc<Context>> {
 pub(in crate::api) async fn export(request: ArchiveRequest) -> ApiResult {
     let node =
         request.locate().await?.ok_or_else(|| ApiError::NoSuchVolume(request.volume.clone()))?;
+
     let copy = request
         .view
         .state
         .volumes()
         .named(&request.volume)
         .and_then(|record| record.current_copies().find(|(id, _)| *id == node));
-    let lost = copy.filter(|(_, copy)| copy.condition == CopyCondition::Lost);
-    if let Some((cause, advice)) =
-        lost.and_then(|(_, copy)| copy.condition.explain(&request.volume, &copy.hostname))
+    if let Some((_, copy)) = copy
+        && copy.condition == CopyCondition::Lost
+        && let Some((cause, advice)) = copy.condition.explain(&request.volume, &copy.hostname)
     {
         return Err(VolumeError::Refused(format!(
             "{cause}, and a new volume with that name lacks its data: {advice}"
         ))
         .into());
     }
+
     let proof = MountProof::for_admin(&request.view, &request.volume, node)?;
     let (stream, is_in_use) = request.begin("volume.export", ProvenRequest::export(&proof)).await?;
+
     let parts = stream::try_unfold(stream, async |mut stream| {
         match stream
             .reader
@@ -98,6 +101,7 @@ pub(in crate::api) async fn export(request: ArchiveRequest) -> ApiResult {
             _ => Err(VolumeError::unexpected_message()),
         }
     });
+
     let headers = [
         ("content-type", "application/x-tar"),
         ("swarm-volume-in-use", if is_in_use { "true" } else { "false" }),
@@ -118,20 +122,26 @@ async fn relay_import(request: &ArchiveRequest, body: &mut Body) -> ApiResult {
         "" => Labels::new(),
         text => serde_json::from_str(text).map_err(|_| ApiError::VolumeParameter("labels"))?,
     };
+
     require_not_moving(&view.state, volume)?;
     let node = request.locate().await?.unwrap_or(context.node_id);
     let proof = MountProof::for_admin(view, volume, node)?;
+
     let (mut stream, _) =
         request.begin("volume.import", ProvenRequest::import(&proof, labels)).await?;
     tokio::select! {
         biased;
-        early = stream.reader.next_frame() => return Err(early.err().unwrap_or_else(VolumeError::unexpected_message).into()),
+        early = stream.reader.next_frame() => {
+            return Err(early.err().unwrap_or_else(VolumeError::unexpected_message).into());
+        }
         uploaded = upload(body, &mut stream.writer) => uploaded?,
     }
+
     send_in_time(&mut stream.writer, Message::Archive(Vec::new())).await?;
     let Message::Staged = stream.reader.receive().await? else {
         return Err(VolumeError::unexpected_message().into());
     };
+
     // The record comes first. After a crash between the two steps, no task starts without the data
     // on another node.
     let write = http::Request::post(format!("{VOLUME_IMPORTS_PATH}?volume={volume}&node={node}"))
@@ -146,8 +156,10 @@ async fn relay_import(request: &ArchiveRequest, body: &mut Body) -> ApiResult {
     if !recorded.status().is_success() {
         return Ok(recorded);
     }
+
     send_in_time(&mut stream.writer, Message::Install).await?;
     stream.reader.wait_for_success().await?;
+
     let others = request.recorded_nodes().into_iter().filter(|other| *other != node);
     let warnings = others.map(|other| {
         format!(
@@ -194,11 +206,14 @@ impl ArchiveRequest {
         Path(volume): Path<String>,
         head: http::request::Parts,
     ) -> ApiResult<Self> {
+        // These routes act as the local admin, so they refuse a request on behalf of another
+        // client.
         if head.extensions.get::<ForwardedMarker>().is_some()
             || head.headers.contains_key(headers::SUBJECT)
         {
             return Err(ApiError::PageNotFound);
         }
+
         let caller = Caller::from_header(
             head.headers
                 .get(headers::CALLER)
@@ -207,6 +222,7 @@ impl ArchiveRequest {
         );
         let state = serve::current_state(&context).await?;
         let view = View { principal: Principal::of(&state, Subject::Local, crate::now())?, state };
+
         Ok(Self {
             context,
             view,
@@ -225,27 +241,28 @@ impl ArchiveRequest {
         if !self.query.get("node").is_empty() {
             return Ok(Some(resolve::node(view, self.query.get("node"))?.id()));
         }
+
         let ambiguous = |reason: String| {
             ApiError::from(VolumeError::Refused(format!("{reason}; choose a node with --node")))
         };
         let mut nodes = self.recorded_nodes();
         if nodes.is_empty() {
-            for (node, list) in
-                ask_nodes(context, &view.state, &name_filters(std::slice::from_ref(volume)), false)
-                    .await?
-            {
-                let is_listed = list
-                    .map_err(|error| ambiguous(error.to_string()))?
-                    .iter()
-                    .any(|listed| listed.name == *volume);
+            let filters = name_filters(std::slice::from_ref(volume));
+            for (node, list) in ask_nodes(context, &view.state, &filters, false).await? {
+                // A node without a list may have the volume too.
+                let list = list.map_err(|error| ambiguous(error.to_string()))?;
+                let is_listed = list.iter().any(|listed| listed.name == *volume);
                 let is_kept = view
                     .state
                     .volumes()
                     .named(volume)
                     .is_some_and(|record| record.copies.contains_key(&node));
-                nodes.extend((is_listed && !is_kept).then_some(node));
+                if is_listed && !is_kept {
+                    nodes.push(node);
+                }
             }
         }
+
         if nodes.len() > 1 {
             Err(ambiguous(format!("volume {volume} is on {} nodes", nodes.len())))
         } else {
@@ -271,6 +288,7 @@ impl ArchiveRequest {
         let detail = format!("on node {}", self.view.state.hostname(request.node()));
         serve::record(&self.context, AuditRecord { object: self.volume.clone(), detail, ..record })
             .await?;
+
         let mut stream = VolumeStream::open(streams(&self.context)?, request).await?;
         let Message::Accepted { is_in_use } = stream.reader.receive().await? else {
             return Err(VolumeError::unexpected_message().into());

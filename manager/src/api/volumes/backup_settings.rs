@@ -30,21 +30,23 @@ const TARGET_TIMEOUT: Duration = Duration::from_secs(17);
 pub(in crate::api) async fn enable(context: &Context, request: &ApiRequest) -> ApiResult {
     let view = request.authorize(linearizable_state(&context.store).await?)?;
     view.state.check_rehearsal(ExternalEffect::BackupWrite).map_err(ApiError::bad_request)?;
+
     let body: BackupEnableRequest = request.json()?;
     body.target.location().map_err(ApiError::bad_request)?;
     // An invalid schedule must create nothing in the target.
     backups::enable(&view.state, complete_settings(&view.state, &body), &[], crate::now())?;
+
     let state_snapshots = prepare_target(context, &body).await?;
-    json(
-        StatusCode::OK,
-        &commit(context, request, |view| plan_enable(view, &body, &state_snapshots)).await?,
-    )
+    let status =
+        commit(context, request, |view| plan_enable(view, &body, &state_snapshots)).await?;
+    json(StatusCode::OK, &status)
 }
 
 fn complete_settings(state: &State, body: &BackupEnableRequest) -> BackupSettings {
     let stored = state.backups().settings();
     let BackupEnableRequest { target, key, schedule, timezone, keep, min_age, force: _ } =
         body.clone();
+
     BackupSettings {
         version: Version::default(),
         target,
@@ -78,6 +80,7 @@ async fn prepare_target(
         is_read_only: false,
     };
     let order = RepositoryOrder { repository, progress_tx: Arc::default() };
+
     let list = async {
         runner.maintain(&order, Operation::Prepare).await?;
         runner.maintain(&order, Operation::List).await
@@ -102,6 +105,7 @@ pub(in crate::api) fn plan_enable(
     let state = &view.state;
     let settings = complete_settings(state, body);
     let changes = backups::enable(state, settings.clone(), state_snapshots, crate::now())?;
+
     let drops_snapshots = |change: &Change| match (change, change.key()) {
         (Change::Delete { .. }, Key::BackupSource(id)) => {
             state.backups().source(id).is_some_and(|source| !source.snapshots.is_empty())
@@ -110,11 +114,13 @@ pub(in crate::api) fn plan_enable(
     };
     if !body.force && changes.iter().any(drops_snapshots) {
         let message = format!(
-            "{} has none of this cluster's backups: copy them there, or pass --force to start without them",
+            "{} has none of this cluster's backups: copy them there, or pass --force to start \
+             without them",
             body.target.url
         );
         return Err(ApiError::with_status(StatusCode::CONFLICT, message));
     }
+
     Ok(plan_settings(view, &settings, changes))
 }
 
@@ -124,6 +130,7 @@ pub(in crate::api) async fn disable(context: &Context, request: &ApiRequest) -> 
         let changes = backups::disable(&view.state, crate::now())?;
         Ok(plan_settings(view, &BackupSettings { enabled_at: None, ..(**stored).clone() }, changes))
     };
+
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
@@ -138,6 +145,7 @@ fn plan_settings(
         target.url,
         format_duration(*min_age)
     );
+
     let guards = vec![Guard::Unchanged(Table::Backups, view.state.changed(Table::Backups))];
     WritePlan {
         detail,

@@ -28,6 +28,7 @@ pub(in crate::api) fn list(_: &Context, request: &ApiRequest, view: &View) -> Ap
     require_cluster(&view.state)?;
     let name = Some(request.query.get("name")).filter(|name| !name.is_empty());
     let listing = list_backups(view, name, crate::now());
+
     match name {
         Some(name) if listing.sources.is_empty() => {
             Err(ResolveError::NotFound { kind: "backup of", input: name.to_owned() }.into())
@@ -48,6 +49,7 @@ pub(in crate::api) fn list_runs(context: &Context, request: &ApiRequest, view: &
             .of(source)
             .map(|progress| (progress.done_bytes, progress.total_bytes))
     };
+
     let runs = view.state.backups().runs().filter(|run| is_selected(run));
     let mut runs = Vec::from_iter(
         runs.filter_map(|run| describe_backup_run(view, run, progress_of, crate::now())),
@@ -72,6 +74,7 @@ async fn start_run(context: &Context, request: &ApiRequest, kind: BackupRunKind)
                 .check_rehearsal(ExternalEffect::BackupWrite)
                 .map_err(ApiError::bad_request)?;
         }
+
         let selects = |source: &BackupSource| is_selected(view, &selection, source);
         let requester = requester_of(&view.principal);
         let (run, changes) = request_run(
@@ -82,6 +85,7 @@ async fn start_run(context: &Context, request: &ApiRequest, kind: BackupRunKind)
             crate::now(),
             &mut rand::random::<[u8; 16]>,
         )?;
+
         plan_selection(
             view,
             request,
@@ -91,6 +95,7 @@ async fn start_run(context: &Context, request: &ApiRequest, kind: BackupRunKind)
             StartedBackupRun { id: run.id },
         )
     };
+
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
@@ -122,6 +127,7 @@ pub(in crate::api) async fn accept(context: &Context, request: &ApiRequest) -> A
             (),
         )
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
@@ -131,6 +137,7 @@ fn require_retention_grant(view: &View, source: &BackupSource) -> Result<(), Den
         "only an admin of the cluster may let the backups of {} expire sooner",
         source.name()
     );
+
     match source.stack() {
         Some(stack) if may_shorten_retention(&view.state, stack) => Ok(()),
         Some(stack) => {
@@ -166,29 +173,29 @@ fn plan_selection<T>(
         _ => None,
     });
     let mut names_by_stack = BTreeMap::<_, BTreeSet<_>>::new();
-    for source in view
-        .state
-        .backups()
-        .sources()
-        .chain(written)
-        .filter(|it| is_affected(it.id) && is_selected(view, selection, it))
+    let sources = view.state.backups().sources().chain(written);
+    for source in
+        sources.filter(|source| is_affected(source.id) && is_selected(view, selection, source))
     {
         names_by_stack.entry(source.stack().unwrap_or_default()).or_default().insert(source.name());
     }
-    if let Some(name) = selection
+
+    let left_out = selection
         .names
         .iter()
-        .find(|name| names_by_stack.values().all(|names| !names.contains(name.as_str())))
-    {
+        .find(|name| names_by_stack.values().all(|names| !names.contains(name.as_str())));
+    if let Some(name) = left_out {
         return Err(ApiError::bad_request(format!(
             "the request does not apply to {name}: see `swarm backup ls`"
         )));
     }
+
     let records = names_by_stack.into_iter().filter_map(|(stack, names)| {
         audit::record_in_stack(&view.state, request, stack, Vec::from_iter(names).join(", "))
     });
     let records = Vec::from_iter(records);
     changes.extend(records);
+
     Ok(WritePlan {
         guards: vec![Guard::Unchanged(Table::Backups, view.state.changed(Table::Backups))],
         ..WritePlan::new(changes, output)

@@ -26,25 +26,16 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     let view = request.authorize(linearizable_state(&context.store).await?)?;
     let node = requested_node(&view, request)?;
     let detail = format!("on node {}", node.api.description.hostname);
-    let require_unused = |state: &State| {
-        require_not_moving(state, name)?;
-        let task =
-            volume_users(state, name, node.id()).find(|task| !task.status.state.is_terminal());
-        let user = task.and_then(|task| state.spec(task.spec));
-        user.map_or(Ok(()), |spec| {
-            Err(VolumeError::Refused(format!(
-                "service {} uses volume {name} {detail}",
-                spec.service_name
-            )))
-        })
-    };
+
     check_name(name)?;
     let proof = MountProof::for_admin(&view, name, node.id())?;
-    require_unused(&view.state)?;
+    require_unused(&view.state, name, node)?;
     require_not_awaited(&view.state, name, node)?;
+
     let find_record = |state: &State| {
         state.volumes().named(name).filter(|record| record.copies.contains_key(&node.id())).cloned()
     };
+    // Without a record, only the node knows whether the volume exists.
     if find_record(&view.state).is_none() {
         let volumes = list_volumes(streams(context)?, node.id(), "", false).await?;
         if !request.query.lenient_flag("force") && volumes.iter().all(|volume| volume.name != *name)
@@ -52,14 +43,18 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
             return Err(ApiError::NoSuchVolume(format!("{name} {detail}")));
         }
     }
+
+    // The audit log has the request before the node deletes a file.
     commit(context, request, |view| Ok(plan_audit_record(&view.state, request, &detail))).await?;
     VolumeStream::open(streams(context)?, ProvenRequest::remove(&proof))
         .await?
         .reader
         .wait_for_success()
         .await?;
+
     let plan = |view: &View| {
-        require_unused(&view.state)?;
+        require_unused(&view.state, name, node)?;
+
         let change = find_record(&view.state).map(|mut record| {
             Arc::make_mut(&mut record).copies.remove(&node.id());
             if record.copies.is_empty() {
@@ -76,6 +71,19 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     commit(context, request, plan).await
 }
 
+fn require_unused(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
+    require_not_moving(state, name)?;
+
+    let task = volume_users(state, name, node.id()).find(|task| !task.status.state.is_terminal());
+    match task.and_then(|task| state.spec(task.spec)) {
+        Some(spec) => Err(VolumeError::Refused(format!(
+            "service {} uses volume {name} on node {}",
+            spec.service_name, node.api.description.hostname
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// A slot that waits for the node would start on an empty volume at once, and so would the next run
 /// of a schedule.
 fn require_not_awaited(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
@@ -89,8 +97,10 @@ fn require_not_awaited(state: &State, name: &str, node: &Node) -> Result<(), Vol
     else {
         return Ok(());
     };
+
     Err(VolumeError::Refused(format!(
-        "volume {name} on node {node} has the current data of {}: to give it up, run `swarm volume forget --node {node} {name}` first",
+        "volume {name} on node {node} has the current data of {}: to give it up, run \
+         `swarm volume forget --node {node} {name}` first",
         used.slot_name(),
         node = used.node
     )))
@@ -104,16 +114,20 @@ fn plan_audit_record(state: &State, request: &ApiRequest, detail: &str) -> Write
     let record = audit::new_record(state, request.subject, &request.caller, "volume.delete-files");
     let record =
         AuditRecord { object: request.target.clone(), detail: detail.to_owned(), ..record };
-    WritePlan::new(Vec::from_iter(is_on.then(|| audit::to_change(record))), ())
+
+    let changes = if is_on { vec![audit::to_change(record)] } else { Vec::new() };
+    WritePlan::new(changes, ())
 }
 
 /// The manager that relays an import calls it.
 pub(in crate::api) async fn record_import(context: &Context, request: &ApiRequest) -> ApiResult {
     let name = request.query.get("volume");
     check_name(name)?;
+
     let plan = |view: &View| {
         require_not_moving(&view.state, name)?;
         let node = requested_node(view, request)?;
+
         let stored = view.state.volumes().named(name);
         let mut record = stored.map_or_else(|| Volume::new(name), |record| (**record).clone());
         record.is_pinned = true;
@@ -122,6 +136,7 @@ pub(in crate::api) async fn record_import(context: &Context, request: &ApiReques
             node.id(),
             VolumeCopy { slots, ..VolumeCopy::new(node, CopyState::InUse, crate::now()) },
         );
+
         let object = Object::Volume(Arc::new(record));
         let change = if stored.is_some() { Change::update(object) } else { Change::create(object) };
         Ok(WritePlan {
@@ -129,6 +144,7 @@ pub(in crate::api) async fn record_import(context: &Context, request: &ApiReques
             ..WritePlan::new(vec![change], empty(StatusCode::OK))
         })
     };
+
     commit(context, request, plan).await
 }
 

@@ -63,16 +63,9 @@ pub(in crate::api) async fn list(
     request: &ApiRequest,
     view: &View,
 ) -> ApiResult {
-    json(
-        StatusCode::OK,
-        &list_visible(
-            context,
-            view,
-            request.query.get("filters"),
-            request.query.lenient_flag("size"),
-        )
-        .await?,
-    )
+    let filters = request.query.get("filters");
+    let with_sizes = request.query.lenient_flag("size");
+    json(StatusCode::OK, &list_visible(context, view, filters, with_sizes).await?)
 }
 
 /// Serves Docker's `GET /volumes`, which has each name once.
@@ -93,10 +86,12 @@ async fn list_visible(
     filters: &str,
     with_sizes: bool,
 ) -> ApiResult<VolumeListing> {
-    let lists = match view.principal.is_cluster_admin() {
-        true => ask_nodes(context, &view.state, filters, with_sizes).await?,
-        false => ask_nodes_within_limits(context, view, filters).await?,
+    let lists = if view.principal.is_cluster_admin() {
+        ask_nodes(context, &view.state, filters, with_sizes).await?
+    } else {
+        ask_nodes_within_limits(context, view, filters).await?
     };
+
     // The engines refuse an invalid filter.
     if !filters.is_empty()
         && lists.values().all(Result::is_err)
@@ -104,14 +99,15 @@ async fn list_visible(
     {
         return Err(error.clone().into());
     }
+
     let warnings: Vec<_> =
         lists.values().filter_map(|list| Some(list.as_ref().err()?.to_string())).collect();
+
     // Only an engine can apply the filters.
     let mut rows = if filters.is_empty() { describe_unlisted(view, &lists) } else { Vec::new() };
     let is_visible = |ListedVolume { labels, .. }: &ListedVolume| {
-        view.principal
-            .rights
-            .covers(labels.get(LABEL_VOLUME_OWNER).or(labels.get(STACK_LABEL)).map(String::as_str))
+        let stack = labels.get(LABEL_VOLUME_OWNER).or(labels.get(STACK_LABEL));
+        view.principal.rights.covers(stack.map(String::as_str))
     };
     for (node, list) in lists {
         for volume in list.into_iter().flatten().filter(is_visible) {
@@ -119,6 +115,7 @@ async fn list_visible(
             tokio::task::consume_budget().await;
         }
     }
+
     rows.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
     Ok(VolumeListing { volumes: rows, warnings })
 }
@@ -138,8 +135,10 @@ async fn ask_nodes_within_limits(
         });
     }
     Filters::parse(filters, &["dangling", "driver", "label", "name"])?;
+
     let _reservation = reserve_list(context, view)?;
     let lists = ask_nodes(context, state, filters, false).await?;
+
     let hide_error = |node| {
         VolumeError::Refused(format!("node {} has not listed its volumes", state.hostname(node)))
     };
@@ -163,6 +162,7 @@ pub(super) async fn ask_nodes(
         }
         Ok(list)
     };
+
     Ok(ask_each_node(state, ask).await)
 }
 
@@ -191,6 +191,7 @@ pub(super) async fn ask_each_node<T, F: Future<Output = Result<T, VolumeError>>>
             (node, request.await.unwrap_or_else(|_| Err(silent(&state.hostname(node)))))
         });
     }
+
     stream::iter(requests).buffer_unordered(CONCURRENT_NODES_MAX).collect().await
 }
 
@@ -204,6 +205,7 @@ fn describe_unlisted(view: &View, lists: &NodeLists) -> Vec<VolumeCopy> {
         .filter(|record| view.principal.rights.covers(Some(&record.stack)));
     let copies = records
         .flat_map(|record| record.copies.iter().map(|(node, copy)| (&record.name, *node, copy)));
+
     let rows = copies.filter_map(|(name, node, copy)| {
         let text = match (lists.get(&node), copy.state) {
             _ if is_bind_path(name) => copy.problem()?,
@@ -219,6 +221,7 @@ fn describe_unlisted(view: &View, lists: &NodeLists) -> Vec<VolumeCopy> {
             (_, CopyState::Kept) => "kept copy, unreachable",
             _ => "unreachable",
         };
+
         let driver = if is_bind_path(name) { "bind" } else { "local" };
         let volume = ListedVolume {
             name: name.clone(),
@@ -243,6 +246,7 @@ fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
         is_staging,
         has_options: _,
     } = volume;
+
     let record = state.volumes().named(&name);
     let copy = record.and_then(|record| record.copies.get(&node_id));
     let hostname = state
@@ -250,14 +254,15 @@ fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
         .map(|node| &node.api.description.hostname)
         .or(copy.map(|copy| &copy.hostname));
     let node = hostname.cloned().unwrap_or_default();
+
     let tasks = volume_users(state, &name, node_id)
         .filter(|task| !task.status.state.is_terminal() && view.shows_task(task));
     let of_tasks = tasks.filter_map(|task| Some(&state.spec(task.spec)?.service_name));
-    let recorded = copy
-        .into_iter()
-        .flat_map(|copy| copy.slots.keys())
-        .filter(|service| state.service_named(service).is_some_and(|it| view.shows_service(it)));
+    let recorded = copy.into_iter().flat_map(|copy| copy.slots.keys()).filter(|service_name| {
+        state.service_named(service_name).is_some_and(|service| view.shows_service(service))
+    });
     let services = of_tasks.chain(recorded).cloned().collect();
+
     let volume_move = record.and_then(|record| state.volumes().volume_move(record.move_id?));
     let text = match copy.map(|copy| copy.state) {
         _ if is_staging => "incomplete",
@@ -266,6 +271,7 @@ fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
         _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",
         _ => copy.and_then(|copy| copy.problem()).unwrap_or_default(),
     };
+
     VolumeCopy {
         name,
         driver,

@@ -34,6 +34,7 @@ pub(in crate::api) fn list_uses(_: &Context, request: &ApiRequest, view: &View) 
         "" => state.services().filter(|service| view.shows_service(service)).collect(),
         service => vec![resolve::service(view, service)?],
     };
+
     json(StatusCode::OK, &volume_uses(state, services.into_iter().map(|service| &**service), node))
 }
 
@@ -45,10 +46,12 @@ pub(in crate::api) fn list_moves(context: &Context, _: &ApiRequest, view: &View)
             move_status(&view.state, stored, context.move_progress.copied_bytes(stored.id))
         })
         .collect();
-    moves.iter_mut().for_each(|status| view.redact_error(&mut status.error));
-    moves
-        .iter_mut()
-        .for_each(|status| status.error = swarm_health::redact_backup_error(view, &status.error));
+
+    for status in &mut moves {
+        view.redact_error(&mut status.error);
+        status.error = swarm_health::redact_backup_error(view, &status.error);
+    }
+
     moves.sort_by_key(|status| status.started_at);
     json(StatusCode::OK, &moves)
 }
@@ -65,12 +68,14 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
             crate::now(),
             &mut rand::random::<[u8; 16]>,
         )?;
+
         let response = describe_start(&view.state, &started);
         let status = &response.status;
         let detail =
             format!("{} from {} to {}", status.volumes.join(", "), status.source, status.target);
         Ok(WritePlan { detail, ..WritePlan::new(changes, response) })
     };
+
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
@@ -82,6 +87,8 @@ fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
     };
     let all = volume_uses(state, state.services().map(|service| &**service), None);
     let (uses, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_moved);
+
+    // The binds of the moved slots stay on the source.
     let binds =
         others.iter().filter(|used| is_bind_path(&used.volume) && used.node == status.source);
     let binds = binds.filter(|bind| {
@@ -89,6 +96,7 @@ fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
     });
     let mut warnings =
         Vec::from_iter(binds.map(|bind| bind.describe_drain(Vec::new(), Some(true)).text));
+
     for volume in started.volumes.iter().filter_map(|name| state.volumes().named(name)) {
         if volume.current_copies().any(|(node, _)| node == started.target) {
             let replaced = replaced_volume_name(&volume.name, started.attempt);
@@ -98,6 +106,7 @@ fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
             ));
         }
     }
+
     StartedVolumeMove { status, uses, warnings }
 }
 
@@ -107,10 +116,12 @@ pub(in crate::api) async fn cancel(context: &Context, request: &ApiRequest) -> A
         if !shows_move(view, cancelled) {
             return Err(VolumeError::NotMoving(request.target.clone()).into());
         }
+
         let mut status = move_status(&view.state, cancelled, 0);
         view.redact_error(&mut status.error);
         Ok(WritePlan { detail: request.target.clone(), ..WritePlan::new(changes, status) })
     };
+
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
@@ -122,12 +133,14 @@ pub(in crate::api) async fn forget(context: &Context, request: &ApiRequest) -> A
             ..WritePlan::new(forget_volume(&view.state, &request.target, node)?, ())
         })
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
 
 pub(in crate::api) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult {
     require_volume_on_node(context, request).await?;
+
     let plan_write = |view: &View| {
         let node = optional_node(view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?;
         let changes = match request.query.get("slot") {
@@ -143,11 +156,13 @@ pub(in crate::api) async fn adopt(context: &Context, request: &ApiRequest) -> Ap
                 adopt_slot_volume(&view.state, &request.target, node, service, slot, crate::now())?
             }
         };
+
         Ok(WritePlan {
             detail: node.api.description.hostname.clone(),
             ..WritePlan::new(changes, ())
         })
     };
+
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
@@ -158,21 +173,24 @@ async fn require_volume_on_node(context: &Context, request: &ApiRequest) -> ApiR
     let name = &request.target;
     let view = request.authorize(linearizable_state(&context.store).await?)?;
     let node = optional_node(&view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?.id();
-    if !is_bind_path(name)
-        && let Ok(streams) = streams(context)
-        && let Ok(Ok(volumes)) = timeout(
-            NODE_TIMEOUT,
-            list_volumes(streams, node, &name_filters(std::slice::from_ref(name)), false),
-        )
-        .await
-        && volumes.iter().all(|volume| volume.name != *name)
-    {
+
+    if is_bind_path(name) {
+        return Ok(());
+    }
+    let Ok(streams) = streams(context) else { return Ok(()) };
+
+    let filters = name_filters(std::slice::from_ref(name));
+    let response = timeout(NODE_TIMEOUT, list_volumes(streams, node, &filters, false)).await;
+    let Ok(Ok(volumes)) = response else { return Ok(()) };
+
+    if volumes.iter().all(|volume| volume.name != *name) {
         return Err(VolumeError::NotOnNode {
             volume: name.clone(),
             node: view.state.hostname(node),
         }
         .into());
     }
+
     Ok(())
 }
 

@@ -28,13 +28,19 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
         .transpose()
         .map_err(|_| ApiError::VolumeParameter("at"))?;
     let beside = optional("as");
-    beside.map_or(Ok(()), check_name)?;
+    if let Some(name) = beside {
+        check_name(name)?;
+    }
+
     let plan_write = |view: &View| {
         let state = &view.state;
-        if !state.backups().sources_of(volume).any(|(source, _)| shows_source(view, source)) {
+        let sees_backup =
+            state.backups().sources_of(volume).any(|(source, _)| shows_source(view, source));
+        if !sees_backup {
             return Err(VolumeError::NoBackup(volume.to_owned()).into());
         }
         require_own_name(view, volume, beside.unwrap_or(volume))?;
+
         let target =
             optional("node").map(|node| resolve::node(view, node)).transpose()?.map(|node| &**node);
         let requester = requester_of(&view.principal);
@@ -48,6 +54,7 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
         };
         let started = start_restore(state, restore, crate::now(), &mut rand::random::<[u8; 16]>)?;
         require_rights(view, &started)?;
+
         let response = describe_start(view, &started);
         let status = &response.status;
         let taken_at = status.restore.map(|restore| restore.taken_at).unwrap_or_default();
@@ -58,26 +65,34 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
         );
         Ok(WritePlan { detail, ..WritePlan::new(started.changes, response) })
     };
+
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
 /// Only an admin of the cluster sees a move that is no restore.
 pub(super) fn shows_move(view: &View, moving: &VolumeMove) -> bool {
+    if view.principal.is_cluster_admin() {
+        return true;
+    }
+
     let sources = restored_sources(&view.state, moving);
-    view.principal.is_cluster_admin()
-        || !sources.is_empty() && sources.iter().all(|source| shows_source(view, source))
+    !sources.is_empty() && sources.iter().all(|source| shows_source(view, source))
 }
 
 fn shows_source(view: &View, source: &BackupSource) -> bool {
-    view.principal.is_cluster_admin()
-        || source.stack().is_some() && view.principal.rights.covers(source.stack())
+    if view.principal.is_cluster_admin() {
+        return true;
+    }
+
+    // Data without a stack belongs to the admins of the cluster.
+    source.stack().is_some() && view.principal.rights.covers(source.stack())
 }
 
 fn restored_sources<'a>(state: &'a State, moving: &VolumeMove) -> Vec<&'a BackupSource> {
     let snapshots = moving.restore.iter().flat_map(|restore| restore.snapshots.values());
     snapshots
-        .filter_map(|it| {
-            state.backups().sources().find(|source| source.repository == it.repository)
+        .filter_map(|snapshot| {
+            state.backups().sources().find(|source| source.repository == snapshot.repository)
         })
         .map(|source| &**source)
         .collect()
@@ -94,6 +109,7 @@ fn require_own_name(view: &View, volume: &str, written: &str) -> Result<(), Deni
         view.state.backups().sources_of(volume).filter(|(source, _)| shows_source(view, source));
     let verdicts = sources
         .map(|(_, location)| check_restored_name(&view.state, &location.stack, volume, written));
+    // It is enough that the stack of one visible backup may use the name.
     verdicts.reduce(Result::or).unwrap_or(Ok(()))
 }
 
@@ -111,19 +127,21 @@ fn require_rights(
         RestoreProof::new(state, moving, volume)?;
     }
 
-    let action = if moving.target != *home {
-        "restore a volume on another node"
-    } else if state
+    let refuse = |action: &str| Denial(format!("only an admin of the cluster may {action}"));
+    if moving.target != *home {
+        return Err(refuse("restore a volume on another node"));
+    }
+
+    // All clients share the limit of moves.
+    let has_active_restore = state
         .volumes()
         .active_moves()
-        .any(|other| shows_move(view, other) || has_same_group(state, moving, other))
-    {
-        // All clients share the limit of moves.
-        "start a restore while another one runs"
-    } else {
-        return Ok(());
-    };
-    Err(Denial(format!("only an admin of the cluster may {action}")))
+        .any(|other| shows_move(view, other) || has_same_group(state, moving, other));
+    if has_active_restore {
+        return Err(refuse("start a restore while another one runs"));
+    }
+
+    Ok(())
 }
 
 /// A deployer of the cluster can create many stacks, each with a service account that sees only its
@@ -143,29 +161,32 @@ fn describe_start(
     let status = move_status(state, moving, 0);
     let mut uses = volume_uses(state, view.services().into_iter().map(|service| &**service), None);
     uses.retain(|used| moving.volumes.contains(&used.volume) && used.node == status.source);
+
     let mut warnings = Vec::from_iter(
         without_backup
             .iter()
             .map(|name| format!("the tasks also use {name}, which has no such backup")),
     );
-    for (source, before) in restored_sources(state, moving)
-        .into_iter()
-        .filter_map(|source| Some((source, source.shrunk_from()?.time)))
-    {
+
+    for source in restored_sources(state, moving) {
+        let Some(snapshot) = source.shrunk_from() else { continue };
+        let before = snapshot.time;
         if status.restore.is_some_and(|restore| restore.taken_at > before) {
             warnings.push(format!(
-                "{} had lost much of its data before this backup: `--at {before}` takes the last one before that",
+                "{} had lost much of its data before this backup: `--at {before}` takes the last \
+                 one before that",
                 source.name()
             ));
         }
     }
-    for name in moving.volumes.iter().filter(|_| {
-        moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace)
-    }) {
-        if moving.source == moving.target
-            || is_bind_path(name)
-            || state.volumes().named(name).is_some_and(|it| it.copies.contains_key(&moving.target))
-        {
+
+    let replaces_files =
+        moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);
+    for name in &moving.volumes {
+        let record = state.volumes().named(name);
+        let has_copy = record.is_some_and(|record| record.copies.contains_key(&moving.target));
+        let may_have_files = moving.source == moving.target || is_bind_path(name) || has_copy;
+        if replaces_files && may_have_files {
             let replaced = replaced_volume_name(name, moving.attempt);
             warnings.push(format!(
                 "if {name} has files on {}, the restore keeps them in {replaced}",
@@ -173,5 +194,6 @@ fn describe_start(
             ));
         }
     }
+
     StartedVolumeMove { status, uses, warnings }
 }

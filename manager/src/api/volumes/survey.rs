@@ -23,11 +23,13 @@ pub(in crate::api) async fn survey_nodes(
             .map(|node| (node.id(), Err("the manager has no streams to the nodes".to_owned())))
             .collect());
     };
+
     let _reservation =
         if view.principal.is_cluster_admin() { None } else { Some(reserve_list(context, view)?) };
     let surveys =
         ask_each_node(&view.state, |node| survey_project(&access.streams, node, request.clone()))
             .await;
+
     Ok(surveys
         .into_iter()
         .map(|(node, survey)| (node, survey.map_err(|error| error.to_string())))

@@ -31,18 +31,22 @@ pub(super) fn plan_scaling(
             service,
             ScalingDecision { to, reason: format!("{}{shortfall}", decision.reason), ..*decision },
         );
+
         let mut changes = vec![Change::update(Object::Service(Arc::new(scaled)))];
         let guards = Vec::from_iter(enforce_stack_policy(&view, &mut changes, true)?);
         Ok::<_, Denial>(Batch { by: Actor::Planner, guards, changes })
     };
+
     let mut count = decision.to;
     let mut limit = None;
     if let Err(Denial(message)) = plan_count(count) {
-        count = decision.from
-            + Vec::from_iter(decision.from + 1..count).partition_point(|to| plan_count(*to).is_ok())
-                as u64;
+        // The largest count that the policy of the stack allows.
+        let candidates = Vec::from_iter(decision.from + 1..count);
+        let allowed_increase = candidates.partition_point(|to| plan_count(*to).is_ok());
+        count = decision.from + allowed_increase as u64;
         limit = Some((Obstacle::Quota, message));
     }
+
     if count > decision.from {
         let mut after = view.state.clone();
         after.apply(after.applied() + 1, Vec::from_iter(plan_count(count)));
@@ -54,5 +58,9 @@ pub(super) fn plan_scaling(
             ));
         }
     }
-    (plan_count(count).ok().filter(|_| count != decision.from), limit)
+
+    if count == decision.from {
+        return (None, limit);
+    }
+    (plan_count(count).ok(), limit)
 }

@@ -54,20 +54,21 @@ impl Controller for AutoscaleController {
         self.scalers = services
             .map(|service| (service.id, self.scalers.remove(&service.id).unwrap_or_default()))
             .collect();
+
         let mut statuses = BTreeMap::new();
         let mut next_pass_in = None;
         if !self.scalers.is_empty() {
             let sample = collect_sample(state, &*self.link).await;
             for (id, scaler) in &mut self.scalers {
-                statuses.extend(
-                    scaler
-                        .run_pass(store, *id, &sample, started - *started_at)
-                        .await
-                        .map(|status| (*id, status)),
-                );
+                if let Some(status) =
+                    scaler.run_pass(store, *id, &sample, started - *started_at).await
+                {
+                    statuses.insert(*id, status);
+                }
             }
             next_pass_in = Some(sample.interval.saturating_sub(started.elapsed()));
         }
+
         self.statuses.replace(statuses);
         Ok(next_pass_in)
     }
@@ -100,16 +101,22 @@ impl ServiceScaler {
         let service = Arc::clone(state.service(id)?);
         let (mut status, decision) =
             self.autoscaler.observe(&state, &service, sample, crate::now(), elapsed)?;
+
+        // A limit holds back further increases until its next attempt is due.
         let is_increase = decision.as_ref().is_some_and(|decision| decision.to > decision.from);
         self.limit.take_if(|(retry_at, _)| !is_increase || *retry_at <= elapsed);
-        if let Some(decision) = decision.filter(|_| self.limit.is_none()) {
+        if let Some(decision) = decision
+            && self.limit.is_none()
+        {
             let limit = commit_decision(store, state, Arc::clone(&service), decision).await;
             self.limit = limit.map(|limit| (elapsed + RETRY_SAMPLES * sample.interval, limit));
         }
+
         if let Some((_, (obstacle, message))) = &self.limit {
             status.obstacle = Some(*obstacle);
             status.message.clone_from(message);
         }
+
         Some((service.spec_version, status))
     }
 }
@@ -122,15 +129,25 @@ async fn commit_decision(
 ) -> Option<Limit> {
     let name = service.current.spec.name.clone();
     let planned = blocking::run(move || plan_scaling(state, &service, &decision)).await;
-    let (batch, limit) =
-        planned.inspect_err(|error| tracing::error!(service = name, %error, "could not plan the count of a service")).ok()?;
+    let (batch, limit) = match planned {
+        Ok(plan) => plan,
+        Err(error) => {
+            tracing::error!(service = name, %error, "could not plan the count of a service");
+            return None;
+        }
+    };
     let Some(batch) = batch else { return limit };
+
     match store.propose(batch).await {
         Ok(_) => return limit,
         // The next pass decides again.
         Err(ProposeError::Conflict(_)) => {}
         Err(error) => {
-            tracing::warn!(service = name, %error, "could not commit the count of an autoscaled service")
+            tracing::warn!(
+                service = name,
+                %error,
+                "could not commit the count of an autoscaled service"
+            )
         }
     }
     None

@@ -25,6 +25,7 @@ const REPORT_GRACE: Duration = Duration::from_secs(3);
 pub(super) async fn collect_sample(state: State, link: &dyn UsageLink) -> UsageSample {
     let (selection, interval) = select_usage(&state);
     drop(state);
+
     let mut silent_proxies = selection.proxies.clone();
     let mut reports = link
         .collect_reports(&UsageRequest { selection: Some(selection), ..UsageRequest::default() })
@@ -32,17 +33,20 @@ pub(super) async fn collect_sample(state: State, link: &dyn UsageLink) -> UsageS
     reports.retain(|report| report.age <= 2 * interval + REPORT_GRACE);
     // Two managers have a report of a node that has just moved. The newer one counts.
     reports.sort_by_key(|report| Reverse(report.age));
+
     let mut requests = None::<BTreeMap<_, f64>>;
-    for report in reports
-        .iter()
-        .rev()
-        .filter(|report| report.usage.has_requests && silent_proxies.remove(&report.node))
-    {
+    for report in reports.iter().rev().filter(|report| report.usage.has_requests) {
+        let is_newest_of_proxy = silent_proxies.remove(&report.node);
+        if !is_newest_of_proxy {
+            continue;
+        }
+
         let sums = requests.get_or_insert_default();
         for (service, rates) in &report.usage.requests {
             *sums.entry(*service).or_default() += f64::from(rates.requests_per_minute) / 60.0;
         }
     }
+
     let tasks = reports.iter().flat_map(|report| {
         report.usage.tasks.iter().map(|(task, usage)| {
             let sample = TaskSample {
@@ -59,28 +63,30 @@ pub(super) async fn collect_sample(state: State, link: &dyn UsageLink) -> UsageS
 fn select_usage(state: &State) -> (ClusterSelection, Duration) {
     let mut selection = ClusterSelection::default();
     let mut entries = 0;
-    for (id, policy) in state
-        .services()
-        .filter_map(|service| Some((service.id, AutoscalePolicy::of(&service.current.spec)?)))
-    {
+    for service in state.services() {
+        let Some(policy) = AutoscalePolicy::of(&service.current.spec) else { continue };
+        let id = service.id;
+
         selection.routes_of.extend(policy.targets.contains_key(&Metric::Requests).then_some(id));
         if policy.targets.keys().any(|metric| *metric != Metric::Requests) {
-            for node in state
-                .tasks_of_service(id)
-                .filter(|task| task.status.state == TaskState::Running)
-                .filter_map(|task| task.node_id)
-            {
+            let running =
+                state.tasks_of_service(id).filter(|task| task.status.state == TaskState::Running);
+            for node in running.filter_map(|task| task.node_id) {
                 selection.tasks_of.entry(node).or_default().insert(id);
                 entries += 1;
             }
         }
     }
-    if let Some(proxy) = state.proxy().filter(|_| !selection.routes_of.is_empty()) {
+
+    if let Some(proxy) = state.proxy()
+        && !selection.routes_of.is_empty()
+    {
         let nodes = state
             .nodes()
             .filter(|node| node.api.status.state != NodeState::Down && runs_on(proxy, node));
         selection.proxies = nodes.map(|node| node.id()).collect();
     }
+
     entries += selection.proxies.len() * selection.routes_of.len();
     let nodes = selection.tasks_of.len().max(selection.proxies.len());
     let interval =

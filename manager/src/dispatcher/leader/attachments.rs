@@ -27,10 +27,8 @@ pub(crate) fn attach(
 ) {
     // A client that disconnected retries and receives the stored attachment.
     tokio::spawn(async move {
-        drop(
-            response_tx
-                .send(LeaderResponse::Attached(Box::new(try_attach(&store, node, request).await))),
-        )
+        let response = try_attach(&store, node, request).await;
+        drop(response_tx.send(LeaderResponse::Attached(Box::new(response))))
     });
 }
 
@@ -50,6 +48,7 @@ pub(crate) async fn find(store: &Store, request: &FindNetworkRequest) -> FindNet
         Ok(state) => state,
         Err(error) => return FindNetworkResponse::Unavailable(error.to_string()),
     };
+
     match attachable_network(&state, &request.network) {
         Ok(network) => FindNetworkResponse::Found(Box::new(networks::node_network(network))),
         Err(AttachError::NotFound(_)) => FindNetworkResponse::Missing,
@@ -63,6 +62,7 @@ pub(crate) async fn find(store: &Store, request: &FindNetworkRequest) -> FindNet
 async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> AttachResponse {
     let AttachRequest { container, name, network, addresses, aliases } = request;
     let requested = ContainerAttachment { container, name, network, addresses, aliases };
+
     for _ in 0..CONFLICT_RETRIES_MAX {
         let plan = match attach_container(
             &store.state(),
@@ -91,6 +91,7 @@ async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> Atta
                 }
             },
         };
+
         let batch = Batch {
             by: Actor::Planner,
             guards: plan.guards.clone(),
@@ -99,6 +100,7 @@ async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> Atta
         if batch.changes.is_empty() {
             return attached(plan, &requested);
         }
+
         match store.propose(batch).await {
             Ok(_) => return attached(plan, &requested),
             Err(ProposeError::Conflict(conflict)) => {
@@ -107,6 +109,7 @@ async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> Atta
             Err(error) => return AttachResponse::Unavailable(error.to_string()),
         }
     }
+
     AttachResponse::Unavailable("the network kept changing".into())
 }
 
@@ -134,6 +137,7 @@ async fn try_detach(store: &Store, node: NodeId, request: &DetachRequest) -> Lea
         if changes.is_empty() {
             return LeaderResponse::Done;
         }
+
         match store.propose_in_parts(Actor::Planner, changes).await {
             Ok(()) => return LeaderResponse::Done,
             Err(ProposeError::Conflict(_)) => {}
@@ -141,5 +145,6 @@ async fn try_detach(store: &Store, node: NodeId, request: &DetachRequest) -> Lea
             Err(error) => return LeaderResponse::Failed(error.to_string()),
         }
     }
+
     LeaderResponse::Failed("the node's attachments kept changing".into())
 }

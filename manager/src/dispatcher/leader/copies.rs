@@ -19,17 +19,20 @@ pub(super) type CopyReportSender = mpsc::Sender<(NodeId, Vec<CopyReport>)>;
 pub(super) fn commit_copy_reports(store: Store) -> CopyReportSender {
     let (reports_tx, mut reports_rx) =
         mpsc::channel::<(NodeId, Vec<CopyReport>)>(MESSAGES_WAITING_MAX);
+
     tokio::spawn(async move {
         while let Some((node, reports)) = reports_rx.recv().await {
             let changes = swarm_planner::record_conditions(&store.state(), node, &reports, now());
             if changes.is_empty() {
                 continue;
             }
+
             if let Err(error) = store.propose_in_parts(Actor::Agent, changes).await {
                 tracing::debug!(%node, %error, "could not store the conditions of volumes");
             }
             tokio::time::sleep(COMMIT_PAUSE).await;
         }
     });
+
     reports_tx
 }

@@ -30,13 +30,19 @@ pub(super) fn find_dead_hosts(store: &Store, link: &Arc<dyn LeaderLink>) -> mpsc
         tokio::spawn(async move {
             // Both are cancel-safe.
             tokio::select! {
-                is_dead = is_dead(&*link, &peer.addr) => if is_dead && dead_tx.send(peer.node_id).await.is_err() {
-                    tracing::debug!(node = %peer.node_id, "a host is dead, but this manager is no longer the leader");
-                },
+                is_dead = is_dead(&*link, &peer.addr) => {
+                    if is_dead && dead_tx.send(peer.node_id).await.is_err() {
+                        tracing::debug!(
+                            node = %peer.node_id,
+                            "a host is dead, but this manager is no longer the leader"
+                        );
+                    }
+                }
                 () = dead_tx.closed() => {}
             }
         });
     }
+
     dead_rx
 }
 

@@ -86,6 +86,7 @@ impl Liveness {
                 NodeLiveness::Disconnected { deadline, extended: false }
             }
         };
+
         Self {
             nodes: nodes.map(|(id, down)| (id, entry(down))).collect(),
             earliest_deadline: Some(deadline),
@@ -125,11 +126,13 @@ impl Liveness {
         for (node, session) in connected {
             let Some(entry) = self.nodes.get_mut(node) else { continue };
             match entry {
+                // Another session of the node was confirmed a moment ago.
                 NodeLiveness::Connected { session: known, confirmed_at, .. }
                     if known != session && now.since(*confirmed_at) < CONFIRMED_FOR =>
                 {
                     continue;
                 }
+                // The node left the swarm, and its manager still lists the session.
                 NodeLiveness::Down { ended: Some((ended, until)) }
                     if ended == session && now < *until =>
                 {
@@ -138,13 +141,17 @@ impl Liveness {
                 NodeLiveness::Down { .. } => changes.push(LivenessChange::Ready(*node)),
                 NodeLiveness::Connected { .. } | NodeLiveness::Disconnected { .. } => {}
             }
+
             *entry = NodeLiveness::Connected {
                 session: *session,
                 confirmed_at: now,
                 deadline: now.after(grace),
             };
         }
-        self.track_deadline(Some(now.after(grace)).filter(|_| !connected.is_empty()));
+
+        if !connected.is_empty() {
+            self.track_deadline(Some(now.after(grace)));
+        }
         changes
     }
 
@@ -180,6 +187,7 @@ impl Liveness {
             // The node is not in the cluster.
             None => return Vec::new(),
         };
+
         match self.nodes.insert(node, NodeLiveness::Down { ended }) {
             Some(NodeLiveness::Down { .. }) => Vec::new(),
             _ => vec![LivenessChange::Down(node, "node left the swarm")],
@@ -235,7 +243,8 @@ impl Liveness {
         for entry in self.nodes.values_mut() {
             match entry {
                 NodeLiveness::Connected { confirmed_at, deadline, .. } => {
-                    (*confirmed_at, *deadline) = (confirmed_at.after(gap), deadline.after(gap))
+                    *confirmed_at = confirmed_at.after(gap);
+                    *deadline = deadline.after(gap);
                 }
                 NodeLiveness::Disconnected { deadline, .. } => *deadline = deadline.after(gap),
                 NodeLiveness::Down { .. } => {}
@@ -248,6 +257,7 @@ impl Liveness {
         if self.earliest_deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
         }
+
         let changes = self.expire(grace, now);
         self.earliest_deadline = self.nodes.values().filter_map(deadline_of).min();
         changes
@@ -263,6 +273,7 @@ impl Liveness {
         if overdue.is_empty() {
             return Vec::new();
         }
+
         let up = self.nodes.values().filter(|l| !matches!(l, NodeLiveness::Down { .. })).count();
         let missing = self
             .nodes
@@ -271,6 +282,7 @@ impl Liveness {
             .count()
             .max(overdue.len());
         let is_mass_outage = up >= MASS_OUTAGE_NODES_MIN && missing * 2 > up;
+
         let mut changes = Vec::new();
         for node in overdue {
             let Some(entry) = self.nodes.get_mut(&node) else { continue };
@@ -285,6 +297,7 @@ impl Liveness {
                 changes.push(LivenessChange::Down(node, HEARTBEAT_FAILURE));
             }
         }
+
         changes
     }
 

@@ -63,6 +63,7 @@ impl Timing {
             .ok()
             .filter(|p| *p > 0)
             .map_or(PERIOD_DEFAULT, Duration::from_nanos);
+
         let stretch =
             u32::try_from(state.node_count() / NODES_WITHOUT_STRETCH).unwrap_or(u32::MAX).max(1);
         self.period.unwrap_or(configured) * stretch
@@ -119,6 +120,7 @@ impl LeaderHandle {
         if self.requests.send(LeaderRequest { message, response_tx }).await.is_err() {
             return LeaderResponse::Failed("the dispatcher stopped".into());
         }
+
         // The loop drops pending requests when it loses leadership.
         response_rx.await.unwrap_or(LeaderResponse::NotLeader)
     }
@@ -145,6 +147,7 @@ async fn run(
             }
             continue;
         }
+
         let mut changes = store.subscribe_without_payloads();
         let mut term = LeaderTerm::new(&store, timing, &link, statuses.clone());
         // Each term starts with fresh liveness, because agents may have reported to another leader
@@ -167,6 +170,7 @@ async fn run(
                 Some(node) = term.dead_hosts.recv() => term.handle_dead_host(node),
                 () = tokio::time::sleep(pause) => {}
             }
+
             term.tick();
         }
     }
@@ -175,9 +179,10 @@ async fn run(
 /// A manager that advertises a host name changes only its data path address.
 fn has_moved(old: &Node, new: &Node) -> bool {
     let is_manager = old.manager_addr.is_some() && new.manager_addr.is_some();
-    is_manager
-        && (old.manager_addr != new.manager_addr
-            || old.data_path_addr.is_some_and(|ip| Some(ip) != new.data_path_addr))
+    let has_new_manager_addr = old.manager_addr != new.manager_addr;
+    let has_new_data_path = old.data_path_addr.is_some_and(|ip| Some(ip) != new.data_path_addr);
+
+    is_manager && (has_new_manager_addr || has_new_data_path)
 }
 
 /// Starts at the wall-clock time and ignores later steps of the host's clock.
@@ -220,6 +225,7 @@ impl LeaderTerm {
     ) -> Self {
         let state = store.state();
         let clock = MonotonicClock::start();
+
         let nodes = state.nodes().map(|n| (n.id(), n.api.status.state == NodeState::Down));
         let restored_at =
             state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
@@ -227,10 +233,12 @@ impl LeaderTerm {
             .map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
         let mut liveness =
             Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
+
         let started_at = clock.now();
         for node in state.nodes().filter(|node| node.epoch_claim.is_some()) {
             liveness.extend_deadline(node.id(), started_at.after(REFUSAL_GRACE));
         }
+
         let dead_hosts = find_dead_hosts(store, link);
         let writes = NodeWrites::default();
         Self {
@@ -285,10 +293,12 @@ impl LeaderTerm {
         let now = self.clock.now();
         let gap = now.since(self.ticked_at);
         self.ticked_at = now;
+
         if gap > TICK_MAX + PAUSE_THRESHOLD {
             tracing::warn!(?gap, "this manager was paused; extending the heartbeat deadlines");
             self.liveness.extend_deadlines(gap);
         }
+
         if now >= self.expiry_resumes_at {
             let changes = self.liveness.tick(self.grace(), now);
             self.record(changes);
@@ -336,6 +346,7 @@ impl LeaderTerm {
     fn handle(&mut self, LeaderRequest { message, response_tx }: LeaderRequest) {
         let grace = self.grace();
         let at = self.clock.now();
+
         match message {
             LeaderMessage::Register {
                 node_id,
@@ -348,6 +359,7 @@ impl LeaderTerm {
                 if self.store.state().node(node_id).is_none() {
                     return drop(response_tx.send(LeaderResponse::Refused(CloseReason::Removed)));
                 }
+
                 self.liveness.registered(node_id, session_id, grace, at);
                 self.writes.queue_request(
                     node_id,
@@ -376,11 +388,9 @@ impl LeaderTerm {
                     | mpsc::error::TrySendError::Closed(request),
                 ) = self.statuses.try_send(request)
                 {
-                    drop(
-                        request.response_tx.send(LeaderResponse::Failed(
-                            "too many task statuses are queued".into(),
-                        )),
-                    );
+                    let response =
+                        LeaderResponse::Failed("too many task statuses are queued".into());
+                    drop(request.response_tx.send(response));
                 }
             }
             LeaderMessage::Copies { node_id, reports } => {

@@ -21,14 +21,17 @@ pub(super) fn restrict_claims<'a, I: Iterator<Item = &'a Node>>(
 ) -> Vec<String> {
     let mut refusals = Vec::new();
     let key_of = |node: &Node| node.tunnel.map(|tunnel| tunnel.public_key);
+
     // WireGuard identifies a peer by its key, so the second node would take over the traffic of the
     // first.
-    if let Some(key) = key_of(claimed).filter(|key| Some(*key) != key_of(stored))
+    if let Some(key) = key_of(claimed)
+        && Some(key) != key_of(stored)
         && let Some(holder) = others().find(|other| key_of(other) == Some(key))
     {
         refusals.push(format!("node {} has the same WireGuard key", holder.id()));
         claimed.tunnel = stored.tunnel;
     }
+
     // The hostname selects a node in constraints. A new node may have any hostname, because the
     // operator has admitted it.
     let old = &stored.api.description.hostname;
@@ -37,20 +40,25 @@ pub(super) fn restrict_claims<'a, I: Iterator<Item = &'a Node>>(
         // Constraints ignore case. An empty name would make the next claim look like a new node's.
         let holder = others()
             .find(|other| other.api.description.hostname.to_lowercase() == new.to_lowercase());
-        let refusal = holder.map(|holder| format!("node {} has the hostname {new}", holder.id()));
-        if let Some(refusal) =
-            refusal.or_else(|| new.is_empty().then(|| "the hostname is empty".to_owned()))
-        {
+        let refusal = match holder {
+            Some(holder) => Some(format!("node {} has the hostname {new}", holder.id())),
+            None if new.is_empty() => Some("the hostname is empty".to_owned()),
+            None => None,
+        };
+        if let Some(refusal) = refusal {
             refusals.push(refusal);
             new.clone_from(old);
         }
     }
+
     if let Some(address) = claimed.data_path_addr.take_if(|address| !is_host_address(*address)) {
         refusals.push(format!("the data path address {address} is not that of one host"));
     }
+
     claimed.host_addresses.truncate(NodeDescription::ADDRESSES_MAX);
     claimed.host_subnets.truncate(NodeDescription::SUBNETS_MAX);
     NodeDevice::enforce_limits(&mut claimed.devices);
+
     let resources = &mut claimed.api.description.resources;
     resources.nano_cpus = resources.nano_cpus.max(0);
     resources.memory_bytes = resources.memory_bytes.max(0);
@@ -59,6 +67,7 @@ pub(super) fn restrict_claims<'a, I: Iterator<Item = &'a Node>>(
             *value = (*value).clamp(0, GENERIC_COUNT_MAX);
         }
     }
+
     refusals
 }
 

@@ -95,6 +95,7 @@ fn set_description(node: &mut Node, new: &NodeDescription) {
     if description.tls_info == swarm_types::TlsInfo::default() {
         description.tls_info = node.api.description.tls_info.clone();
     }
+
     node.host_addresses = std::mem::take(&mut description.addresses);
     node.host_subnets = std::mem::take(&mut description.subnets);
     node.devices = std::mem::take(&mut description.devices);
@@ -154,6 +155,7 @@ impl NodeWrites {
         if self.in_flight.is_some() || self.waiting.is_empty() {
             return;
         }
+
         let count = self.waiting.len().min(WRITES_PER_COMMIT_MAX);
         let writes: Vec<NodeWrite> =
             self.waiting.drain(..count).filter(|w| w.update.is_current(w.id, liveness)).collect();
@@ -176,6 +178,7 @@ impl NodeWrites {
 async fn commit(store: Store, writes: Vec<NodeWrite>) -> bool {
     let (outcome, removed) = propose(&store, &writes).await;
     let stored = outcome == LeaderResponse::Done;
+
     for NodeWrite { id, response_tx, .. } in writes {
         let Some(response_tx) = response_tx else { continue };
         let response = if removed.contains(&id) {
@@ -185,6 +188,7 @@ async fn commit(store: Store, writes: Vec<NodeWrite>) -> bool {
         };
         drop(response_tx.send(response));
     }
+
     if !stored {
         tracing::warn!(?outcome, "could not commit node updates");
         tokio::time::sleep(RETRY_DELAY).await;
@@ -195,6 +199,7 @@ async fn commit(store: Store, writes: Vec<NodeWrite>) -> bool {
 /// The outcome for nodes that exist, and the nodes that do not.
 async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeSet<NodeId>) {
     let mut removed = BTreeSet::new();
+
     // A partitioned leader does not notice the partition at once. Its entries could commit after
     // the partition heals, and mark nodes as down that had no leader to report to. So it confirms
     // its quorum first.
@@ -203,6 +208,7 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
     {
         return (LeaderResponse::Failed(error.to_string()), removed);
     }
+
     for _ in 0..CONFLICT_RETRIES_MAX {
         let state = store.state();
         let at = now();
@@ -213,9 +219,11 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
                 removed.insert(write.id);
                 continue;
             };
+
             let before = nodes.get(&write.id).unwrap_or(stored);
             let mut node = before.clone();
             write.update.apply(&mut node, at);
+
             // The earlier writes of this commit count too.
             let others = || {
                 state
@@ -228,23 +236,24 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
             }
             nodes.insert(write.id, node);
         }
+
         nodes.retain(|id, node| state.node(*id).is_none_or(|stored| **stored != *node));
         if nodes.is_empty() {
             return (LeaderResponse::Done, removed);
         }
+
         let update = |mut node: Node| {
             node.api.updated_at = at;
             Change::update(Object::Node(Arc::new(node)))
         };
-        match store
-            .propose_in_parts(Actor::Operator, nodes.into_values().map(update).collect())
-            .await
-        {
+        let changes = nodes.into_values().map(update).collect();
+        match store.propose_in_parts(Actor::Operator, changes).await {
             Ok(()) => return (LeaderResponse::Done, removed),
             Err(ProposeError::Conflict(_)) => {}
             Err(ProposeError::NotLeader(_)) => return (LeaderResponse::NotLeader, removed),
             Err(error) => return (LeaderResponse::Failed(error.to_string()), removed),
         }
     }
+
     (LeaderResponse::Failed("the nodes kept changing".into()), removed)
 }

@@ -51,11 +51,12 @@ pub(super) async fn commit_statuses(store: Store, mut queue: mpsc::Receiver<Stat
             }
         }
         next_commit_at = Instant::now() + COMMIT_INTERVAL;
+
         // A sender that gave up repeats its reports in a new request.
         requests.retain(|r| !r.response_tx.is_closed());
-        let response_tx = commit_reports(&store, &mut requests).await;
+        let response = commit_reports(&store, &mut requests).await;
         for request in requests {
-            drop(request.response_tx.send(response_tx.clone()));
+            drop(request.response_tx.send(response.clone()));
         }
     }
 }
@@ -68,6 +69,7 @@ async fn commit_reports(store: &Store, requests: &mut [StatusRequest]) -> Leader
             std::mem::take(&mut request.reports).into_iter().map(|r| (r.task_id, r.status));
         by_node.entry(request.node_id).or_default().extend(reports);
     }
+
     for _ in 0..CONFLICT_RETRIES_MAX {
         let state = store.state();
         let mut changes = Vec::new();
@@ -81,15 +83,22 @@ async fn commit_reports(store: &Store, requests: &mut [StatusRequest]) -> Leader
         if changes.is_empty() {
             return LeaderResponse::Done;
         }
+
         match store.propose_in_parts(Actor::Agent, changes).await {
             Ok(()) => return LeaderResponse::Done,
             Err(ProposeError::Conflict(Conflict::Transition { task, from, to })) => {
-                tracing::warn!(%task, %from, %to, "a status report contains an invalid task state transition");
+                tracing::warn!(
+                    %task,
+                    %from,
+                    %to,
+                    "a status report contains an invalid task state transition"
+                );
             }
             Err(ProposeError::Conflict(_)) => {}
             Err(ProposeError::NotLeader(_)) => return LeaderResponse::NotLeader,
             Err(error) => return LeaderResponse::Failed(error.to_string()),
         }
     }
+
     LeaderResponse::Failed("the tasks kept changing".into())
 }

@@ -67,6 +67,7 @@ impl PendingDrains {
         {
             return wait;
         }
+
         let shared = Arc::clone(shared);
         let owned = removal.clone();
         let wait = async move {
@@ -77,6 +78,7 @@ impl PendingDrains {
         }
         .boxed()
         .shared();
+
         waits.extend(wait.downgrade().map(|wait| (removal, wait)));
         wait
     }
@@ -124,6 +126,7 @@ pub(crate) async fn wait_for_local_drain(shared: &DispatcherState, removal: &End
             return;
         }
     }
+
     // Sessions that the entry did not affect were not woken, and have not advanced their index.
     shared.wake_on_networks(&removal.networks);
     loop {

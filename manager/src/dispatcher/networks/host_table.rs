@@ -14,6 +14,7 @@ pub(super) fn build_hosts(state: &State) -> HostTable {
     if !state.access().policies().any(|policy| policy.restricted) {
         return HostTable::new();
     }
+
     state.nodes().map(|node| (node.id(), Arc::new(describe_host(state, node)))).collect()
 }
 
@@ -24,11 +25,15 @@ pub(super) fn update_hosts(
     events: &[Event],
 ) -> Option<HostTable> {
     if events.iter().any(|event| event.key == Key::Cluster || changes_restriction(event)) {
-        return Some(build_hosts(state)).filter(|rebuilt| rebuilt != hosts);
+        let rebuilt = build_hosts(state);
+        return if rebuilt == *hosts { None } else { Some(rebuilt) };
     }
+
+    // The table is empty while no stack is restricted.
     if hosts.is_empty() {
         return None;
     }
+
     let node_of = |object: &Object| match object {
         Object::Node(node) => Some(node.id()),
         Object::Task(task) if !task.open_ports().is_empty() => task.node_id,
@@ -39,15 +44,18 @@ pub(super) fn update_hosts(
         .flat_map(|event| event.old.iter().chain(&event.new))
         .filter_map(node_of)
         .collect();
+
     let described = nodes
         .into_iter()
         .map(|id| (id, state.node(id).map(|node| Arc::new(describe_host(state, node)))));
     let delta: Vec<_> = described.filter(|(id, host)| hosts.get(id) != host.as_ref()).collect();
-    (!delta.is_empty()).then(|| {
-        let mut hosts = hosts.clone();
-        patch_map(&mut hosts, delta);
-        hosts
-    })
+    if delta.is_empty() {
+        return None;
+    }
+
+    let mut hosts = hosts.clone();
+    patch_map(&mut hosts, delta);
+    Some(hosts)
 }
 
 fn describe_host(state: &State, node: &Node) -> ClusterHost {
@@ -65,11 +73,13 @@ fn describe_host(state: &State, node: &Node) -> ClusterHost {
         .chain(node.data_path_addr)
         .chain(manager)
         .chain(node.host_addresses.iter().copied());
+
     let proxy = state.proxy().filter(|proxy| runs_on(proxy, node));
     let of_proxy = proxy
         .into_iter()
         .flat_map(|proxy| [proxy.http_port, proxy.https_port])
         .map(|port| (PortProtocol::Tcp, port));
+
     let running =
         state.tasks_of_node(node.id()).filter(|task| task.status.state == TaskState::Running);
     let of_tasks = running
@@ -77,5 +87,6 @@ fn describe_host(state: &State, node: &Node) -> ClusterHost {
         .filter(|port| port.publish_mode == PublishMode::Host);
     let of_tasks =
         of_tasks.filter_map(|port| Some((port.protocol, u16::try_from(port.published_port).ok()?)));
+
     ClusterHost { addresses: addresses.collect(), ports: of_proxy.chain(of_tasks).collect() }
 }

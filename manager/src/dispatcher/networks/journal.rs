@@ -79,12 +79,18 @@ impl EntryEffect {
         let mut networks = rows.network_ids();
         let state = &committed.state;
         let proxy = tables.proxy.after(state, &committed.events);
-        networks.extend(proxy.is_some().then_some(*PROXY_NETWORK));
+        if proxy.is_some() {
+            networks.insert(*PROXY_NETWORK);
+        }
+
         let deltas = networks::deltas(state, &rows);
         let changes = rows.count() + deltas.values().map(count_extra_changes).sum::<usize>();
         let on_networks = deltas.into_iter().map(|(id, delta)| (id, delta.into())).collect();
-        let data_paths =
-            (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
+        let data_paths = if rows.nodes.is_empty() {
+            None
+        } else {
+            Some(networks::data_paths(state, &rows.nodes).into())
+        };
         let entry = Entry {
             index: committed.index,
             networks: on_networks,
@@ -92,11 +98,15 @@ impl EntryEffect {
             data_paths,
             changes,
         };
+
         let claims = tables.claims.after(state, &committed.events);
         let mut nodes = affected_nodes(committed);
-        if let Some((nodes, claims)) = nodes.as_mut().zip(claims.as_ref()) {
+        if let Some(nodes) = &mut nodes
+            && let Some(claims) = &claims
+        {
             nodes.extend(claims.changed_nodes(&tables.claims));
         }
+
         Self {
             nodes,
             networks,
@@ -120,6 +130,7 @@ fn count_extra_changes(delta: &NetworkDelta) -> usize {
         .networks
         .iter()
         .map(|row| footprint(&(&row.options, row.api.as_ref().map(|api| &api.labels))));
+
     endpoints
         .chain(services)
         .chain(networks)
@@ -153,7 +164,10 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
                     .extend(old.iter().chain(new).filter_map(|object| object.as_task()?.node_id)),
             },
             Key::Network(_) => {
-                let is_ingress = |o: &Option<Object>| matches!(o, Some(Object::Network(n)) if n.spec.ingress && !n.is_removed());
+                let is_ingress = |object: &Option<Object>| match object {
+                    Some(Object::Network(network)) => network.spec.ingress && !network.is_removed(),
+                    _ => false,
+                };
                 // Every node needs the ingress network, and a session is not woken for a network
                 // that it lacks.
                 if is_ingress(&event.old) != is_ingress(&event.new) {
@@ -182,6 +196,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             Key::Service(_) | Key::Spec(_) | Key::StackPolicy(_) => {}
         }
     }
+
     nodes.dedup();
     Some(nodes)
 }
@@ -266,6 +281,7 @@ impl Journal {
         let proxy = ProxyTable::default().after(&state, &[]).unwrap_or_default();
         let tables =
             ClusterTables { proxy, hosts: build_hosts(&state), claims: ClaimTable::build(&state) };
+
         Self {
             since: applied,
             until: applied,
@@ -285,7 +301,8 @@ impl Journal {
         let index = entry.index;
         // After a reset of the journal, older entries may still arrive.
         if index > self.until {
-            (self.until, self.state) = (index, state.clone());
+            self.until = index;
+            self.state = state.clone();
             if let Some(proxy) = proxy {
                 self.tables.proxy = proxy;
             }
@@ -296,6 +313,7 @@ impl Journal {
                 self.tables.claims = claims;
             }
         }
+
         match nodes {
             None => {
                 self.all_nodes = self.all_nodes.max(index);
@@ -311,14 +329,16 @@ impl Journal {
                 }
             }
         }
+
         if entry.changes == 0 {
             return;
         }
         self.snapshots.retain(|id, _| state.network(*id).is_some());
         self.changes += entry.changes;
         self.entries.push_back(entry);
+
         while self.entries.len() > ENTRIES_MAX
-            || self.changes > CHANGES_MAX && self.entries.len() > 1
+            || (self.changes > CHANGES_MAX && self.entries.len() > 1)
         {
             let Some(oldest) = self.entries.pop_front() else { break };
             self.changes -= oldest.changes;
@@ -355,10 +375,11 @@ impl Journal {
                 && cursor.networks.keys().all(|id| networks::has_network(state, *id))
         };
         let same = cursor.filter(has_same_networks);
-        let needed = same.map_or_else(
-            || networks::needed_networks(state, node),
-            |cursor| cursor.networks.keys().copied().collect(),
-        );
+        let needed = match same {
+            None => networks::needed_networks(state, node),
+            Some(cursor) => cursor.networks.keys().copied().collect(),
+        };
+
         // A cursor that is older than the journal needs a complete update. So does a node's first
         // network, because a node without networks has not received the addresses of other nodes.
         let known = cursor.filter(|cursor| {
@@ -379,6 +400,7 @@ impl Journal {
             data_paths: state.applied(),
             ..NetworkCursor::default()
         });
+
         // Only a node with networks gets the addresses of the other nodes, because that list can be
         // large.
         if complete && !needed.is_empty() {
@@ -386,6 +408,7 @@ impl Journal {
             delta.shared.push(snapshot.delta.clone());
             cursor.data_paths = snapshot.at;
         }
+
         cursor.networks.retain(|id, _| needed.contains(id));
         for id in needed {
             cursor.networks.entry(id).or_insert_with(|| {
@@ -394,18 +417,23 @@ impl Journal {
                 snapshot.at
             });
         }
+
         self.add_changes(state, node, &cursor, &mut delta);
         for index in cursor.networks.values_mut().chain([&mut cursor.data_paths]) {
             *index = self.until.max(*index);
         }
+
         let sent = std::mem::replace(&mut cursor.proxy, self.tables.proxy.config_of(state, node));
-        delta.proxy = Some(cursor.proxy.changes_since(&sent))
-            .filter(|changes| *changes != ProxyDelta::default())
-            .map(Box::new);
-        delta.hosts = diff_maps(
-            &std::mem::replace(&mut cursor.hosts, self.tables.hosts.clone()),
-            &self.tables.hosts,
-        );
+        let proxy_changes = cursor.proxy.changes_since(&sent);
+        delta.proxy = if proxy_changes == ProxyDelta::default() {
+            None
+        } else {
+            Some(Box::new(proxy_changes))
+        };
+
+        delta.hosts = diff_maps(&cursor.hosts, &self.tables.hosts);
+        cursor.hosts = self.tables.hosts.clone();
+
         cursor.claims = self.tables.claims.of_node(node);
         cursor.until = self.until;
         NetworkUpdate { delta, only_networks: same.is_some() && !complete, complete, cursor }
@@ -422,6 +450,7 @@ impl Journal {
         let oldest =
             cursor.networks.values().fold(cursor.data_paths, |oldest, index| oldest.min(*index));
         let first = self.entries.partition_point(|entry| entry.index <= oldest);
+
         for entry in self.entries.range(first..) {
             let is_new =
                 |id: &NetworkId| cursor.networks.get(id).is_some_and(|known| entry.index > *known);
@@ -432,6 +461,7 @@ impl Journal {
                     .filter(|(id, _)| is_new(id))
                     .map(|(_, update)| update.clone()),
             );
+
             if entry.index <= cursor.data_paths {
                 continue;
             }
@@ -452,6 +482,7 @@ impl Journal {
                 && newer.map(|entry| entry.moved.len()).sum::<usize>()
                     <= snapshot.delta.delta().nodes.len() / 10
         };
+
         let cached = self.data_paths.take().filter(is_usable);
         self.data_paths.insert(cached.unwrap_or_else(|| NetworkSnapshot {
             at: state.applied(),
@@ -471,6 +502,7 @@ impl Journal {
             snapshot.at >= self.since
                 && changes_after(snapshot) <= snapshot.delta.delta().endpoints.len()
         };
+
         if !self.snapshots.get(&id).is_some_and(is_usable) {
             self.snapshots.insert(
                 id,

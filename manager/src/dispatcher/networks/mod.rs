@@ -64,24 +64,27 @@ impl ChangedRows {
             {
                 let stack = restricted_stack(old.as_ref()).or(restricted_stack(new.as_ref()));
                 for object in stack.into_iter().flat_map(|stack| state.stack_objects(stack)) {
-                    object
-                        .as_service()
-                        .into_iter()
-                        .for_each(|service| self.add_names(service, state));
+                    if let Some(service) = object.as_service() {
+                        self.add_names(service, state);
+                    }
                 }
             }
             (Key::Service(id), old, new) => {
-                if let Some(service) = state.service(*id).filter(|_| changes_stack(event)) {
+                if let Some(service) = state.service(*id)
+                    && changes_stack(event)
+                {
                     self.add_names(service, state);
                 }
-                let of = |o: &Option<Object>| {
+
+                let spec_and_endpoint = |o: &Option<Object>| {
                     o.as_ref()?.as_service().map(|s| (s.current.clone(), s.endpoint.clone()))
                 };
-                if of(old) != of(new) {
+                if spec_and_endpoint(old) != spec_and_endpoint(new) {
                     for service in old.iter().chain(new).filter_map(Object::as_service) {
                         self.services
                             .extend(networks_of_service(service).map(|network| (network, *id)));
                     }
+
                     // Every node has the ingress network, so a service that was never on it must
                     // not change it.
                     if let (None, Some(ingress)) = (new, state.ingress())
@@ -92,8 +95,12 @@ impl ChangedRows {
                 }
             }
             (Key::Network(id), old, new) => {
-                let same = matches!((old, new), (Some(Object::Network(a)), Some(Object::Network(b)))
-                    if a.has_same_config(b) && a.is_removed() == b.is_removed());
+                let same = match (old, new) {
+                    (Some(Object::Network(old)), Some(Object::Network(new))) => {
+                        old.has_same_config(new) && old.is_removed() == new.is_removed()
+                    }
+                    _ => false,
+                };
                 if !same {
                     self.networks.insert(*id);
                 }
@@ -118,7 +125,10 @@ impl ChangedRows {
         if old.proxy != new.proxy || old.encrypt_data_path != new.encrypt_data_path {
             self.nodes.extend(state.nodes().map(|node| node.id()));
         }
-        if let Some(ingress) = state.ingress().filter(|_| old.labels != new.labels) {
+
+        if let Some(ingress) = state.ingress()
+            && old.labels != new.labels
+        {
             let has_changed = |name: &str| {
                 PortHandover::of(&old.labels, name) != PortHandover::of(&new.labels, name)
             };
@@ -131,6 +141,7 @@ impl ChangedRows {
     /// Adds all rows that have names of the service.
     fn add_names(&mut self, service: &Service, state: &State) {
         self.services.extend(networks_of_service(service).map(|network| (network, service.id)));
+
         for task in state.tasks_of_service(service.id).filter(|task| is_endpoint(task)) {
             self.endpoints
                 .extend(task.attachments.iter().map(|attachment| (attachment.network, task.id)));
@@ -153,7 +164,10 @@ impl ChangedRows {
 }
 
 fn changes_stack(event: &Event) -> bool {
-    event.old.as_ref().zip(event.new.as_ref()).is_some_and(|(old, new)| old.stack() != new.stack())
+    match (&event.old, &event.new) {
+        (Some(old), Some(new)) => old.stack() != new.stack(),
+        _ => false,
+    }
 }
 
 /// The overlay networks a node needs: those of its tasks that have not ended, the ingress network,
@@ -170,7 +184,7 @@ pub(super) fn needed_networks(state: &State, node: NodeId) -> BTreeSet<NetworkId
 }
 
 fn has_network(state: &State, id: NetworkId) -> bool {
-    state.network(id).is_some() || id == *PROXY_NETWORK && state.proxy().is_some()
+    state.network(id).is_some() || (id == *PROXY_NETWORK && state.proxy().is_some())
 }
 
 /// Returns the port and the address of the node's own data path.
@@ -208,6 +222,7 @@ pub(super) fn deltas(state: &State, rows: &ChangedRows) -> BTreeMap<NetworkId, N
     let mut changed = BTreeMap::<NetworkId, NetworkDelta>::new();
     // The removal of a network implies the removal of its rows.
     let exists = |id: &&NetworkId| state.network(**id).is_some();
+
     for id in rows.networks.iter().filter(exists) {
         changed
             .entry(*id)
@@ -215,6 +230,7 @@ pub(super) fn deltas(state: &State, rows: &ChangedRows) -> BTreeMap<NetworkId, N
             .networks
             .extend(state.network(*id).map(|n| node_network(n)));
     }
+
     for (network, task) in rows.endpoints.iter().filter(|(network, _)| exists(&network)) {
         let delta = changed.entry(*network).or_default();
         match state.task(*task).and_then(|t| endpoint(state, *network, t)) {
@@ -222,6 +238,7 @@ pub(super) fn deltas(state: &State, rows: &ChangedRows) -> BTreeMap<NetworkId, N
             None => delta.endpoints_removed.push((*network, *task)),
         }
     }
+
     for (network, id) in rows.services.iter().filter(|(network, _)| exists(&network)) {
         let delta = changed.entry(*network).or_default();
         match state.service(*id).and_then(|s| service_on(state, *network, s)) {
@@ -229,6 +246,7 @@ pub(super) fn deltas(state: &State, rows: &ChangedRows) -> BTreeMap<NetworkId, N
             None => delta.services_removed.push((*network, *id)),
         }
     }
+
     changed
 }
 
@@ -258,6 +276,7 @@ pub(super) fn network_snapshot(state: &State, id: NetworkId) -> NetworkDelta {
     let mut delta = NetworkDelta::default();
     let Some(network) = state.network(id) else { return delta };
     delta.networks.push(node_network(network));
+
     let mut tasks = BTreeSet::new();
     let mut services = BTreeSet::new();
     for (_, holder) in state.addresses_of(id) {
@@ -267,12 +286,14 @@ pub(super) fn network_snapshot(state: &State, id: NetworkId) -> NetworkDelta {
             _ => {}
         }
     }
+
     for task in tasks.iter().filter_map(|t| state.task(*t)) {
         services.extend(task.service_id);
         delta.endpoints.extend(endpoint(state, id, task));
     }
-    let on_it = services.iter().filter_map(|s| service_on(state, id, state.service(*s)?));
-    delta.services.extend(on_it);
+
+    let on_network = services.iter().filter_map(|s| service_on(state, id, state.service(*s)?));
+    delta.services.extend(on_network);
     delta
 }
 
@@ -290,7 +311,7 @@ pub(super) fn node_network(network: &Network) -> NodeNetwork {
         attachable: spec.attachable,
         encrypted: options.contains_key(OPTION_ENCRYPTED),
         options: options.clone(),
-        api: (!network.is_removed()).then(|| Box::new(network.to_api())),
+        api: if network.is_removed() { None } else { Some(Box::new(network.to_api())) },
     }
 }
 
@@ -299,7 +320,7 @@ fn visible_fields(
     task: &std::sync::Arc<Task>,
 ) -> (bool, Option<&str>, Option<NodeId>, &[swarm_state::Attachment], &[PortConfig]) {
     // The container id is known earlier, but becomes a DNS name only when the task is in service.
-    let named = task.is_in_service().then(|| short_id(task).unwrap_or_default());
+    let named = if task.is_in_service() { Some(short_id(task).unwrap_or_default()) } else { None };
     (is_endpoint(task), named, task.node_id, &task.attachments, task.open_ports())
 }
 
@@ -315,13 +336,19 @@ fn is_endpoint_on(task: &Task, network: NetworkId) -> bool {
 
 fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEndpoint> {
     let attachment = task.attachments.iter().find(|a| a.network == network)?;
-    let node = task.node_id.filter(|_| is_endpoint(task))?;
+    if !is_endpoint(task) {
+        return None;
+    }
+
+    let node = task.node_id?;
     let spec = state.spec(task.spec)?;
     let is_ingress = state.network(network).is_some_and(|n| n.spec.ingress);
+
     // A running task reports its ports, including the dynamically assigned ones.
     let configured = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     let ports = if task.open_ports().is_empty() { configured } else { task.open_ports() };
     let ports = ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Host);
+
     let guest = guest_stack(state, state.task_owner_labels(task), network);
     Some(NetworkEndpoint {
         network,
@@ -357,6 +384,7 @@ fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<Ne
         .filter(|(id, _)| *id == network)
         .map(|(_, address)| address)
         .collect();
+
     let spec = &service.current.spec;
     let config = spec.task_template.networks.iter().find(|n| n.target == network.as_str());
     let is_ingress = state.network(network).is_some_and(|n| n.spec.ingress);
@@ -364,11 +392,17 @@ fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<Ne
     if vips.is_empty() && config.is_none() && !has_task() {
         return None;
     }
+
     let ports =
         service.endpoint.ports.iter().filter(|p| {
             is_ingress && p.publish_mode == PublishMode::Ingress && p.published_port != 0
         });
     let guest = guest_stack(state, Some(&spec.labels), network);
+    let port_handover = match state.cluster() {
+        Some(cluster) if is_ingress => PortHandover::of(&cluster.api.spec.labels, &spec.name),
+        _ => None,
+    };
+
     Some(NetworkService {
         network,
         service: service.id,
@@ -378,10 +412,7 @@ fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<Ne
         vips,
         ports: ports.cloned().collect(),
         is_guest: guest.is_some(),
-        port_handover: state
-            .cluster()
-            .filter(|_| is_ingress)
-            .and_then(|cluster| PortHandover::of(&cluster.api.spec.labels, &spec.name)),
+        port_handover,
     })
 }
 
@@ -400,17 +431,23 @@ fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
 /// Returns `None` until the node has a data path index and an address.
 fn data_path(state: &State, node: &Node) -> Option<DataPathNode> {
     let vtep = node.data_path_addr.or_else(|| node.api.status.addr.parse().ok())?;
+    if node.data_path_index == 0 {
+        return None;
+    }
+
     let runs_proxy = state.proxy().is_some_and(|proxy| crate::routes::runs_on(proxy, node));
     let is_foreign =
         |source: IpAddr| !source.is_loopback() && !node.host_addresses.contains(&source);
-    (node.data_path_index != 0).then_some(DataPathNode {
+    let is_behind_nat =
+        node.host_addresses.contains(&vtep) && node.api.status.addr.parse().is_ok_and(is_foreign);
+
+    Some(DataPathNode {
         node: node.id(),
         index: node.data_path_index,
         vtep,
         tunnel: node.tunnel,
         runs_proxy,
         encrypts_all: state.encrypts_data_path(),
-        is_behind_nat: node.host_addresses.contains(&vtep)
-            && node.api.status.addr.parse().is_ok_and(is_foreign),
+        is_behind_nat,
     })
 }

@@ -38,7 +38,11 @@ impl ProxyTable {
     /// Returns the table after the entry with these events, or `None` if it is unchanged. An empty
     /// table needs no events.
     pub(super) fn after(&self, state: &State, events: &[Event]) -> Option<Self> {
-        let Some(spec) = state.proxy() else { return self.config.spec.enabled.then(Self::default) };
+        let Some(spec) = state.proxy() else {
+            let was_enabled = self.config.spec.enabled;
+            return if was_enabled { Some(Self::default()) } else { None };
+        };
+
         let mut table = self.clone();
         table.web_ui = web_ui(state).map(Arc::new);
         let changes_routes = table.web_ui != self.web_ui
@@ -48,6 +52,7 @@ impl ProxyTable {
             table.config.spec = Arc::new(spec.clone());
             table.update_routes(state);
         }
+
         if changes_routes || events.iter().any(affects_certificates) {
             assign_map(
                 &mut table.config.certificates,
@@ -55,16 +60,20 @@ impl ProxyTable {
             );
             assign_map(&mut table.config.challenges, pending_challenges(state));
         }
+
         for event in events {
             if let Key::Task(id) = event.key {
                 table.update_task(state, id);
             }
         }
+
         let mut services: BTreeSet<_> = events.iter().filter_map(affected_canary).collect();
+        // The proxy was off until now, so the table knows no canary yet.
         if !self.config.spec.enabled {
             services.extend(state.services().map(|service| service.id));
         }
         services.into_iter().for_each(|id| table.update_canary(state, id));
+
         let is_changed =
             changes_routes || table.config.changes_since(&self.config) != Default::default();
         is_changed.then_some(table)
@@ -77,6 +86,7 @@ impl ProxyTable {
         {
             return self.config.clone();
         }
+
         let own = state
             .tasks_of_node(node)
             .filter_map(|task| Some((task.id, Arc::clone(self.config.tasks.get(&task.id)?))));
@@ -89,6 +99,7 @@ impl ProxyTable {
             &mut self.config.routes,
             self.routes.iter().map(|route| (route.name.clone(), Arc::new(route.clone()))).collect(),
         );
+
         let mut ports = BTreeMap::<ServiceId, BTreeSet<u16>>::new();
         for backend in self.routes.iter().flat_map(Route::all_backends) {
             ports.entry(backend.service).or_default().insert(backend.port);
@@ -100,6 +111,7 @@ impl ProxyTable {
             .copied()
             .collect();
         self.ports = Arc::new(ports);
+
         for task in changed.into_iter().flat_map(|service| state.tasks_of_service(service)) {
             self.update_task(state, task.id);
         }
@@ -124,6 +136,7 @@ impl ProxyTable {
                     tasks,
                 }))
             });
+
         if self.config.canaries.get(&id) != routed.as_ref() {
             patch_map(&mut self.config.canaries, [(id, routed)]);
         }
@@ -133,7 +146,11 @@ impl ProxyTable {
     fn routed_task(&self, state: &State, task: &Task) -> Option<RoutedTask> {
         let service = task.service_id?;
         let ports = self.ports.get(&service)?;
-        let node = task.node_id.filter(|_| super::is_endpoint(task))?;
+        let node = task.node_id?;
+        if !super::is_endpoint(task) {
+            return None;
+        }
+
         let readiness = if task.is_in_service() {
             Readiness::InService
         } else if (task.by_update || task.drain_deadline.is_some())
@@ -143,6 +160,7 @@ impl ProxyTable {
         } else {
             Readiness::OutOfService
         };
+
         let through = |Attachment { network, addresses }: &Attachment| {
             let IpAddr::V4(address) = addresses.first()?.addr() else { return None };
             let is_encrypted = state
@@ -161,6 +179,7 @@ impl ProxyTable {
                 readiness,
             })
         };
+
         task.attachments.iter().filter_map(through).min_by_key(|routed| !routed.is_encrypted)
     }
 }
@@ -193,5 +212,6 @@ fn assign_map<V: Clone + PartialEq>(map: &mut OrdMap<String, V>, desired: BTreeM
             .filter(|(key, value)| map.get(key) != Some(value))
             .map(|(key, value)| (key, Some(value))),
     );
+
     patch_map(map, delta);
 }

@@ -27,6 +27,7 @@ pub(crate) fn task_aliases(
         .filter(|name| !name.is_empty())
         .and_then(|name| expand_host_name(name, state, task, spec));
     let host_name = host_name.filter(|name| name.len() <= DNS_NAME_BYTES_MAX);
+
     short_id(task)
         .map(str::to_owned)
         .into_iter()
@@ -51,8 +52,10 @@ fn expand_host_name(name: &str, state: &State, task: &Task, spec: &SharedSpec) -
     if !name.contains("{{") {
         return Some(name.to_owned()); // Nearly every one; parsing it would give the same.
     }
+
     let node = state.node(task.node_id?)?;
     let description = &node.api.description;
+
     let labels = Value::string_map(
         spec.service_labels.iter().map(|(key, value)| (key.as_str(), value.as_str())),
     );
@@ -60,6 +63,7 @@ fn expand_host_name(name: &str, state: &State, task: &Task, spec: &SharedSpec) -
         .field("ID", spec.service_id.map(|id| id.to_string()).unwrap_or_default().as_str())
         .field("Name", spec.service_name.as_str())
         .field("Labels", labels);
+
     let platform = Struct::new("template.Platform")
         .field("Architecture", description.platform.architecture.as_str())
         .field("OS", description.platform.os.as_str());
@@ -67,11 +71,13 @@ fn expand_host_name(name: &str, state: &State, task: &Task, spec: &SharedSpec) -
         .field("ID", node.id().as_str())
         .field("Hostname", description.hostname.as_str())
         .field("Platform", platform);
+
     let slot = if task.slot == 0 { node.id().to_string() } else { task.slot.to_string() };
     let task_fields = Struct::new("struct { ID string; Name string; Slot string }")
         .field("ID", task.id.as_str())
         .field("Name", task.full_name(spec).as_str())
         .field("Slot", slot.as_str());
+
     let data = Struct::new("template.Context")
         .field("Service", service)
         .field("Node", host)

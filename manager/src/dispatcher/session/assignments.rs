@@ -82,6 +82,7 @@ impl SentAssignments {
         if self.node.as_ref().is_some_and(|old| same_config(old, &result)) {
             return None;
         }
+
         self.node = Some(result.clone());
         Some(result)
     }
@@ -113,13 +114,20 @@ impl SentAssignments {
         // decrease.
         let generation = Generation::of(state.applied())
             .max(self.generation.unwrap_or(Generation::of(self.initial_index)));
+
         if update.only_networks && !self.has_released {
             self.networks = update.cursor;
-            return (!update.delta.is_empty()).then(|| {
-                let from = self.generation.replace(generation);
-                Assignment { networks: update.delta, ..Assignment::empty(from, generation) }
+            if update.delta.is_empty() {
+                return None;
+            }
+
+            let from = self.generation.replace(generation);
+            return Some(Assignment {
+                networks: update.delta,
+                ..Assignment::empty(from, generation)
             });
         }
+
         self.has_released = false;
         let mut desired: BTreeMap<TaskId, AssignedTask> = state
             .tasks_of_node(node_id)
@@ -127,8 +135,9 @@ impl SentAssignments {
             .map(|t| (t.id, assigned(state, t)))
             .collect();
         self.withhold_shutdowns(state, &update.cursor, &mut desired);
+
         let NetworkUpdate { delta: networks, complete, cursor, .. } = update;
-        let from = self.generation.filter(|_| !complete);
+        let from = if complete { None } else { self.generation };
         let is_changed = |task: &AssignedTask| {
             from.is_none()
                 || self.tasks.get(&task.id) != Some(&(task.desired_state, task.spec))
@@ -138,23 +147,25 @@ impl SentAssignments {
             desired.values().filter(|task| is_changed(task)).cloned().collect();
         let removed: Vec<TaskId> =
             self.tasks.keys().filter(|id| !desired.contains_key(id)).copied().collect();
+
         let payloads = self.payloads(state, &desired, from.is_none());
         let has_new_claims = if from.is_some() {
             cursor.claims != self.networks.claims
         } else {
             !cursor.claims.is_empty()
         };
-        let claims = has_new_claims.then(|| Arc::clone(&cursor.claims));
+        let claims = if has_new_claims { Some(Arc::clone(&cursor.claims)) } else { None };
         self.networks = cursor;
-        if from.is_some()
-            && networks.is_empty()
+
+        let is_unchanged = networks.is_empty()
             && changed.is_empty()
             && removed.is_empty()
             && payloads.is_empty()
-            && claims.is_none()
-        {
+            && claims.is_none();
+        if from.is_some() && is_unchanged {
             return None;
         }
+
         let specs: BTreeSet<SpecId> = desired.values().map(|t| t.spec).collect();
         let specs_removed = self.specs.difference(&specs).copied().collect();
         let known = if from.is_some() { std::mem::take(&mut self.specs) } else { BTreeSet::new() };
@@ -163,11 +174,14 @@ impl SentAssignments {
             .filter_map(|id| state.spec(*id))
             .map(|s| (**s).clone())
             .collect();
-        (self.generation, self.specs) = (Some(generation), specs);
+
+        self.generation = Some(generation);
+        self.specs = specs;
         self.tasks =
             desired.values().map(|task| (task.id, (task.desired_state, task.spec))).collect();
         self.restrictions =
             desired.into_values().filter_map(|task| Some((task.id, task.restriction?))).collect();
+
         Some(Assignment {
             from,
             generation,
@@ -193,6 +207,7 @@ impl SentAssignments {
             self.payloads.clear();
             self.registry_auths.clear();
         }
+
         // A task that is shut down before it has a container needs nothing.
         let needs = |t: &&AssignedTask| {
             t.recorded_state <= TaskState::Running
@@ -207,6 +222,7 @@ impl SentAssignments {
         let needed = needed.filter(|id| state.payload(id.payload).is_some());
         let needed: BTreeMap<_, _> =
             needed.map(|id| (id, state.secret(id.payload.into()).is_some())).collect();
+
         let auths: BTreeMap<SpecId, Arc<RegistryAuth>> =
             live.iter().filter_map(|id| Some((*id, registry_auth(state, *id)?))).collect();
         let mut result = PayloadDelta {
@@ -223,6 +239,7 @@ impl SentAssignments {
                 .collect(),
             ..PayloadDelta::default()
         };
+
         for id in needed.keys().filter(|id| !self.payloads.contains_key(id)) {
             add_payload(state, *id, &mut result);
         }
@@ -233,6 +250,7 @@ impl SentAssignments {
                 _ => result.versions_removed.push(*id),
             }
         }
+
         self.registry_auths = auths;
         self.payloads = needed;
         result
@@ -256,12 +274,11 @@ impl SentAssignments {
                 task.primary.and_then(|id| state.task(id)).filter(|primary| primary.awaits_sidecar);
             let serves = task.recorded_state == TaskState::Running
                 && (primary.is_some() || task.attachments.iter().any(|a| a.node_local.is_none()));
-            if !serves
-                || task.desired_state <= TaskState::Complete
-                || self.drained.contains(&task.id)
-            {
+            let is_stopping = task.desired_state > TaskState::Complete;
+            if !serves || !is_stopping || self.drained.contains(&task.id) {
                 continue;
             }
+
             let version = state.task(task.id).map_or(0, |t| t.version.index);
             let was_running = match self.tasks.get(&task.id) {
                 Some((desired_state, _)) => *desired_state <= TaskState::Complete,
@@ -270,6 +287,7 @@ impl SentAssignments {
             if !was_running {
                 continue;
             }
+
             task.desired_state = TaskState::Running;
             if self.withheld.insert(task.id) {
                 removal.networks.extend(task.attachments.iter().map(|a| a.network));
@@ -277,13 +295,14 @@ impl SentAssignments {
                     primary.iter().flat_map(|primary| &primary.attachments).map(|a| a.network),
                 );
                 let routed = primary.map_or(task.id, |primary| primary.id);
-                removal
-                    .networks
-                    .extend(cursor.proxy.tasks.contains_key(&routed).then_some(*PROXY_NETWORK));
+                if cursor.proxy.tasks.contains_key(&routed) {
+                    removal.networks.insert(*PROXY_NETWORK);
+                }
                 removal.index = removal.index.max(version);
                 tasks.push(task.id);
             }
         }
+
         // A sidecar also waits for the drain of its primary.
         for task in desired
             .values_mut()
@@ -296,8 +315,10 @@ impl SentAssignments {
             };
             task.desired_state = self.tasks.get(&task.id).map_or(unsent, |(sent, _)| *sent);
         }
+
         self.withheld.retain(|id| desired.contains_key(id));
         self.drained.retain(|id| desired.contains_key(id));
+
         if !tasks.is_empty() {
             self.new_drain = Some((removal, tasks));
         }
@@ -305,11 +326,9 @@ impl SentAssignments {
 }
 
 fn add_payload(state: &State, id: PayloadVersionId, delta: &mut PayloadDelta) {
-    let Some((current, data)) =
-        state.payload(id.payload).zip(state.payload_data(id.payload, id.number))
-    else {
-        return;
-    };
+    let Some(current) = state.payload(id.payload) else { return };
+    let Some(data) = state.payload_data(id.payload, id.number) else { return };
+
     let spec = PayloadSpec { data: data.clone(), ..current.clone() };
     if id.number != 1 {
         delta.versions.push((id, Arc::new(spec)));
@@ -338,6 +357,7 @@ fn registry_auth(state: &State, id: SpecId) -> Option<Arc<RegistryAuth>> {
     if let Some(login) = swarm_access::login_for_template(state, state.spec(id)?) {
         return Some(Arc::clone(&login.auth));
     }
+
     let service = state.service(state.spec(id)?.service_id?)?;
     let stored = std::iter::once(&service.current)
         .chain(&service.previous)
@@ -362,8 +382,12 @@ fn same_config(old: &NodeConfig, new: &NodeConfig) -> bool {
         issuer,
         task_defaults,
     } = old;
-    (role, managers, fallback_addrs) == (&new.role, &new.managers, &new.fallback_addrs)
-        && (root_ca, issuer) == (&new.root_ca, &new.issuer)
+
+    *role == new.role
+        && *managers == new.managers
+        && *fallback_addrs == new.fallback_addrs
+        && *root_ca == new.root_ca
+        && *issuer == new.issuer
         && *task_defaults == new.task_defaults
 }
 
@@ -407,6 +431,7 @@ fn node_config(state: &State, node_id: NodeId) -> Option<NodeConfig> {
         .managers()
         .filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr }))
         .collect();
+
     Some(NodeConfig {
         generation: Generation::of(state.applied()),
         role: node.role,
@@ -426,6 +451,7 @@ fn fallback_addrs(state: &State, except: NodeId) -> Vec<String> {
         .managers()
         .find_map(|n| n.manager_addr.as_ref()?.rsplit_once(':').map(|(_, port)| port));
     let Some(port) = port else { return Vec::new() };
+
     let workers = state.nodes().filter(|n| n.manager_addr.is_none() && n.id() != except);
     let addresses =
         workers.filter_map(|n| n.api.status.addr.parse::<IpAddr>().ok()).map(|ip| match ip {

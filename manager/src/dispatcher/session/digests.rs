@@ -26,17 +26,21 @@ pub(crate) async fn send_digests(shared: Arc<DispatcherState>) {
     let mut leadership = shared.store.leadership();
     let mut reached_at = Instant::now();
     let mut leader = Leadership::None;
+
     loop {
         let closed = std::mem::take(&mut *shared.closed.lock().expect("the lock is not poisoned"));
         let connected = {
             let sessions = shared.sessions.lock().expect("the lock is not poisoned");
             sessions.iter().map(|(n, e)| (*n, e.session_id)).collect()
         };
+
         let current = leadership.borrow_and_update().clone();
         let has_leader = current != Leadership::None;
         if has_leader && current != leader {
-            (leader, reached_at) = (current, Instant::now());
+            leader = current;
+            reached_at = Instant::now();
         }
+
         let sent = async {
             let digest = LeaderMessage::Digest { connected, closed: closed.clone() };
             has_leader && matches!(shared.link.send(digest).await, Ok(LeaderResponse::Done))
@@ -50,6 +54,7 @@ pub(crate) async fn send_digests(shared: Arc<DispatcherState>) {
             sent = tokio::time::timeout(time_limit, sent) => sent.unwrap_or(false),
             changed = leadership.changed() => if changed.is_err() { return } else { false },
         };
+
         if sent || *shared.leader_status.borrow() == LeaderStatus::NoLeader {
             reached_at = Instant::now();
         }
@@ -57,17 +62,20 @@ pub(crate) async fn send_digests(shared: Arc<DispatcherState>) {
             // The next digest repeats the closed sessions.
             shared.closed.lock().expect("the lock is not poisoned").extend(closed);
         }
+
         if reached_at.elapsed() >= LEADERLESS_MAX {
             shared.redirect_agents("this manager reaches no leader");
             // A new leader needs only the connected sessions.
             shared.closed.lock().expect("the lock is not poisoned").clear();
         }
+
         if !sent && leadership.has_changed().unwrap_or(true) {
             continue;
         }
         let period = shared.timing.heartbeat_interval(&shared.store.state()).min(DIGEST_PERIOD_MAX);
+        let pause = if has_leader && !sent { DIGEST_RETRY_DELAY } else { period };
         tokio::select! {
-            () = tokio::time::sleep(if has_leader && !sent { DIGEST_RETRY_DELAY } else { period }) => {}
+            () = tokio::time::sleep(pause) => {}
             () = shared.digest_now.notified() => {}
             changed = leadership.changed() => if changed.is_err() { return },
         }

@@ -67,8 +67,9 @@ const PAYLOAD_BYTES_PER_MESSAGE: usize = 4 << 20;
 
 /// A session whose assignment was too large builds a complete one again after this time.
 const POSTPONEMENT: Duration = Duration::from_secs(10);
-const POSTPONED_PROBLEM: &str = "the node receives no changes, because its tasks, networks and routes exceed the size that its agent \
-    accepts: upgrade the host, or shrink the largest services";
+const POSTPONED_PROBLEM: &str = "the node receives no changes, because its tasks, networks and \
+    routes exceed the size that its agent accepts: upgrade the host, or shrink the largest \
+    services";
 
 /// After a linearizable read the agent can be ahead only by entries without changes. They are
 /// applied within this time.
@@ -104,6 +105,7 @@ pub(super) fn open(
             has_unfinished_frame: false,
         };
         let end = session.run(&peer, from, body).await;
+
         if let SessionEnd::Close(mut reason) = end
             && !session.has_unfinished_frame
         {
@@ -116,6 +118,7 @@ pub(super) fn open(
             let _ = session.send(&FromManager::Close(reason)).await;
         }
     });
+
     Response::new(Body::from_stream(ReceiverStream::new(receiver)))
 }
 
@@ -148,6 +151,7 @@ impl Session {
                 "too many sessions of this node are being opened".into(),
             ));
         };
+
         let mut frames = body.into_data_stream().boxed();
         let mut hello = match tokio::time::timeout(HELLO_TIMEOUT, self.next(&mut frames)).await {
             Ok(Ok(FromAgent::Hello(hello))) => hello,
@@ -163,6 +167,7 @@ impl Session {
                 ));
             }
         };
+
         let node_id = hello.node_id;
         if let Err(end) = Box::pin(self.check_hello(&mut hello, peer)).await {
             return end;
@@ -170,6 +175,7 @@ impl Session {
         self.delivered = hello.generation;
         self.frame_bytes_max =
             if hello.accepts_large_frames { LARGE_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
+
         let session_id = SessionId::from_random(rand::random());
         if let Err(end) = self.register(&hello, session_id, from).await {
             return end;
@@ -184,11 +190,13 @@ impl Session {
             },
         );
         drop(opening);
+
         // A stop before the session was added has not closed it.
         if *self.shared.stopping.borrow() {
             self.shared.remove_session(ClosedSession { node_id, session_id, announced: true });
             return SessionEnd::Close(CloseReason::TryAnotherManager("this manager stops".into()));
         }
+
         tracing::info!(%node_id, %session_id, %from, "session opened");
         let valid_for = peer.not_after.duration_since(SystemTime::now()).unwrap_or_default();
         let end = tokio::select! {
@@ -202,6 +210,7 @@ impl Session {
                 "the certificate of this session has expired".into(),
             ))
         });
+
         // An agent that does not read counts as lost.
         let announced =
             !matches!(end, SessionEnd::Lost(_) | SessionEnd::Close(CloseReason::TooSlow));
@@ -233,6 +242,7 @@ impl Session {
         check_description(&hello.description)?;
         hello.description.engine.outdated_agent =
             hello.protocol < swarm_protocol::BOUND_PORTS_PROTOCOL_MIN;
+
         let redirect =
             |reason: &str| SessionEnd::Close(CloseReason::TryAnotherManager(reason.into()));
         let known = async {
@@ -241,6 +251,7 @@ impl Session {
             if let Some(reason) = epochs::release_reason(&newest) {
                 return Err(redirect(&reason));
             }
+
             let mut states = self.shared.store.watch_state();
             // A node that has lost its assignments still has its certificate, and accepts none of
             // an older epoch.
@@ -261,20 +272,30 @@ impl Session {
                 }
             }
         };
+
         let state = tokio::select! {
             state = tokio::time::timeout(CATCH_UP_TIMEOUT, known) => state,
-            () = self.shared.until_leader_unreachable() => return Err(redirect("this manager knows no leader")),
+            () = self.shared.until_leader_unreachable() => {
+                return Err(redirect("this manager knows no leader"));
+            }
         };
         let state =
             state.map_err(|_| redirect("this manager does not have the newest state yet"))??;
+
         self.epoch = epoch(&state);
         hello.generation = Generation::of(known_index(&state, hello.generation).unwrap_or(0));
+
         if state.node(hello.node_id).is_none() {
             return Err(SessionEnd::Close(CloseReason::Removed));
         }
         if state.encrypts_data_path() && hello.protocol < swarm_protocol::ENCRYPTION_PROTOCOL_MIN {
-            return refused("this swarm encrypts its data path, which needs release 0.2 or later: upgrade this host".into());
+            return refused(
+                "this swarm encrypts its data path, which needs release 0.2 or later: \
+                 upgrade this host"
+                    .into(),
+            );
         }
+
         Ok(())
     }
 
@@ -283,6 +304,7 @@ impl Session {
         let reason =
             epochs::describe(&epochs::explain_refusal(state, node_id, claim, epochs::unix_time()));
         tracing::warn!(%node_id, ?claim, "{reason}");
+
         let message = LeaderMessage::Problems {
             node_id,
             problems: vec![reason.clone()],
@@ -307,6 +329,7 @@ impl Session {
             data_path_addr: hello.data_path_addr,
             tunnel: hello.tunnel,
         };
+
         match self.shared.link.send(message).await {
             Ok(
                 LeaderResponse::Done
@@ -337,6 +360,7 @@ impl Session {
         let SessionInbox { wake, mut closing, mut calls_rx } = inbox;
         let mut sent = SentAssignments::new(hello.generation);
         let mut draining = DrainFutures::new();
+
         let mut interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
         self.send(&FromManager::Welcome {
             session_id,
@@ -346,14 +370,17 @@ impl Session {
         .await?;
         self.wait_for_journal(hello.generation).await;
         self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
+
         let mut outbox = Outbox::new(Arc::clone(&self.shared), node_id);
         // Only messages from the agent reset the timeout.
         let mut received_at = Instant::now();
         let mut reports_clock_fault = false;
+
         loop {
             let timeout = self.shared.timing.session_timeout(&self.shared.store.state());
             let postponed_until = self.postponed_until;
             outbox.set_session_problem(postponed_until.map(|_| POSTPONED_PROBLEM));
+
             tokio::select! {
                 Some(()) = OptionFuture::from(postponed_until.map(tokio::time::sleep_until)) => {
                     self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
@@ -366,28 +393,44 @@ impl Session {
                     Ok(Ok(message)) => {
                         received_at = Instant::now();
                         if let FromAgent::Problems(problems) = &message {
-                            reports_clock_fault = problems.iter().any(|problem| ClockFault::find_in(problem).is_some());
+                            reports_clock_fault = problems
+                                .iter()
+                                .any(|problem| ClockFault::find_in(problem).is_some());
                         }
                         if reports_clock_fault {
                             self.send(&FromManager::Clock(self.shared.link.clock())).await?;
                         }
+
                         match message {
                             FromAgent::Applied { generation } => {
                                 // A generation of another epoch confirms nothing in this one.
-                                let index = if generation.epoch == self.epoch { generation.index } else { 0 };
+                                let is_current = generation.epoch == self.epoch;
+                                let index = if is_current { generation.index } else { 0 };
                                 self.shared.record_applied(node_id, session_id, index);
                             }
-                            FromAgent::Diagnosis { request_id, diagnosis } => self.shared.diagnoses.deliver(request_id, node_id, *diagnosis),
-                            FromAgent::ImageCopy { request_id, copy } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::Copy(copy)),
-                            FromAgent::ImageList { request_id, images } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::List(images)),
-                            FromAgent::Usage { report, volumes } => self.shared.record_usage(node_id, *report, volumes),
+                            FromAgent::Diagnosis { request_id, diagnosis } => {
+                                self.shared.diagnoses.deliver(request_id, node_id, *diagnosis);
+                            }
+                            FromAgent::ImageCopy { request_id, copy } => {
+                                let response = ImageResponse::Copy(copy);
+                                self.shared.image_searches.deliver(request_id, node_id, response);
+                            }
+                            FromAgent::ImageList { request_id, images } => {
+                                let response = ImageResponse::List(images);
+                                self.shared.image_searches.deliver(request_id, node_id, response);
+                            }
+                            FromAgent::Usage { report, volumes } => {
+                                self.shared.record_usage(node_id, *report, volumes);
+                            }
                             message => handle_report(node_id, message, &mut outbox)?,
                         }
                     }
                 },
                 () = wake.notified() => {
                     self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
-                    let new_interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
+
+                    let new_interval =
+                        self.shared.timing.heartbeat_interval(&self.shared.store.state());
                     if new_interval != interval {
                         interval = new_interval;
                         self.send(&FromManager::HeartbeatPeriod(nanos(interval))).await?;
@@ -398,7 +441,9 @@ impl Session {
                     self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
                 }
                 Some(call) = calls_rx.recv() => self.send(&call).await?,
-                acked = outbox.next_acked() => self.send(&FromManager::StatusesAcked { seq: acked }).await?,
+                acked = outbox.next_acked() => {
+                    self.send(&FromManager::StatusesAcked { seq: acked }).await?;
+                }
             }
         }
     }
@@ -444,6 +489,7 @@ impl Session {
             let update = sent.network_update(&mut journal, &state, node_id);
             (state, update)
         };
+
         if state.node(node_id).is_none() {
             return Err(SessionEnd::Close(CloseReason::Removed));
         }
@@ -454,15 +500,18 @@ impl Session {
                 "the cluster started a new epoch".into(),
             )));
         }
+
         if !update.only_networks
             && let Some(mut config) = sent.node_config(&state, node_id)
         {
             config.generation = self.in_epoch(config.generation);
             self.send(&FromManager::Node(config)).await?;
         }
+
         if self.postponed_until.is_some_and(|until| Instant::now() < until) {
             return Ok(());
         }
+
         let assign = sent.assign(&state, node_id, update);
         // Recorded before sending, so that the confirmation cannot arrive first.
         let on_networks = assign
@@ -476,9 +525,11 @@ impl Session {
             sent.processed(),
             on_networks,
         );
+
         if let Some((removal, tasks)) = sent.take_new_drain() {
             draining.push(Box::pin(drain(Arc::clone(&self.shared), removal, tasks)));
         }
+
         match assign {
             Some(assign) => self.send_assignment(sent, assign).await,
             None => Ok(()),
@@ -495,11 +546,13 @@ impl Session {
         let generation = self.in_epoch(assign.generation);
         assign.generation = generation;
         assign.from = assign.from.map(|from| self.in_epoch(from));
+
         let rest = assign.payloads.split_off(PAYLOAD_BYTES_PER_MESSAGE);
         let rest = rest.into_iter().map(|payloads| Assignment {
             payloads,
             ..Assignment::empty(Some(generation), generation)
         });
+
         self.postponed_until = None;
         for part in std::iter::once(assign).chain(rest) {
             let Some(frame) = self.encode(&FromManager::Assign(Box::new(part))) else {
@@ -510,6 +563,7 @@ impl Session {
             self.send_frame(frame).await?;
             self.delivered = generation;
         }
+
         Ok(())
     }
 
@@ -557,6 +611,7 @@ impl Session {
                 Err(_) => return Err(SessionEnd::Close(CloseReason::TooSlow)),
             }
         }
+
         self.has_unfinished_frame = false;
         Ok(())
     }
@@ -573,6 +628,7 @@ impl Session {
                     return Err(SessionEnd::Close(CloseReason::Refused(crate::chain(&error))));
                 }
             }
+
             match frames.next().await {
                 Some(Ok(bytes)) => self.decoder.extend(&bytes),
                 Some(Err(error)) => return Err(SessionEnd::Lost(error.to_string())),
@@ -592,8 +648,8 @@ fn known_index(state: &State, generation: Generation) -> Option<u64> {
     match generation.epoch.cmp(&epoch(state)) {
         // The entries of an earlier epoch may have been lost.
         Ordering::Less => Some(0),
-        Ordering::Equal => Some(generation.index).filter(|index| *index <= state.applied()),
-        Ordering::Greater => None,
+        Ordering::Equal if generation.index <= state.applied() => Some(generation.index),
+        Ordering::Equal | Ordering::Greater => None,
     }
 }
 

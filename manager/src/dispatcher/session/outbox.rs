@@ -51,6 +51,7 @@ impl Outbox {
     /// Merges a batch into the queue. An acknowledgement covers all earlier sequence numbers.
     pub(crate) fn report(&mut self, seq: u64, reports: Vec<StatusReport>) {
         self.seq = Some(seq);
+
         // The leader checks this again. Here it bounds the memory that a node can take with
         // invented tasks and long texts.
         let state = self.shared.store.state();
@@ -74,7 +75,8 @@ impl Outbox {
 
     /// The node's status shows this problem before those of the agent.
     pub(super) fn set_session_problem(&mut self, problem: Option<&'static str>) {
-        self.has_new_problems |= std::mem::replace(&mut self.session_problem, problem) != problem;
+        self.has_new_problems |= self.session_problem != problem;
+        self.session_problem = problem;
     }
 
     /// Tries once, and drops reports that follow the previous ones too soon. The agent repeats
@@ -83,6 +85,7 @@ impl Outbox {
         if self.copies.as_ref().is_some_and(|delivery| !delivery.is_finished()) {
             return;
         }
+
         let reports = reports
             .iter()
             .filter(|report| report.name.len() <= NAME_BYTES_MAX)
@@ -90,6 +93,7 @@ impl Outbox {
             .cloned()
             .collect();
         let message = LeaderMessage::Copies { node_id: self.node_id, reports };
+
         let shared = Arc::clone(&self.shared);
         self.copies = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             if let Ok(_permit) = shared.outbox_permits.acquire().await {
@@ -106,12 +110,14 @@ impl Outbox {
                 self.in_flight = self.next_message();
             }
             let Some(in_flight) = &mut self.in_flight else { return std::future::pending().await };
+
             let acked = match in_flight.await {
                 Ok(acked) => acked,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down.
                 Err(_) => None,
             };
+
             self.in_flight = None;
             if let Some(seq) = acked {
                 return seq;
@@ -125,6 +131,7 @@ impl Outbox {
             let message = LeaderMessage::Description { node_id, description };
             return Some(self.spawn_delivery(message, None));
         }
+
         if std::mem::take(&mut self.has_new_problems) {
             let problems = self
                 .session_problem
@@ -135,6 +142,7 @@ impl Outbox {
             let message = LeaderMessage::Problems { node_id, problems, epoch_claim: None };
             return Some(self.spawn_delivery(message, None));
         }
+
         let seq = self.seq.take()?;
         let reports = std::mem::take(&mut self.statuses);
         let reports =
@@ -165,12 +173,15 @@ async fn deliver(
 ) -> Option<u64> {
     let _permit = shared.outbox_permits.acquire().await.expect("the semaphore is never closed");
     let mut leadership = shared.store.leadership();
+
     loop {
         leadership.borrow_and_update();
         let sent = tokio::select! {
             sent = shared.link.send(message.clone()) => sent,
             // The old leader may have accepted the message. Messages are idempotent.
-            changed = leadership.changed() => if changed.is_ok() { continue } else { std::future::pending().await },
+            changed = leadership.changed() => {
+                if changed.is_ok() { continue } else { std::future::pending().await }
+            }
         };
         match sent {
             // The leader refuses messages of a removed node, whose session then closes.
@@ -178,6 +189,7 @@ async fn deliver(
             Ok(response) => tracing::debug!(%node_id, ?response, "the leader rejected a message"),
             Err(error) => tracing::debug!(%node_id, %error, "a message did not reach the leader"),
         }
+
         // A new leader ends the wait early.
         let _ = tokio::time::timeout(RETRY_DELAY, leadership.changed()).await;
     }

@@ -19,22 +19,27 @@ pub(super) fn choose_start_priority(state: &State, task: &Task) -> StartPriority
 
 fn is_further_replica(state: &State, task: &Task) -> bool {
     // A primary waits for its sidecars.
-    let service =
-        task.service_id.filter(|_| task.primary.is_none()).and_then(|id| state.service(id));
-    let Some(service) = service.filter(|service| service.current.spec.mode.replicated.is_some())
-    else {
+    if task.primary.is_some() {
         return false;
-    };
+    }
+
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+    if service.current.spec.mode.replicated.is_none() {
+        return false;
+    }
     if group_claims(state, service).any(DataClaim::has_home) {
         return false;
     }
+
     if replicas(service) > REPLICAS_PER_FIRST_MAX {
         return task.slot % REPLICAS_PER_FIRST_MAX != 1;
     }
+
     let mut slots = Vec::from_iter(
         state.tasks_of_service(service.id).filter(|task| is_desired(task)).map(|task| task.slot),
     );
     slots.sort_unstable();
+
     // The scheduler often puts the first slots of all services on one node, so the choice depends
     // on the service.
     let seed: usize = service.id.as_str().bytes().map(usize::from).sum();

@@ -87,14 +87,17 @@ async fn record_entries(
             }
             Err(RecvError::Closed) => return,
         };
+
         let tables = shared.journal.lock().expect("the lock is not poisoned").tables.clone();
         // Computed outside the journal's lock, which the sessions need.
         let effect = EntryEffect::of(&committed, &tables);
         let nodes = effect.nodes.clone();
         let networks = effect.networks.clone();
         let changes_data_path = effect.changes_data_path();
+
         shared.journal.lock().expect("the lock is not poisoned").push(&committed.state, effect);
         shared.progress.send_replace(());
+
         if !is_bulk_entry(&committed.events) {
             shared.wake(nodes.as_deref());
             shared.wake_on_networks(&networks);
@@ -111,6 +114,7 @@ fn is_bulk_entry(events: &[Event]) -> bool {
     if events.len() < CHANGES_PER_PASS_MAX {
         return false;
     }
+
     let mut task_counts = BTreeMap::new();
     for event in events {
         match event.new.as_ref().or(event.old.as_ref()) {
@@ -119,6 +123,7 @@ fn is_bulk_entry(events: &[Event]) -> bool {
             _ => return false,
         }
     }
+
     task_counts.values().all(|count| *count >= BULK_TASKS_MIN)
 }
 
@@ -129,18 +134,18 @@ async fn wake_after_bulk_entries(
     // The changed networks of the bulk entries that arrived during the previous wake-ups.
     let mut pending: Option<BTreeSet<NetworkId>> = None;
     loop {
-        let Some(mut networks) =
-            (if pending.is_some() { pending.take() } else { networks_rx.recv().await })
-        else {
-            return;
-        };
+        let first = if pending.is_some() { pending.take() } else { networks_rx.recv().await };
+        let Some(mut networks) = first else { return };
+
         let started_at = Instant::now();
         let mut longest_gap = None::<Duration>;
         loop {
-            let deadline = started_at
-                + if networks.is_empty() { MERGE_TIME_MAX } else { NETWORK_MERGE_TIME_MAX };
+            let merge_time =
+                if networks.is_empty() { MERGE_TIME_MAX } else { NETWORK_MERGE_TIME_MAX };
+            let deadline = started_at + merge_time;
             let pause = longest_gap
                 .map_or(PAUSE_MAX, |gap| (gap * GAPS_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX));
+
             let gap_start = Instant::now();
             let Ok(Some(more)) =
                 timeout_at(deadline.min(gap_start + pause), networks_rx.recv()).await
@@ -150,6 +155,7 @@ async fn wake_after_bulk_entries(
             longest_gap = longest_gap.max(Some(gap_start.elapsed()));
             networks.extend(more);
         }
+
         let deadline = Instant::now() + MERGE_TIME_MAX;
         for step in outdated_sessions(shared, &networks).chunks(SESSIONS_PER_STEP) {
             // While the leader is behind, the reports of further nodes would only wait in memory.
@@ -175,6 +181,7 @@ async fn wake_after_bulk_entries(
 fn outdated_sessions(shared: &DispatcherState, networks: &BTreeSet<NetworkId>) -> Vec<Arc<Notify>> {
     let journal = shared.journal.lock().expect("the lock is not poisoned");
     let sessions = shared.sessions.lock().expect("the lock is not poisoned");
+
     let outdated = sessions.iter().filter(|(node, session)| {
         journal.affected_at(**node) > session.progress.processed
             || !session.progress.networks.is_disjoint(networks)
@@ -195,6 +202,7 @@ pub(crate) async fn announce_data_paths(shared: Arc<DispatcherState>) {
     loop {
         shared.data_path_changed.notified().await;
         sleep(DATA_PATH_BATCH_DELAY).await;
+
         let with_networks: Vec<_> = {
             let sessions = shared.sessions.lock().expect("the lock is not poisoned");
             sessions
@@ -203,6 +211,7 @@ pub(crate) async fn announce_data_paths(shared: Arc<DispatcherState>) {
                 .map(|e| Arc::clone(&e.wake))
                 .collect()
         };
+
         wake_in_steps(&with_networks).await;
         sleep(DATA_PATH_DELAY_PER_SESSION * u32::try_from(with_networks.len()).unwrap_or(u32::MAX))
             .await;

@@ -59,27 +59,24 @@ impl NodeStreams {
         let state = self.store.state();
         let settings = SharingSettings::of(&state);
         let is_sharing_on = settings.sharing != ImageSharing::Off;
-        if let Some(service) = service.filter(|_| is_sharing_on) {
-            return self
-                .find_service_sources(
-                    caller,
-                    &name,
-                    ServiceSources::find(&state, caller, service, &name),
-                )
-                .await;
+
+        if is_sharing_on && let Some(service) = service {
+            let allowed = ServiceSources::find(&state, caller, service, &name);
+            return self.find_service_sources(caller, &name, allowed).await;
         }
+
         let accepts_registry_digest =
             settings.shares_pulled && kind != SearchKind::Pinned && name.digest().is_some();
         // A service is pinned to a config only if its image has no registry.
         let is_for_registry =
             name.digest().is_some() && name.has_registry() && kind != SearchKind::Pinned;
-        if !is_sharing_on
-            || (is_for_registry && !accepts_registry_digest)
-            || kind == SearchKind::SettingsOnly
-        {
+        let must_pull = is_for_registry && !accepts_registry_digest;
+        if !is_sharing_on || must_pull || kind == SearchKind::SettingsOnly {
             return Ok(FindImageResponse { is_sharing_on, ..FindImageResponse::default() });
         }
+
         check_caller(&state, caller, &name, grant.as_ref())?;
+
         let query = ImageQuery::new(&name, accepts_registry_digest).for_search(kind);
         let is_client = matches!(kind, SearchKind::ForClient | SearchKind::ForService)
             && role_of(&state, caller) == Role::Manager;
@@ -93,15 +90,17 @@ impl NodeStreams {
         };
         let select = |mut response: FindImageResponse| {
             // Only the record of a service verifies an image that a worker has pulled.
-            response.sources.retain(|it| {
-                !accepts_registry_digest
-                    || !it.copy.has_name
-                    || role_of(&state, it.node) == Role::Manager
-            });
+            if accepts_registry_digest {
+                response.sources.retain(|source| {
+                    !source.copy.has_name || role_of(&state, source.node) == Role::Manager
+                });
+            }
+
             response.sources.shuffle(&mut rand::rng());
             response.other_architecture = filter.find_other_architecture(&state, &response.sources);
             FindImageResponse { sources: filter.select(&state, response.sources), ..response }
         };
+
         // A client may have built the image a moment ago.
         let mut response = select(if is_client {
             self.search(&query).await
@@ -116,11 +115,14 @@ impl NodeStreams {
             });
             response.recorded_configs = records.flatten().cloned().collect();
         }
+
+        // No node can send the image, but the last backup may have it.
         if response.sources.is_empty() && is_for_task {
             response.sources.extend(
                 SavedArchive::newest(&state).and_then(|archive| archive.offer(caller, &name)),
             );
         }
+
         if response.sources.is_empty() && accepts_registry_digest && is_for_task {
             match puller(&state, caller, &query.name).filter(|node| *node != caller) {
                 Some(node) => response.puller = Some(state.hostname(node)),
@@ -128,6 +130,7 @@ impl NodeStreams {
                 None => response = select(self.search(&query).await),
             }
         }
+
         Ok(response)
     }
 
@@ -143,6 +146,7 @@ impl NodeStreams {
             self.shared_search(caller, &ImageQuery::new(name, true))?.await.sources
         };
         sources.shuffle(&mut rand::rng());
+
         let sources = allowed.select(sources);
         Ok(FindImageResponse {
             is_sharing_on: true,
@@ -158,6 +162,7 @@ impl NodeStreams {
         let name = &query.name;
         let settings = SharingSettings::of(&state);
         let deadline = Instant::now() + SEARCH_TIMEOUT;
+
         let ask = async |method, nodes| {
             let time_limit = NODE_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
             self.link
@@ -165,6 +170,7 @@ impl NodeStreams {
                 .await
         };
         let all_nodes = || BTreeSet::from_iter(state.nodes().map(|node| node.id()));
+
         let mut response =
             FindImageResponse { is_sharing_on: true, ..FindImageResponse::default() };
         let nodes = if settings.searches_workers(name) {
@@ -174,10 +180,12 @@ impl NodeStreams {
         } else {
             informed_nodes(&state, name)
         };
+
         let node_count = nodes.len();
         let ImageSearch { sources, response_count, .. } = ask(SearchMethod::ByName, nodes).await;
         response.is_incomplete |= response_count < node_count;
         response.sources = admit_sources(&state, query, sources);
+
         if response.sources.is_empty()
             && name.digest().is_none()
             && !settings.searches_workers(name)
@@ -186,27 +194,25 @@ impl NodeStreams {
                 .into_iter()
                 .filter(|node| role_of(&state, *node) == Role::Worker)
                 .collect();
-            response.ignored_worker = ask(SearchMethod::ByList, workers)
-                .await
-                .holders
-                .first()
-                .map(|node| state.hostname(*node));
+            let listed = ask(SearchMethod::ByList, workers).await;
+            response.ignored_worker = listed.holders.first().map(|node| state.hostname(*node));
         }
+
         response
     }
 
     fn shared_search(&self, caller: NodeId, query: &ImageQuery) -> Result<Search, CallError> {
         let mut searches = self.image_searches.0.lock().expect("the lock is not poisoned");
         searches.retain(|_, (started_at, ..)| started_at.elapsed() < SEARCH_LIFETIME);
-        if !searches.contains_key(query)
-            && searches.values().filter(|(_, node, _)| *node == caller).count()
-                >= SEARCHES_PER_NODE_MAX
-        {
+
+        let of_caller = searches.values().filter(|(_, node, _)| *node == caller);
+        if !searches.contains_key(query) && of_caller.count() >= SEARCHES_PER_NODE_MAX {
             return Err(CallError::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "this node searches for too many images",
             ));
         }
+
         let (_, _, search) = searches.entry(query.clone()).or_insert_with(|| {
             let streams = self.clone();
             let query = query.clone();
@@ -228,19 +234,24 @@ impl NodeStreams {
                 "image sharing is off in this swarm",
             ));
         }
+
         check_caller(&state, caller, &name, grant.as_ref())?;
-        if let Some(archive) = SavedArchive::newest(&state).filter(|_| source == backup_source_id())
+
+        if source == backup_source_id()
+            && let Some(archive) = SavedArchive::newest(&state)
         {
             return Ok(archive.serve(caller, &name, part).await);
         }
-        let is_trusted =
-            settings.trusts(state.node(source).ok_or(OpenError::UnknownNode(source))?.role, &name);
+
+        let source_role = state.node(source).ok_or(OpenError::UnknownNode(source))?.role;
+        let is_trusted = settings.trusts(source_role, &name);
         if name.digest().is_none() && !is_trusted {
             return Err(CallError::new(
                 StatusCode::FORBIDDEN,
                 format!("the tag {name} of a worker does not count; see --image-sharing"),
             ));
         }
+
         let runs_service = service.is_some_and(|service| {
             ServiceSources::find(&state, caller, service, &name).contains(source)
         });
@@ -254,6 +265,7 @@ impl NodeStreams {
         let to_node = Body::from_stream(
             stream::pending::<Result<Bytes, Infallible>>().take_until(reading_rx),
         );
+
         let from_node = self
             .call(OpenStreamQuery { node: source, wait: false }, Some(request), to_node)
             .await?;
@@ -275,6 +287,7 @@ pub(super) fn retain_needed(state: &State, names: &mut BTreeSet<String>) {
     let images = specs
         .into_iter()
         .filter_map(|id| Some(state.spec(id)?.template.container_spec.as_ref()?.image.as_str()));
+
     let of_history = state
         .services()
         .flat_map(|service| state.former_revisions(service.id))
@@ -287,6 +300,7 @@ pub(super) fn retain_needed(state: &State, names: &mut BTreeSet<String>) {
     let of_revisions = of_history
         .chain(of_stacks)
         .filter_map(|task| Some(task.container_spec.as_ref()?.image.as_str()));
+
     let images: BTreeSet<_> = images.chain(of_revisions).collect();
     let needed: BTreeSet<_> =
         images.iter().filter_map(|image| ImageName::parse(image)).map(String::from).collect();
@@ -296,6 +310,7 @@ pub(super) fn retain_needed(state: &State, names: &mut BTreeSet<String>) {
     // The id in the classic store is the digest of the config.
     let digests: BTreeSet<_> =
         images.iter().filter_map(|image| Some(image.split_once('@')?.1)).collect();
+
     names.retain(|name| {
         needed.contains(name)
             || digests.contains(name.as_str())
@@ -312,6 +327,7 @@ fn check_caller(
     if may_fetch(state, caller, name, grant) {
         return Ok(());
     }
+
     Err(CallError::new(StatusCode::FORBIDDEN, format!("no task of this node has the image {name}")))
 }
 
@@ -337,6 +353,7 @@ fn puller(state: &State, caller: NodeId, name: &ImageName) -> Option<NodeId> {
         .map(|spec| (spec.id, spec.service_id))
         .collect();
     let services: BTreeSet<_> = specs.values().flatten().collect();
+
     let platform = &state.node(caller)?.api.description.platform;
     let can_pull = |node| {
         let manager = state.node(node).filter(|node| node.role == Role::Manager);
@@ -344,6 +361,7 @@ fn puller(state: &State, caller: NodeId, name: &ImageName) -> Option<NodeId> {
             node.api.status.state == NodeState::Ready && node.api.description.platform == *platform
         })
     };
+
     let tasks =
         services.into_iter().flat_map(|service| state.tasks_of_service(*service)).filter(|task| {
             let is_preparing =

@@ -58,9 +58,10 @@ pub(super) fn admit_sources(
 ) -> Vec<ImageSource> {
     let settings = SharingSettings::of(state);
     let is_digest = query.name.digest().is_some();
+
     sources.retain_mut(|source| {
-        source.is_trusted = settings.trusts(role_of(state, source.node), &query.name)
-            && (!is_digest || query.accepts_registry_digest);
+        let is_trusted_node = settings.trusts(role_of(state, source.node), &query.name);
+        source.is_trusted = is_trusted_node && (!is_digest || query.accepts_registry_digest);
         source.is_trusted || is_digest
     });
     sources
@@ -84,15 +85,25 @@ impl SourceFilter<'_> {
         let architecture =
             |node| state.node(node).map(|node| &node.api.description.platform.architecture);
         sources.retain(|source| {
-            let is_from_like_node =
-                || !source.is_trusted || architecture(source.node) == architecture(self.caller);
-            let fits = self.accepts_any_platform
-                || self.runs_build(state, source).unwrap_or_else(is_from_like_node);
-            fits && (source.node != self.caller || self.name.digest().is_none())
+            if source.node == self.caller && self.name.digest().is_some() {
+                return false;
+            }
+            if self.accepts_any_platform {
+                return true;
+            }
+
+            match self.runs_build(state, source) {
+                Some(runs) => runs,
+                // The platform of the build does not decide, so that of its node does.
+                None if source.is_trusted => architecture(source.node) == architecture(self.caller),
+                None => true,
+            }
         });
+
         if self.is_for_registry && !sources.iter().any(|source| source.is_trusted) {
             sources.clear();
         }
+
         if self.name.digest().is_some() {
             sources.sort_by_key(|source| role_of(state, source.node) != Role::Manager);
         } else {
@@ -121,9 +132,12 @@ impl SourceFilter<'_> {
     ) -> Option<bool> {
         let is_comparable = !copy.is_in_registry
             && matches!(copy.platform.architecture.as_str(), "amd64" | "arm64");
-        let caller = state
-            .node(self.caller)
-            .filter(|_| is_comparable && (*is_trusted || self.is_for_task))?;
+        let platform_counts = *is_trusted || self.is_for_task;
+        if !is_comparable || !platform_counts {
+            return None;
+        }
+
+        let caller = state.node(self.caller)?;
         Some(swarm_planner::runs_on(
             std::slice::from_ref(&copy.platform),
             &caller.api.description.platform,
@@ -139,14 +153,12 @@ pub(super) fn informed_nodes(state: &State, name: &ImageName) -> BTreeSet<NodeId
         .filter(|spec| name.digest().is_some() && image_of(spec).as_ref() == Some(name));
     let (specs, services): (BTreeSet<_>, BTreeSet<_>) =
         specs.map(|spec| (spec.id, spec.service_id)).unzip();
+
     let tasks = services.into_iter().flatten().flat_map(|service| state.tasks_of_service(service));
     let of_tasks = tasks.filter(|task| specs.contains(&task.spec)).filter_map(|task| task.node_id);
-    state
-        .nodes()
-        .filter(|node| node.role == Role::Manager)
-        .map(|node| node.id())
-        .chain(of_tasks)
-        .collect()
+
+    let managers = state.nodes().filter(|node| node.role == Role::Manager).map(|node| node.id());
+    managers.chain(of_tasks).collect()
 }
 
 /// Whether the node may search for the image and fetch it.
@@ -156,18 +168,24 @@ pub(super) fn may_fetch(
     name: &ImageName,
     grant: Option<&ImageGrant>,
 ) -> bool {
+    if role_of(state, node) == Role::Manager {
+        return true;
+    }
+
+    // A worker gets the images of its own tasks that have not ended.
     let mut specs = state
         .tasks_of_node(node)
         .filter(|task| !task.status.state.is_terminal())
         .filter_map(|task| state.spec(task.spec));
-    let is_granted = || {
-        grant
-            .zip(grant_image(state, node, name))
-            .is_some_and(|(given, valid)| given.0.ct_eq(&valid.0).into())
-    };
-    role_of(state, node) == Role::Manager
-        || specs.any(|spec| image_of(spec).as_ref() == Some(name))
-        || is_granted()
+    if specs.any(|spec| image_of(spec).as_ref() == Some(name)) {
+        return true;
+    }
+
+    // Any other image needs the grant of a manager.
+    match (grant, grant_image(state, node, name)) {
+        (Some(given), Some(valid)) => given.0.ct_eq(&valid.0).into(),
+        _ => false,
+    }
 }
 
 /// The nodes that may replace the registry for a task of one service.
@@ -195,11 +213,12 @@ impl ServiceSources {
         let is_needed = state
             .tasks_of_node(caller)
             .any(|task| specs.contains(&task.spec) && !task.status.state.is_terminal());
-        let Some((stored, digest)) =
-            state.service(service).zip(name.digest()).filter(|_| is_needed)
-        else {
+        if !is_needed {
             return Self::default();
-        };
+        }
+        let Some(stored) = state.service(service) else { return Self::default() };
+        let Some(digest) = name.digest() else { return Self::default() };
+
         let recorded_configs = stored.image_configs.get(digest).cloned().unwrap_or_default();
         let has_run = |task: &Task| {
             task.running_since.is_some()
@@ -213,14 +232,11 @@ impl ServiceSources {
             .filter_map(|task| task.node_id);
         let nodes =
             nodes.filter(|node| *node != caller && architecture(*node) == architecture(caller));
-        Self {
-            nodes: nodes
-                .filter(|node| {
-                    !recorded_configs.is_empty() || role_of(state, *node) == Role::Manager
-                })
-                .collect(),
-            recorded_configs,
-        }
+
+        // The caller can verify the image of a worker only against a record.
+        let has_record = !recorded_configs.is_empty();
+        let nodes = nodes.filter(|node| has_record || role_of(state, *node) == Role::Manager);
+        Self { nodes: nodes.collect(), recorded_configs }
     }
 
     pub(super) fn contains(&self, node: NodeId) -> bool {
@@ -248,21 +264,21 @@ pub(crate) fn choose_login(
 ) -> Option<Arc<RegistryLogin>> {
     match request {
         CredentialsRequest::Pull(id) => {
-            let task = state
-                .task(*id)
-                .filter(|task| task.node_id == Some(caller) && !task.status.state.is_terminal())?;
+            let task = state.task(*id)?;
+            if task.node_id != Some(caller) || task.status.state.is_terminal() {
+                return None;
+            }
+
             login_for_template(&state, state.spec(task.spec)?).cloned()
         }
         CredentialsRequest::Lookup { image, stack } => {
-            let image = ImageReference::parse(image.repository())
-                .ok()
-                .filter(|_| role_of(&state, caller) == Role::Manager)?;
-            login_for_lookup(
-                &View { state, principal: Principal::local() },
-                stack.as_deref(),
-                &image,
-            )
-            .cloned()
+            if role_of(&state, caller) != Role::Manager {
+                return None;
+            }
+
+            let image = ImageReference::parse(image.repository()).ok()?;
+            let view = View { state, principal: Principal::local() };
+            login_for_lookup(&view, stack.as_deref(), &image).cloned()
         }
     }
 }
@@ -271,13 +287,11 @@ pub(crate) fn choose_login(
 /// expiry, because a digest names the same image forever. Returns `None` for a tag.
 pub(crate) fn grant_image(state: &State, node: NodeId, name: &ImageName) -> Option<ImageGrant> {
     name.digest()?;
-    let key = hmac::Key::new(
-        hmac::HMAC_SHA256,
-        state.cluster()?.api.join_tokens.as_ref()?.manager.as_bytes(),
-    );
-    Some(ImageGrant(
-        hmac::sign(&key, format!("image grant {node} {name}").as_bytes()).as_ref().to_vec(),
-    ))
+
+    let tokens = state.cluster()?.api.join_tokens.as_ref()?;
+    let key = hmac::Key::new(hmac::HMAC_SHA256, tokens.manager.as_bytes());
+    let signature = hmac::sign(&key, format!("image grant {node} {name}").as_bytes());
+    Some(ImageGrant(signature.as_ref().to_vec()))
 }
 
 /// An unknown node counts as a worker.

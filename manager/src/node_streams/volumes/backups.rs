@@ -52,10 +52,12 @@ impl BackupRunner for NodeStreams {
             for (index, data) in order.data.iter().enumerate() {
                 let Some(dump) = &data.dump else { continue };
                 confirm_volumes(self, dump.entry()).await?;
+
                 let request = ProvenRequest::dump(dump, &data.proof);
-                snapshots
-                    .insert(index, save_from_node(self, order, request, &[data]).await?.remove(0));
+                let snapshot = save_from_node(self, order, request, &[data]).await?.remove(0);
+                snapshots.insert(index, snapshot);
             }
+
             Ok(snapshots)
         })
     }
@@ -72,11 +74,9 @@ impl BackupRunner for NodeStreams {
                     .progress_tx
                     .send_modify(|progress| progress.done_bytes = done_bytes.load(Relaxed))
             };
-            Ok(report_during(
-                self.back_up_images(order.repository.clone(), time, &done_bytes),
-                report,
-            )
-            .await?)
+
+            let backup = self.back_up_images(order.repository.clone(), time, &done_bytes);
+            Ok(report_during(backup, report).await?)
         })
     }
 
@@ -95,6 +95,7 @@ impl BackupRunner for NodeStreams {
             let mut output = BufWriter::with_capacity(CHUNK_BYTES, process);
             write_state_backup(&state, time, &mut output).and_then(|()| output.flush())
         };
+
         Box::pin(async move {
             Ok(run_process(self, order, operation, None, write_state).await?.into_snapshot()?)
         })
@@ -117,6 +118,7 @@ async fn save_from_node(
 ) -> Result<Vec<Snapshot>, VolumeError> {
     let silence_max = if request.is_dump() { DUMP_TIMEOUT } else { STALL_TIMEOUT };
     let mut stream = VolumeStream::open(streams, request).await?;
+
     let mut snapshots = Vec::new();
     for data in data {
         if !wait_for_transfer(&mut stream.reader, silence_max).await? {
@@ -132,6 +134,7 @@ async fn save_from_node(
         }
         snapshots.push(snapshot);
     }
+
     stream.reader.wait_for_success().await.map(|()| snapshots)
 }
 
@@ -158,30 +161,27 @@ async fn restore_on_node(
 ) -> Result<(), VolumeError> {
     let mut stream = VolumeStream::open(streams, ProvenRequest::restore(order, is_final)).await?;
     let earlier_bytes = copied_bytes.load(Relaxed);
+
     for _ in 0..TRANSFERS_PER_RESTORE {
         if !wait_for_transfer(&mut stream.reader, STALL_TIMEOUT).await? {
             return Ok(());
         }
+
         let source = RepositoryOrder {
             repository: find_repository(&streams.store.state(), order)?,
             progress_tx: Arc::default(),
         };
-        let transfer = serve_transfer(
-            streams,
-            &mut stream,
-            &source,
-            Access::Read { snapshot: order.snapshot.clone() },
-        );
+        let access = Access::Read { snapshot: order.snapshot.clone() };
+        let transfer = serve_transfer(streams, &mut stream, &source, access);
         let report = || {
-            copied_bytes.store(
-                earlier_bytes + source.progress_tx.borrow().done_bytes.min(order.bytes),
-                Relaxed,
-            )
+            let done_bytes = source.progress_tx.borrow().done_bytes.min(order.bytes);
+            copied_bytes.store(earlier_bytes + done_bytes, Relaxed);
         };
         report_during(transfer, report)
             .await
             .inspect_err(|_| copied_bytes.store(earlier_bytes, Relaxed))?;
     }
+
     copied_bytes.store(earlier_bytes + order.bytes, Relaxed);
     stream.reader.wait_for_success().await
 }

@@ -55,11 +55,8 @@ impl VolumeCopier for NodeStreams {
 
     fn abort<'a>(&'a self, order: &'a UndoOrder) -> BoxFuture<'a, Result<(), CopyError>> {
         Box::pin(async move {
-            Ok(VolumeStream::open(self, ProvenRequest::undo(order))
-                .await?
-                .reader
-                .wait_for_success()
-                .await?)
+            let mut stream = VolumeStream::open(self, ProvenRequest::undo(order)).await?;
+            Ok(stream.reader.wait_for_success().await?)
         })
     }
 }
@@ -90,7 +87,10 @@ async fn run_pass(
         biased;
         outcome = forward(&mut target.reader, &mut source.writer, &[]) => outcome,
         Err(error) = forward(&mut source.reader, &mut target.writer, &counters) => Err(error),
-        () = wait_for_stall(&sent_bytes) => Err(VolumeError::Interrupted(format!("the copy made no progress for {STALL_TIMEOUT:?}"))),
+        () = wait_for_stall(&sent_bytes) => {
+            let reason = format!("the copy made no progress for {STALL_TIMEOUT:?}");
+            Err(VolumeError::Interrupted(reason))
+        }
     }
 }
 
@@ -107,6 +107,7 @@ async fn forward(
             (Message::Outcome(outcome), _) => return outcome,
             _ => return Err(VolumeError::unexpected_message()),
         };
+
         for counter in byte_counters {
             counter.fetch_add(frame.len() as u64, Ordering::Relaxed);
         }

@@ -59,13 +59,10 @@ impl VolumeStream {
             Request::List { .. } | Request::Survey(_) => streams.call(query, None, to_node).await,
             _ => streams.open(query, to_node).await,
         };
+
         let hostname = streams.store.state().hostname(node);
-        let stream = match timeout(
-            UPGRADE_TIMEOUT,
-            upgrade(byte_stream(from_node.map_err(classify)?, chunks_tx, |_| ())),
-        )
-        .await
-        {
+        let connection = byte_stream(from_node.map_err(classify)?, chunks_tx, |_| ());
+        let stream = match timeout(UPGRADE_TIMEOUT, upgrade(connection)).await {
             Ok(Ok(Some(stream))) => stream,
             Ok(Ok(None)) => {
                 return Err(VolumeError::Refused(format!(
@@ -74,6 +71,7 @@ impl VolumeStream {
             }
             Ok(Err(_)) | Err(_) => return Err(broken(&hostname)),
         };
+
         let (input, output) = tokio::io::split(TokioIo::new(stream));
         let codec = LengthDelimitedCodec::builder().max_frame_length(MESSAGE_BYTES_MAX).new_codec();
         let mut writer = MessageWriter(FramedWrite::new(output, codec.clone()));
@@ -91,17 +89,15 @@ async fn upgrade(stream: Box<dyn ByteStream>) -> hyper::Result<Option<Upgraded>>
     // The loop ends with the upgrade, or when the request is dropped. The request reports its
     // error.
     tokio::spawn(connection.with_upgrades());
+
     let request = http::Request::post(STREAM_PATH)
         .header(header::CONNECTION, "Upgrade")
-        .header(header::UPGRADE, "tcp");
-    let response = sender
-        .send_request(
-            request
-                .header(header::HOST, "docker")
-                .body(Body::empty())
-                .expect("the parts are valid"),
-        )
-        .await?;
+        .header(header::UPGRADE, "tcp")
+        .header(header::HOST, "docker")
+        .body(Body::empty())
+        .expect("the parts are valid");
+    let response = sender.send_request(request).await?;
+
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         hyper::upgrade::on(response).await.map(Some)
     } else {
@@ -136,7 +132,9 @@ pub(crate) struct MessageReader {
 
 impl MessageReader {
     pub(crate) async fn receive(&mut self) -> Result<Message, VolumeError> {
-        Ok(timeout(STALL_TIMEOUT, self.next_frame()).await.map_err(|_| silent(&self.hostname))??.0)
+        let received = timeout(STALL_TIMEOUT, self.next_frame()).await;
+        let (message, _) = received.map_err(|_| silent(&self.hostname))??;
+        Ok(message)
     }
 
     pub(crate) async fn wait_for_success(&mut self) -> Result<(), VolumeError> {
@@ -196,6 +194,7 @@ pub(crate) async fn list_volumes(
         };
         stream.reader.wait_for_success().await.map(|()| volumes)
     };
+
     timeout(LIST_TIMEOUT, list).await.map_err(|_| silent(&streams.store.state().hostname(node)))?
 }
 
@@ -213,11 +212,14 @@ pub(super) async fn confirm_volumes(
 
     let filters = serde_json::json!({"name": names}).to_string();
     let listed = list_volumes(streams, proof.node(), &filters, false).await?;
-    match listed.iter().find(|volume| {
+
+    let with_driver = listed.iter().find(|volume| {
         expected.contains(&volume.name) && (volume.driver != "local" || volume.has_options)
-    }) {
+    });
+    match with_driver {
         Some(volume) => Err(VolumeError::Refused(format!(
-            "volume {} has a driver or driver options on its node, so entering its task needs the grant --volume {0}",
+            "volume {} has a driver or driver options on its node, so entering its task needs \
+             the grant --volume {0}",
             volume.name
         ))),
         None => Ok(()),

@@ -72,6 +72,7 @@ impl ProvenRequest {
             mounts.iter().all(|mount| mount.node() == freeze.node()),
             "the data of one freeze is on one node"
         );
+
         let request = Request::BackUp {
             names: mounts.iter().map(|mount| mount.name().to_owned()).collect(),
             freeze_limit: freeze.limit(),

@@ -33,12 +33,11 @@ pub(super) async fn run_process(
     let RepositoryOrder { mut repository, progress_tx } = order.clone();
     repository.is_read_only |=
         streams.store.state().check_rehearsal(ExternalEffect::BackupWrite).is_err();
-    let mut process = BackupProcess::start(
-        &program_path()?,
-        &Job::Manager(Box::new(repository), Box::new(operation)),
-        peer,
-    )?;
+
+    let job = Job::Manager(Box::new(repository), Box::new(operation));
+    let mut process = BackupProcess::start(&program_path()?, &job, peer)?;
     let _guard = process.cancel_guard()?;
+
     let work = spawn_blocking(move || {
         write_input(&mut process)?;
         process.wait(&mut io::sink(), &mut |progress| _ = progress_tx.send_replace(progress))
@@ -52,10 +51,8 @@ pub(super) async fn wait_for_transfer(
     silence_max: Duration,
 ) -> Result<bool, VolumeError> {
     loop {
-        match timeout(silence_max, reader.next_frame())
-            .await
-            .map_err(|_| silent(&reader.hostname))?
-        {
+        let received = timeout(silence_max, reader.next_frame()).await;
+        match received.map_err(|_| silent(&reader.hostname))? {
             Ok((Message::Heartbeat, _)) => {}
             Ok((Message::Transfer, _)) => return Ok(true),
             Ok((Message::Outcome(outcome), _)) => return outcome.map(|()| false),
@@ -91,6 +88,7 @@ pub(super) async fn serve_transfer(
         Some(child_peer.into_std()?),
         |_| Ok(())
     ));
+
     let outcome = {
         let mut relay = pin!(async {
             tokio::try_join!(
@@ -105,17 +103,20 @@ pub(super) async fn serve_transfer(
             }
             outcome = &mut process => {
                 let time_limit = if outcome.is_ok() { STALL_TIMEOUT } else { REASON_TIMEOUT };
-                let relayed = timeout(time_limit, relay).await.map_err(|_| silent(&hostname)).flatten();
+                let relayed =
+                    timeout(time_limit, relay).await.map_err(|_| silent(&hostname)).flatten();
                 outcome.and_then(|report| relayed.map(|_| report))
             }
         }
     };
+
     // The process sees only a broken stream when a dump command fails.
     if let Err(VolumeError::Interrupted(_)) = outcome
         && let Ok(Err(reason)) = timeout(REASON_TIMEOUT, stream.reader.next_frame()).await
     {
         return Err(reason);
     }
+
     outcome?.into_snapshot()
 }
 
@@ -128,6 +129,8 @@ async fn send_parts(
         let mut part = Vec::with_capacity(PART_BYTES_MAX);
         let length = process.read_buf(&mut part).await.unwrap_or(0);
         node.send(&Message::Relayed(part)).await;
+
+        // The empty part has told the node that the transfer ends.
         if length == 0 {
             return Ok(());
         }

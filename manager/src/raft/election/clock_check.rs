@@ -43,6 +43,7 @@ pub(crate) async fn compare_clocks(node: RaftNode, fault: watch::Sender<Option<C
         let (others, round_trips): (Vec<_>, Vec<_>) =
             responses.map(|clock| (clock, started_at.elapsed())).unzip().await;
         node.peers.latency().record(&round_trips, count_voters(&node.store));
+
         let now = SystemTime::now();
         let found = find_fault(now, &others, count_voters(&node.store))
             .or(ClockFault::before_first_swarm(now));
@@ -56,6 +57,7 @@ pub(crate) async fn compare_clocks(node: RaftNode, fault: watch::Sender<Option<C
             *known = found;
             has_changed
         });
+
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
@@ -71,25 +73,37 @@ pub(crate) async fn check_clock_for_signing(
     raft_id: u64,
     validity: Duration,
 ) -> Result<(), ClockFault> {
-    ClockFault::before_first_swarm(SystemTime::now()).map_or(Ok(()), Err)?;
+    if let Some(fault) = ClockFault::before_first_swarm(SystemTime::now()) {
+        return Err(fault);
+    }
+
     let mut responses = query_peer_clocks(store, peers, raft_id);
     let mut others = Vec::new();
     while let Some(other) = responses.next().await {
-        if matches!(other, PeerClock::Time(time) if difference(time, SystemTime::now()) <= DIFFERENCE_MAX)
+        // One manager with the same time is enough.
+        if let PeerClock::Time(time) = other
+            && difference(time, SystemTime::now()) <= DIFFERENCE_MAX
         {
             return Ok(());
         }
         others.push(other);
     }
+
     let now = SystemTime::now();
     let earliest = others
         .iter()
         .filter_map(|other| if let PeerClock::Time(time) = other { Some(*time) } else { None })
         .min();
-    let behind = earliest
-        .filter(|time| now + validity / LOST_VALIDITY_DIVISOR < *time)
-        .map(|time| ClockFault::differs_from_managers(now, time));
-    behind.or_else(|| find_fault(now, &others, count_voters(store))).map_or(Ok(()), Err)
+    if let Some(earliest) = earliest
+        && now + validity / LOST_VALIDITY_DIVISOR < earliest
+    {
+        return Err(ClockFault::differs_from_managers(now, earliest));
+    }
+
+    match find_fault(now, &others, count_voters(store)) {
+        Some(fault) => Err(fault),
+        None => Ok(()),
+    }
 }
 
 fn count_voters(store: &Store) -> usize {
@@ -115,6 +129,7 @@ fn query_peer_clocks(
             Ok(Err(_)) | Err(_) => None,
         }
     });
+
     queries.collect::<FuturesUnordered<_>>().filter_map(std::future::ready)
 }
 
@@ -135,6 +150,7 @@ fn find_fault(now: SystemTime, others: &[PeerClock], voters: usize) -> Option<Cl
         | (PeerClock::Fault(_), PeerClock::Time(time)) => *time < now,
         (PeerClock::Fault(_), PeerClock::Fault(_)) => true,
     };
+
     let against: Vec<&PeerClock> = others.iter().filter(|other| contradicts(other)).collect();
     let has_majority =
         |one: &&&PeerClock| against.iter().filter(|other| agree(one, other)).count() > voters / 2;

@@ -44,6 +44,7 @@ pub(crate) async fn watch_leadership(
     // The term in which this member leads, and its last log index at the start of that term. The
     // member must apply the log up to there before it acts as the leader.
     let mut term_start: Option<(u64, u64)> = None;
+
     loop {
         let (current, is_leader) = {
             let metrics = metrics.borrow_and_update();
@@ -53,6 +54,7 @@ pub(crate) async fn watch_leadership(
             } else if term_start.is_none_or(|(term, _)| term != metrics.current_term) {
                 term_start = Some((metrics.current_term, metrics.last_log_index.unwrap_or(0)));
             }
+
             let applied = metrics.last_applied.map_or(0, |l| l.index);
             let current = match leadership_of(&metrics, raft_id) {
                 Leadership::Local { .. } if term_start.is_none_or(|(_, end)| applied < end) => {
@@ -70,8 +72,10 @@ pub(crate) async fn watch_leadership(
             };
             (current, is_leader)
         };
+
         let current_roles = Roles { last_leader_contact: None, ..roles.borrow_watched().clone() };
         roles_tx.send_if_modified(|old| std::mem::replace(old, current_roles) != *old);
+
         let is_own = current.is_own();
         leadership.send_if_modified(|old| {
             let changed = *old != current;
@@ -81,6 +85,7 @@ pub(crate) async fn watch_leadership(
             }
             changed
         });
+
         // A leader that is not ready can become ready with any entry or acknowledgement. Otherwise
         // only role changes matter.
         let changed = if is_leader && !is_own {
@@ -108,6 +113,7 @@ async fn role_changed(
         changed = roles.changed() => changed?,
         () = tokio::time::sleep(QUORUM_CHECK_INTERVAL), if is_own => return Ok(()),
     }
+
     // openraft updates the full metrics after the server metrics.
     let is_in_sync = |m: &Metrics| {
         let roles = roles.borrow_watched();

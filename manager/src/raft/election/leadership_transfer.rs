@@ -33,11 +33,13 @@ pub(crate) async fn run(node: RaftNode) {
     let mut was_full = false;
     let mut leader_seen_at = Instant::now();
     let mut next_attempt = leader_seen_at;
+
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         if leadership.has_changed().is_err() {
             return;
         }
+
         let full = node.disk_space.check(WriteClass::Addition, 0).err();
         if full.is_some() != was_full {
             was_full = full.is_some();
@@ -48,6 +50,7 @@ pub(crate) async fn run(node: RaftNode) {
                 None => tracing::info!("the disk has free space again"),
             }
         }
+
         if *leadership.borrow() != Leadership::None {
             leader_seen_at = Instant::now();
         }
@@ -55,8 +58,10 @@ pub(crate) async fn run(node: RaftNode) {
         let should_yield =
             is_unhealthy && leader_seen_at.elapsed() < LEADERLESS_MAX && has_successor(&node).await;
         node.may_campaign.send_if_modified(|may_campaign| {
-            std::mem::replace(may_campaign, !should_yield) == should_yield
+            let previous = std::mem::replace(may_campaign, !should_yield);
+            previous != *may_campaign
         });
+
         if should_yield
             && leadership.borrow_and_update().is_own()
             && Instant::now() >= next_attempt
@@ -76,6 +81,7 @@ async fn transfer(node: &RaftNode) -> bool {
         node.is_transferring.store(is_silent, Ordering::Relaxed);
         node.raft.runtime_config().heartbeat(!is_silent);
     };
+
     set_silent(true);
     // The followers wait for one margin, and the election needs less than another.
     let timeout = TRANSFER_TIMEOUT
@@ -83,6 +89,7 @@ async fn transfer(node: &RaftNode) -> bool {
         + 2 * node.peers.latency().margin();
     let replaced = tokio::time::timeout(timeout, node.until_deposed()).await;
     set_silent(false);
+
     replaced.is_ok()
 }
 
@@ -91,13 +98,18 @@ async fn has_successor(node: &RaftNode) -> bool {
     let own_end = node.log_end();
     let is_other = |peer: &Peer| peer.voter && peer.raft_id != node.raft_id;
     let others: Vec<Peer> = node.store().peers().into_iter().filter(is_other).collect();
+
     let is_eligible = async |peer: &Peer| {
         let status = tokio::time::timeout(
             PROBE_TIMEOUT,
             node.peers.call::<_, MemberStatus>(&peer.addr, &status_path(peer.raft_id), &()),
         )
         .await;
-        matches!(status, Ok(Ok(status)) if status.raft_id == peer.raft_id && status.has_disk_space && !status.has_clock_fault && status.log_end >= own_end)
+        let Ok(Ok(status)) = status else { return false };
+
+        let is_healthy = status.has_disk_space && !status.has_clock_fault;
+        status.raft_id == peer.raft_id && is_healthy && status.log_end >= own_end
     };
+
     join_all(others.iter().map(is_eligible)).await.contains(&true)
 }

@@ -115,10 +115,11 @@ impl ElectionTimeout {
         } else {
             1
         };
+
         // The random part grows with that time. Otherwise two candidates on slow disks would stay
         // in step.
-        let syncs = (SYNCS_PER_ELECTION * step_time)
-            .mul_f64(self.base.div_duration_f64(Duration::from_millis(self.range_ms.start)));
+        let random_factor = self.base.div_duration_f64(Duration::from_millis(self.range_ms.start));
+        let syncs = (SYNCS_PER_ELECTION * step_time).mul_f64(random_factor);
         (self.base * 2_u32.pow(self.doublings) + syncs) * timeouts
     }
 }
@@ -133,6 +134,7 @@ pub(super) async fn vote(
         node.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
     let is_lease_over =
         last_contact.is_none_or(|last_contact| last_contact.elapsed() >= node.lease);
+
     node.raft
         .vote(VoteRequest {
             leadership_transfer_from: is_lease_over.then_some(own_vote),
@@ -147,12 +149,14 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
     let mut timeout = ElectionTimeout::new(election_ms, requests);
     let mut roles = node.roles.clone();
     let mut may_campaign = node.may_campaign.subscribe();
+
     while may_campaign.wait_for(|may_campaign| *may_campaign).await.is_ok() {
         // openraft logs an error for a request after its shutdown.
         if roles.has_changed().is_err() || roles.borrow_and_update().state == ServerState::Shutdown
         {
             return;
         }
+
         let observed = node.raft.with_raft_state(move |state| {
             let memberships =
                 [state.membership_state.effective(), state.membership_state.committed()];
@@ -170,9 +174,11 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
         let Ok((role, is_voter, is_only_voter, has_leader, last_contact)) = observed.await else {
             return;
         };
+
         if has_leader {
             timeout.reset();
         }
+
         let is_eligible = is_voter && role != ServerState::Leader;
         let latency = node.peers.latency();
         let step_time = node.sync_time.average() + latency.round_trip() / 2;
@@ -183,6 +189,7 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
         };
         let remaining = last_contact
             .map_or(Duration::ZERO, |last_contact| wait.saturating_sub(last_contact.elapsed()));
+
         if is_eligible && remaining.is_zero() {
             timeout.begin_election();
             if node.raft.trigger().elect(false).await.is_err() {
@@ -190,6 +197,7 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
             }
             continue;
         }
+
         // Both are cancel-safe. The next iteration notices that Raft has stopped.
         tokio::select! {
             () = tokio::time::sleep(remaining), if is_eligible => {}

@@ -39,6 +39,7 @@ pub(crate) async fn run(node: RaftNode, is_paused: Arc<AtomicBool>) {
         if node.raft.metrics().borrow_watched().state != ServerState::Leader {
             continue;
         }
+
         // All are cancel-safe.
         tokio::select! {
             biased;
@@ -57,7 +58,8 @@ async fn pause_until_quorum(node: &RaftNode, is_paused: &AtomicBool) {
     {
         if !is_paused.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "the leader reaches no majority of the managers, and pauses its heartbeats so that they can elect another one"
+                "the leader reaches no majority of the managers, and pauses its heartbeats so that \
+                 they can elect another one"
             );
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -90,6 +92,7 @@ pub(crate) async fn ask_quorum<'a, F: Future<Output = bool>>(
             responses.push(ask(raft_id, member).map(move |agrees| agrees.then_some(raft_id)));
         }
     }
+
     let mut agreed = BTreeSet::from([own]);
     while configs.iter().any(|voters| 2 * voters.intersection(&agreed).count() <= voters.len()) {
         let Some(raft_id) = responses.next().await else { return false };

@@ -30,6 +30,7 @@ pub(crate) async fn run(
     loop {
         let ManagerAddresses { advertise, contacts, .. } = addresses_rx.borrow_and_update().clone();
         let request = RaftJoinRequest { node_id, raft_id: node.raft_id, addr: advertise };
+
         // A leader records its own address only if another member has reached it there.
         if should_announce(&node.store, &request)
             && announce(&node, &request, contacts).await
@@ -41,6 +42,7 @@ pub(crate) async fn run(
                 "could not record the address of this manager; retrying"
             );
         }
+
         if let Ok(Err(_)) = timeout(CHECK_INTERVAL, addresses_rx.changed()).await {
             return;
         }
@@ -52,14 +54,16 @@ fn should_announce(store: &Store, request: &RaftJoinRequest) -> bool {
     if request.addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_unspecified()) {
         return false;
     }
+
     let in_node = store.state().node(request.node_id).and_then(|node| node.manager_addr.clone());
     let in_membership = store
         .peers()
         .into_iter()
         .find(|peer| peer.raft_id == request.raft_id)
         .map(|peer| peer.addr);
-    in_node.iter().chain(&in_membership).any(|addr| *addr != request.addr)
-        || *store.leadership().borrow() == Leadership::None
+    let has_moved = in_node.iter().chain(&in_membership).any(|addr| *addr != request.addr);
+
+    has_moved || *store.leadership().borrow() == Leadership::None
 }
 
 /// Returns whether another member accepted the address, or no other voter exists.
@@ -67,6 +71,7 @@ async fn announce(node: &RaftNode, request: &RaftJoinRequest, mut contacts: Vec<
     let others: Vec<_> =
         node.store.peers().into_iter().filter(|peer| peer.raft_id != request.raft_id).collect();
     contacts.extend(others.iter().map(|peer| node.peers.current_addr(peer.raft_id, &peer.addr)));
+
     let send = |addr: String| async move {
         let response = timeout(
             REQUEST_TIMEOUT,
@@ -74,8 +79,13 @@ async fn announce(node: &RaftNode, request: &RaftJoinRequest, mut contacts: Vec<
         )
         .await
         .ok()?;
-        response.inspect_err(|error| tracing::debug!(addr, %error, "a manager did not accept this manager's address")).ok()
+        response
+            .inspect_err(|error| {
+                tracing::debug!(addr, %error, "a manager did not accept this manager's address")
+            })
+            .ok()
     };
+
     let mut contacted = BTreeSet::from([request.addr.clone()]);
     let mut responses = FuturesUnordered::new();
     let mut is_accepted = others.iter().all(|peer| !peer.voter);
@@ -85,7 +95,10 @@ async fn announce(node: &RaftNode, request: &RaftJoinRequest, mut contacts: Vec<
         match responses.next().await {
             // The log informs the other members, so a leader need not wait for the dead ones.
             Some(Some(_)) if node.store.leadership().borrow().is_own() => return true,
-            Some(Some(response)) => (is_accepted, contacts) = (true, response.contacts),
+            Some(Some(response)) => {
+                is_accepted = true;
+                contacts = response.contacts;
+            }
             Some(None) => {}
             None => return is_accepted,
         }

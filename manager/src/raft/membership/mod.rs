@@ -113,6 +113,7 @@ impl Membership {
             self.check_desired_role(request)?;
             version = self.check_reachable(request).await?.version;
             check_joining_manager(self.store.state().min_release(), &version)?;
+
             self.remove_previous_ids(request).await?;
             let known = self.store.peers().into_iter().find(|p| p.raft_id == request.raft_id);
             match &known {
@@ -132,14 +133,17 @@ impl Membership {
             }
             known
         };
+
         // The lock is released here, so that a slow or dead learner does not block other changes.
         if !known.is_some_and(|p| p.voter) {
             self.until_caught_up(request.raft_id).await?;
         }
+
         let _guard = self.store.lock_membership().await;
         self.check_desired_role(request)?;
         // An unconfirmed proposal may have raised the minimum since the first check.
         check_joining_manager(self.store.state().min_release(), &version)?;
+
         if !self.store.peers().iter().any(|p| p.raft_id == request.raft_id && p.voter) {
             // An unfinished change must complete first. Otherwise its outgoing voter would become a
             // learner, and stay one if its demotion was cancelled.
@@ -147,6 +151,7 @@ impl Membership {
             self.change(ChangeMembers::AddVoterIds(BTreeSet::from([request.raft_id])), true)
                 .await?;
         }
+
         let id = request.raft_id;
         let addr = &request.addr;
         self.update_node(request.node_id, now, |node| {
@@ -167,9 +172,11 @@ impl Membership {
         if request.raft_id == self.node.raft_id || self.find_member(request).is_none() {
             return Err(MembershipError::UnknownNode(request.node_id));
         }
+
         self.check_reachable(request).await?;
         self.node.peers.record_announcement(request.raft_id, &request.addr);
         self.commit_address(request).await?;
+
         Ok(self
             .store
             .peers()
@@ -187,16 +194,25 @@ impl Membership {
         let (Ok(()), Some(peer)) = (self.require_leadership(), self.find_member(request)) else {
             return Ok(());
         };
+
         if peer.addr != request.addr {
-            tracing::info!(node = %request.node_id, from = peer.addr, to = request.addr, "recording the new address of a manager");
+            tracing::info!(
+                node = %request.node_id,
+                from = peer.addr,
+                to = request.addr,
+                "recording the new address of a manager"
+            );
             self.leave_joint_consensus().await?;
             let member = Member { node_id: request.node_id, addr: request.addr.clone() };
             self.change(ChangeMembers::SetNodes(BTreeMap::from([(request.raft_id, member)])), true)
                 .await?;
         }
+
         // A node that is joining or leaving has no address.
         self.update_node(request.node_id, crate::now(), |node| {
-            node.manager_addr = node.manager_addr.as_ref().map(|_| request.addr.clone())
+            if node.manager_addr.is_some() {
+                node.manager_addr = Some(request.addr.clone());
+            }
         })
         .await
     }
@@ -214,11 +230,13 @@ impl Membership {
         RaftJoinRequest { node_id, raft_id, .. }: &RaftJoinRequest,
     ) -> Result<(), MembershipError> {
         self.require_leadership()?;
+
         let state = self.store.state();
         let node = state.node(*node_id).ok_or(MembershipError::UnknownNode(*node_id))?;
         if node.api.spec.role != Role::Worker {
             return Ok(());
         }
+
         let votes = self.store.peers().iter().any(|peer| peer.raft_id == *raft_id && peer.voter);
         Err(if votes {
             MembershipError::DemotedVoter(*node_id)
@@ -238,9 +256,11 @@ impl Membership {
                 .copied()
                 .flatten()
                 .map_or(0, |log| log.index);
-            m.state != ServerState::Leader
-                || (matched > 0 && matched + CATCH_UP_LAG_MAX >= m.last_log_index.unwrap_or(0))
+            let is_caught_up =
+                matched > 0 && matched + CATCH_UP_LAG_MAX >= m.last_log_index.unwrap_or(0);
+            m.state != ServerState::Leader || is_caught_up
         });
+
         match tokio::time::timeout(CATCH_UP_TIMEOUT, known).await {
             Err(_) => Err(MembershipError::CatchUpTimeout),
             Ok(Err(_)) => Err(MembershipError::Raft("consensus stopped".into())),
@@ -255,21 +275,25 @@ impl Membership {
     pub async fn leave(&self, node_id: NodeId, now: Timestamp) -> Result<(), MembershipError> {
         let _guard = self.store.lock_membership().await;
         self.require_leadership()?;
+
         let peers = self.store.peers();
         let ids: BTreeSet<u64> =
             peers.iter().filter(|p| p.node_id == node_id).map(|p| p.raft_id).collect();
-        if !ids.is_empty() {
-            check_remaining_quorum(&peers, &ids)?;
-            // The role is recorded first, because a leader that removed itself cannot write. After
-            // an interruption the next leader completes the removal.
-            self.update_node(node_id, now, |node| {
-                (node.raft_id, node.manager_addr) = (None, None);
-                (node.role, node.api.spec.role) = (Role::Worker, Role::Worker);
-            })
-            .await?;
-            self.remove(ids).await?;
+        if ids.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        check_remaining_quorum(&peers, &ids)?;
+
+        // The role is recorded first, because a leader that removed itself cannot write. After an
+        // interruption the next leader completes the removal.
+        self.update_node(node_id, now, |node| {
+            node.raft_id = None;
+            node.manager_addr = None;
+            node.role = Role::Worker;
+            node.api.spec.role = Role::Worker;
+        })
+        .await?;
+        self.remove(ids).await
     }
 
     /// Reconciles the Raft membership with the nodes and their desired roles while this member
@@ -280,9 +304,11 @@ impl Membership {
             if leadership.wait_for(Leadership::is_own).await.is_err() {
                 return;
             }
+
             // Subscribing first ensures that no change is missed.
             let mut events = self.store.subscribe_without_payloads();
             let pause = if self.reconcile().await { RECONCILE_INTERVAL } else { RETRY_DELAY };
+
             // Both are cancel-safe. A role change does not shorten the delay after a failure.
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -303,6 +329,7 @@ impl Membership {
             if !roles::plan(&self.store.state(), &self.store.peers()).contains(&step) {
                 continue;
             }
+
             tracing::info!(?step, "reconciling the Raft membership with the node roles");
             if let Err(error) = self.execute_step(&step).await {
                 tracing::warn!(
@@ -313,6 +340,7 @@ impl Membership {
                 all_done = false;
             }
         }
+
         all_done && self.try_leave_joint_consensus().await
     }
 
@@ -340,9 +368,11 @@ impl Membership {
     async fn execute_step(&self, step: &Step) -> Result<(), MembershipError> {
         let now = crate::now();
         let demote = |node: &mut Node| {
-            (node.raft_id, node.manager_addr) = (None, None);
+            node.raft_id = None;
+            node.manager_addr = None;
             node.role = Role::Worker;
         };
+
         match step {
             Step::Promote(node) => {
                 self.update_node(*node, now, |node| node.role = Role::Manager).await
@@ -356,6 +386,7 @@ impl Membership {
                     .into_iter()
                     .filter(|p| ids.contains(&p.raft_id))
                     .for_each(|p| self.notify_removed(p));
+
                 // A leader that removed itself cannot write. The next leader records the demotion.
                 let is_manager =
                     self.store.state().node(*node).is_some_and(|n| n.role == Role::Manager);
@@ -410,6 +441,7 @@ impl Membership {
             .call::<_, MemberStatus>(&request.addr, &status_path(request.raft_id), &())
             .await;
         let status = response.map_err(|e| unreachable(crate::chain(&e)))?;
+
         if status.node_id == request.node_id && status.raft_id == request.raft_id {
             Ok(status)
         } else {
@@ -429,20 +461,23 @@ impl Membership {
         let is_voter = |id: &u64| self.store.peers().iter().any(|p| p.raft_id == *id && p.voter);
         let (voters, learners): (BTreeSet<u64>, BTreeSet<u64>) =
             ids.into_iter().partition(is_voter);
+
         if !learners.is_empty() {
             self.change(ChangeMembers::RemoveNodes(learners), false).await?;
         }
+
         if !voters.is_empty() {
-            // In joint consensus `RemoveVoters` would start from the new voters only, which may
-            // exclude the leader.
-            let rest =
-                self.node.joint_voters().map(|all| all.difference(&voters).copied().collect());
-            self.change(
-                rest.map_or(ChangeMembers::RemoveVoters(voters), ChangeMembers::ReplaceAllVoters),
-                false,
-            )
-            .await?;
+            let change = match self.node.joint_voters() {
+                // In joint consensus `RemoveVoters` would start from the new voters only, which may
+                // exclude the leader.
+                Some(all) => {
+                    ChangeMembers::ReplaceAllVoters(all.difference(&voters).copied().collect())
+                }
+                None => ChangeMembers::RemoveVoters(voters),
+            };
+            self.change(change, false).await?;
         }
+
         Ok(())
     }
 
@@ -470,26 +505,27 @@ impl Membership {
             let Some(stored) = state.node(node_id) else {
                 return Err(MembershipError::UnknownNode(node_id));
             };
+
             let mut node = (**stored).clone();
             change(&mut node);
             if node == **stored {
                 return Ok(());
             }
+
             if node.api.spec != stored.api.spec {
                 node.spec_version = Version::default();
             }
             node.api.updated_at = now;
+
             let change = Change::update(Object::Node(Arc::new(node)));
-            match self
-                .store
-                .propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![change] })
-                .await
-            {
+            let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![change] };
+            match self.store.propose(batch).await {
                 Ok(_) => return Ok(()),
                 Err(ProposeError::Conflict(_)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
+
         Err(MembershipError::Raft(format!("node {node_id} kept changing")))
     }
 }
@@ -509,6 +545,7 @@ async fn role_changed(events: &mut broadcast::Receiver<Arc<Committed>>) {
             && roles(&event.old) != roles(&event.new)
             && !adds_worker(event)
     };
+
     loop {
         match events.recv().await {
             Ok(committed) if !committed.replaced && !committed.events.iter().any(changes_role) => {}
@@ -524,6 +561,7 @@ fn check_remaining_quorum(peers: &[Peer], leaving: &BTreeSet<u64>) -> Result<(),
     let rest = || peers.iter().filter(|p| p.voter && !leaving.contains(&p.raft_id));
     let others = rest().count();
     let reachable = rest().filter(|p| p.reachable == Some(true)).count();
+
     match others {
         0 => Err(MembershipError::LastManager),
         _ if reachable < others / 2 + 1 => Err(MembershipError::LosesQuorum),

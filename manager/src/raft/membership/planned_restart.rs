@@ -59,18 +59,20 @@ impl RaftNode {
 
     async fn announce_restart(&self) -> Result<(), RestartError> {
         let state = self.store.state();
-        if state
+        let has_autolock = state
             .cluster()
-            .is_some_and(|cluster| cluster.api.spec.encryption_config.auto_lock_managers)
-        {
+            .is_some_and(|cluster| cluster.api.spec.encryption_config.auto_lock_managers);
+        if has_autolock {
             return Err(RestartError::Autolock);
         }
         if *self.store.leadership().borrow() == Leadership::None {
             return Err(RestartError::NoLeader);
         }
+
         self.restart.send_modify(|restart| {
             restart.announced_until = Some(Instant::now() + ANNOUNCEMENT_LIFETIME)
         });
+
         let others: Vec<Peer> = self
             .store
             .peers()
@@ -86,7 +88,9 @@ impl RaftNode {
             .ok()?
             .ok()
         };
-        check_others(&join_all(others.iter().map(probe)).await, state.applied())
+        let statuses = join_all(others.iter().map(probe)).await;
+
+        check_others(&statuses, state.applied())
     }
 }
 
@@ -95,11 +99,13 @@ fn check_others(others: &[Option<MemberStatus>], applied: u64) -> Result<(), Res
     if others.iter().flatten().any(|status| status.is_restarting) {
         return Err(RestartError::OtherRestart);
     }
+
     let available = others
         .iter()
         .flatten()
         .filter(|status| status.has_disk_space && status.log_end >= Some(applied))
         .count();
+
     // One or two managers lose their quorum during any restart, so waiting would not help them.
     let needed = (others.len().div_ceil(2) + 1).min(others.len());
     if available < needed { Err(RestartError::Quorum { available, needed }) } else { Ok(()) }

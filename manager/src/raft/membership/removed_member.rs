@@ -50,6 +50,7 @@ impl RaftNode {
     pub async fn resume_if_member(&self) -> bool {
         // The membership is loaded once openraft responds. The daemon handles a stopped Raft.
         let _ = self.raft.is_initialized().await;
+
         let is_removed = self.is_removed(STARTUP_CHECK_TIMEOUT).await;
         self.is_suspended.store(is_removed, Ordering::Relaxed);
         !is_removed
@@ -80,6 +81,7 @@ impl RaftNode {
             if leadership.wait_for(|l| *l == Leadership::None).await.is_err() {
                 return std::future::pending().await;
             }
+
             let led = tokio::time::timeout(
                 CHECK_AFTER_LEADERLESS,
                 leadership.wait_for(|l| *l != Leadership::None),
@@ -101,12 +103,14 @@ impl RaftNode {
         if self.leads_group_with(self.raft_id, CHECK_AFTER_LEADERLESS) {
             return false;
         }
+
         let until = tokio::time::Instant::now() + limit;
         let peers = self.store.peers();
         let mut queried: BTreeSet<String> = peers.iter().map(|p| p.addr.clone()).collect();
         let others = peers.into_iter().filter(|p| p.raft_id != self.raft_id);
         let mut responses: FuturesUnordered<_> =
             others.map(|p| self.query_membership(p.addr)).collect();
+
         let mut is_out = false;
         while let Ok(Some(response)) = tokio::time::timeout_at(until, responses.next()).await {
             match response {
@@ -162,6 +166,7 @@ impl RaftNode {
         if self.leads_group_with(raft_id, Duration::MAX) {
             return Ok(true);
         }
+
         let known = async {
             let index = self.reads.get().await?;
             let mut metrics = self.raft.metrics();
@@ -173,6 +178,7 @@ impl RaftNode {
             let metrics = settled.map_err(|_| ReadError::Closed("consensus stopped".into()))?;
             Ok(is_member(&metrics, raft_id))
         };
+
         tokio::time::timeout(QUORUM_TIMEOUT, known).await.unwrap_or(Err(ReadError::NoLeader))
     }
 
@@ -185,6 +191,7 @@ impl RaftNode {
             let membership = membership.membership();
             membership.nodes().next().is_some() && membership.get_node(&self.raft_id).is_none()
         };
+
         // The roles change rarely, while the metrics change with every entry.
         self.roles
             .clone()

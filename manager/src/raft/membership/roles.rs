@@ -32,6 +32,7 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
     if state.cluster().is_none() {
         return Vec::new();
     }
+
     let is_member = |node: &Node| peers.iter().any(|p| p.node_id == node.id());
     let role_update = |node: &Node| match (node.api.spec.role, node.role) {
         (Role::Manager, Role::Worker) => Some(Step::Promote(node.id())),
@@ -39,10 +40,12 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
         _ => None,
     };
     let mut steps: Vec<Step> = state.nodes().filter_map(|n| role_update(n)).collect();
+
     let must_leave =
         |p: &&Peer| state.node(p.node_id).is_none_or(|node| node.api.spec.role == Role::Worker);
     let mut leaving: Vec<&Peer> = peers.iter().filter(must_leave).collect();
     leaving.sort_by_key(|p| (p.leader, p.reachable == Some(true), p.raft_id));
+
     for peer in leaving {
         let same = steps.iter_mut().find_map(|step| match step {
             Step::RemoveMembers { node, ids } if *node == peer.node_id => Some(ids),
@@ -56,6 +59,7 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
             }),
         }
     }
+
     steps
 }
 

@@ -156,11 +156,13 @@ impl PeerClient {
         let response = tokio::time::timeout(timeout, call)
             .await
             .map_err(|elapsed| NetworkError::new(&elapsed))?;
+
         if path == paths::RAFT_VOTE
             && matches!(response, Err(RpcError::Status { status: StatusCode::FORBIDDEN, .. }))
         {
             self.network.vote_requests.record_removal();
         }
+
         match response {
             Ok(response) => Ok(response.map_err(|stopped| Unreachable::new(&stopped))?),
             Err(error) if must_back_off(&error) => Err(Unreachable::new(&error).into()),
@@ -182,12 +184,14 @@ impl PeerClient {
         if self.network.is_paused.load(Ordering::Relaxed) {
             return Err(Unreachable::from_string("this leader reaches no quorum").into());
         }
+
         let timeout = if request.entries.is_empty() {
             EMPTY_APPEND_TIMEOUT + self.network.peers.latency().margin()
         } else {
             ENTRIES_TIMEOUT
         };
         let response = self.call(paths::RAFT_APPEND, &request, timeout).await?;
+
         Ok(match require_possible(&request.vote, response)? {
             AppendResponse::Success => Ok(request.last_log_id()),
             AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
@@ -304,6 +308,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             header,
             snapshot.snapshot,
         );
+
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = send => match sent {

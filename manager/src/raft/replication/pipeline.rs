@@ -57,12 +57,14 @@ fn skip_superseded(
 ) -> impl Stream<Item = AppendRequest> {
     stream::unfold(requests.fuse(), |mut requests| async move {
         let mut request = requests.next().await?;
+
         let deadline = Instant::now() + EMPTY_APPEND_DELAY;
         while request.entries.is_empty()
             && let Ok(Some(later)) = timeout_at(deadline, requests.next()).await
         {
             request = later;
         }
+
         Some((request, requests))
     })
 }
@@ -74,13 +76,16 @@ impl Pipeline {
                 && self.bytes_in_flight < OVERLAPPING_BYTES_MAX;
             let may_send =
                 self.in_flight.is_empty() || (has_capacity && self.client.is_quorum_distant());
+
             // Both are cancel-safe.
             tokio::select! {
                 biased;
                 Some(FinishedAppend { outcome, bytes, overlapped }) = self.in_flight.next() => {
                     self.bytes_in_flight -= bytes;
-                    let has_overtaken = overlapped && matches!(outcome, Ok(Err(AppendError::Conflict { .. })));
-                    return (!has_overtaken).then_some(outcome);
+
+                    let is_conflict = matches!(outcome, Ok(Err(AppendError::Conflict { .. })));
+                    let has_overtaken = overlapped && is_conflict;
+                    return if has_overtaken { None } else { Some(outcome) };
                 }
                 Some(request) = self.requests.next(), if may_send => self.send(request),
                 else => return None,
@@ -98,6 +103,7 @@ impl Pipeline {
         });
         let bytes = sizes.sum();
         let overlapped = !self.in_flight.is_empty();
+
         self.bytes_in_flight += bytes;
         self.in_flight.push_back(
             self.client

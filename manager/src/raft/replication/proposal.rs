@@ -43,12 +43,12 @@ pub struct Proposal {
 impl Proposal {
     pub(crate) fn new(batches: Vec<EncodedBatch>) -> Self {
         let count = u32::try_from(batches.len()).expect("an entry has a bounded number of batches");
-        let mut encoded = Vec::with_capacity(
-            5 + batches.iter().map(|encoded| encoded.bytes.len()).sum::<usize>(),
-        );
+        let batch_bytes: usize = batches.iter().map(|encoded| encoded.bytes.len()).sum();
+        let mut encoded = Vec::with_capacity(5 + batch_bytes);
         encoded.push(ARRAY_32);
         encoded.extend_from_slice(&count.to_be_bytes());
         batches.iter().for_each(|batch| encoded.extend_from_slice(&batch.bytes));
+
         // Operators write secrets, and a compressed size would reveal something about them.
         if encoded.len() >= COMPRESSED_FROM_BYTES
             && batches.iter().all(|batch| batch.batch.by != Actor::Operator)
@@ -57,6 +57,7 @@ impl Proposal {
                 .expect("the level is valid, and the output buffer has the maximal size");
             encoded.shrink_to_fit();
         }
+
         Self::of(encoded.into(), batches.into_iter().map(|batch| batch.batch).collect())
     }
 

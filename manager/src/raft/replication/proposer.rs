@@ -85,6 +85,7 @@ impl Proposer {
             callers: Arc::clone(&callers),
             callers_peak: 0,
         };
+
         loops.spawn("proposer", run(raft, disk_space, snapshots, peers, collector));
         Self { queue, callers }
     }
@@ -94,6 +95,7 @@ impl Proposer {
         let (result_tx, result_rx) = oneshot::channel();
         let closed = || ProposeError::Closed("the proposer stopped".into());
         let encoded = EncodedBatch::new(batch)?;
+
         let _caller = Arc::downgrade(&self.callers);
         self.queue.send(QueuedBatch { encoded, result_tx }).await.map_err(|_| closed())?;
         result_rx.await.map_err(|_| closed())?
@@ -121,13 +123,14 @@ impl BatchCollector {
             Some(first) => Some(first),
             None => Some(self.queue.recv().await?),
         };
+
         let started_at = Instant::now();
         let mut batches = Vec::new();
         let mut changes = 0;
         let mut bytes = 0;
         while let Some(queued) = next {
-            (changes, bytes) =
-                (changes + queued.encoded.batch.changes.len(), bytes + queued.encoded.bytes.len());
+            changes += queued.encoded.batch.changes.len();
+            bytes += queued.encoded.bytes.len();
             let is_full = batches.len() == BATCHES_PER_ENTRY_MAX
                 || changes > CHANGES_PER_ENTRY_MAX
                 || bytes > BYTES_PER_ENTRY_MAX;
@@ -136,17 +139,16 @@ impl BatchCollector {
                 break;
             }
             batches.push(queued);
+
             next = self.queue.try_recv().ok();
             self.callers_peak = self.callers_peak.max(Arc::weak_count(&self.callers));
             let expected = (self.callers_peak * EXPECTED_PERCENT / 100).min(EXPECTED_MAX);
             if next.is_none() && expected >= EXPECTED_MIN && changes < expected {
-                next =
-                    timeout_at(started_at + WAIT_PER_CHANGE * expected as u32, self.queue.recv())
-                        .await
-                        .ok()
-                        .flatten();
+                let deadline = started_at + WAIT_PER_CHANGE * expected as u32;
+                next = timeout_at(deadline, self.queue.recv()).await.ok().flatten();
             }
         }
+
         self.callers_peak = Arc::weak_count(&self.callers);
         Some(batches)
     }
@@ -161,9 +163,11 @@ async fn run(
 ) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
     let overlapping = Arc::new(Semaphore::new(OVERLAPPING_ENTRIES_MAX - ENTRIES_IN_FLIGHT_MAX));
+
     loop {
         let Ok(mut permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
         let Some(mut batches) = collector.collect().await else { return };
+
         // The batch of a caller that gave up must not be stored.
         batches.retain(|queued| !queued.result_tx.is_closed());
         let bytes: usize = batches.iter().map(|queued| queued.encoded.bytes.len()).sum();
@@ -174,6 +178,7 @@ async fn run(
         if batches.is_empty() {
             continue;
         }
+
         let (contents, senders): (Vec<_>, Vec<_>) =
             batches.into_iter().map(|w| (w.encoded, w.result_tx)).unzip();
         let may_overlap = peers.latency().is_distant() && bytes <= OVERLAPPING_ENTRY_BYTES_MAX;
@@ -181,6 +186,7 @@ async fn run(
         {
             permit = overlapping_permit;
         }
+
         let snapshot_end = snapshots.covered_end();
         let (responder, written) = ProgressResponder::complete_only();
         // Submitting in this loop keeps the entries in order. Only the wait is spawned.
@@ -196,6 +202,7 @@ async fn run(
                         Ok(written) => written.map_err(|_| ProposeError::Closed(stopped.into())),
                         Err(_) => Err(ProposeError::Unconfirmed),
                     };
+
                     // A snapshot from a new leader also discards entries, and may contain them.
                     let may_commit = || {
                         snapshots.covered_end() != snapshot_end
@@ -207,12 +214,14 @@ async fn run(
                         }
                         result => result,
                     };
+
                     drop(permit);
                     send_results(senders, result);
                 });
             }
             Err(fatal) => send_results(senders, Err(ProposeError::Closed(fatal.to_string()))),
         }
+
         if may_overlap {
             tokio::time::sleep(peers.latency().round_trip() / ENTRIES_PER_ROUND_TRIP).await;
         }

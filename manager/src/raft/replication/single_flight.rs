@@ -47,6 +47,7 @@ impl<T: Clone + Send + Sync + 'static> SingleFlight<T> {
         if let Some(next) = flights.next.as_ref().and_then(WeakShared::upgrade) {
             return next;
         }
+
         let this = Arc::clone(self);
         let before = flights.last.as_ref().and_then(WeakShared::upgrade);
         let flight = async move {
@@ -56,6 +57,7 @@ impl<T: Clone + Send + Sync + 'static> SingleFlight<T> {
             this.flights().next = None;
             (this.query)().await
         };
+
         let flight = flight.boxed().shared();
         flights.last = flight.downgrade();
         flights.next = flight.downgrade();

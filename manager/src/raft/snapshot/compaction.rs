@@ -56,11 +56,13 @@ pub(crate) async fn run(node: RaftNode, tuning: Tuning, changes_since_snapshot: 
         triggered_at: 0,
         measured_at: None,
     };
+
     loop {
         ticker.tick().await;
         if compaction.node.roles.has_changed().is_err() {
             return;
         }
+
         let (snapshot, end) = {
             let metrics = metrics.borrow_watched();
             (
@@ -96,16 +98,18 @@ impl Compaction {
         let tasks = self.node.store().state().task_count() as u64;
         let next_bytes =
             newest + self.node.log_usage.bytes(snapshot..end) + changes.min(tasks) * TASK_BYTES;
-        self.node.disk_space.expect_snapshot(
-            next_bytes + self.node.log_usage.bytes(0..end).min(PURGE_GROWTH_BYTES_MAX),
-        );
+        let purge_growth = self.node.log_usage.bytes(0..end).min(PURGE_GROWTH_BYTES_MAX);
+        self.node.disk_space.expect_snapshot(next_bytes + purge_growth);
+
         let is_low_on_space = self.node.disk_space.check(WriteClass::Addition, next_bytes).is_err();
         let kept_bytes = if is_low_on_space { 0 } else { self.tuning.bytes_for_slow_followers };
         let settings = self.cluster_settings();
-        let old_snapshots = settings.keep_old_snapshots.filter(|_| !is_low_on_space).unwrap_or(0);
+        let old_snapshots =
+            if is_low_on_space { 0 } else { settings.keep_old_snapshots.unwrap_or(0) };
         self.node.snapshots.set_retention(
             NonZeroUsize::MIN.saturating_add(usize::try_from(old_snapshots).unwrap_or(usize::MAX)),
         );
+
         let mut kept_from = self.node.log_usage.suffix_start(kept_bytes, snapshot);
         if self.tuning.entries_for_slow_followers == 0 {
             kept_from =
@@ -114,23 +118,24 @@ impl Compaction {
         if kept_from > 0 && self.node.log_usage.bytes(0..kept_from) > 0 {
             self.node.raft.trigger().purge_log(kept_from - 1).await?;
         }
+
         // The metrics omit a snapshot in progress, so only entries after the last trigger count.
         let since = self.node.log_usage.bytes(snapshot.max(self.triggered_at)..end);
-        let changes_max = changes_max(
-            &self.tuning,
-            tasks,
-            changes.saturating_sub(std::mem::replace(&mut self.checked_changes, changes)),
-        );
-        let is_due = (since >= self.tuning.snapshot_interval_bytes && since >= newest)
-            || changes >= changes_max;
+        let recent_changes = changes.saturating_sub(self.checked_changes);
+        self.checked_changes = changes;
+        let is_log_large = since >= self.tuning.snapshot_interval_bytes && since >= newest;
+        let has_many_changes = changes >= changes_max(&self.tuning, tasks, recent_changes);
+        let is_due = is_log_large || has_many_changes;
         let entries = (self.node.store().state().applied() + 1).saturating_sub(snapshot);
         let is_interval_over =
             self.tuning.snapshot_interval == 0 && entries >= settings.snapshot_interval;
+
         if is_due || is_interval_over || (is_low_on_space && self.would_free_space(newest).await) {
             tracing::debug!(since, newest, is_low_on_space, "a snapshot is due");
             self.node.raft.trigger().snapshot().await?;
             self.triggered_at = end;
         }
+
         Ok(())
     }
 
@@ -168,14 +173,16 @@ impl Compaction {
             return false;
         }
         self.measured_at = Some(Instant::now());
+
         let state = self.node.store().state();
         // An encoding error is reported when the snapshot is written.
         let Ok(Ok(bytes)) = blocking::run(move || state.snapshot_bytes()).await else {
             return false;
         };
+
         let replaced = newest + self.node.log_usage.bytes(0..u64::MAX);
-        replaced >= bytes + FREED_BYTES_MIN + bytes / FREED_DIVISOR
-            && self.node.disk_space.check(WriteClass::Recovery, bytes).is_ok()
+        let frees_enough = replaced >= bytes + FREED_BYTES_MIN + bytes / FREED_DIVISOR;
+        frees_enough && self.node.disk_space.check(WriteClass::Recovery, bytes).is_ok()
     }
 }
 

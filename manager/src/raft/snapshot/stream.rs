@@ -30,13 +30,9 @@ pub(crate) async fn send_snapshot(
         encoded.map_err(|e| RpcError::codec(&addr, e))?;
         return post_snapshot(&peers, &addr, path, Body::from(bytes)).await;
     }
-    post_snapshot(
-        &peers,
-        &addr,
-        path,
-        write_body(move |out| write_snapshot(&header, &snapshot, out)),
-    )
-    .await
+
+    let body = write_body(move |out| write_snapshot(&header, &snapshot, out));
+    post_snapshot(&peers, &addr, path, body).await
 }
 
 async fn post_snapshot(
@@ -58,6 +54,7 @@ fn write_snapshot(
 ) -> io::Result<()> {
     let encoded = rmp_serde::to_vec_named(header).map_err(io::Error::other)?;
     let length = u32::try_from(encoded.len()).map_err(io::Error::other)?;
+
     out.write_all(&length.to_be_bytes())?;
     out.write_all(&encoded)?;
     snapshot.0.write_to(out).map_err(io::Error::other)
@@ -69,6 +66,7 @@ fn read_snapshot(input: &mut impl io::Read) -> io::Result<(SnapshotHeader, State
     let mut header = vec![0; (u32::from_be_bytes(length) as usize).min(CHUNK_BYTES)];
     input.read_exact(&mut header)?;
     let header: SnapshotHeader = rmp_serde::from_slice(&header).map_err(io::Error::other)?;
+
     let state = swarm_state::State::read_from(input).map_err(io::Error::other)?;
     Ok((header, StateSnapshot(state)))
 }
@@ -80,6 +78,7 @@ pub(crate) async fn receive_snapshot(body: Body) -> io::Result<ReceivedSnapshot>
         let (header, state) = read_snapshot(&mut &bytes[..])?;
         return Ok(ReceivedSnapshot { header, state, bytes: bytes.len() as u64 });
     }
+
     let (sender, receiver) = mpsc::channel::<io::Result<Bytes>>(CHUNKS_QUEUED_MAX);
     let decoder = tokio::task::spawn_blocking(move || {
         let mut input = io::BufReader::with_capacity(
@@ -88,6 +87,7 @@ pub(crate) async fn receive_snapshot(body: Body) -> io::Result<ReceivedSnapshot>
         );
         read_snapshot(&mut input)
     });
+
     let mut stream = body.into_data_stream();
     let mut bytes = 0;
     while let Some(chunk) = stream.next().await {
@@ -96,6 +96,7 @@ pub(crate) async fn receive_snapshot(body: Body) -> io::Result<ReceivedSnapshot>
             break;
         }
     }
+
     drop(sender);
     let (header, state) = decoder.await.map_err(io::Error::other)??;
     Ok(ReceivedSnapshot { header, state, bytes })
@@ -121,6 +122,7 @@ impl io::Read for ChunkReader {
                 Some(chunk) => self.chunk = chunk?,
             }
         }
+
         let length = out.len().min(self.chunk.len());
         out[..length].copy_from_slice(&self.chunk.split_to(length));
         Ok(length)

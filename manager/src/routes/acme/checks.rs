@@ -29,8 +29,11 @@ pub(in crate::routes) fn checked_result(
     certificate: &Certificate,
     directory: &str,
 ) -> Option<Timestamp> {
+    if certificate.order.is_some() {
+        return None;
+    }
+
     match failure_at(certificate, directory) {
-        _ if certificate.order.is_some() => None,
         Some(failure) => failure.addresses.as_ref().map(|_| failure.at),
         None => issued_by(certificate, directory).map(|acme| acme.keyed.issued_at),
     }
@@ -43,6 +46,7 @@ pub(in crate::routes) async fn run_check(
 ) -> Duration {
     let name = &certificate.name;
     let directory = directory_url(&client.spec);
+
     let (result, interval_max) =
         match (failure_at(certificate, directory), issued_by(certificate, directory)) {
             (Some(failure), _) => (
@@ -55,6 +59,7 @@ pub(in crate::routes) async fn run_check(
             ),
             (None, None) => return ARI_INTERVAL_MAX,
         };
+
     let interval = result.unwrap_or_else(|error| {
         tracing::warn!(
             name,
@@ -69,6 +74,7 @@ pub(in crate::routes) async fn run_check(
 async fn check_dns(client: &AcmeClient, name: &str) -> Result<(), AcmeError> {
     let addresses = resolve(name).await;
     let nodes = node_addresses(&client.store.state()).into_keys().collect();
+
     Ok(commit_certificate(&client.store, name, |certificate| {
         record_addresses(certificate, &addresses, &nodes)
     })
@@ -82,12 +88,9 @@ pub(super) async fn resolve(name: &str) -> BTreeSet<IpAddr> {
     else {
         return BTreeSet::new();
     };
-    addresses
-        .map(|address| address.ip())
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .take(ADDRESSES_MAX)
-        .collect()
+
+    let sorted: BTreeSet<_> = addresses.map(|address| address.ip()).collect();
+    sorted.into_iter().take(ADDRESSES_MAX).collect()
 }
 
 async fn check_renewal(
@@ -101,20 +104,28 @@ async fn check_renewal(
             Err(instant_acme::Error::Unsupported(_)) => return Ok(ARI_INTERVAL_MAX),
             result => result?,
         };
+
     let window = Timestamp::from_system(info.suggested_window.start.into())
         ..Timestamp::from_system(info.suggested_window.end.into());
     let renew_at = suggested_renewal(&acme.keyed, &window);
+
     // RFC 9773 treats an empty window as no response.
     if !window.is_empty() && renew_at != acme.renew_at {
-        tracing::info!(name, %renew_at, explanation = info.explanation_url, "the ACME server has set the time of a renewal");
+        tracing::info!(
+            name,
+            %renew_at,
+            explanation = info.explanation_url,
+            "the ACME server has set the time of a renewal"
+        );
         let edit = |certificate: &mut Certificate| {
-            if let Some(stored) =
-                certificate.acme.as_mut().filter(|stored| stored.keyed == acme.keyed)
+            if let Some(stored) = &mut certificate.acme
+                && stored.keyed == acme.keyed
             {
                 stored.renew_at = renew_at;
             }
         };
         commit_certificate(&client.store, name, edit).await?;
     }
+
     Ok(retry_after.max(HOUR / 60))
 }

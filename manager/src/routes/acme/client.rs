@@ -38,7 +38,8 @@ pub(in crate::routes) enum AcmeError {
     #[error("the ACME server sent an unusable certificate")]
     Unusable(#[from] InvalidServerCertificate),
     #[error(
-        "the certificate from the ACME server has another name, or has expired by the leader's clock"
+        "the certificate from the ACME server has another name, or has expired by the leader's \
+         clock"
     )]
     WrongCertificate,
     #[error(transparent)]
@@ -72,7 +73,8 @@ impl From<instant_acme::Error> for AcmeError {
 impl AcmeError {
     /// `kind` is the last part of the URN of an error type (RFC 8555, section 6.7).
     pub(super) fn is_problem(&self, kind: &str) -> bool {
-        matches!(self, Self::Rejected(Problem { r#type: Some(urn), .. }) if urn.rsplit(':').next() == Some(kind))
+        let Self::Rejected(Problem { r#type: Some(urn), .. }) = self else { return false };
+        urn.rsplit(':').next() == Some(kind)
     }
 }
 
@@ -100,11 +102,10 @@ impl AcmeClient {
         &self,
         retry_after_tx: watch::Sender<Timestamp>,
     ) -> Result<Account, AcmeError> {
-        let builder = Account::builder_with_http(Box::new(HttpsClient::new(
-            &self.spec.ca_cert,
-            retry_after_tx,
-        )?));
+        let https = HttpsClient::new(&self.spec.ca_cert, retry_after_tx)?;
+        let builder = Account::builder_with_http(Box::new(https));
         let directory = directory_url(&self.spec).to_owned();
+
         let guard = self.registration_lock.lock().await;
         let AcmeAccount { key, registration } = self.ensure_account_key().await?;
         let der = PrivatePkcs8KeyDer::from_pem_slice(key.0.as_bytes()).map_err(KeyError::Pem)?;
@@ -114,17 +115,19 @@ impl AcmeClient {
             drop(guard);
             return Ok(builder.from_parts(current.url, der, directory).await?);
         }
+
         // The server returns the existing account if it knows the key.
         let (account, _) = builder
             .create_from_key((Key::from_pkcs8_der(der.clone_key())?, der.into()), directory.clone())
             .await?;
         account.update_contacts(&[&format!("mailto:{}", self.spec.email)]).await?;
-        self.commit_registration(Some(AcmeRegistration {
+
+        let registration = AcmeRegistration {
             directory,
             email: self.spec.email.clone(),
             url: account.id().to_owned(),
-        }))
-        .await?;
+        };
+        self.commit_registration(Some(registration)).await?;
         Ok(account)
     }
 
@@ -134,6 +137,7 @@ impl AcmeClient {
         {
             return Ok(account);
         }
+
         let account = AcmeAccount { key: generate_key()?, registration: None };
         commit_cluster(&self.store, |cluster| cluster.acme_account = Some(account.clone())).await?;
         Ok(account)

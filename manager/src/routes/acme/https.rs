@@ -23,7 +23,8 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub(in crate::routes) enum HttpsError {
     #[error(
-        "the leader has no root certificates: install the package ca-certificates, or set --acme-ca-cert"
+        "the leader has no root certificates: install the package ca-certificates, or set \
+         --acme-ca-cert"
     )]
     NoRoots,
     #[error("the request to {url} failed")]
@@ -51,6 +52,7 @@ impl HttpsClient {
         if roots.is_empty() {
             return Err(HttpsError::NoRoots);
         }
+
         Ok(Self { tls: Arc::new(build_tls_config(roots)).into(), retry_after_tx })
     }
 
@@ -59,13 +61,14 @@ impl HttpsClient {
         mut request: Request<BodyWrapper<Bytes>>,
     ) -> Result<Response<Full<Bytes>>, BoxError> {
         let uri = request.uri().clone();
-        let authority = uri
-            .authority()
-            .filter(|_| uri.scheme_str() == Some("https"))
-            .ok_or("the URL is not an HTTPS URL")?;
+        let authority = match uri.authority() {
+            Some(authority) if uri.scheme_str() == Some("https") => authority,
+            _ => return Err("the URL is not an HTTPS URL".into()),
+        };
         let name = ServerName::try_from(authority.host().trim_matches(['[', ']']).to_owned())?;
         request.headers_mut().insert(header::HOST, authority.as_str().parse()?);
         *request.uri_mut() = uri.path_and_query().map_or("/", |path| path.as_str()).parse()?;
+
         // This connector tries IPv6 and IPv4 in parallel.
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
@@ -73,12 +76,11 @@ impl HttpsClient {
         let stream = self.tls.connect(name, connector.oneshot(uri).await?.into_inner()).await?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+
         let exchange = async move {
             let (parts, body) = sender.send_request(request).await?.into_parts();
-            Ok::<_, BoxError>(Response::from_parts(
-                parts,
-                Full::new(Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()),
-            ))
+            let bytes = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
+            Ok::<_, BoxError>(Response::from_parts(parts, Full::new(bytes)))
         };
         // The connection ends with the sender, and the exchange reports its errors.
         let (response, _) = tokio::join!(exchange, connection);
@@ -93,13 +95,13 @@ impl HttpsClient {
         let status = response.status();
         let header = response.headers_mut().remove(header::RETRY_AFTER);
         if let Some(time) = header.and_then(|value| parse_retry_after(value.to_str().ok()?, now)) {
-            response
-                .headers_mut()
-                .insert(header::RETRY_AFTER, time.since(now).as_secs().max(1).into());
+            let seconds = time.since(now).as_secs().max(1);
+            response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
             if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() {
                 self.retry_after_tx.send_replace(time);
             }
         }
+
         let content_type =
             response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         if status.is_success() || content_type.is_some_and(|text| text.contains("json")) {

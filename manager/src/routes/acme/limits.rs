@@ -29,14 +29,9 @@ struct Limit {
 impl Limit {
     /// `times` is sorted.
     fn next_free(&self, times: &[Timestamp]) -> (Timestamp, &'static str) {
-        (
-            times
-                .iter()
-                .nth_back(self.count - 1)
-                .map(|time| time.after(self.period))
-                .unwrap_or_default(),
-            self.text,
-        )
+        let oldest_counted = times.iter().nth_back(self.count - 1);
+        let free_at = oldest_counted.map(|time| time.after(self.period)).unwrap_or_default();
+        (free_at, self.text)
     }
 }
 
@@ -55,12 +50,10 @@ impl<'a> RateLimits<'a> {
             for order in
                 certificate.ended_orders.iter().filter(|order| order.directory == directory)
             {
-                limits.count_order(
-                    &certificate.name,
-                    order.ended_at,
-                    order.is_issued && !order.is_renewal,
-                );
+                let is_new_certificate = order.is_issued && !order.is_renewal;
+                limits.count_order(&certificate.name, order.ended_at, is_new_certificate);
             }
+
             if let Some(order) =
                 certificate.order.as_ref().filter(|order| order.directory == directory)
             {
@@ -79,6 +72,7 @@ impl<'a> RateLimits<'a> {
         let insert = |times: &mut Vec<Timestamp>| {
             times.insert(times.partition_point(|time| *time <= at), at)
         };
+
         insert(&mut self.orders);
         if is_new_certificate {
             insert(self.new_certificates.entry(registered_domain(name)).or_default());
@@ -94,6 +88,7 @@ impl<'a> RateLimits<'a> {
         if certificate.order.is_some() {
             return Default::default();
         }
+
         let of_name = |is_issued: bool| -> Vec<_> {
             let orders = certificate
                 .ended_orders
@@ -106,12 +101,18 @@ impl<'a> RateLimits<'a> {
             if certificate.failure.is_some() && !is_renewal { ORDERS_FOR_RETRIES } else { ORDERS };
         let hourly =
             FAILURES_PER_NAME.next_free(&of_name(false)).max(orders.next_free(&self.orders));
+
         // The weekly limits would let the one-day certificates of a private CA expire.
         if self.directory != LETS_ENCRYPT {
             return hourly;
         }
-        let of_domain =
-            self.new_certificates.get(registered_domain(&certificate.name)).filter(|_| !is_renewal);
+
+        // A renewal is no new certificate of its domain.
+        let of_domain = if is_renewal {
+            None
+        } else {
+            self.new_certificates.get(registered_domain(&certificate.name))
+        };
         let per_domain = CERTIFICATES_PER_DOMAIN.next_free(of_domain.map_or(&[], Vec::as_slice));
         hourly.max(per_domain).max(CERTIFICATES_PER_NAME.next_free(&of_name(true)))
     }
@@ -125,6 +126,7 @@ fn registered_domain(name: &str) -> &str {
     let has_category = labels
         .next()
         .is_some_and(|label| ["ac", "co", "com", "edu", "gov", "net", "org"].contains(&label));
+
     name.rmatch_indices('.')
         .nth(if is_country && has_category { 2 } else { 1 })
         .map_or(name, |(dot, _)| &name[dot + 1..])

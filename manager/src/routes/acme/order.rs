@@ -51,6 +51,7 @@ pub(in crate::routes) async fn run_order(
         continues = stored.url,
         "ordering a certificate"
     );
+
     let retry_after_tx = watch::Sender::default();
     let account = client.open_account(retry_after_tx.clone()).await;
     let is_sent = account.is_ok();
@@ -61,6 +62,7 @@ pub(in crate::routes) async fn run_order(
     } else {
         ORDER_TIMEOUT
     };
+
     let attempt = async {
         OrderAttempt { client, account: account?, certificate: &certificate, stored, preferred }
             .obtain()
@@ -80,6 +82,8 @@ pub(in crate::routes) async fn run_order(
             }
             Err(error) => error,
         };
+
+    // The next attempt then registers the account again.
     if error.is_problem("accountDoesNotExist") {
         client.commit_registration(None).await?;
     }
@@ -94,6 +98,7 @@ pub(in crate::routes) async fn run_order(
         error = message,
         "could not obtain a certificate; `swarm route ls` shows the next attempt"
     );
+
     let failure = OrderFailure { kind, message, retry_after: *retry_after_tx.borrow(), has_zone };
     commit_certificate(&client.store, name, |certificate| {
         record_failure(certificate, failure.clone(), spec_version, crate::now())
@@ -141,6 +146,7 @@ impl OrderAttempt<'_> {
             None => self.create_order().await?,
         };
         self.commit(|stored| stored.url = Some(order.url().to_owned())).await?;
+
         if order.state().status == OrderStatus::Pending {
             let result = async {
                 self.start_validation(&mut order).await?;
@@ -158,6 +164,8 @@ impl OrderAttempt<'_> {
         if order.state().status == OrderStatus::Invalid {
             return Err(explain_invalid(&mut order).await?);
         }
+
+        // The key is stored before the request for the certificate, so that a later attempt has it.
         let key = self.stored.key.clone().map_or_else(generate_key, Ok)?;
         if order.state().status == OrderStatus::Ready {
             self.commit(|stored| {
@@ -166,6 +174,7 @@ impl OrderAttempt<'_> {
             .await?;
             order.finalize_csr(&ServerCertificate::signing_request(name, &key.0)?).await?;
         }
+
         let chain = match order.certificate().await? {
             Some(chain) => chain,
             None => order.poll_certificate(&POLLING).await?,
@@ -174,6 +183,7 @@ impl OrderAttempt<'_> {
         if !issued.names.contains(name) || issued.not_after <= SystemTime::now() {
             return Err(AcmeError::WrongCertificate);
         }
+
         Ok(to_stored(issued, crate::now()))
     }
 
@@ -191,11 +201,16 @@ impl OrderAttempt<'_> {
                 Err(AcmeError::Protocol(instant_acme::Error::Unsupported(_))) => {}
                 // An unfinished order has replaced the certificate, or the server does not know it.
                 Err(error @ AcmeError::Rejected(_)) if !error.is_problem("rateLimited") => {
-                    tracing::info!(name = self.certificate.name, %error, "ordering without naming the previous certificate");
+                    tracing::info!(
+                        name = self.certificate.name,
+                        %error,
+                        "ordering without naming the previous certificate"
+                    );
                 }
                 result => return result,
             }
         }
+
         Ok(self.account.new_order(&NewOrder::new(&identifiers)).await?)
     }
 
@@ -206,6 +221,7 @@ impl OrderAttempt<'_> {
         if authorization.status != AuthorizationStatus::Pending {
             return Ok(());
         }
+
         let is_offered = |kind: &ChallengeKind| {
             authorization
                 .challenges
@@ -216,6 +232,7 @@ impl OrderAttempt<'_> {
         let kind = kinds.into_iter().find(is_offered).ok_or(AcmeError::NoChallenge)?;
         let mut challenge =
             authorization.challenge(challenge_type(kind)).ok_or(AcmeError::NoChallenge)?;
+
         let key_authorization = challenge.key_authorization().as_str().to_owned();
         let response = match kind {
             ChallengeKind::Dns01 => {
@@ -238,13 +255,15 @@ impl OrderAttempt<'_> {
                 ChallengeResponse::TlsAlpn01(to_stored(certificate, crate::now()))
             }
         };
+
         self.commit(|stored| stored.challenge = Some(response.clone())).await?;
         if challenge.status == ChallengeStatus::Pending {
+            let name = &self.certificate.name;
             let index = self
                 .client
                 .store
                 .state()
-                .certificate_named(&self.certificate.name)
+                .certificate_named(name)
                 .map_or(0, |stored| stored.version.index);
             (self.client.wait_for_proxies)(index).await;
             challenge.set_ready().await?;

@@ -62,19 +62,22 @@ pub(in crate::routes) fn next_attempt(
     spec_version: Version,
 ) -> Timestamp {
     let issued = issued_by(certificate, directory);
-    let due = issued
-        .filter(|_| certificate.order.is_none())
-        .map(|acme| acme.renew_at)
-        .unwrap_or_default();
+    let due = match issued {
+        Some(acme) if certificate.order.is_none() => acme.renew_at,
+        // The name has no certificate from this server, or its order continues.
+        _ => Timestamp::default(),
+    };
+
     let Some(failure) = failure_at(certificate, directory) else { return due };
     if failure.spec_version != spec_version {
         return due.max(failure.retry_after);
     }
+
     // A short-lived certificate gets several attempts before it expires.
     let valid = issued.filter(|acme| failure.at < acme.keyed.expires_at);
     let delay_max = valid.map_or(DAY, |acme| (lifetime(&acme.keyed) / 20).max(MINUTE));
-    due.max(failure.retry_after)
-        .max(failure.at.after(backoff_delay(failure.backoff_step).min(delay_max)))
+    let delay = backoff_delay(failure.backoff_step).min(delay_max);
+    due.max(failure.retry_after).max(failure.at.after(delay))
 }
 
 /// The delays that Let's Encrypt recommends. A step without a delay tries the next challenge.
@@ -92,6 +95,7 @@ pub(in crate::routes) fn record_success(certificate: &mut Certificate, keyed: Ke
     let Some(directory) = certificate.order.as_ref().map(|order| order.directory.clone()) else {
         return;
     };
+
     end_order(certificate, true, keyed.issued_at);
     certificate.acme =
         Some(AcmeCertificate { renew_at: default_renewal(&keyed), keyed, directory });
@@ -107,17 +111,21 @@ pub(in crate::routes) fn record_failure(
 ) {
     let Some(order) = certificate.order.clone() else { return };
     let previous = failure_at(certificate, &order.directory).cloned().unwrap_or_default();
+
     let mut backoff_step =
         if previous.spec_version == spec_version { previous.backoff_step + 1 } else { 1 };
-    if !matches!(failure.kind, FailureKind::Validation(_)) && backoff_delay(backoff_step).is_zero()
-    {
+    // Only a failed validation of the name's addresses gets a step without a delay.
+    let is_validation = matches!(failure.kind, FailureKind::Validation(_));
+    if !is_validation && backoff_delay(backoff_step).is_zero() {
         backoff_step += 1;
     }
+
     let is_of_dns = matches!(failure.kind, FailureKind::DnsRecord | FailureKind::DnsValidation);
-    if is_of_dns || matches!(failure.kind, FailureKind::Validation(_)) {
-        certificate.challenge_kind =
-            next_challenge(choose_challenge(certificate, failure.has_zone), failure.has_zone);
+    if is_of_dns || is_validation {
+        let failed = choose_challenge(certificate, failure.has_zone);
+        certificate.challenge_kind = next_challenge(failed, failure.has_zone);
     }
+
     let mut addresses = None;
     match failure.kind {
         // No limit counts this attempt, so the delay stays short.
@@ -125,6 +133,7 @@ pub(in crate::routes) fn record_failure(
             certificate.order.take_if(|order| order.url.is_none());
             backoff_step = backoff_step.min(SHORT_STEP_MAX);
         }
+        // The server has the order, and the next attempt continues it.
         FailureKind::Transient | FailureKind::DnsRecord
             if order.url.is_some() && backoff_step <= SHORT_STEP_MAX => {}
         FailureKind::Transient => end_order(certificate, order.key.is_some(), now),
@@ -136,14 +145,18 @@ pub(in crate::routes) fn record_failure(
             addresses = Some(resolved);
         }
     }
+
+    let dns_message = if is_of_dns {
+        Some(failure.message.clone())
+    } else if failure.has_zone {
+        previous.dns_message
+    } else {
+        None
+    };
     certificate.failure = Some(AcmeFailure {
         directory: order.directory,
         at: now,
-        dns_message: if is_of_dns {
-            Some(failure.message.clone())
-        } else {
-            previous.dns_message.filter(|_| failure.has_zone)
-        },
+        dns_message,
         message: failure.message,
         count: previous.count + 1,
         backoff_step,
@@ -176,11 +189,14 @@ fn next_challenge(failed: ChallengeKind, has_zone: bool) -> ChallengeKind {
 
 pub(in crate::routes) fn end_order(certificate: &mut Certificate, is_issued: bool, now: Timestamp) {
     let Some(order) = certificate.order.take() else { return };
+
     let has_weekly_limit =
         |ended: &EndedOrder| ended.is_issued && ended.directory == super::settings::LETS_ENCRYPT;
     certificate.ended_orders.retain(|ended| {
-        now.since(ended.ended_at) < if has_weekly_limit(ended) { WEEK } else { 3 * HOUR }
+        let period = if has_weekly_limit(ended) { WEEK } else { 3 * HOUR };
+        now.since(ended.ended_at) < period
     });
+
     certificate.ended_orders.push(EndedOrder {
         directory: order.directory,
         ended_at: now,
@@ -196,14 +212,13 @@ pub(in crate::routes) fn record_addresses(
     nodes: &BTreeSet<IpAddr>,
 ) {
     let Some(failure) = &mut certificate.failure else { return };
-    let Some(old) =
-        failure.addresses.as_ref().filter(|old| *old != addresses && !addresses.is_empty())
-    else {
+    let Some(old) = &failure.addresses else { return };
+    if old == addresses || addresses.is_empty() {
         return;
-    };
-    if failure.address_changes < ADDRESS_CHANGES_MAX
-        || (old.is_disjoint(nodes) && addresses.is_subset(nodes))
-    {
+    }
+
+    let has_moved_to_nodes = old.is_disjoint(nodes) && addresses.is_subset(nodes);
+    if failure.address_changes < ADDRESS_CHANGES_MAX || has_moved_to_nodes {
         failure.addresses = Some(addresses.clone());
         failure.address_changes += 1;
         failure.backoff_step = 0;
@@ -217,9 +232,8 @@ pub(in crate::routes) fn lifetime(keyed: &KeyedChain) -> Duration {
 /// The renewal without ARI: with a third of the lifetime left, or with half of a short one.
 pub(in crate::routes) fn default_renewal(keyed: &KeyedChain) -> Timestamp {
     let lifetime = lifetime(keyed);
-    keyed.issued_at.after(
-        if lifetime < 10 * DAY { lifetime / 2 } else { lifetime / 3 * 2 }.max(RENEWAL_DELAY_MIN),
-    )
+    let delay = if lifetime < 10 * DAY { lifetime / 2 } else { lifetime / 3 * 2 };
+    keyed.issued_at.after(delay.max(RENEWAL_DELAY_MIN))
 }
 
 /// Chooses a time in the window that ARI suggests (RFC 9773). The same window gives the same time,
@@ -231,9 +245,10 @@ pub(in crate::routes) fn suggested_renewal(
     // The milliseconds of the issue time spread the renewals over the window.
     let thousandths = keyed.issued_at.since(Timestamp::default()).subsec_millis();
     let suggested = window.start.after(window.end.since(window.start) / 1000 * thousandths);
+
     // A wrong window causes neither an expiry nor a loop of renewals.
     let tenth = lifetime(keyed) / 10;
-    suggested
-        .min(keyed.issued_at.after(9 * tenth))
-        .max(keyed.issued_at.after(tenth.clamp(RENEWAL_DELAY_MIN, HOUR)))
+    let latest = keyed.issued_at.after(9 * tenth);
+    let earliest = keyed.issued_at.after(tenth.clamp(RENEWAL_DELAY_MIN, HOUR));
+    suggested.min(latest).max(earliest)
 }

@@ -19,15 +19,19 @@ pub(in crate::routes) fn directory_url(acme: &AcmeSpec) -> &str {
 pub(in crate::routes) fn uses_acme(state: &State, acme: &AcmeSpec, name: &str) -> bool {
     let is_on =
         !acme.email.is_empty() && state.check_rehearsal(ExternalEffect::CertificateOrder).is_ok();
-    is_on
-        && (!name.starts_with('*') || validating_zone(state, name).is_some())
-        && !is_internal(acme, name)
+    if !is_on {
+        return false;
+    }
+
+    let can_validate = !name.starts_with('*') || validating_zone(state, name).is_some();
+    can_validate && !is_internal(acme, name)
 }
 
 pub(in crate::routes) fn is_internal(acme: &AcmeSpec, name: &str) -> bool {
     let ends_with_any = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
     let is_public_ca =
         [LETS_ENCRYPT, instant_acme::LetsEncrypt::Staging.url()].contains(&directory_url(acme));
+
     !name.contains('.')
         || name.parse::<IpAddr>().is_ok()
         || ends_with_any(&INTERNAL_SUFFIXES)

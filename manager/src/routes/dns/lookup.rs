@@ -31,6 +31,7 @@ impl Resolvers {
         if !spec.resolvers.is_empty() {
             return Self(spec.resolvers.clone());
         }
+
         // Without the file, libc also asks the local host.
         let file = tokio::fs::read_to_string("/etc/resolv.conf")
             .await
@@ -38,14 +39,11 @@ impl Resolvers {
         let addresses = file.lines().filter_map(|line| {
             line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok()
         });
+
         // Only RFC 2136 has a primary, and the update reports one that does not resolve.
-        Self(
-            resolve_primary(spec)
-                .await
-                .into_iter()
-                .chain(addresses.map(|address| SocketAddr::new(address, 53)))
-                .collect(),
-        )
+        let primary = resolve_primary(spec).await;
+        let of_host = addresses.map(|address| SocketAddr::new(address, 53));
+        Self(primary.into_iter().chain(of_host).collect())
     }
 
     /// Returns the end of the CNAMEs at `_acme-challenge.HOST`. A wildcard CNAME delegates nothing,
@@ -55,6 +53,7 @@ impl Resolvers {
         if self.find_cname(&format!("_swarm-probe.{host}")).await.as_ref() == Some(&target) {
             return None;
         }
+
         for _ in 0..CNAMES_MAX {
             let Some(next) = self.find_cname(&target).await else { break };
             target = next;
@@ -92,11 +91,13 @@ impl Resolvers {
                     |data| if let RData::NS(name) = data { Some(name.0.to_ascii()) } else { None },
                 )
                 .collect();
+
             let results =
                 join_all(servers.iter().map(|server| self.has_record(server, record))).await;
             if !results.is_empty() && !results.contains(&false) {
                 return;
             }
+
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -109,8 +110,12 @@ impl Resolvers {
             .filter_map(RData::ip_addr)
             .map(|ip| SocketAddr::new(ip, 53))
             .collect();
+
         let answers = Self(addresses).query(&record.name, RecordType::TXT).await;
-        answers.iter().any(|data| matches!(data, RData::TXT(text) if text.txt_data.concat() == record.value.as_bytes()))
+        answers.iter().any(|data| match data {
+            RData::TXT(text) => text.txt_data.concat() == record.value.as_bytes(),
+            _ => false,
+        })
     }
 
     async fn query_addresses(&self, name: &str) -> Vec<RData> {
@@ -121,10 +126,8 @@ impl Resolvers {
 
     async fn query(&self, name: &str, kind: RecordType) -> Vec<RData> {
         for server in &self.0 {
-            match timeout(QUERY_TIMEOUT, query_server(*server, name, kind))
-                .await
-                .unwrap_or_else(|elapsed| Err(elapsed.into()))
-            {
+            let response = timeout(QUERY_TIMEOUT, query_server(*server, name, kind)).await;
+            match response.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(answers) => return answers,
                 Err(error) => {
                     tracing::debug!(%server, name, %kind, %error, "a DNS query has failed")
@@ -142,18 +145,21 @@ async fn query_server(server: SocketAddr, name: &str, kind: RecordType) -> io::R
     request.metadata.recursion_desired = true;
     request.add_query(Query::query(name, kind));
     request.edns.get_or_insert_default().set_max_payload(RESPONSE_BYTES_MAX);
+
     let local: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((local, 0)).await?;
     socket.connect(server).await?;
     socket.send(&request.to_vec().map_err(io::Error::other)?).await?;
+
     let mut buffer = vec![0; RESPONSE_BYTES_MAX.into()];
     let length = socket.recv(&mut buffer).await?;
     let response = Message::from_vec(&buffer[..length]).map_err(io::Error::other)?;
+
+    if response.metadata.id != request.metadata.id {
+        return Err(io::Error::other("the response belongs to another query"));
+    }
     match response.metadata.response_code {
-        _ if response.metadata.id != request.metadata.id => {
-            Err(io::Error::other("the response belongs to another query"))
-        }
         ResponseCode::NoError | ResponseCode::NXDomain => {
             Ok(response.answers.into_iter().map(|record| record.data).collect())
         }

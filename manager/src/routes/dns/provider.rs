@@ -50,15 +50,12 @@ pub(super) async fn change_record(
 ) -> Result<(), ProviderError> {
     let DnsChallengeRecord { zone, name, value, .. } = record.clone();
     let values = vec![DnsRecord::TXT(value)];
-    // These providers reject a shorter time.
-    let ttl = if matches!(
-        spec.provider,
-        DnsProvider::Gandi | DnsProvider::GoDaddy | DnsProvider::Porkbun
-    ) {
-        600
-    } else {
-        60
+    let ttl = match spec.provider {
+        // These providers reject a shorter time.
+        DnsProvider::Gandi | DnsProvider::GoDaddy | DnsProvider::Porkbun => 600,
+        _ => 60,
     };
+
     let send = Box::pin(async {
         let updater = build_updater(spec).await?;
         match change {
@@ -85,6 +82,7 @@ async fn build_updater(spec: &DnsZoneSpec) -> Result<DnsUpdater, Error> {
             "the leader's host has no root certificates; install ca-certificates".into(),
         ));
     }
+
     let value = |name: &str| spec.variable(name).unwrap_or_default().to_owned();
     match spec.provider {
         DnsProvider::Cloudflare => DnsUpdater::new_cloudflare(value("CF_DNS_API_TOKEN"), None),
@@ -130,12 +128,8 @@ fn parse_ovh_endpoint(spec: &DnsZoneSpec) -> Result<OvhEndpoint, Error> {
 }
 
 fn build_rfc2136(spec: &DnsZoneSpec, primary: SocketAddr) -> Result<DnsUpdater, Error> {
-    let algorithm = match spec
-        .variable("RFC2136_TSIG_ALGORITHM")
-        .unwrap_or("hmac-sha256")
-        .to_ascii_lowercase()
-        .trim_end_matches('.')
-    {
+    let name = spec.variable("RFC2136_TSIG_ALGORITHM").unwrap_or("hmac-sha256");
+    let algorithm = match name.to_ascii_lowercase().trim_end_matches('.') {
         "hmac-sha256" => TsigAlgorithm::HmacSha256,
         "hmac-sha384" => TsigAlgorithm::HmacSha384,
         "hmac-sha512" => TsigAlgorithm::HmacSha512,
@@ -145,9 +139,11 @@ fn build_rfc2136(spec: &DnsZoneSpec, primary: SocketAddr) -> Result<DnsUpdater, 
             ));
         }
     };
+
     let secret = STANDARD.decode(spec.variable("RFC2136_TSIG_SECRET").unwrap_or_default());
     let secret =
         secret.map_err(|_| Error::Parse("RFC2136_TSIG_SECRET must be in base64".into()))?;
+
     DnsUpdater::new_rfc2136_tsig(
         DnsAddress::Tcp(primary),
         spec.variable("RFC2136_TSIG_KEY").unwrap_or_default(),
@@ -167,13 +163,17 @@ pub(super) async fn resolve_primary(spec: &DnsZoneSpec) -> Result<SocketAddr, Er
 
 fn parse_primary(spec: &DnsZoneSpec) -> Result<(&str, u16), Error> {
     let text = spec.variable("RFC2136_NAMESERVER").unwrap_or_default();
+    // The last colon of an IPv6 address without brackets starts no port.
     let (host, port) = text
         .rsplit_once(':')
         .filter(|(host, _)| host.ends_with(']') || !host.contains(':'))
         .unwrap_or((text, "53"));
-    let host = Some(host.trim_matches(['[', ']', '.'])).filter(|host| is_api_host(host));
-    host.zip(port.parse().ok())
-        .ok_or_else(|| Error::Parse("RFC2136_NAMESERVER must be HOST or HOST:PORT".into()))
+    let host = host.trim_matches(['[', ']', '.']);
+
+    match port.parse::<u16>() {
+        Ok(port) if is_api_host(host) => Ok((host, port)),
+        _ => Err(Error::Parse("RFC2136_NAMESERVER must be HOST or HOST:PORT".into())),
+    }
 }
 
 /// A name server does not sign most refusals. The library then reports the signature, and drops the
@@ -182,28 +182,42 @@ fn explain(spec: &DnsZoneSpec, error: Error) -> ProviderError {
     let text = error.to_string();
     let mut cause = match error {
         _ if text.contains("truncated HMACs") => {
-            "the name server refuses the TSIG key; check its name, secret and algorithm, and its right to update the zone".to_owned()
+            "the name server refuses the TSIG key; check its name, secret and algorithm, and its \
+             right to update the zone"
+                .to_owned()
         }
-        _ if text.contains("TSIG signature record not found") => "the name server does not serve this zone, or takes no updates".to_owned(),
-        _ if text.contains("outdated response") => "the clocks of the leader and of the name server differ".to_owned(),
-        _ if text.contains("error sending request") => format!("the leader cannot reach the API of {} over HTTPS", spec.provider),
+        _ if text.contains("TSIG signature record not found") => {
+            "the name server does not serve this zone, or takes no updates".to_owned()
+        }
+        _ if text.contains("outdated response") => {
+            "the clocks of the leader and of the name server differ".to_owned()
+        }
+        _ if text.contains("error sending request") => {
+            format!("the leader cannot reach the API of {} over HTTPS", spec.provider)
+        }
         // The client for OVH has this text for any failure of its first request.
-        _ if text.contains("not found or not accessible") => "OVH is unreachable, refuses the credentials, or has no such zone".to_owned(),
-        Error::Client(detail) if detail.starts_with("io error") => format!("the leader cannot reach the name server over TCP: {detail}"),
+        _ if text.contains("not found or not accessible") => {
+            "OVH is unreachable, refuses the credentials, or has no such zone".to_owned()
+        }
+        Error::Client(detail) if detail.starts_with("io error") => {
+            format!("the leader cannot reach the name server over TCP: {detail}")
+        }
         Error::Unauthorized => "the provider refuses the credentials".to_owned(),
         Error::NotFound => "the provider has no such zone for these credentials".to_owned(),
         Error::Response(code) => format!("the server refuses the update: {code}"),
         Error::Parse(detail) | Error::Client(detail) | Error::Api(detail) => detail,
         _ => text,
     };
-    for (_, value) in spec
+
+    let credentials = spec
         .variables
         .0
         .iter()
-        .filter(|(name, _)| !PUBLIC_VARIABLES.iter().any(|end| name.ends_with(end)))
-    {
+        .filter(|(name, _)| !PUBLIC_VARIABLES.iter().any(|end| name.ends_with(end)));
+    for (_, value) in credentials {
         cause = cause.replace(value, REDACTED);
     }
+
     ProviderError(cause.replace(char::is_control, " ").chars().take(CAUSE_CHARS_MAX).collect())
 }
 

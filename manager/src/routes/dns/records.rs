@@ -33,7 +33,8 @@ pub(in crate::routes) enum RecordError {
     #[error("the challenge belongs at {0}, which is in no DNS zone of the cluster")]
     NoZone(String),
     #[error(
-        "a challenge would take {0} out of DNS, because only a wildcard record resolves it; add a record, or use a wildcard certificate"
+        "a challenge would take {0} out of DNS, because only a wildcard record resolves it; add a \
+         record, or use a wildcard certificate"
     )]
     HidesWildcard(String),
     #[error("could not change the DNS zone {0}")]
@@ -61,11 +62,13 @@ impl RecordWriter {
         if let Some(previous) = self.stored_record(name).filter(|previous| *previous != record) {
             self.remove(name, &previous).await?;
         }
+
         let lock = self.lock_zone(&record.zone).await;
         commit_certificate(&self.store, name, |certificate| {
             certificate.dns_record = Some(record.clone())
         })
         .await?;
+
         // From the commit on, admission keeps the zone.
         let spec =
             self.zone_spec(&record.zone).ok_or_else(|| RecordError::NoZone(record.name.clone()))?;
@@ -73,13 +76,13 @@ impl RecordWriter {
             .await
             .map_err(|error| RecordError::Provider(record.zone.clone(), error))?;
         drop(lock);
-        if tokio::time::timeout(PROPAGATION_TIMEOUT, resolvers.wait_for_record(&record))
-            .await
-            .is_err()
-        {
+
+        let propagation = resolvers.wait_for_record(&record);
+        if tokio::time::timeout(PROPAGATION_TIMEOUT, propagation).await.is_err() {
             tracing::warn!(
                 record = record.name,
-                "the leader does not see the challenge on all name servers; the validation starts anyway"
+                "the leader does not see the challenge on all name servers; the validation starts \
+                 anyway"
             );
         }
         Ok(())
@@ -95,14 +98,17 @@ impl RecordWriter {
         let state = self.store.state();
         let (_, spec) =
             validating_zone(&state, name).ok_or_else(|| RecordError::NoZone(direct.clone()))?;
+
         let delegation = Resolvers::of_zone(spec).await.find_delegation(host).await;
         let owner = delegation.clone().unwrap_or(direct);
         let (zone, spec) =
             enclosing_zone(&state, &owner).ok_or_else(|| RecordError::NoZone(owner.clone()))?;
+
         let resolvers = Resolvers::of_zone(spec).await;
         if delegation.is_none() && resolvers.depends_on_wildcard(host, zone).await {
             return Err(RecordError::HidesWildcard(name.to_owned()));
         }
+
         Ok((
             DnsChallengeRecord { zone: zone.clone(), name: owner, value, removal_error: None },
             resolvers,
@@ -112,12 +118,13 @@ impl RecordWriter {
     /// Stores the cause of a failure in the record.
     async fn remove(&self, name: &str, record: &DnsChallengeRecord) -> Result<(), RecordError> {
         let _lock = self.lock_zone(&record.zone).await;
-        if self
+        let is_stored = self
             .stored_record(name)
-            .is_none_or(|stored| stored.name != record.name || stored.value != record.value)
-        {
+            .is_some_and(|stored| stored.name == record.name && stored.value == record.value);
+        if !is_stored {
             return Ok(());
         }
+
         let result = match self.zone_spec(&record.zone) {
             Some(spec) => change_record(&spec, record, RecordChange::Remove).await,
             None => {
@@ -128,6 +135,7 @@ impl RecordWriter {
                 Ok(())
             }
         };
+
         let remaining = result.as_ref().err().map(|error| DnsChallengeRecord {
             removal_error: Some(error.to_string()),
             ..record.clone()
@@ -176,17 +184,20 @@ impl RecordCleaner {
         while let Some(ended) = self.removals.try_join_next() {
             ended.expect("a removal does not panic");
         }
+
         let state = self.writer.store.state();
         let settings = state.cluster().map(|cluster| cluster.spec_version).unwrap_or_default();
         self.attempts.retain(|name, (at, version)| {
             !is_ordering(name) && *version == settings && at.elapsed() < REMOVAL_RETRY_DELAY
         });
+
         for certificate in state.certificates() {
             let Some(record) = certificate.dns_record.clone() else { continue };
             let name = certificate.name.clone();
             if is_ordering(&name) || self.attempts.contains_key(&name) {
                 continue;
             }
+
             self.attempts.insert(name.clone(), (Instant::now(), settings));
             let writer = Arc::clone(&self.writer);
             self.removals.spawn(async move {

@@ -5,8 +5,9 @@ use axum::response::IntoResponse as _;
 use http::{HeaderMap, HeaderValue, header};
 
 /// The terminal sets inline styles.
-const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self'; font-src 'self'; \
-    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' \
+    'unsafe-inline'; img-src 'self'; font-src 'self'; connect-src 'self'; base-uri 'none'; \
+    form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 /// A file of the web UI.
 #[derive(Debug)]
@@ -22,9 +23,12 @@ pub(super) fn serve(files: &[WebFile], path: &str, headers: &HeaderMap) -> ApiRe
     // The name of an asset has the digest of its contents. Every other path is a view of the page.
     let is_asset = path.starts_with("assets/");
     let find = |path| files.iter().find(|file| file.path == path);
-    let file = find(path)
-        .or_else(|| find("index.html").filter(|_| !is_asset))
-        .ok_or(ApiError::PageNotFound)?;
+    let file = match find(path) {
+        Some(file) => file,
+        None if is_asset => return Err(ApiError::PageNotFound),
+        None => find("index.html").ok_or(ApiError::PageNotFound)?,
+    };
+
     let is_compressed = accepts_gzip(headers);
     let constants = [
         (header::CONTENT_TYPE, file.content_type),
@@ -37,6 +41,7 @@ pub(super) fn serve(files: &[WebFile], path: &str, headers: &HeaderMap) -> ApiRe
         (header::REFERRER_POLICY, "no-referrer"),
     ];
     let body = if is_compressed { file.gzip } else { file.plain };
+
     let mut response = (
         constants,
         [("cross-origin-opener-policy", "same-origin")],

@@ -26,6 +26,7 @@ pub(in crate::api::port) fn read_session(request: &Request<Body>) -> Option<Sess
     };
     let key =
         header_text(headers, KEY_HEADER).or_else(in_protocols).filter(|key| !key.is_empty())?;
+
     let name = cookie_name(request);
     let cookie = list_values(headers, header::COOKIE, ';')
         .find_map(|cookie| cookie.strip_prefix(&name)?.strip_prefix('='));
@@ -47,9 +48,12 @@ pub(in crate::api::port) fn is_cross_origin(request: &Request<Body>, needs_origi
         Some(origin) => authority(request)
             .is_none_or(|own| origin.as_bytes().strip_prefix(b"https://") != Some(own.as_bytes())),
         None => {
-            needs_origin && (!request.method().is_safe() || headers.contains_key(header::UPGRADE))
+            let is_write_or_upgrade =
+                !request.method().is_safe() || headers.contains_key(header::UPGRADE);
+            needs_origin && is_write_or_upgrade
         }
     };
+
     is_foreign || matches!(header_text(headers, "sec-fetch-site"), Some("cross-site" | "same-site"))
 }
 
@@ -66,7 +70,9 @@ pub(in crate::api::port) fn name_forwarded_caller(
     headers: &HeaderMap,
 ) -> Option<Caller> {
     let reported: IpAddr = header_text(headers, "x-real-ip")?.parse().ok()?;
+    // The header counts only while the proxy serves the web UI.
     store.state().ui_host()?;
+
     Some(Caller::new(format!("{} for {reported}", peer.name())).on_connection(peer.connection))
 }
 

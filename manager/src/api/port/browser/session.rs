@@ -68,6 +68,7 @@ pub(super) async fn log_in(
         )
         .into());
     }
+
     let body = read_small(std::mem::take(request.body_mut())).await?;
     let proof = SessionProof::of_code(&decode::<SessionCreate>(&body)?.code);
     let refuse = || {
@@ -76,6 +77,7 @@ pub(super) async fn log_in(
     let Some((link, _)) = find_session(port, source, &proof).await? else {
         return Err(refuse().await);
     };
+
     let create = Request::post(CREATE_SESSION_PATH).body(body.into()).expect("the path is valid");
     let response = serve_as(&port.context, Subject::Local, caller, create).await;
     match response.status() {
@@ -86,8 +88,10 @@ pub(super) async fn log_in(
     let issued = serde_json::from_slice(&read_small(response.into_body()).await?);
     let IssuedSession { key, cookie, expires_at } =
         issued.map_err(|error| ApiError::LeaderLost(error.to_string()))?;
+
     // The login has its audit record, so the first request needs none.
     port.limits.uses.add((Subject::Browser(link.id), source), 1);
+
     let seconds = expires_at.since(crate::now()).as_secs();
     let cookie = format!(
         "{}={cookie}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Strict",
@@ -109,13 +113,15 @@ pub(in crate::api::port) async fn inspect(
     let has_quorum = watchdog.has_quorum().await;
     let View { state, principal } = view;
     let rights = &principal.rights;
-    let managers = state.managers().filter(|_| rights.cluster).filter_map(|node| {
+
+    let managers = state.managers().filter_map(|node| {
         let address = join_host_port(host_of(node.manager_addr.as_ref()?), state.api_port()?.port);
         Some(ManagerLink {
             name: node.api.description.hostname.clone(),
             url: format!("https://{address}/ui/"),
         })
     });
+
     let session = Session {
         user: principal.name.to_string(),
         rights: rights.clone(),
@@ -125,7 +131,7 @@ pub(in crate::api::port) async fn inspect(
             .map(|node| node.api.description.hostname.clone())
             .unwrap_or_default(),
         has_quorum,
-        managers: managers.collect(),
+        managers: if rights.cluster { managers.collect() } else { Vec::new() },
     };
     json(StatusCode::OK, &session)
 }

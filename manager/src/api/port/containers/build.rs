@@ -11,9 +11,12 @@ pub(in crate::api::port) async fn build_image(mut call: PortRequest) -> ApiResul
     let body = Body::from_stream(std::mem::take(call.http.body_mut()).into_data_stream());
     let request = new_request(&call, Method::POST, BUILD_PATH, &["images"], body)?;
     let stream = connect_own_node(&call.context, &call.view).await?;
+
+    // A request without tags only asks whether the client may build.
     let record = AuditRecord { object: call.query.get("images").to_owned(), ..call.new_record() };
     if !record.object.is_empty() {
         serve::record(&call.context, record).await?;
     }
+
     send(stream, request).await.map(to_client)
 }

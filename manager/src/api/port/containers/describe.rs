@@ -24,19 +24,28 @@ pub(in crate::api::port) async fn list(call: PortRequest) -> ApiResult {
     // Clients send 0 or -1 for no limit.
     let limit = query.get("limit").parse::<usize>().ok().filter(|limit| *limit > 0);
     let shows_all = query.lenient_flag("all") || limit.is_some() || filters.get("status").is_some();
+
     let is_match = |container: TaskContainer<'_>| {
         // Docker takes a regular expression, whose cost a viewer could choose. Only its anchors
         // count here.
         let names = ["^", "^/"].map(|start| format!("{start}{}$", container.name()));
+        let matches_name = || {
+            filters.get("name").is_none_or(|parts| {
+                parts.iter().any(|part| names.iter().any(|name| name.contains(part)))
+            })
+        };
+        let matches_labels = || {
+            filters.get("label").is_none()
+                || filters.matches_labels("label", &labels_of(&container))
+        };
+
         (shows_all || state_of(&container) == "running")
             && filters.matches_exactly("status", state_of(&container))
             && filters.matches_prefix("id", container.id)
-            && filters.get("name").is_none_or(|parts| {
-                parts.iter().any(|part| names.iter().any(|name| name.contains(part)))
-            })
-            && (filters.get("label").is_none()
-                || filters.matches_labels("label", &labels_of(&container)))
+            && matches_name()
+            && matches_labels()
     };
+
     let tasks =
         view.services().into_iter().flat_map(|service| view.state.tasks_of_service(service.id));
     let mut tasks: Vec<_> = tasks
@@ -45,6 +54,7 @@ pub(in crate::api::port) async fn list(call: PortRequest) -> ApiResult {
         .collect();
     tasks.sort_by_key(|task| Reverse((task.created_at, task.id)));
     tasks.truncate(limit.unwrap_or(usize::MAX));
+
     let now = crate::now();
     json_list(
         tasks
@@ -66,9 +76,17 @@ fn summary(view: &View, container: &TaskContainer<'_>, now: Timestamp) -> Value 
         "exited" => format!("Exited ({}) {} ago", status.exit_code, age(task.status.timestamp)),
         _ => "Created".to_owned(),
     };
+
     let ports = task.status.port_status.ports.iter();
-    let ports = ports
-        .map(|port| json!({"IP": "0.0.0.0", "PrivatePort": port.target_port, "PublicPort": port.published_port, "Type": port.protocol}));
+    let ports = ports.map(|port| {
+        json!({
+            "IP": "0.0.0.0",
+            "PrivatePort": port.target_port,
+            "PublicPort": port.published_port,
+            "Type": port.protocol,
+        })
+    });
+
     json!({
         "Id": id,
         "Names": [format!("/{}", container.name())],
@@ -105,6 +123,10 @@ pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
         api_task.as_ref().and_then(|task| task.spec.container_spec.as_ref()).map(|spec| &spec.env);
     let status = task.status.container_status.clone().unwrap_or_default();
     let state = state_of(&container);
+    let start_time = if state == "created" { Timestamp::default() } else { started_at(&container) };
+    let finish_time = if state == "exited" { task.status.timestamp } else { Timestamp::default() };
+    let health = if status.healthy { Some(json!({"Status": "healthy"})) } else { None };
+
     let container = json!({
         "Id": id,
         "Name": format!("/{}", container.name()),
@@ -115,9 +137,9 @@ pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
             "Running": state == "running",
             "ExitCode": status.exit_code,
             "Error": api_task.as_ref().map(|task| &task.status.err),
-            "StartedAt": if state == "created" { Timestamp::default() } else { started_at(&container) },
-            "FinishedAt": if state == "exited" { task.status.timestamp } else { Timestamp::default() },
-            "Health": status.healthy.then(|| json!({"Status": "healthy"})),
+            "StartedAt": start_time,
+            "FinishedAt": finish_time,
+            "Health": health,
         },
         "Config": {
             "Image": spec.image,
@@ -134,13 +156,9 @@ pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
         "NetworkSettings": {"Networks": networks_of(view, &container)},
         "Mounts": mounts_of(&container),
     });
-    json(
-        StatusCode::OK,
-        &Inspection {
-            container,
-            task: api_task.filter(|task| task.id.as_str().starts_with(&call.target)),
-        },
-    )
+
+    let task = api_task.filter(|task| task.id.as_str().starts_with(&call.target));
+    json(StatusCode::OK, &Inspection { container, task })
 }
 
 /// The container of a starting task runs, and waits for its health check.
@@ -165,6 +183,7 @@ fn labels_of(container: &TaskContainer<'_>) -> Labels {
         ("service.id", container.task.service_id.map(|id| id.to_string()).unwrap_or_default()),
         ("service.name", container.shared.service_name.clone()),
     ];
+
     container
         .spec
         .labels
@@ -178,10 +197,11 @@ fn networks_of(view: &View, container: &TaskContainer<'_>) -> Map<String, Value>
     let endpoints = container.task.attachments.iter().filter_map(|attachment| {
         let network =
             view.state.network(attachment.network).filter(|network| view.shows_network(network))?;
+
         let mut endpoint = json!({"NetworkID": network.id});
         for address in attachment.addresses.iter() {
-            endpoint[if address.addr().is_ipv4() { "IPAddress" } else { "GlobalIPv6Address" }] =
-                json!(address.addr());
+            let field = if address.addr().is_ipv4() { "IPAddress" } else { "GlobalIPv6Address" };
+            endpoint[field] = json!(address.addr());
         }
         Some((network.spec.name.clone(), endpoint))
     });
@@ -191,7 +211,12 @@ fn networks_of(view: &View, container: &TaskContainer<'_>) -> Map<String, Value>
 fn mounts_of(container: &TaskContainer<'_>) -> Vec<Value> {
     let mounts = container.spec.mounts.iter().map(|mount| {
         let name = if mount.kind == MountType::Volume { mount.source.as_str() } else { "" };
-        json!({"Type": mount.kind, "Name": name, "Destination": mount.target, "RW": !mount.read_only})
+        json!({
+            "Type": mount.kind,
+            "Name": name,
+            "Destination": mount.target,
+            "RW": !mount.read_only,
+        })
     });
     mounts.collect()
 }

@@ -50,10 +50,12 @@ pub(in crate::api::port) async fn login(mut call: PortRequest) -> ApiResult {
     if !login.serveraddress.is_empty() {
         login.serveraddress = check_registry(&call.view, &login.serveraddress)?;
     }
+
     let request = Request::post("/auth")
         .header(header::HOST, "docker")
         .header(header::CONTENT_TYPE, "application/json");
     let request = request.body(json!(login).to_string().into()).map_err(ApiError::NodeRequest)?;
+
     let response = send(connect_own_node(&call.context, &call.view).await?, request).await?;
     json(StatusCode::OK, &read_json::<Value>(response).await?)
 }
@@ -65,14 +67,15 @@ async fn resolve_image(
     stack: Option<&str>,
     headers: &HeaderMap,
 ) -> ApiResult<Value> {
-    let (name, reference) = ImageName::parse(image)
-        .zip(ImageReference::parse(image).ok())
-        .ok_or_else(|| InvalidSpec::Image(image.to_owned()))?;
+    let invalid = || InvalidSpec::Image(image.to_owned());
+    let name = ImageName::parse(image).ok_or_else(invalid)?;
+    let reference = ImageReference::parse(image).map_err(|_| invalid())?;
     let may_use_copy = check_image(view, &name, &reference)?;
+
     // The client's own credentials follow, because without a `stack` the login may be that of any
     // stack of the client.
-    if let Some((login, access)) =
-        login_for_lookup(view, stack, &reference).zip(context.node_access.as_ref())
+    if let Some(login) = login_for_lookup(view, stack, &reference)
+        && let Some(access) = &context.node_access
     {
         let result = match access.streams.helpers.credentials(login).await {
             Ok(auth) => query_own_node(context, view, &name, false, Some(auth.header())).await,
@@ -85,6 +88,7 @@ async fn resolve_image(
             }
         }
     }
+
     let credentials = headers.get(headers::REGISTRY_AUTH).and_then(|value| value.to_str().ok());
     query_own_node(context, view, &name, may_use_copy, credentials).await
 }
@@ -103,7 +107,9 @@ async fn query_own_node(
         request = request.header(headers::REGISTRY_AUTH, credentials);
     }
     let request = request.body(Body::empty()).map_err(ApiError::NodeRequest)?;
-    read_json(send(connect_own_node(context, view).await?, request).await?).await
+
+    let stream = connect_own_node(context, view).await?;
+    read_json(send(stream, request).await?).await
 }
 
 /// Pins the changed image in a service update, for the clients that omit it. Returns a warning for
@@ -131,14 +137,17 @@ pub(in crate::api::port) async fn pin_update(
     {
         return Ok(None);
     }
+
     let bytes = read_in_time(request.body_mut()).await?;
     let mut spec: Value = serde_json::from_slice(&bytes).unwrap_or_default();
     *request.body_mut() = bytes.into();
+
     let state = current_state(context).await?;
     let view = View { principal: Principal::of(&state, subject, crate::now())?, state };
     let changed = changed_tag(&view, target, &spec)
         .filter(|(name, stored)| client.needs_lookup(name, stored));
     let Some((name, stored)) = changed else { return Ok(None) };
+
     let distribution = resolve_image(
         context,
         &view,
@@ -149,6 +158,7 @@ pub(in crate::api::port) async fn pin_update(
     .await;
     let distribution = distribution
         .inspect_err(|error| tracing::debug!(image = name, %error, "could not pin an image"));
+
     let warning = pin_image(
         client,
         &mut spec,
@@ -165,25 +175,24 @@ pub(in crate::api::port) async fn pin_update(
 fn changed_tag<'a>(view: &'a View, service: &str, spec: &Value) -> Option<(String, &'a str)> {
     let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
     let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
-    let stored = &resolve::service(view, service)
-        .ok()?
-        .current
-        .spec
-        .task_template
-        .container_spec
-        .as_ref()?
-        .image;
-    (stored != image && view.principal.rights.has(Right::Deploy))
-        .then(|| (name.to_string(), stored.as_str()))
+    let service = resolve::service(view, service).ok()?;
+    let stored = &service.current.spec.task_template.container_spec.as_ref()?.image;
+    if stored == image || !view.principal.rights.has(Right::Deploy) {
+        return None;
+    }
+
+    Some((name.to_string(), stored.as_str()))
 }
 
 pub(in crate::api::port) async fn add_warning(
     response: Response,
     warning: Option<String>,
 ) -> ApiResult {
-    let Some(warning) = warning.filter(|_| response.status().is_success()) else {
+    let Some(warning) = warning else { return Ok(response) };
+    if !response.status().is_success() {
         return Ok(response);
-    };
+    }
+
     let mut warnings =
         read_json::<Value>(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
     warnings.push(warning.into());

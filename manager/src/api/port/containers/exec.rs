@@ -50,10 +50,17 @@ struct ExecStart {
 pub(in crate::api::port) async fn create(mut call: PortRequest) -> ApiResult {
     let container = TaskContainer::find(&call.view, &call.target)?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
+
     let config: ExecCreate = decode(&read_in_time(call.http.body_mut()).await?)?;
     if config.privileged {
-        return Err(Denial("the field Privileged of an exec is not allowed on the API port; use the socket of a manager".into()).into());
+        return Err(Denial(
+            "the field Privileged of an exec is not allowed on the API port; use the socket of a \
+             manager"
+                .into(),
+        )
+        .into());
     }
+
     let request = new_request(
         &call,
         Method::POST,
@@ -62,10 +69,12 @@ pub(in crate::api::port) async fn create(mut call: PortRequest) -> ApiResult {
         json!(config).to_string().into(),
     )?;
     let stream = enter_task(&call.context, &call.view, &proof, None).await?;
+
     // Arguments may hold passwords, also if the client has quoted them together with the program.
     let program =
         config.cmd.first().and_then(|program| program.split(['=', ' ']).next()).unwrap_or_default();
     container.record_access(&call, program.to_owned()).await?;
+
     let created: Value = read_json(send(stream, request).await?).await?;
     let engine_id =
         created["Id"].as_str().filter(|id| is_engine_id(id)).ok_or(ApiError::NodeResponse)?;
@@ -77,24 +86,22 @@ pub(in crate::api::port) async fn create(mut call: PortRequest) -> ApiResult {
 pub(in crate::api::port) async fn start(mut call: PortRequest) -> ApiResult {
     let (container, path) = find_exec(&call.view, call.subject, &call.target, "start")?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
+
     let config: ExecStart = decode(&read_in_time(call.http.body_mut()).await?)?;
     let mut request =
         new_request(&call, Method::POST, &path, &[], json!(config).to_string().into())?;
     if call.http.headers().contains_key(header::UPGRADE) {
         add_upgrade(request.headers_mut());
     }
-    let stream = enter_task(
-        &call.context,
-        &call.view,
-        &proof,
-        (!config.detach).then(|| call.target.clone()),
-    )
-    .await?;
+
+    let attached_exec = if config.detach { None } else { Some(call.target.clone()) };
+    let stream = enter_task(&call.context, &call.view, &proof, attached_exec).await?;
     let mut response = send(stream, request).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         // After a detached start the node drops the stream, which would look like a broken body.
         return Ok(to_client(response).map(|body| if config.detach { Body::empty() } else { body }));
     }
+
     // The node reads no more HTTP on this stream, so the client's bytes reach only the process.
     call.open.spawn(splice(upgrade::on(&mut call.http), upgrade::on(&mut response)));
     let mut response = to_client(response).map(|_| Body::empty());
@@ -110,25 +117,29 @@ pub(super) fn add_upgrade(headers: &mut HeaderMap) {
 pub(in crate::api::port) async fn resize(call: PortRequest) -> ApiResult {
     let (container, path) = find_exec(&call.view, call.subject, &call.target, "resize")?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
+
     let request = new_request(&call, Method::POST, &path, &["h", "w"], Body::empty())?;
-    send(enter_task(&call.context, &call.view, &proof, None).await?, request).await.map(to_client)
+    let stream = enter_task(&call.context, &call.view, &proof, None).await?;
+    send(stream, request).await.map(to_client)
 }
 
 pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
     let (container, path) = find_exec(&call.view, call.subject, &call.target, "json")?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
-    if call
+
+    let is_broken = call
         .context
         .node_access
         .as_ref()
-        .is_some_and(|access| access.broken_execs.contains(&call.target))
-    {
+        .is_some_and(|access| access.broken_execs.contains(&call.target));
+    if is_broken {
         return Err(ApiError::NodeLost);
     }
+
     let request = new_request(&call, Method::GET, &path, &[], Body::empty())?;
-    let exec: Value =
-        read_json(send(enter_task(&call.context, &call.view, &proof, None).await?, request).await?)
-            .await?;
+    let stream = enter_task(&call.context, &call.view, &proof, None).await?;
+    let exec: Value = read_json(send(stream, request).await?).await?;
+
     let mut inspection = json!({"ID": call.target, "ContainerID": container.id});
     for field in ["Running", "ExitCode", "ProcessConfig", "OpenStdin", "OpenStdout", "OpenStderr"] {
         inspection[field] = exec[field].clone();
@@ -143,15 +154,14 @@ pub(super) fn find_exec<'a>(
     id: &str,
     operation: &str,
 ) -> ApiResult<(TaskContainer<'a>, String)> {
-    let exec = ExecId::verify(id, signing_secret(view)?, subject).and_then(
-        |ExecId { engine_id, task }| {
-            Some((
-                TaskContainer::of(view, view.state.task(task)?)?,
-                format!("/exec/{engine_id}/{operation}"),
-            ))
-        },
-    );
-    exec.ok_or_else(|| ApiError::NoSuch { kind: "exec instance", input: id.to_owned() })
+    // A forged id, the id of another client and a hidden task get the same response.
+    let not_found = || ApiError::NoSuch { kind: "exec instance", input: id.to_owned() };
+    let ExecId { engine_id, task } =
+        ExecId::verify(id, signing_secret(view)?, subject).ok_or_else(not_found)?;
+    let task = view.state.task(task).ok_or_else(not_found)?;
+    let container = TaskContainer::of(view, task).ok_or_else(not_found)?;
+
+    Ok((container, format!("/exec/{engine_id}/{operation}")))
 }
 
 /// All managers have the join token, and its holder has every right anyway.

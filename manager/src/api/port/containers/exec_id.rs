@@ -22,18 +22,22 @@ impl<'a> ExecId<'a> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
         let tag =
             hmac::sign(&key, format!("exec {engine_id} {task} {}", subject.to_header()).as_bytes());
+
         let bytes = tag.as_ref()[..TAG_BYTES].iter().chain(task.as_str().as_bytes());
         bytes.fold((*engine_id).to_owned(), |id, byte| format!("{id}{byte:02x}"))
     }
 
     pub(super) fn verify(text: &'a str, secret: &str, subject: Subject) -> Option<Self> {
-        let task = (ENGINE_ID_CHARS + 2 * TAG_BYTES..text.len()).step_by(2);
-        let task: Option<String> = task
+        let task_offsets = (ENGINE_ID_CHARS + 2 * TAG_BYTES..text.len()).step_by(2);
+        let task: Option<String> = task_offsets
             .map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok().map(char::from))
             .collect();
         let id =
             Self { engine_id: text.get(..ENGINE_ID_CHARS)?, task: TaskId::parse(&task?).ok()? };
-        bool::from(id.sign(secret, subject).as_bytes().ct_eq(text.as_bytes())).then_some(id)
+
+        let expected = id.sign(secret, subject);
+        let is_authentic = bool::from(expected.as_bytes().ct_eq(text.as_bytes()));
+        is_authentic.then_some(id)
     }
 }
 

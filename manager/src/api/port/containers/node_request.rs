@@ -44,7 +44,8 @@ pub(super) async fn enter_task(
     exec: Option<String>,
 ) -> ApiResult<Box<dyn ByteStream>> {
     let access = context.node_access.as_ref().ok_or(ApiError::NotReady)?;
-    Ok(access.streams.enter_task(proof, access.reserve_stream(view, proof.node(), exec)?).await?)
+    let on_break = access.reserve_stream(view, proof.node(), exec)?;
+    Ok(access.streams.enter_task(proof, on_break).await?)
 }
 
 /// Returns the stream, and the path of the report.
@@ -55,7 +56,8 @@ pub(super) async fn open_report(
     report: NodeReport<'_>,
 ) -> ApiResult<(Box<dyn ByteStream>, String)> {
     let access = context.node_access.as_ref().ok_or(ApiError::NotReady)?;
-    Ok(access.streams.open_report(node, report, access.reserve_stream(view, node, None)?).await?)
+    let on_break = access.reserve_stream(view, node, None)?;
+    Ok(access.streams.open_report(node, report, on_break).await?)
 }
 
 pub(super) async fn connect_own_node(
@@ -63,10 +65,8 @@ pub(super) async fn connect_own_node(
     view: &View,
 ) -> ApiResult<Box<dyn ByteStream>> {
     let access = context.node_access.as_ref().ok_or(ApiError::NotReady)?;
-    Ok(access
-        .streams
-        .connect_own_node(context.node_id, access.reserve_stream(view, context.node_id, None)?)
-        .await?)
+    let on_break = access.reserve_stream(view, context.node_id, None)?;
+    Ok(access.streams.connect_own_node(context.node_id, on_break).await?)
 }
 
 #[derive(Clone)]
@@ -100,6 +100,7 @@ impl NodeAccess {
             .open_streams
             .reserve((node, group), 1)
             .ok_or(ApiError::TooMany("open requests to one node"))?;
+
         let broken_execs = self.broken_execs.clone();
         Ok(move |_: &io::Error| {
             drop(reservation);
@@ -129,6 +130,7 @@ pub(super) fn new_request(
         .collect::<Vec<_>>()
         .join("&");
     let separator = if query.is_empty() { "" } else { "?" };
+
     let content_type = if method == Method::PUT { TAR } else { JSON };
     let request =
         Request::builder().method(method).uri(format!("{version}{path}{separator}{query}"));
@@ -145,13 +147,16 @@ pub(in crate::api) async fn send(stream: Box<dyn ByteStream>, request: Request<B
     let may_upgrade = request.headers().contains_key(header::UPGRADE);
     let time_limit =
         if request.method() == Method::PUT { UPLOAD_TIMEOUT } else { RESPONSE_TIMEOUT };
+
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(|_| ApiError::NodeLost)?;
     // The loop ends when the request or its response is dropped. They also report its error.
     tokio::spawn(connection.with_upgrades());
+
     let response =
         timeout(time_limit, sender.send_request(request)).await.map_err(|_| ApiError::Deadline)?;
     let response = response.map_err(|_| ApiError::NodeLost)?.map(Body::new);
+
     let status = response.status();
     match status.as_u16() {
         101 if may_upgrade => Ok(response),
@@ -186,6 +191,7 @@ pub(super) fn to_client(response: Response<Body>) -> Response<Body> {
     let content_type = CONTENT_TYPES
         .into_iter()
         .find(|known| head.headers.get(header::CONTENT_TYPE).is_some_and(|given| given == known));
+
     let mut response = Response::new(Body::from_stream(body.into_data_stream()));
     *response.status_mut() = head.status;
     let headers = response.headers_mut();
@@ -197,6 +203,7 @@ pub(super) fn to_client(response: Response<Body>) -> Response<Body> {
     if let Some(stat) = head.headers.remove(PATH_STAT) {
         headers.insert(PATH_STAT, stat);
     }
+
     response
 }
 

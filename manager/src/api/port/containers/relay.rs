@@ -19,7 +19,10 @@ const PS_OPTIONS: [&str; 6] = ["-e", "-ef", "-eF", "-el", "ax", "aux"];
 pub(in crate::api::port) async fn logs(call: PortRequest) -> ApiResult {
     let mut parameters = vec!["follow", "stdout", "stderr", "since", "until", "timestamps", "tail"];
     // The details may hold the values of environment variables.
-    parameters.extend(call.view.principal.rights.has(Right::Env).then_some("details"));
+    if call.view.principal.rights.has(Right::Env) {
+        parameters.push("details");
+    }
+
     get(call, |id| NodeReport::Logs(id), &parameters).await
 }
 
@@ -36,6 +39,7 @@ pub(in crate::api::port) async fn top(call: PortRequest) -> ApiResult {
         ))
         .into());
     }
+
     get(call, |id| NodeReport::Processes(id), &["ps_args"]).await
 }
 
@@ -56,6 +60,7 @@ async fn get(
 pub(in crate::api::port) async fn archive(mut call: PortRequest) -> ApiResult {
     let container = TaskContainer::find(&call.view, &call.target)?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
+
     let method = call.http.method().clone();
     let body = if method == Method::PUT {
         Body::from_stream(std::mem::take(call.http.body_mut()).into_data_stream())
@@ -69,6 +74,7 @@ pub(in crate::api::port) async fn archive(mut call: PortRequest) -> ApiResult {
         &["path", "noOverwriteDirNonDir", "copyUIDGID"],
         body,
     )?;
+
     let stream = enter_task(&call.context, &call.view, &proof, None).await?;
     if method != Method::HEAD {
         container.record_access(&call, call.query.get("path").to_owned()).await?;

@@ -35,12 +35,14 @@ pub(in crate::api) async fn list_standalone_containers(
         .await
         .map_err(|_| "the node did not respond".to_owned())?;
     let mut containers = response.map_err(|error| error.to_string())?;
+
     containers.retain(|container| {
         container
             .labels
             .as_ref()
             .is_none_or(|labels| !labels.contains_key("com.docker.swarm.task.id"))
     });
+
     let names = containers.iter().filter_map(|container| container.names.as_ref()?.first());
     let mut names = Vec::from_iter(
         names.map(|name| name.trim_start_matches('/').replace(char::is_control, " ")),
@@ -59,6 +61,7 @@ async fn list_running(
         .header(header::HOST, "docker")
         .body(Body::empty())
         .map_err(ApiError::NodeRequest)?;
+
     let response = send(stream, request).await?;
     let bytes =
         to_bytes(response.into_body(), LIST_BYTES_MAX).await.map_err(|_| ApiError::NodeResponse)?;

@@ -32,7 +32,11 @@ impl<'a> TaskContainer<'a> {
     }
 
     pub(super) fn of(view: &'a View, task: &'a Task) -> Option<Self> {
-        let id = container_id(task).filter(|id| is_engine_id(id) && view.shows_task(task))?;
+        let id = container_id(task)?;
+        if !is_engine_id(id) || !view.shows_task(task) {
+            return None;
+        }
+
         let shared = view.state.spec(task.spec)?;
         Some(Self {
             task,
@@ -57,17 +61,10 @@ impl<'a> TaskContainer<'a> {
         call: &'c PortRequest,
         detail: String,
     ) -> impl Future<Output = ApiResult<()>> + use<'c> {
-        let stack = call
-            .view
-            .state
-            .task_owner_labels(self.task)
-            .and_then(stack_of)
-            .unwrap_or_default()
-            .to_owned();
-        serve::record(
-            &call.context,
-            AuditRecord { object: self.name(), stack, detail, ..call.new_record() },
-        )
+        let labels = call.view.state.task_owner_labels(self.task);
+        let stack = labels.and_then(stack_of).unwrap_or_default().to_owned();
+        let record = AuditRecord { object: self.name(), stack, detail, ..call.new_record() };
+        serve::record(&call.context, record)
     }
 }
 

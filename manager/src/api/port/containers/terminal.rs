@@ -47,17 +47,16 @@ pub(in crate::api::port) async fn start(mut call: PortRequest) -> ApiResult {
     let (container, path) = find_exec(&call.view, call.subject, &call.target, "start")?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
     let upgrade = WebSocketUpgrade::new(&mut call)?;
+
     let mut request =
         new_request(&call, Method::POST, &path, &[], json!({"Tty": true}).to_string().into())?;
     add_upgrade(request.headers_mut());
-    let response = send(
-        enter_task(&call.context, &call.view, &proof, Some(call.target.clone())).await?,
-        request,
-    )
-    .await?;
-    let terminal = Terminal(Some(TokioIo::new(
-        upgrade::on(response).await.map_err(|_| ApiError::NodeResponse)?,
-    )));
+
+    let stream = enter_task(&call.context, &call.view, &proof, Some(call.target.clone())).await?;
+    let response = send(stream, request).await?;
+    let upgraded = upgrade::on(response).await.map_err(|_| ApiError::NodeResponse)?;
+    let terminal = Terminal(Some(TokioIo::new(upgraded)));
+
     // An open terminal must not keep an old state in memory.
     call.view.state = State::default();
     Ok(upgrade.accept(async move |socket| {
@@ -73,6 +72,7 @@ async fn serve(
     mut socket: WebSocket,
 ) -> Result<(), BoxError> {
     relay(terminal.0.as_mut().expect("only the drop takes the stream"), &mut socket).await?;
+
     let frame = match has_ended(call).await {
         Ok(true) => CloseFrame { code: CloseCode::Normal, reason: "the process ended".into() },
         Ok(false) | Err(_) => CloseFrame {
@@ -80,6 +80,7 @@ async fn serve(
             reason: "the connection to the process broke".into(),
         },
     };
+
     // Unread input would reset the connection before the client has the last output.
     let close = async {
         socket.close(Some(frame)).await?;
@@ -92,6 +93,7 @@ async fn serve(
 async fn relay(node: &mut NodeStream, socket: &mut WebSocket) -> Result<(), BoxError> {
     let (mut from_node, mut to_node) = io::split(node);
     let (mut to_client, mut from_client) = socket.split();
+
     let input = async {
         // A process may exit without reading its input. The rest of its output must still arrive.
         let mut is_open = true;
@@ -103,6 +105,7 @@ async fn relay(node: &mut NodeStream, socket: &mut WebSocket) -> Result<(), BoxE
         }
         Err("the client left".into())
     };
+
     let output = async {
         let mut buffer = vec![0; OUTPUT_BUFFER_BYTES];
         loop {
@@ -114,6 +117,7 @@ async fn relay(node: &mut NodeStream, socket: &mut WebSocket) -> Result<(), BoxE
             to_client.send(message).await?;
         }
     };
+
     tokio::select! {
         result = input => result,
         result = output => result,
@@ -122,7 +126,8 @@ async fn relay(node: &mut NodeStream, socket: &mut WebSocket) -> Result<(), BoxE
 
 async fn has_ended(mut call: PortRequest) -> ApiResult<bool> {
     call.view.state = call.context.store.state();
-    Ok(read_json::<Value>(inspect(call).await?).await?["Running"] == false)
+    let exec: Value = read_json(inspect(call).await?).await?;
+    Ok(exec["Running"] == false)
 }
 
 /// Asks the process to end when it is dropped, also after a revocation.

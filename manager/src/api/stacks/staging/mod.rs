@@ -73,6 +73,7 @@ impl<'a> Staging<'a> {
                 message: conflict.to_string(),
             });
         }
+
         // Guards are checked before the first change, so they must describe the base.
         for guard in guards {
             let guard = match guard {
@@ -81,16 +82,23 @@ impl<'a> Staging<'a> {
                     Some(Guard::Unchanged(table, self.base.changed(table)))
                 }
             };
-            self.guards.extend(guard.filter(|guard| !self.guards.contains(guard)));
+            if let Some(guard) = guard
+                && !self.guards.contains(&guard)
+            {
+                self.guards.push(guard);
+            }
         }
+
         for mut change in changes {
             let key = change.key();
             let (Change::Put { replaces, .. } | Change::Delete { replaces, .. }) = &mut change;
             *replaces = self.base.version(key).unwrap_or_default();
             self.restore_spec_mark(&mut change);
-            match self.positions.get(&key).filter(|_| key != Key::AuditRecord) {
-                Some(position) => self.changes[*position] = change,
-                None => {
+
+            match self.positions.get(&key) {
+                // All audit records have the same key, and none replaces another.
+                Some(position) if key != Key::AuditRecord => self.changes[*position] = change,
+                _ => {
                     self.positions.insert(key, self.changes.len());
                     self.changes.push(change);
                 }
@@ -110,14 +118,17 @@ impl<'a> Staging<'a> {
     }
 
     pub(in crate::api) fn finish<T>(mut self, output: T) -> WritePlan<T> {
+        // An object that was staged and removed again needs no change.
         self.changes.retain(|change| {
             matches!(change, Change::Put { .. }) || self.base.version(change.key()).is_some()
         });
+
         // The second change of a service takes the position of the first, and its template must
         // precede it.
         self.changes.sort_by_key(|change| {
             !matches!((change, change.key()), (Change::Put { .. }, Key::Spec(_)))
         });
+
         WritePlan { guards: self.guards, ..WritePlan::new(self.changes, output) }
     }
 
@@ -137,6 +148,7 @@ impl<'a> Staging<'a> {
                 "the label {STACK_LABEL} must be {stack}"
             )));
         }
+
         if stored.is_some_and(|stored| !self.owns(stored)) {
             let message = format!("it already exists and does not belong to stack {stack}");
             return Err(ApiError::Stack { status: StatusCode::CONFLICT, message });

@@ -30,18 +30,21 @@ impl Staging<'_> {
         let name = &spec.name;
         let stored = self.state().network_named(name);
         self.check_owner(&spec.labels, stored.map(|stored| &stored.spec.labels))?;
+
         if let Some(stored) = stored.filter(|stored| stored.spec.name == *name) {
             if !has_settings(&stored.to_api(), spec) {
-                self.warnings.push(format!("Ignoring the changed settings of network {name}: remove the stack to create it again"));
+                self.warnings.push(format!(
+                    "Ignoring the changed settings of network {name}: remove the stack to create \
+                     it again"
+                ));
             }
             return Ok(());
         }
-        let (id, _) = self.add_plan(plan_write(
-            &ValidNetwork::new(spec.clone())?,
-            self.context,
-            &self.view,
-            "",
-        )?)?;
+
+        let network = ValidNetwork::new(spec.clone())?;
+        let plan = plan_write(&network, self.context, &self.view, "")?;
+        let (id, _) = self.add_plan(plan)?;
+
         let warning =
             self.state().network(id).map(|network| ineffective::network_warning(&network.spec));
         self.warnings.extend(
@@ -62,10 +65,13 @@ impl Staging<'_> {
     fn ensure_payload<K: PayloadKind>(&mut self, spec: &PayloadSpec) -> ApiResult<(K, u64)> {
         let stored = K::named(self.state(), &spec.name).cloned();
         self.check_owner(&spec.labels, stored.as_ref().map(|stored| &stored.spec.labels))?;
+
         let Some(stored) = stored.filter(|stored| stored.spec.name == spec.name) else {
             let object = CreatePayload::<K>::new(spec.clone()).into_object()?;
-            return Ok((self.add_plan(plan_write(&object, self.context, &self.view, "")?)?, 1));
+            let plan = plan_write(&object, self.context, &self.view, "")?;
+            return Ok((self.add_plan(plan)?, 1));
         };
+
         let admit = |spec| {
             plan_write(
                 &UpdatePayload::<K>::staged(spec, stored.version),
@@ -74,7 +80,9 @@ impl Staging<'_> {
                 &stored.id.to_string(),
             )
         };
+        // The plan is discarded, because it would make the new data current at once.
         admit(spec.clone())?;
+
         // The labels apply at once, so they must also suit the data that is still current.
         if spec.labels != stored.spec.labels {
             self.add_plan(admit(PayloadSpec { data: Payload::default(), ..spec.clone() })?)?;
@@ -86,6 +94,7 @@ impl Staging<'_> {
                 spec.name
             ));
         }
+
         let data = if spec.data.is_empty() { &stored.spec.data } else { &spec.data };
         let (version, mut changes) = stage_payload(self.state(), stored.id.into(), data);
         if !spec.data.is_empty() {
@@ -97,6 +106,7 @@ impl Staging<'_> {
                 &mut changes,
             );
         }
+
         self.add(Vec::new(), changes)?;
         Ok((stored.id, version))
     }
@@ -134,6 +144,7 @@ impl Staging<'_> {
             ),
             _ => return Ok(()),
         };
+
         result.map_err(|error| self.name_object(kind, name, error))
     }
 }
@@ -142,13 +153,21 @@ impl Staging<'_> {
 fn has_settings(stored: &Network, desired: &NetworkCreate) -> bool {
     let driver = if desired.driver.is_empty() { DRIVER_OVERLAY } else { &desired.driver };
     let mut subnets = desired.ipam.iter().flat_map(|ipam| &ipam.config);
+
+    let has_subnets = subnets
+        .all(|desired| stored.ipam.config.iter().any(|stored| stored.subnet == desired.subnet));
+    let has_options =
+        desired.options.iter().all(|(name, value)| stored.options.get(name) == Some(value));
+    let has_same_encryption = stored.options.contains_key(OPTION_ENCRYPTED)
+        == desired.options.contains_key(OPTION_ENCRYPTED);
+    let wants_ipv6 = desired.enable_ipv6 == Some(true);
+
     stored.driver == driver
         && stored.labels == desired.labels
-        && (stored.internal, stored.attachable, stored.enable_ipv6)
-            == (desired.internal, desired.attachable, desired.enable_ipv6 == Some(true))
-        && stored.options.contains_key(OPTION_ENCRYPTED)
-            == desired.options.contains_key(OPTION_ENCRYPTED)
-        && desired.options.iter().all(|(name, value)| stored.options.get(name) == Some(value))
-        && subnets
-            .all(|desired| stored.ipam.config.iter().any(|stored| stored.subnet == desired.subnet))
+        && stored.internal == desired.internal
+        && stored.attachable == desired.attachable
+        && stored.enable_ipv6 == wants_ipv6
+        && has_same_encryption
+        && has_options
+        && has_subnets
 }

@@ -84,6 +84,7 @@ impl Staging<'_> {
             .filter(|(_, is_written)| *is_written)
             .map(|(id, _)| *id)
             .collect();
+
         // A written service may have released the port that an earlier step lacked.
         let mut holders = written.clone();
         while let Some(holder) = holders.pop() {
@@ -97,13 +98,13 @@ impl Staging<'_> {
                 }
             }
         }
+
         let mut route_errors =
             routes::admission::check_staged_services(&self.view, &self.base, &written, yielding);
         let finish = |(step, result): (&ServiceStep<'_>, ApiResult<(ServiceId, bool)>)| {
-            let result = result.and_then(|staged| {
-                route_errors
-                    .remove(&staged.0)
-                    .map_or(Ok(staged), |errors| Err(ApiError::Routes(errors)))
+            let result = result.and_then(|staged| match route_errors.remove(&staged.0) {
+                Some(errors) => Err(ApiError::Routes(errors)),
+                None => Ok(staged),
             });
             result.map_err(|error| {
                 self.name_object("service", &step.spec.name, explain_missing_network(error))
@@ -123,6 +124,7 @@ impl Staging<'_> {
             &step.spec.labels,
             stored.as_ref().map(|stored| &stored.current.spec.labels),
         )?;
+
         let spec = complete(&self.view, step.spec, stored.as_deref())?;
         let kind = match step.restored {
             Some(old) => {
@@ -130,6 +132,7 @@ impl Staging<'_> {
             }
             None => StackStep::Deploy(versions.clone()),
         };
+
         let mut released = BTreeSet::new();
         let plan = loop {
             match plan_stack_service(
@@ -139,6 +142,7 @@ impl Staging<'_> {
                 step.auth.clone(),
                 kind.clone(),
             ) {
+                // Each holder gets one attempt to release its ports, so the loop ends.
                 Err(ApiError::PortInUse(conflict))
                     if yielding.contains(&conflict.id) && released.insert(conflict.id) =>
                 {
@@ -147,22 +151,26 @@ impl Staging<'_> {
                 result => break result?,
             }
         };
+
         let access =
             describe_new_access(stored.as_ref().map(|stored| &*stored.current.spec), &spec);
         self.warnings.extend(access.map(|text| format!("service {}: {text}", spec.name)));
+
         let planned = plan.changes.iter().find_map(|change| {
             if let Change::Put { object, .. } = change { object.as_service() } else { None }
         });
-        if let Some((stored, planned)) = stored
-            .as_ref()
-            .zip(planned)
-            .filter(|(_, planned)| planned.current.limited_author.is_none())
+        if let Some(stored) = &stored
+            && let Some(planned) = planned
+            && planned.current.limited_author.is_none()
         {
             let takeover = describe_takeover(&self.view, &stored.current, &planned.current.spec);
             self.warnings.extend(takeover.map(|text| format!("service {}: {text}", spec.name)));
         }
-        match stored.zip(planned) {
-            Some((mut stored, planned)) if is_equivalent(&stored.current, &planned.current) => {
+
+        match (stored, planned) {
+            (Some(mut stored), Some(planned))
+                if is_equivalent(&stored.current, &planned.current) =>
+            {
                 let id = stored.id;
                 // Many registries issue a new token at each login. It must neither run a job again
                 // nor replace the previous spec.
@@ -175,7 +183,10 @@ impl Staging<'_> {
                 }
                 Ok((id, false))
             }
-            _ => Ok((self.add_plan(plan)?.0, true)),
+            _ => {
+                let (id, _) = self.add_plan(plan)?;
+                Ok((id, true))
+            }
         }
     }
 
@@ -184,16 +195,19 @@ impl Staging<'_> {
         let Some(holder) = self.state().service(id).filter(|holder| holder.job.is_none()) else {
             return Ok(());
         };
+
         let mut spec = ServiceSpec::clone(&holder.current.spec);
         let claimed = Vec::from_iter(claimant.claimed_ports());
         let is_free = |port: &PortConfig| {
             let held = PortHolder { id, name: "", ports: [std::slice::from_ref(port), &[]] };
             check_ports_free(&claimed, std::iter::once(held)).is_ok()
         };
+
         spec.endpoint_spec.get_or_insert_default().ports.retain(is_free);
         let kept =
             BoundPort::of(&spec.labels).into_iter().filter(|port| is_free(&port.to_host_port()));
         BoundPort::write_label(kept, &mut spec.labels);
+
         let changes = update_service(holder, spec, crate::now(), &mut rand::random::<[u8; 16]>);
         self.add(Vec::new(), changes)
     }
@@ -210,6 +224,7 @@ fn complete(view: &View, spec: &ServiceSpec, stored: Option<&Service>) -> ApiRes
     if let Some(stored) = stored {
         spec.task_template.force_update = stored.current.spec.task_template.force_update;
     }
+
     let Some(container) = &mut spec.task_template.container_spec else { return Ok(spec) };
     if let Some(image) = ImageReference::parse(&container.image)
         .ok()
@@ -217,6 +232,7 @@ fn complete(view: &View, spec: &ServiceSpec, stored: Option<&Service>) -> ApiRes
     {
         container.image = image.with_default_tag().familiar();
     }
+
     fill_ids(
         container,
         |name| find_payload::<SecretId>(view, name),
@@ -234,13 +250,16 @@ pub(in crate::api::stacks) fn fill_ids(
     for secret in &mut container.secrets {
         secret.secret_id = secret_id(&secret.secret_name)?;
     }
+
     for config in &mut container.configs {
         config.config_id = config_id(&config.config_name)?;
         let credentials = container
             .privileges
             .as_mut()
             .and_then(|privileges| privileges.credential_spec.as_mut());
-        if let Some(credentials) = credentials.filter(|_| config.runtime.is_some()) {
+        if let Some(credentials) = credentials
+            && config.runtime.is_some()
+        {
             credentials.config.clone_from(&config.config_id);
         }
     }
@@ -260,6 +279,7 @@ fn explain_missing_network(error: ApiError) -> ApiError {
         return error;
     };
     ApiError::invalid_stack(format!(
-        "network {input:?} is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed"
+        "network {input:?} is declared as external, but could not be found. You need to create a \
+         swarm-scoped network before the stack is deployed"
     ))
 }

@@ -53,17 +53,24 @@ impl<'a> ArchiveWriter<'a> {
         mut content: PartStream,
     ) -> Result<Range<u64>, VolumeError> {
         let start = self.begin_file(&blob_path(diff_id), size).await?;
+
         let mut end = start;
         let mut hasher = Context::new(&SHA256);
-        while let Some(chunk) = content.try_next().await?.filter(|_| end - start <= size) {
+        while let Some(chunk) = content.try_next().await? {
+            // The origin sends more than it has announced.
+            if end - start > size {
+                break;
+            }
             hasher.update(&chunk);
             end = self.send(chunk).await?;
         }
+
         if end - start != size || format_digest(hasher.finish()) != diff_id {
             return Err(VolumeError::Interrupted(format!(
                 "layer {diff_id} arrived incomplete or damaged"
             )));
         }
+
         self.layers.insert(diff_id.to_owned(), start..end);
         Ok(start..end)
     }
@@ -80,6 +87,7 @@ impl<'a> ArchiveWriter<'a> {
         let layers =
             Vec::from_iter(description.layers.iter().map(|(diff_id, _)| blob_path(diff_id)));
         self.entries.push(json!({"Config": config, "RepoTags": [tag], "Layers": layers}));
+
         self.add_text(&config, description.config.clone()).await?;
         self.add_text(&path, json!(description).to_string()).await
     }
@@ -91,7 +99,8 @@ impl<'a> ArchiveWriter<'a> {
 
     async fn add_text(&self, path: &str, text: String) -> Result<Range<u64>, VolumeError> {
         let start = self.begin_file(path, text.len() as u64).await?;
-        Ok(start..self.send(text.into()).await?)
+        let end = self.send(text.into()).await?;
+        Ok(start..end)
     }
 
     async fn begin_file(&self, path: &str, size: u64) -> Result<u64, VolumeError> {
@@ -100,6 +109,7 @@ impl<'a> ArchiveWriter<'a> {
         header.set_size(size);
         header.set_mode(0o644);
         header.set_cksum();
+
         self.send_blocks(header.as_bytes()).await
     }
 

@@ -29,6 +29,7 @@ pub(super) async fn decode_transfer(body: Body) -> Result<PartStream, VolumeErro
     );
     let mut chunks =
         chunks.map(move |chunk| chunk.ok().and_then(Result::ok).ok_or_else(broken)).boxed();
+
     let mut first = chunks.try_next().await?.ok_or_else(broken)?;
     match first.get_u8() {
         status if status == TransferStatus::Data as u8 => {
@@ -70,6 +71,7 @@ pub(super) async fn read_json<T: DeserializeOwned>(mut part: PartStream) -> Resu
         }
         text.extend_from_slice(&chunk);
     }
+
     serde_json::from_slice(&text)
         .map_err(|_| VolumeError::Refused("the description of the image is invalid".to_owned()))
 }

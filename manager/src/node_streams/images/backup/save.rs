@@ -44,6 +44,7 @@ impl NodeStreams {
         let state = self.store.state();
         let mut images = select_images(self, &state).await?;
         let omitted = find_worker_tags(self, &state, &images).await;
+
         if let Some(archive) = SavedArchive::newest(&state)
             && let saved = Vec::from_iter(archive.images().cloned())
             && is_unchanged(self, &images, &saved).await
@@ -51,18 +52,17 @@ impl NodeStreams {
         {
             return Ok((Snapshot { time, added_bytes: 0, ..snapshot }, [saved, omitted].concat()));
         }
+
         let transfer =
             Transfer::SaveStream { name: ARCHIVE_NAME.to_owned(), labels: Labels::new() };
-        let job = Job::Manager(
-            Box::new(repository),
-            Box::new(Operation::Local(
-                Access::Append { time, hostname: String::new(), limit: None },
-                transfer,
-            )),
-        );
+        let access = Access::Append { time, hostname: String::new(), limit: None };
+        let job = Job::Manager(Box::new(repository), Box::new(Operation::Local(access, transfer)));
+
+        // Each origin that fails starts the archive again, with a new process.
         loop {
             let mut process = BackupProcess::start(&program_path()?, &job, None)?;
             let _guard = process.cancel_guard()?;
+
             let (chunks_tx, mut chunks_rx) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
             let upload = spawn_blocking(move || {
                 std::iter::from_fn(|| chunks_rx.blocking_recv())
@@ -71,6 +71,7 @@ impl NodeStreams {
             });
             let written =
                 write_archive(self, &mut images, ArchiveWriter::new(chunks_tx, done_bytes)).await;
+
             // A failure of the process also fails the archive, so it comes first.
             let process = upload.await.map_err(io::Error::other)??;
             if let Some(saved) = written? {
@@ -111,6 +112,7 @@ pub(super) async fn find_worker_tags(
             time_limit: NODE_TIMEOUT,
         };
         let sources = streams.link.find_image(&request).await.sources;
+
         if let Some(source) =
             sources.iter().find(|source| source.copy.has_name && !source.copy.is_in_registry)
         {
@@ -136,10 +138,13 @@ pub(super) async fn is_unchanged(
         let before = saved
             .iter()
             .find(|saved| saved.name == name && saved.architecture == image.architecture);
+
+        // A digest names the same image forever.
         if before.is_some() && image.name.digest().is_some() {
             unchanged += 1;
             continue;
         }
+
         for origin in &image.origins {
             match read_manifest(streams, &image.name, *origin).await {
                 Ok(None) => {}
@@ -155,6 +160,7 @@ pub(super) async fn is_unchanged(
             }
         }
     }
+
     unchanged == saved.len()
 }
 
@@ -179,6 +185,7 @@ pub(super) async fn write_archive(
             }
         }
     }
+
     archive.finish().await?;
     Ok(Some(saved))
 }
@@ -194,6 +201,7 @@ fn drop_failed_origin(
         (image.origins.front(), &error),
         (Some(ImageOrigin::Backup(..)), VolumeError::Refused(_))
     );
+
     let origin = match image.origins.pop_front() {
         Some(ImageOrigin::Node { id, .. }) => format!("node {}", state.hostname(id)),
         _ => "the last backup".to_owned(),
@@ -201,6 +209,7 @@ fn drop_failed_origin(
     let (VolumeError::Refused(text) | VolumeError::Interrupted(text)) = &mut error;
     *text = format!("could not read the image {} from {origin}: {text}", image.name);
     tracing::warn!("{error}");
+
     let is_dispensable = is_lost && image.image_use == ImageUse::PreviousSpec;
     if image.origins.is_empty() && !is_dispensable { Err(error) } else { Ok(()) }
 }
@@ -214,23 +223,20 @@ async fn copy_image(
 ) -> Result<Option<SavedImage>, VolumeError> {
     let Some(manifest) = read_manifest(streams, name, origin).await? else { return Ok(None) };
     let forces_export = matches!(origin, ImageOrigin::Node { forces_export: true, .. });
+
     let mut layers = Vec::new();
     for (diff_id, size) in list_layers(&manifest)? {
         let range = match archive.find_layer(&diff_id) {
             Some(range) => range,
             None => {
-                let content = open_part(
-                    streams,
-                    name,
-                    origin,
-                    ImagePart::Layer { diff_id: diff_id.clone(), forces_export },
-                )
-                .await?;
+                let part = ImagePart::Layer { diff_id: diff_id.clone(), forces_export };
+                let content = open_part(streams, name, origin, part).await?;
                 archive.add_layer(&diff_id, size, content).await?
             }
         };
         layers.push((diff_id, range));
     }
+
     let config_digest = digest_of(&manifest.config);
     let description =
         archive.add_image(name, &ImageDescription { config: manifest.config, layers }).await?;
@@ -250,9 +256,13 @@ async fn read_manifest(
     name: &ImageName,
     origin: ImageOrigin<'_>,
 ) -> Result<Option<ImageManifest>, VolumeError> {
-    let manifest: ImageManifest =
-        read_json(open_part(streams, name, origin, ImagePart::Manifest).await?).await?;
-    Ok(name.digest().is_none_or(|digest| digest == digest_of(&manifest.config)).then_some(manifest))
+    let part = open_part(streams, name, origin, ImagePart::Manifest).await?;
+    let manifest: ImageManifest = read_json(part).await?;
+
+    match name.digest() {
+        Some(digest) if digest != digest_of(&manifest.config) => Ok(None),
+        _ => Ok(Some(manifest)),
+    }
 }
 
 async fn open_part(

@@ -64,6 +64,7 @@ impl<'a> SavedArchive<'a> {
     /// The source does not have the name, so a node keeps the copy of a tag that it has.
     pub(crate) fn offer(self, caller: NodeId, name: &ImageName) -> Option<ImageSource> {
         self.find_for_node(caller, name)?;
+
         let time = self.snapshot.time;
         let copy = ImageCopy {
             platform: Platform::default(),
@@ -116,15 +117,16 @@ impl<'a> SavedArchive<'a> {
     ) -> Result<PartStream, VolumeError> {
         let ImageDescription { config, layers } =
             read_json(self.read(image.description.clone()).await?).await?;
+
         let ImagePart::Layer { diff_id, .. } = part else {
             let manifest = ImageManifest {
                 config,
                 layer_sizes: layers.iter().map(|(_, range)| range.end - range.start).collect(),
             };
-            return Ok(
-                stream::iter([Ok(Bytes::from(serde_json::json!(manifest).to_string()))]).boxed()
-            );
+            let json = Bytes::from(serde_json::json!(manifest).to_string());
+            return Ok(stream::iter([Ok(json)]).boxed());
         };
+
         let layer = layers.into_iter().find(|(listed, _)| *listed == diff_id);
         let (_, range) = layer.ok_or_else(|| {
             VolumeError::Refused(format!("the image {} does not have this layer", image.name))
@@ -138,14 +140,17 @@ impl<'a> SavedArchive<'a> {
         if let Some((_, error)) = recent_failures().get(&key) {
             return Err(error.clone());
         }
+
         let permit = READ_PERMITS.acquire().await.expect("the semaphore stays open");
         let process = self.start_process(Transfer::RestoreRange(range))?;
         let guard = process.cancel_guard()?;
+
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         tokio::task::spawn_blocking(move || {
             let mut output = ChunkWriter(chunks_tx);
             let outcome = process.wait(&mut output, &mut |_| {});
             drop(permit);
+
             if let Err(error @ VolumeError::Refused(_)) = &outcome {
                 recent_failures().insert(key, (Instant::now(), error.clone()));
             }
@@ -155,6 +160,7 @@ impl<'a> SavedArchive<'a> {
                 tracing::warn!(%error, "could not read an image from the backup");
             }
         });
+
         let chunks = ReceiverStream::new(chunks_rx).inspect(move |_| {
             let _ = &guard;
         });
@@ -167,6 +173,7 @@ impl<'a> SavedArchive<'a> {
         if self.source.last_verification.as_ref().is_some_and(|attempt| attempt.failure.is_some()) {
             return None;
         }
+
         let describe = async {
             let process = self.start_process(Transfer::Describe)?;
             let _guard = process.cancel_guard()?;
@@ -174,7 +181,16 @@ impl<'a> SavedArchive<'a> {
                 tokio::task::spawn_blocking(move || process.wait(&mut io::sink(), &mut |_| {}));
             report.await.map_err(io::Error::other)??.into_snapshot()
         };
-        describe.await.inspect_err(|error| tracing::info!(%error, "could not find the last backup of the images; saving them again")).ok()
+        match describe.await {
+            Ok(snapshot) => Some(snapshot),
+            Err(error) => {
+                tracing::info!(
+                    %error,
+                    "could not find the last backup of the images; saving them again"
+                );
+                None
+            }
+        }
     }
 
     fn start_process(self, transfer: Transfer) -> Result<BackupProcess, VolumeError> {
@@ -183,11 +199,9 @@ impl<'a> SavedArchive<'a> {
             Repository { target, key, path: self.source.repository.clone(), is_read_only: true };
         let operation =
             Operation::Local(Access::Read { snapshot: self.snapshot.id.clone() }, transfer);
-        BackupProcess::start(
-            &program_path()?,
-            &Job::Manager(Box::new(repository), Box::new(operation)),
-            None,
-        )
+
+        let job = Job::Manager(Box::new(repository), Box::new(operation));
+        BackupProcess::start(&program_path()?, &job, None)
     }
 }
 

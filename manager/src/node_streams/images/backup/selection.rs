@@ -38,6 +38,7 @@ pub(super) fn list_used_images(state: &State) -> BTreeMap<ImageName, ImageUse> {
     let mut images = BTreeMap::new();
     let is_ready =
         |node| state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready);
+
     for service in state.services() {
         let mut specs = BTreeMap::from_iter(
             service.previous.iter().map(|previous| (previous.template, ImageUse::PreviousSpec)),
@@ -51,16 +52,19 @@ pub(super) fn list_used_images(state: &State) -> BTreeMap<ImageName, ImageUse> {
                 .filter(|task| task.node_id.is_some_and(is_ready))
                 .map(|task| (task.spec, ImageUse::RunningTask)),
         );
+
         for (spec, image_use) in specs {
             let Some(name) = state.spec(spec).and_then(|spec| image_of(spec)) else { continue };
-            if name.digest().is_none_or(|digest| {
-                !name.has_registry() && !service.image_configs.contains_key(digest)
-            }) {
+            let is_of_registry = name.digest().is_some_and(|digest| {
+                name.has_registry() || service.image_configs.contains_key(digest)
+            });
+            if !is_of_registry {
                 let known = images.entry(name).or_insert(image_use);
                 *known = image_use.max(*known);
             }
         }
     }
+
     images
 }
 
@@ -71,17 +75,16 @@ pub(super) fn list_unselected_tags(
     selected: &[SelectedImage<'_>],
 ) -> BTreeMap<ImageName, BTreeSet<NodeId>> {
     let tasks = state.tasks().filter(|task| swarm_planner::is_desired(task));
+    let placements = BTreeSet::from_iter(tasks.filter_map(|task| Some((task.spec, task.node_id?))));
+
     let mut tags = BTreeMap::<_, BTreeSet<_>>::new();
-    for (spec, node) in
-        BTreeSet::from_iter(tasks.filter_map(|task| Some((task.spec, task.node_id?))))
-    {
-        let tag = state
-            .spec(spec)
-            .and_then(|spec| image_of(spec))
-            .filter(|name| name.digest().is_none() && !name.has_registry());
-        if let Some(tag) = tag.filter(|tag| {
-            role_of(state, node) == Role::Worker && selected.iter().all(|image| image.name != *tag)
-        }) {
+    for (spec, node) in placements {
+        let Some(tag) = state.spec(spec).and_then(|spec| image_of(spec)) else { continue };
+        if tag.digest().is_some() || tag.has_registry() {
+            continue;
+        }
+
+        if role_of(state, node) == Role::Worker && selected.iter().all(|image| image.name != tag) {
             tags.entry(tag).or_default().insert(node);
         }
     }
@@ -108,32 +111,31 @@ pub(super) fn select_origins<'a>(
             (image.architecture.clone(), [ImageOrigin::Backup(archive, image)].into())
         }));
     }
+
     if name.digest().is_some() {
-        if sources.is_empty()
-            && origins.is_empty()
-            && is_incomplete
-            && image_use == ImageUse::RunningTask
-        {
+        // A task runs the image, so a node that has not responded may have the only copy.
+        let has_no_origin = sources.is_empty() && origins.is_empty();
+        if has_no_origin && is_incomplete && image_use == ImageUse::RunningTask {
             return Err(VolumeError::Interrupted(format!(
                 "no node with the image {name} responds"
             )));
         }
+
         // An engine knows a digest by its name only from a registry.
         sources.retain(|source| !source.copy.has_name);
         sources.sort_by_key(|source| role_of(state, source.node) != Role::Manager);
         let nodes =
             sources.iter().take(NODES_PER_IMAGE_MAX).flat_map(|source| on_node(source.node));
-        origins = BTreeMap::from([(
-            String::new(),
-            nodes.chain(origins.into_values().flatten()).collect(),
-        )]);
+        let saved = origins.into_values().flatten();
+        origins = BTreeMap::from([(String::new(), nodes.chain(saved).collect())]);
     } else {
         // The newest build comes last, and replaces the others. A node's copy of a tag may be older
         // than the saved one.
         sources.sort_by_key(|source| (source.copy.rank(), source.node));
         for source in sources {
             let chosen = origins.entry(source.copy.platform.architecture).or_default();
-            if source.copy.has_name || !matches!(chosen.front(), Some(ImageOrigin::Backup(..))) {
+            let is_saved = matches!(chosen.front(), Some(ImageOrigin::Backup(..)));
+            if source.copy.has_name || !is_saved {
                 *chosen = if source.copy.is_in_registry {
                     VecDeque::new()
                 } else {
@@ -142,6 +144,7 @@ pub(super) fn select_origins<'a>(
             }
         }
     }
+
     origins.retain(|_, origins| !origins.is_empty());
     Ok(origins
         .into_iter()
