@@ -25,7 +25,9 @@ impl ApiVersion {
     #[must_use]
     pub fn parse_lenient(text: &str) -> Option<Self> {
         let mut parts = text.split('.');
-        Some(Self::new(parts.next()?.parse().ok()?, parts.next().unwrap_or("0").parse().ok()?))
+        let major = parts.next()?.parse().ok()?;
+        let minor = parts.next().unwrap_or("0").parse().ok()?;
+        Some(Self::new(major, minor))
     }
 
     /// Returns whether this version is older than `1.minor`.

@@ -14,6 +14,7 @@ pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) 
         set.remove(RESET);
         if set.contains(ALL) { BTreeSet::from([ALL.to_owned()]) } else { set }
     };
+
     let add = whole(add);
     let mut drop = whole(drop);
     drop.retain(|name| !add.contains(name));
@@ -34,12 +35,14 @@ pub fn apply_update(
     let mut dropped = normalized(drop);
     let mut to_add = normalized(to_add);
     let mut to_drop = normalized(to_drop);
+
     if to_add.remove(RESET) {
         added.clear();
     }
     if to_drop.remove(RESET) {
         dropped.clear();
     }
+
     for name in to_drop.difference(&to_add) {
         if !added.remove(name) {
             dropped.insert(name.clone());
@@ -50,6 +53,7 @@ pub fn apply_update(
             added.insert(name);
         }
     }
+
     *add = listed(added);
     *drop = listed(dropped);
 }

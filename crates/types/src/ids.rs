@@ -38,6 +38,7 @@ impl Base36 {
     pub fn from_random(random: [u8; 16]) -> Self {
         /// Twelve digits fit into a `u64`, which avoids most 128-bit divisions.
         const WORD: u128 = 36_u128.pow(12);
+
         let mut rest = u128::from_be_bytes(random);
         let mut text = [b'0'; ID_LEN];
         for digits in text.rchunks_mut(12) {

@@ -1,5 +1,8 @@
 //! Defines the domain objects of Swarm.
 //!
+//! For example, `docker service create --name web nginx` sends a [`ServiceSpec`]. A manager checks
+//! it with the functions of [`validate`], and the API then shows a [`Service`] with one [`Task`].
+//!
 //! The serde form of every API object **is** the JSON of the Docker Engine API, whose reference
 //! also describes the fields. The Raft log, snapshots and sessions use the same form as MessagePack
 //! with field names. An API object therefore never has an internal field.

@@ -45,6 +45,7 @@ pub fn truncate_status_text(text: &mut String) {
     if text.len() <= STATUS_TEXT_BYTES_MAX {
         return;
     }
+
     let kept = (STATUS_TEXT_BYTES_MAX - ELLIPSIS.len()) / 2;
     let mut from = kept;
     let mut to = text.len() - kept;
@@ -54,6 +55,7 @@ pub fn truncate_status_text(text: &mut String) {
     while !text.is_char_boundary(to) {
         to += 1;
     }
+
     text.replace_range(from..to, ELLIPSIS);
     text.shrink_to_fit();
 }

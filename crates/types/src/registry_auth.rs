@@ -40,16 +40,21 @@ impl RegistryAuth {
         if header.is_empty() {
             return Ok(None);
         }
+
         let json = BASE64.decode(header).map_err(|_| InvalidRegistryAuth)?;
         let fields: serde_json::Map<String, serde_json::Value> =
             serde_json::from_slice(&json).map_err(|_| InvalidRegistryAuth)?;
+
         let is_given = |field: &&str| {
             fields
                 .get(*field)
                 .and_then(serde_json::Value::as_str)
                 .is_some_and(|text| !text.is_empty())
         };
-        Ok(SECRETS.iter().any(is_given).then(|| Self(header.into())))
+        if !SECRETS.iter().any(is_given) {
+            return Ok(None);
+        }
+        Ok(Some(Self(header.into())))
     }
 
     #[must_use]
@@ -65,7 +70,11 @@ impl RegistryAuth {
         Self::of_json(&match username {
             "<token>" => serde_json::json!({"identitytoken": password, "serveraddress": server}),
             _ => {
-                serde_json::json!({"username": username, "password": password, "serveraddress": server})
+                serde_json::json!({
+                    "username": username,
+                    "password": password,
+                    "serveraddress": server
+                })
             }
         })
     }
@@ -87,8 +96,8 @@ impl RegistryAuth {
     /// Returns a field such as `username`, unless it is empty.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<String> {
-        let fields: serde_json::Value =
-            serde_json::from_slice(&BASE64.decode(self.header()).ok()?).ok()?;
+        let json = BASE64.decode(self.header()).ok()?;
+        let fields: serde_json::Value = serde_json::from_slice(&json).ok()?;
         fields[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned)
     }
 
@@ -108,12 +117,9 @@ impl fmt::Debug for RegistryAuth {
 /// Accepts a URL, as `docker login` does.
 #[must_use]
 pub fn parse_registry(address: &str) -> Option<String> {
-    let host = address
-        .split_once("://")
-        .map_or(address, |(_, rest)| rest)
-        .split('/')
-        .next()?
-        .to_lowercase();
+    let without_scheme = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = without_scheme.split('/').next()?.to_lowercase();
+
     // A word without a dot or a port would parse as a repository of the default registry.
     ImageReference::parse(&format!("{host}/any/any"))
         .ok()

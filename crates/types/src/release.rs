@@ -34,16 +34,18 @@ impl Release {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (major, minor) = text.split_once('.')?;
+        let release = Self::new(major.parse().ok()?, minor.parse().ok()?);
+
         // Rust also parses `+1` and `01`.
-        Some(Self::new(major.parse().ok()?, minor.parse().ok()?))
-            .filter(|release| release.to_string() == text)
+        (release.to_string() == text).then_some(release)
     }
 
     /// Returns the release of a full version, such as `0.2.1` or `0.2.0-rc.1`.
     #[must_use]
     pub fn of_version(version: &str) -> Option<Self> {
         let (release, patch) = version.split(['-', '+']).next()?.rsplit_once('.')?;
-        patch.parse::<u32>().ok().and(Self::parse(release))
+        patch.parse::<u32>().ok()?;
+        Self::parse(release)
     }
 }
 

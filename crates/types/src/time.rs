@@ -56,17 +56,15 @@ impl Timestamp {
     /// Adds a duration, saturating.
     #[must_use]
     pub fn after(self, span: Duration) -> Self {
-        Self::from_nanos(
-            self.as_nanos().saturating_add(i64::try_from(span.as_nanos()).unwrap_or(i64::MAX)),
-        )
+        let nanos = i64::try_from(span.as_nanos()).unwrap_or(i64::MAX);
+        Self::from_nanos(self.as_nanos().saturating_add(nanos))
     }
 
     /// Returns the time since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
-        Duration::from_nanos(
-            u64::try_from(self.as_nanos().saturating_sub(earlier.as_nanos())).unwrap_or(0),
-        )
+        let nanos = self.as_nanos().saturating_sub(earlier.as_nanos());
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
     }
 
     /// Parses RFC 3339.
@@ -74,6 +72,7 @@ impl Timestamp {
         if text == GO_ZERO || text.is_empty() {
             return Ok(Self::default());
         }
+
         let time: jiff::Timestamp = text.parse().map_err(|e: jiff::Error| e.to_string())?;
         i64::try_from(time.as_nanosecond()).map(Self::from_nanos).map_err(|e| e.to_string())
     }
@@ -84,6 +83,7 @@ impl fmt::Display for Timestamp {
         if self.is_zero() {
             return f.write_str(GO_ZERO);
         }
+
         match jiff::Timestamp::from_nanosecond(i128::from(self.as_nanos())) {
             Ok(time) => write!(f, "{time}"),
             Err(_) => f.write_str(GO_ZERO),

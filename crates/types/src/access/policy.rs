@@ -122,14 +122,14 @@ impl std::fmt::Display for Grant {
         let Self { kind, value } = self;
         let is_plain = value.starts_with(|c| c != '-')
             && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@".contains(c));
+
         match kind.has_value() {
             false => write!(f, "--{kind}"),
             true if is_plain => write!(f, "--{kind} {value}"),
-            true => write!(
-                f,
-                "--{kind}='{}'",
-                value.replace(char::is_control, "?").replace('\'', r"'\''")
-            ),
+            true => {
+                let escaped = value.replace(char::is_control, "?").replace('\'', r"'\''");
+                write!(f, "--{kind}='{escaped}'")
+            }
         }
     }
 }
@@ -287,12 +287,11 @@ pub fn format_violations(mut violations: Vec<Violation>, stack: &str) -> String 
     for of_object in violations.chunk_by(|one, other| one.object == other.object) {
         lines.push(format!("  {}", of_object[0].object));
         for Violation { field, message, grant, .. } in of_object {
-            lines.push(format!(
-                "    {field}: {message}{}",
-                if grant.is_some() { "" } else { " (change the file)" }
-            ));
+            let hint = if grant.is_some() { "" } else { " (change the file)" };
+            lines.push(format!("    {field}: {message}{hint}"));
         }
     }
+
     let extent = if violations.iter().all(|violation| violation.grant.is_some()) {
         "this"
     } else {
@@ -302,5 +301,6 @@ pub fn format_violations(mut violations: Vec<Violation>, stack: &str) -> String 
     if !grants.0.is_empty() {
         lines.push(format!("\nAn admin grants {extent} with:\n  {}", grants.command(stack)));
     }
+
     lines.join("\n")
 }

@@ -76,8 +76,13 @@ pub struct Rights {
 impl Rights {
     #[must_use]
     pub fn has(&self, right: Right) -> bool {
+        // An admin of some stacks does not manage the cluster.
+        if right == Right::Cluster && !self.cluster {
+            return false;
+        }
+
         let is_allowed = Right::OPTIONAL.contains(&right) && self.allow.contains(&right);
-        (self.role >= right.role() || is_allowed) && (right != Right::Cluster || self.cluster)
+        self.role >= right.role() || is_allowed
     }
 
     /// `None` stands for an object without a stack.
@@ -96,18 +101,22 @@ impl Rights {
     /// Returns what both allow, or `None` if they share no stack.
     #[must_use]
     pub fn intersect(&self, other: &Self) -> Option<Self> {
-        let role = self.role.min(other.role);
         let cluster = self.cluster && other.cluster;
         let is_shared = |stack: &&String| self.covers(Some(stack)) && other.covers(Some(stack));
         let stacks: BTreeSet<_> =
             self.stacks.union(&other.stacks).filter(is_shared).cloned().collect();
+        if !cluster && stacks.is_empty() {
+            return None;
+        }
+
+        let role = self.role.min(other.role);
         let allow = self
             .allow
             .union(&other.allow)
             .copied()
             .filter(|right| self.has(*right) && other.has(*right))
             .collect();
-        (cluster || !stacks.is_empty()).then_some(Self { role, stacks, cluster, allow })
+        Some(Self { role, stacks, cluster, allow })
     }
 }
 
@@ -128,9 +137,13 @@ pub struct ServiceAccount {
 impl ServiceAccount {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let role = text.strip_suffix(":cluster");
-        let account = Self { role: role.unwrap_or(text).parse().ok()?, cluster: role.is_some() };
-        (account.role < UserRole::Admin).then_some(account)
+        let (role, cluster) = match text.strip_suffix(":cluster") {
+            Some(role) => (role, true),
+            None => (text, false),
+        };
+
+        let role: UserRole = role.parse().ok()?;
+        (role < UserRole::Admin).then_some(Self { role, cluster })
     }
 
     /// Returns the rights that the labels of a service give its tasks, or `None` without a valid
@@ -138,8 +151,12 @@ impl ServiceAccount {
     #[must_use]
     pub fn rights(service_labels: &Labels) -> Option<Rights> {
         let Self { role, cluster } = Self::parse(service_labels.get(API_LABEL)?)?;
-        let stacks =
-            stack_of(service_labels).filter(|_| !cluster).map(str::to_owned).into_iter().collect();
+
+        let stacks = match stack_of(service_labels) {
+            Some(stack) if !cluster => BTreeSet::from([stack.to_owned()]),
+            // The role applies to the whole cluster, or the service has no stack to reach.
+            _ => BTreeSet::new(),
+        };
         Some(Rights { role, stacks, cluster, allow: BTreeSet::new() })
     }
 }
@@ -178,14 +195,17 @@ impl User {
         let dependents =
             users.into_iter().filter(|user| user.unexpired_credentials(now).any(is_issued));
         let mut names: Vec<_> = dependents.map(|user| user.name.as_str()).collect();
+        if names.is_empty() {
+            return None;
+        }
+
         names.sort_unstable();
-        (!names.is_empty()).then(|| {
-            format!(
-                "the credentials that user {} has issued to {} {effect}; `swarm user rotate` replaces them",
-                self.name,
-                names.join(", ")
-            )
-        })
+        Some(format!(
+            "the credentials that user {} has issued to {} {effect}; `swarm user rotate` replaces \
+             them",
+            self.name,
+            names.join(", ")
+        ))
     }
 
     pub fn unexpired_credentials(&self, now: Timestamp) -> impl Iterator<Item = &Credential> {

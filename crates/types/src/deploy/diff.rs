@@ -22,8 +22,9 @@ pub struct FieldChange {
 /// If a value has no JSON form.
 #[must_use]
 pub fn diff_fields<T: Serialize>(old: &T, new: &T) -> Vec<FieldChange> {
-    let [old, new] =
-        [old, new].map(|value| serde_json::to_value(value).expect("API objects are plain JSON"));
+    let old = serde_json::to_value(old).expect("API objects are plain JSON");
+    let new = serde_json::to_value(new).expect("API objects are plain JSON");
+
     let mut changes = Vec::new();
     diff_values("", &old, &new, &mut changes);
     changes
@@ -53,26 +54,32 @@ fn diff_values(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChan
 /// Lists the removed and the added items. If the other items have moved, one change shows both
 /// lists.
 fn diff_lists(path: &str, old: &Value, new: &Value) -> Vec<FieldChange> {
-    let [(kept_old, removed), (kept_new, added)] = [(old, new), (new, old)].map(|(list, other)| {
-        let other: BTreeSet<_> =
-            other.as_array().into_iter().flatten().map(Value::to_string).collect();
-        list.as_array()
-            .into_iter()
-            .flatten()
-            .partition::<Vec<_>, _>(|item| other.contains(&item.to_string()))
-    });
+    let (kept_old, removed) = partition_items(old, new);
+    let (kept_new, added) = partition_items(new, old);
     if kept_old != kept_new {
         return vec![field_change(path, old, new)];
     }
+
     let removed = removed.into_iter().map(|item| field_change(path, item, &Value::Null));
     removed.chain(added.into_iter().map(|item| field_change(path, &Value::Null, item))).collect()
 }
 
+/// Returns the items of `list` that `other` has too, and the remaining ones.
+fn partition_items<'a>(list: &'a Value, other: &Value) -> (Vec<&'a Value>, Vec<&'a Value>) {
+    let other: BTreeSet<_> = other.as_array().into_iter().flatten().map(Value::to_string).collect();
+    list.as_array().into_iter().flatten().partition(|item| other.contains(&item.to_string()))
+}
+
 fn field_change(path: &str, old: &Value, new: &Value) -> FieldChange {
-    let [old, new] = [old, new].map(|value| {
-        (!value.is_null()).then(|| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
-    });
-    FieldChange { path: path.to_owned(), old, new }
+    FieldChange { path: path.to_owned(), old: field_text(old), new: field_text(new) }
+}
+
+fn field_text(value: &Value) -> Option<String> {
+    match value {
+        Value::Null => None,
+        Value::String(text) => Some(text.clone()),
+        other => Some(other.to_string()),
+    }
 }
 
 #[cfg(test)]

@@ -46,7 +46,8 @@ pub struct AutoscalePolicy {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AutoscaleError {
     #[error(
-        "unknown option {0:?}: expected min, max, cpu, memory, requests, tolerance, down-after or warmup"
+        "unknown option {0:?}: expected min, max, cpu, memory, requests, tolerance, down-after or \
+         warmup"
     )]
     UnknownOption(String),
     #[error("{0} is set twice")]
@@ -60,11 +61,13 @@ pub enum AutoscaleError {
     #[error("only a replicated service can be autoscaled")]
     Mode,
     #[error(
-        "a percentage of {0} needs a reservation or a limit: set --reserve-{0} or --limit-{0}, or write an amount"
+        "a percentage of {0} needs a reservation or a limit: set --reserve-{0} or --limit-{0}, or \
+         write an amount"
     )]
     NoBase(Metric),
     #[error(
-        "the target for {0} plus the tolerance must be below the limit, because no task can use more"
+        "the target for {0} plus the tolerance must be below the limit, because no task can use \
+         more"
     )]
     AboveLimit(Metric),
     #[error("requests are counted at the proxy, so the service needs a route")]
@@ -89,6 +92,7 @@ impl AutoscalePolicy {
             warmup: Duration::from_secs(30),
             is_paused: spec.labels.get(AUTOSCALE_PAUSED_LABEL).is_some_and(|value| value == "true"),
         };
+
         let mut keys = BTreeSet::new();
         for option in text.split(',').map(str::trim).filter(|option| !option.is_empty()) {
             let (key, value) = option.split_once('=').unwrap_or((option, ""));
@@ -97,15 +101,23 @@ impl AutoscalePolicy {
                 return Err(AutoscaleError::Duplicate(key.to_owned()));
             }
         }
+
+        if policy.max == 0 || policy.targets.is_empty() {
+            return Err(AutoscaleError::Incomplete);
+        }
+        if policy.min > policy.max {
+            return Err(AutoscaleError::Bounds);
+        }
+        if spec.mode.replicated.is_none() {
+            return Err(AutoscaleError::Mode);
+        }
+
         let is_unreachable = |metric: &Metric| {
             metric
                 .limit(spec)
                 .is_some_and(|limit| policy.targets[metric] * (1.0 + policy.tolerance) >= limit)
         };
         match policy.targets.keys().copied().find(is_unreachable) {
-            _ if policy.max == 0 || policy.targets.is_empty() => Err(AutoscaleError::Incomplete),
-            _ if policy.min > policy.max => Err(AutoscaleError::Bounds),
-            _ if spec.mode.replicated.is_none() => Err(AutoscaleError::Mode),
             Some(metric) => Err(AutoscaleError::AboveLimit(metric)),
             None => Ok(policy),
         }
@@ -126,22 +138,21 @@ impl AutoscalePolicy {
                 .filter(|count| (1..=100_000).contains(count))
                 .ok_or_else(|| invalid("a count from 1 to 100000"))
         };
+
         let fraction =
             value.strip_suffix('%').and_then(parse_amount).map(|percent| percent / 100.0);
         let mut set_target = |metric: Metric, amount: Option<f64>, expected| {
-            let target = match fraction.filter(|_| metric != Metric::Requests) {
-                Some(fraction) => {
-                    fraction
-                        * metric
-                            .reservation(spec)
-                            .or(metric.limit(spec))
-                            .ok_or(AutoscaleError::NoBase(metric))?
+            let target = match fraction {
+                Some(fraction) if metric != Metric::Requests => {
+                    let base = metric.reservation(spec).or(metric.limit(spec));
+                    fraction * base.ok_or(AutoscaleError::NoBase(metric))?
                 }
-                None => amount.ok_or_else(|| invalid(expected))?,
+                _ => amount.ok_or_else(|| invalid(expected))?,
             };
             self.targets.insert(metric, target);
             Ok::<_, AutoscaleError>(())
         };
+
         match key {
             "min" => self.min = count()?,
             "max" => self.max = count()?,
@@ -235,10 +246,10 @@ pub struct MetricFigures {
 
 impl fmt::Display for MetricFigures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let usage = self.usage.map_or_else(
-            || "not measured".to_owned(),
-            |usage| format!("{} per replica", self.metric.format(usage)),
-        );
+        let usage = match self.usage {
+            Some(usage) => format!("{} per replica", self.metric.format(usage)),
+            None => "not measured".to_owned(),
+        };
         write!(f, "{} {usage}, target {}", self.metric, self.metric.format(self.target))
     }
 }
@@ -282,6 +293,7 @@ pub fn is_external_switch(value: &str) -> bool {
 #[must_use]
 pub fn explain_ignored_count(replicas: u64) -> String {
     format!(
-        "the count stays at {replicas}, because the service is autoscaled: change min and max in the label {AUTOSCALE_LABEL}, or scale to 0"
+        "the count stays at {replicas}, because the service is autoscaled: change min and max in \
+         the label {AUTOSCALE_LABEL}, or scale to 0"
     )
 }

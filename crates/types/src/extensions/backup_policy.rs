@@ -30,7 +30,8 @@ pub const DEFAULT_MIN_AGE: Duration = Duration::from_secs(3 * 24 * 3600);
 pub const RETENTION_GRANT: &str = "BackupRetention";
 /// Bounds the sum of a retention, because the state lists each snapshot.
 pub const KEPT_SNAPSHOTS_MAX: usize = 400;
-pub(super) const EXPECTED_RETENTION: &str = "counts of last, hourly, daily, weekly, monthly or yearly with a sum from 1 to 400, such as daily=7,weekly=4";
+pub(super) const EXPECTED_RETENTION: &str = "counts of last, hourly, daily, weekly, monthly or \
+    yearly with a sum from 1 to 400, such as daily=7,weekly=4";
 
 /// Returns the target of the mount and the command in [`DUMP_LABEL`].
 #[must_use]
@@ -40,8 +41,10 @@ pub fn dump_label(labels: &Labels) -> Option<(&Path, &str)> {
 
 pub(super) fn parse_dump(value: &str) -> Option<(&Path, &str)> {
     let (target, command) = value.split_once(':')?;
-    (target.starts_with('/') && !command.trim().is_empty())
-        .then(|| (Path::new(target.trim()), command.trim()))
+    if !target.starts_with('/') || command.trim().is_empty() {
+        return None;
+    }
+    Some((Path::new(target.trim()), command.trim()))
 }
 
 /// Returns the value of [`FREEZE_LABEL`].
@@ -114,19 +117,22 @@ impl FromStr for Retention {
     type Err = InvalidRetention;
 
     fn from_str(text: &str) -> Result<Self, InvalidRetention> {
-        let mut counts = [None; 6];
-        let parsed = text.split(',').try_for_each(|term| {
-            let (word, count) = term.trim().split_once('=')?;
-            let index = PERIODS.iter().position(|(name, _)| *name == word)?;
-            counts[index].replace(count.parse::<u16>().ok()?).is_none().then_some(())
-        });
+        let invalid = || InvalidRetention(text.to_owned());
+
+        let mut counts: [Option<u16>; 6] = [None; 6];
+        for term in text.split(',') {
+            let (word, count) = term.trim().split_once('=').ok_or_else(invalid)?;
+            let index = PERIODS.iter().position(|(name, _)| *name == word).ok_or_else(invalid)?;
+            let is_repeated = counts[index].is_some();
+            if is_repeated {
+                return Err(invalid());
+            }
+            counts[index] = Some(count.parse::<u16>().map_err(|_| invalid())?);
+        }
+
         let retention = Self(counts.map(Option::unwrap_or_default));
         let sum: usize = retention.counts().map(|(_, count)| count).sum();
-        if parsed.is_some() && (1..=KEPT_SNAPSHOTS_MAX).contains(&sum) {
-            Ok(retention)
-        } else {
-            Err(InvalidRetention(text.to_owned()))
-        }
+        if (1..=KEPT_SNAPSHOTS_MAX).contains(&sum) { Ok(retention) } else { Err(invalid()) }
     }
 }
 

@@ -31,25 +31,30 @@ impl BoundPort {
     /// Removes the label if there is no port.
     pub fn write_label(ports: impl IntoIterator<Item = Self>, labels: &mut Labels) {
         let value = Vec::from_iter(ports.into_iter().map(|port| port.to_string())).join(",");
-        labels.remove(PUBLISH_LABEL);
-        labels.extend((!value.is_empty()).then(|| (PUBLISH_LABEL.to_owned(), value)));
+        if value.is_empty() {
+            labels.remove(PUBLISH_LABEL);
+        } else {
+            labels.insert(PUBLISH_LABEL.to_owned(), value);
+        }
     }
 
     pub(super) fn parse_list(value: &str) -> Option<BTreeSet<Self>> {
         value
             .split(',')
             .enumerate()
-            .map(|(index, text)| Self::parse(text.trim()).filter(|_| index < PORTS_MAX))
+            .map(|(index, text)| if index < PORTS_MAX { Self::parse(text.trim()) } else { None })
             .collect()
     }
 
     fn parse(text: &str) -> Option<Self> {
         let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let (published, target) = ports.rsplit_once(':')?;
-        let published = published
-            .parse()
-            .ok()
-            .filter(|address: &SocketAddr| !address.ip().to_canonical().is_unspecified())?;
+        let published: SocketAddr = published.parse().ok()?;
+        // `0.0.0.0` and `::` stand for all addresses.
+        if published.ip().to_canonical().is_unspecified() {
+            return None;
+        }
+
         Some(Self {
             published,
             target_port: target.parse::<NonZeroU16>().ok()?.get(),
@@ -99,9 +104,7 @@ fn claimed_ports(
     endpoint: Option<&EndpointSpec>,
     labels: &Labels,
 ) -> impl Iterator<Item = PortConfig> {
-    endpoint
-        .into_iter()
-        .flat_map(|endpoint| &endpoint.ports)
-        .cloned()
-        .chain(BoundPort::of(labels).into_iter().map(BoundPort::to_host_port))
+    let on_all_addresses = endpoint.into_iter().flat_map(|endpoint| &endpoint.ports).cloned();
+    let bound = BoundPort::of(labels).into_iter().map(BoundPort::to_host_port);
+    on_all_addresses.chain(bound)
 }

@@ -44,30 +44,25 @@ impl Storage {
             mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
         let file_system =
             driver.and_then(|driver| driver.options.get("type")).map_or("", String::as_str);
+
+        let is_scratch = source.contains(".Task.ID") || source.contains(".Task.Name");
+        if is_scratch || file_system == "tmpfs" {
+            return None;
+        }
+
+        let has_plugin = driver.is_some_and(|driver| !matches!(&*driver.name, "" | "local"));
         match kind {
-            _ if source.contains(".Task.ID")
-                || source.contains(".Task.Name")
-                || file_system == "tmpfs" =>
-            {
-                None
-            }
-            MountType::Bind
-                if source.ends_with(".sock")
-                    || SYSTEM_PATHS.into_iter().any(is_below) && !is_below("/run/media") =>
-            {
-                None
-            }
+            MountType::Bind if source.ends_with(".sock") => None,
+            // A host mounts removable disks here, unlike in the rest of `/run`.
+            MountType::Bind if is_below("/run/media") => Some(Self::Bind),
+            MountType::Bind if SYSTEM_PATHS.into_iter().any(is_below) => None,
             MountType::Bind if is_below("/dev") => Some(Self::Device),
             MountType::Bind => Some(Self::Bind),
-            MountType::Volume
-                if driver.is_some_and(|driver| !matches!(&*driver.name, "" | "local")) =>
-            {
-                Some(Self::Network)
-            }
+            // Each driver other than `local` counts as storage that every node reaches.
+            MountType::Volume if has_plugin => Some(Self::Network),
             MountType::Volume if NETWORK_TYPES.contains(&file_system) => Some(Self::Network),
-            MountType::Volume => {
-                Some(if source.is_empty() { Self::Anonymous } else { Self::Volume })
-            }
+            MountType::Volume if source.is_empty() => Some(Self::Anonymous),
+            MountType::Volume => Some(Self::Volume),
             _ => None,
         }
     }
@@ -87,11 +82,16 @@ impl<'a> DataClaim<'a> {
             let is_declared = |label| {
                 declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
             };
-            let storage = Storage::of(mount).filter(|_| !is_declared(DISPOSABLE_LABEL))?;
-            Some(Self {
-                storage: if is_declared(SHARED_LABEL) { Storage::Network } else { storage },
-                mount,
-            })
+            let storage = Storage::of(mount)?;
+
+            // The labels of the service override what the mount suggests.
+            if is_declared(DISPOSABLE_LABEL) {
+                None
+            } else if is_declared(SHARED_LABEL) {
+                Some(Self { storage: Storage::Network, mount })
+            } else {
+                Some(Self { storage, mount })
+            }
         })
     }
 
@@ -107,30 +107,42 @@ impl<'a> DataClaim<'a> {
     /// Whether the data stays on one node after the task.
     #[must_use]
     pub fn has_home(self) -> bool {
-        self.storage == Storage::Volume || self.storage == Storage::Bind && self.writes()
+        match self.storage {
+            Storage::Volume => true,
+            Storage::Bind => self.writes(),
+            Storage::Anonymous | Storage::Device | Storage::Network => false,
+        }
     }
 
     /// Returns the name of the data's record: that of a volume, or the path of a bind. It may be a
     /// template.
     #[must_use]
     pub fn source(self) -> &'a str {
-        Some(self.mount.source.trim_end_matches('/'))
-            .filter(|source| !source.is_empty())
-            .unwrap_or(&self.mount.source)
+        match self.mount.source.trim_end_matches('/') {
+            // A bind of `/` keeps its slash.
+            "" => self.mount.source.as_str(),
+            source => source,
+        }
     }
 
     /// Whether no other slot writes the same files. A second task could then corrupt them, also on
     /// network storage.
     #[must_use]
     pub fn has_single_writer(self, replicas: u64) -> bool {
+        if !self.writes() {
+            return false;
+        }
+
         let driver =
             self.mount.volume_options.iter().filter_map(|options| options.driver_config.as_ref());
         let mut locations =
             driver.flat_map(|driver| driver.options.values()).chain([&self.mount.source]);
-        // A template such as `{{.Task.Slot}}` gives each slot its own location.
-        self.writes()
-            && locations
-                .any(|location| location.contains("{{") || replicas == 1 && !location.is_empty())
+        locations.any(|location| {
+            // A template such as `{{.Task.Slot}}` gives each slot its own location.
+            let is_per_slot = location.contains("{{");
+            let is_of_only_slot = replicas == 1 && !location.is_empty();
+            is_per_slot || is_of_only_slot
+        })
     }
 }
 

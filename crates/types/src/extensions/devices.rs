@@ -60,19 +60,28 @@ pub struct PathDevice {
 
 impl PathDevice {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (paths, permissions) = text
-            .rsplit_once(':')
-            .filter(|(_, end)| Self::is_permissions(end))
-            .unwrap_or((text, "rwm"));
-        let paths = paths.find(":/").map_or([paths; 2], |at| [&paths[..at], &paths[at + 1..]]);
-        let [source, target] = paths.map(|path| path.trim_end_matches('/'));
+        let (paths, permissions) = match text.rsplit_once(':') {
+            Some((paths, end)) if Self::is_permissions(end) => (paths, end),
+            _ => (text, "rwm"),
+        };
+        let (source, target) = match paths.find(":/") {
+            Some(at) => (&paths[..at], &paths[at + 1..]),
+            None => (paths, paths),
+        };
+        let source = source.trim_end_matches('/');
+        let target = target.trim_end_matches('/');
+
         // A second spelling of a path would not be counted.
         let is_normal = |path: &str| {
             path.strip_prefix('/')
                 .is_some_and(|rest| rest.split('/').all(|part| !["", ".", ".."].contains(&part)))
         };
         let is_valid = is_normal(source) && is_normal(target) && !LINK_FOLDERS.contains(&source);
-        is_valid.then(|| Self {
+        if !is_valid {
+            return None;
+        }
+
+        Some(Self {
             source: source.to_owned(),
             target: target.to_owned(),
             permissions: permissions.to_owned(),
@@ -106,12 +115,13 @@ impl GpuRequest {
         let mut names = BTreeSet::new();
         let mut key = "count";
         for item in text.split(',').map(|item| item.trim_matches(['"', ' '])) {
+            // An item without a key continues the previous one, as in `device=0,1`.
             let value;
             (key, value) = item.split_once('=').unwrap_or((key, item));
             match key {
                 "count" if count.is_none() => count = Some(value),
                 "device" if is_word(value, "-_.:") && names.len() < NodeDevice::PER_NODE_MAX => {
-                    names.extend([value.to_owned()])
+                    names.insert(value.to_owned());
                 }
                 "driver" if kind.is_none() && is_word(value, "-_.") => {
                     kind = Some(if value.contains('.') {
@@ -125,6 +135,7 @@ impl GpuRequest {
                 _ => return None,
             }
         }
+
         let selection = match (count, names.is_empty()) {
             (None, true) => GpuSelection::Count(1),
             (None, false) => GpuSelection::Names(names),

@@ -59,7 +59,8 @@ impl HostOption {
     pub const fn expected(self) -> &'static str {
         match self {
             Self::Device => {
-                "up to 64 devices such as /dev/fuse, /dev/serial/by-id/NAME:/dev/ttyUSB0:rw or vendor.com/class=name"
+                "up to 64 devices such as /dev/fuse, /dev/serial/by-id/NAME:/dev/ttyUSB0:rw or \
+                 vendor.com/class=name"
             }
             Self::DeviceCgroupRule => "rules such as c 189:* rwm",
             Self::Gpus => {
@@ -70,7 +71,8 @@ impl HostOption {
             Self::Privileged => "true or false",
             Self::Runtime => "the name of a runtime",
             Self::SecurityOpt => {
-                "options such as no-new-privileges, apparmor=NAME, label=disable, seccomp=unconfined or systempaths=unconfined"
+                "options such as no-new-privileges, apparmor=NAME, label=disable, \
+                 seccomp=unconfined or systempaths=unconfined"
             }
             Self::ShmSize => "a size such as 256m",
         }
@@ -160,6 +162,7 @@ impl HostSettings {
         if value.len() > VALUE_BYTES_MAX || value.contains(char::is_control) {
             return None;
         }
+
         let one_of = |words: &[&'static str]| words.iter().copied().find(|word| *word == value);
         let items = || value.split(',').map(str::trim);
         match option {
@@ -169,27 +172,25 @@ impl HostSettings {
                     items().partition(|item| split_cdi_name(item).is_some());
                 let paths: Vec<_> =
                     paths.into_iter().map(PathDevice::parse).collect::<Option<_>>()?;
+
                 // The last device of a target wins, as when one Compose file overrides another.
-                self.paths = BTreeMap::from_iter(
-                    paths.into_iter().map(|device| (device.target.clone(), device)),
-                )
-                .into_values()
-                .collect();
+                let by_target = paths.into_iter().map(|device| (device.target.clone(), device));
+                self.paths = BTreeMap::from_iter(by_target).into_values().collect();
                 self.cdi_devices = names.into_iter().map(str::to_owned).collect();
             }
             HostOption::DeviceCgroupRule => {
                 self.cgroup_rules = items().map(parse_cgroup_rule).collect::<Option<_>>()?
             }
             HostOption::Gpus => {
-                self.gpus = Some(GpuRequest::parse(value)?)
-                    .filter(|gpus| gpus.selection != GpuSelection::Count(0))
+                let gpus = GpuRequest::parse(value)?;
+                let wants_none = gpus.selection == GpuSelection::Count(0);
+                self.gpus = if wants_none { None } else { Some(gpus) };
             }
             HostOption::Ipc => self.ipc = Some(one_of(&["host", "private", "shareable", "none"])?),
             HostOption::Pid => self.pid = Some(one_of(&["host"])?),
             HostOption::Privileged => self.privileged = value.parse().ok()?,
-            HostOption::Runtime => {
-                self.runtime = Some(is_word(value, "-_.").then(|| value.to_owned())?)
-            }
+            HostOption::Runtime if !is_word(value, "-_.") => return None,
+            HostOption::Runtime => self.runtime = Some(value.to_owned()),
             HostOption::SecurityOpt => self.security_options = parse_security_options(value)?,
             HostOption::ShmSize => self.shm_bytes = Some(parse_size(value)?),
             HostOption::Userns => self.userns = Some(one_of(&["host"])?),
@@ -212,8 +213,11 @@ pub fn seccomp_file(option: &str) -> Option<&str> {
 /// default.
 #[must_use]
 pub fn format_shm_size(bytes: i64) -> String {
+    if bytes == 0 {
+        return String::new();
+    }
+
     match SIZE_UNITS.into_iter().find(|(_, factor)| bytes % factor == 0) {
-        _ if bytes == 0 => String::new(),
         Some((unit, factor)) => format!("{}{unit}", bytes / factor),
         None => bytes.to_string(),
     }
@@ -233,24 +237,29 @@ fn parse_cgroup_rule(rule: &str) -> Option<String> {
     let (numbers, permissions) =
         rule.strip_prefix(['a', 'b', 'c'])?.strip_prefix(' ')?.split_once(' ')?;
     let (major, minor) = numbers.split_once(':')?;
+
     let is_number = |text: &str| text == "*" || (is_word(text, "") && text.parse::<u32>().is_ok());
-    (is_number(major) && is_number(minor) && PathDevice::is_permissions(permissions))
-        .then(|| rule.to_owned())
+    let is_valid = is_number(major) && is_number(minor) && PathDevice::is_permissions(permissions);
+    if is_valid { Some(rule.to_owned()) } else { None }
 }
 
 fn parse_security_options(text: &str) -> Option<Vec<String>> {
     let mut options: Vec<String> = Vec::new();
     for item in text.split(',').map(str::trim) {
         // The categories of an SELinux level are separated by commas too.
-        if let Some(level) = options.last_mut().filter(|last| {
-            last.starts_with("label=level:") && item.starts_with('c') && is_word(item, ".")
-        }) {
+        if let Some(level) = options.last_mut()
+            && level.starts_with("label=level:")
+            && item.starts_with('c')
+            && is_word(item, ".")
+        {
             level.extend([",", item]);
             continue;
         }
-        let (key, value) = item
-            .split_once(['=', ':'])
-            .or((item == "no-new-privileges").then_some((item, "true")))?;
+
+        let (key, value) = match item {
+            "no-new-privileges" => (item, "true"),
+            _ => item.split_once(['=', ':'])?,
+        };
         let is_valid = match key {
             "no-new-privileges" | "writable-cgroups" => value.parse::<bool>().is_ok(),
             "apparmor" | "label" => is_word(value, "-_.:/"),
@@ -258,7 +267,11 @@ fn parse_security_options(text: &str) -> Option<Vec<String>> {
             "systempaths" => value == "unconfined",
             _ => false,
         };
-        options.push(is_valid.then(|| format!("{key}={value}"))?);
+        if !is_valid {
+            return None;
+        }
+
+        options.push(format!("{key}={value}"));
     }
     Some(options)
 }

@@ -192,10 +192,9 @@ const LABELS: &[Label] = &[
         parse: |extensions, value| {
             let value = value.to_ascii_uppercase();
             let name = value.strip_prefix("SIG").unwrap_or(&value);
-            RELOAD_SIGNALS
-                .into_iter()
-                .find(|signal| *signal == name)
-                .map(|signal| extensions.reload_signal = Some(signal))
+            let signal = RELOAD_SIGNALS.into_iter().find(|signal| *signal == name)?;
+            extensions.reload_signal = Some(signal);
+            Some(())
         },
     },
     Label {
@@ -203,11 +202,9 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "a number of tasks from 0 to 100",
         parse: |extensions, value| {
-            value
-                .parse()
-                .ok()
-                .filter(|count| *count <= canary::COUNT_MAX)
-                .map(|count| extensions.canary.count = count)
+            let count = value.parse::<u64>().ok().filter(|count| *count <= canary::COUNT_MAX)?;
+            extensions.canary.count = count;
+            Some(())
         },
     },
     Label {
@@ -215,8 +212,9 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "a duration of up to 24h, such as 2m",
         parse: |extensions, value| {
-            period::parse_period(value)
-                .map(|period| extensions.canary.auto_after = (!period.is_zero()).then_some(period))
+            let period = period::parse_period(value)?;
+            extensions.canary.auto_after = if period.is_zero() { None } else { Some(period) };
+            Some(())
         },
     },
     Label {
@@ -266,7 +264,8 @@ const LABELS: &[Label] = &[
     Label {
         name: backup_policy::DUMP_LABEL,
         since: Release::V0_2,
-        expected: "the target of a mount and a command, such as /var/lib/postgresql/data:pg_basebackup -D - -Ft -X fetch",
+        expected: "the target of a mount and a command, such as \
+                   /var/lib/postgresql/data:pg_basebackup -D - -Ft -X fetch",
         parse: |_, value| backup_policy::parse_dump(value).map(drop),
     },
     Label {
@@ -351,8 +350,14 @@ impl Extensions {
     #[must_use]
     pub fn required_release(name: &str, value: &str) -> Option<Release> {
         let label = LABELS.iter().find(|label| label.name == name)?;
+
         let mut extensions = Self::default();
-        (label.parse)(&mut extensions, value).and(extensions.min_release).max(Some(label.since))
+        let is_valid = (label.parse)(&mut extensions, value).is_some();
+        match extensions.min_release {
+            // The value of `swarm.min-release` may name a release after that of the label.
+            Some(named) if is_valid => Some(named.max(label.since)),
+            _ => Some(label.since),
+        }
     }
 }
 

@@ -28,7 +28,8 @@ pub enum AffinityError {
     #[error("the label {WITH_LABEL} names the service itself")]
     WithItself,
     #[error(
-        "the label {NEVER_WITH_LABEL} names the service itself; --replicas-max-per-node 1 keeps its tasks apart"
+        "the label {NEVER_WITH_LABEL} names the service itself; --replicas-max-per-node 1 keeps \
+         its tasks apart"
     )]
     NeverWithItself,
     #[error("the labels {WITH_LABEL} and {NEVER_WITH_LABEL} both name the service {0}")]
@@ -57,23 +58,28 @@ pub fn check_affinity(spec: &ServiceSpec) -> Result<(), AffinityError> {
     let shorten = |name: &str| name.strip_prefix(&prefix).unwrap_or(name).to_ascii_lowercase();
     let contains =
         |names: &[String], name: &str| names.iter().any(|other| shorten(other) == shorten(name));
+
     if contains(&with, &spec.name) {
         return Err(AffinityError::WithItself);
     }
     if contains(&never_with, &spec.name) {
         return Err(AffinityError::NeverWithItself);
     }
-    with.into_iter()
-        .find(|name| contains(&never_with, name))
-        .map_or(Ok(()), |name| Err(AffinityError::Contradiction(name)))
+    match with.into_iter().find(|name| contains(&never_with, name)) {
+        Some(name) => Err(AffinityError::Contradiction(name)),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn parse_names(value: &str) -> Option<Vec<String>> {
     let names: Vec<String> =
         value.split(',').take(NAMES_MAX + 1).map(|name| name.trim().to_owned()).collect();
-    (names.len() <= NAMES_MAX
-        && names.iter().all(|name| !name.is_empty() && check_service_name(name).is_ok()))
-    .then_some(names)
+    if names.len() > NAMES_MAX {
+        return None;
+    }
+
+    let are_valid = names.iter().all(|name| !name.is_empty() && check_service_name(name).is_ok());
+    are_valid.then_some(names)
 }
 
 /// The response of the endpoints under `/swarm/rebalance`.

@@ -57,15 +57,20 @@ pub fn expand_source(
     value_of: impl Fn(&str) -> Option<String>,
 ) -> Option<String> {
     const NAME_BYTES_MAX: usize = 255;
+
     let mut name = String::new();
-    while let Some((literal, rest)) =
-        source.split_once("{{").filter(|_| name.len() <= NAME_BYTES_MAX)
+    while name.len() <= NAME_BYTES_MAX
+        && let Some((literal, rest)) = source.split_once("{{")
     {
         let (field, rest) = rest.split_once("}}")?;
         name.extend([literal, &value_of(field.trim())?]);
         source = rest;
     }
-    (name.len() + source.len() <= NAME_BYTES_MAX).then(|| name + source)
+
+    if name.len() + source.len() > NAME_BYTES_MAX {
+        return None;
+    }
+    Some(name + source)
 }
 
 /// Returns the name of a slot's data in the records. `None` if it depends on the task's id or on
@@ -205,6 +210,7 @@ impl VolumeUse {
         } else {
             (DrainWarningKind::Volume, "volume")
         };
+
         let text =
             format!("{noun} {} stays on {}: {} {effect}", self.volume, self.node, self.slot_name());
         DrainWarning { kind, name: self.volume.clone(), tasks, text }

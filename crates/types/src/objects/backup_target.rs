@@ -59,37 +59,42 @@ impl BackupTarget {
     /// Validates all fields.
     pub fn location(&self) -> Result<BackupLocation<'_>, InvalidBackupTarget> {
         let url = self.url.trim_end_matches('/');
-        if let Some(directory) = url
-            .strip_prefix("file://")
-            .filter(|path| path.strip_prefix('/').is_some_and(is_plain_path))
+        if let Some(directory) = url.strip_prefix("file://")
+            && directory.strip_prefix('/').is_some_and(is_plain_path)
         {
             return Ok(BackupLocation::Directory(directory));
         }
+
         let path = url
             .strip_prefix("s3://")
             .filter(|path| is_plain_path(path))
             .ok_or(InvalidBackupTarget::Url)?;
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
+        if !has_only(name, b"-._") {
+            return Err(InvalidBackupTarget::Url);
+        }
+
         let host = self
             .endpoint
             .strip_prefix("https://")
             .or_else(|| self.endpoint.strip_prefix("http://"));
-        if !has_only(name, b"-._") {
-            Err(InvalidBackupTarget::Url)
-        } else if !self.endpoint.is_empty()
-            && !host.is_some_and(|host| !host.is_empty() && has_only(host, b"-._:/[]"))
-        {
-            Err(InvalidBackupTarget::Endpoint)
-        } else if self.access_key_id.is_empty() != self.secret_access_key.is_empty() {
-            Err(InvalidBackupTarget::IncompleteCredentials)
-        } else if has_only(&self.region, b"-._")
-            && is_graphic(&self.access_key_id)
-            && is_graphic(&self.session_token)
-        {
-            Ok(BackupLocation::Bucket { name, prefix })
-        } else {
-            Err(InvalidBackupTarget::Characters)
+        let has_valid_host =
+            host.is_some_and(|host| !host.is_empty() && has_only(host, b"-._:/[]"));
+        if !self.endpoint.is_empty() && !has_valid_host {
+            return Err(InvalidBackupTarget::Endpoint);
         }
+
+        if self.access_key_id.is_empty() != self.secret_access_key.is_empty() {
+            return Err(InvalidBackupTarget::IncompleteCredentials);
+        }
+        let has_valid_characters = has_only(&self.region, b"-._")
+            && is_graphic(&self.access_key_id)
+            && is_graphic(&self.session_token);
+        if !has_valid_characters {
+            return Err(InvalidBackupTarget::Characters);
+        }
+
+        Ok(BackupLocation::Bucket { name, prefix })
     }
 
     /// Returns the argument of `restic -r` for a repository below the target.
@@ -101,6 +106,7 @@ impl BackupTarget {
         } else {
             self.endpoint.trim_end_matches('/')
         };
+
         match url.strip_prefix("s3://") {
             Some(path) => format!("s3:{endpoint}/{path}/{repository}"),
             None => format!("{}/{repository}", url.trim_start_matches("file://")),

@@ -108,7 +108,10 @@ pub enum InvalidDnsZone {
     TooLarge,
     #[error("the provider {0} needs the variable {1}")]
     MissingVariable(DnsProvider, &'static str),
-    #[error("the provider {provider} takes only the variables {}", Vec::from_iter(provider.variable_names()).join(", "))]
+    #[error(
+        "the provider {provider} takes only the variables {}",
+        Vec::from_iter(provider.variable_names()).join(", ")
+    )]
     UnknownVariable { provider: DnsProvider },
     #[error("the variable {0} must have 1 to {VALUE_BYTES_MAX} ASCII characters, without spaces")]
     Value(String),
@@ -130,11 +133,12 @@ impl DnsZoneSpec {
         if self.domains.len() > DOMAINS_MAX || self.resolvers.len() > RESOLVERS_MAX {
             return Err(InvalidDnsZone::TooLarge);
         }
-        if let Some(missing) =
-            self.provider.variables().0.iter().find(|names| self.first_value(names).is_none())
-        {
+
+        let (required, _) = self.provider.variables();
+        if let Some(missing) = required.iter().find(|names| self.first_value(names).is_none()) {
             return Err(InvalidDnsZone::MissingVariable(self.provider, missing));
         }
+
         for (name, value) in &self.variables.0 {
             if self.provider.variable_names().all(|known| known != name) {
                 return Err(InvalidDnsZone::UnknownVariable { provider: self.provider });
@@ -152,12 +156,9 @@ impl DnsZoneSpec {
     #[must_use]
     pub fn variable(&self, name: &str) -> Option<&str> {
         let (required, optional) = self.provider.variables();
-        self.first_value(
-            required
-                .iter()
-                .chain(optional)
-                .find(|names| names.split(" or ").any(|known| known == name))?,
-        )
+        let mut variables = required.iter().chain(optional);
+        let names = variables.find(|names| names.split(" or ").any(|known| known == name))?;
+        self.first_value(names)
     }
 
     fn first_value(&self, names: &str) -> Option<&str> {

@@ -142,6 +142,7 @@ impl NodeDescription {
             ("host name", self.hostname.as_str()),
             ("engine version", self.engine.engine_version.as_str()),
         ];
+
         let tls = [
             &self.tls_info.trust_root,
             &self.tls_info.cert_issuer_subject,
@@ -151,6 +152,7 @@ impl NodeDescription {
             .into_iter()
             .flat_map(|text| text.split(['\n', '\r', '\t']))
             .map(|line| ("certificate", line));
+
         names
             .into_iter()
             .chain(platform)
@@ -194,6 +196,7 @@ impl NodeDevice {
                 && !name.contains(char::is_control)
                 && names.insert(name.clone())
         };
+
         devices.truncate(Self::PER_NODE_MAX);
         devices.retain(|device| is_valid(&device.name));
         for device in devices {

@@ -53,6 +53,7 @@ impl<'de> Deserialize<'de> for Payload {
         if !d.is_human_readable() {
             return serde_bytes::ByteBuf::deserialize(d).map(|bytes| Self(bytes.into_vec()));
         }
+
         let text = std::borrow::Cow::<'de, str>::deserialize(d)?;
         // Go's decoder skips line ends, and some clients write them.
         let decoded = match text.contains('\r') || text.contains('\n') {

@@ -76,10 +76,8 @@ impl ProxySpec {
             self.middlewares = self.middlewares.take().or_else(|| stored.middlewares.clone());
             self.transports = self.transports.take().or_else(|| stored.transports.clone());
         } else {
-            self.entry_points
-                .get_or_insert_default()
-                .default
-                .get_or_insert(DefaultEntryPoints::Both);
+            let entry_points = self.entry_points.get_or_insert_default();
+            entry_points.default.get_or_insert(DefaultEntryPoints::Both);
         }
     }
 
@@ -109,8 +107,11 @@ impl ProxySpec {
         let (name, rest) = label.split_once('@')?;
         let (provider, key) = rest.split_once('.')?;
         let is_name = !name.is_empty() && !name.contains(char::is_uppercase);
-        (is_name && matches!(provider, "file" | "swarm" | "internal"))
-            .then(|| (&label[..=name.len() + provider.len()], key))
+        if !is_name || !matches!(provider, "file" | "swarm" | "internal") {
+            return None;
+        }
+
+        Some((&label[..=name.len() + provider.len()], key))
     }
 
     /// Returns the options of all middlewares and transports.
@@ -125,8 +126,10 @@ impl ProxySpec {
         for options in self.middlewares.iter_mut().chain(&mut self.transports) {
             options.retain(|label, _| Self::split_label(label).is_none_or(|(own, _)| own != name));
         }
-        self.entry_points.as_mut().is_some_and(|settings| settings.tls_options.remove(name))
-            || self.definition_options().count() < count
+
+        let had_tls_options =
+            self.entry_points.as_mut().is_some_and(|settings| settings.tls_options.remove(name));
+        had_tls_options || self.definition_options().count() < count
     }
 
     /// Whether a manager of 0.1 would drop a guard or a redirect. Without the default `both`, it

@@ -100,15 +100,13 @@ impl SwarmSpec {
     /// Returns the flag and the release of the newest setting that an older manager must not drop.
     #[must_use]
     pub fn newest_setting(&self) -> Option<(&'static str, crate::Release)> {
-        let of_proxy = self
-            .proxy
-            .as_ref()
-            .filter(|proxy| proxy.needs_release_0_2())
-            .map(|_| "of an entry point or a middleware");
-        (self.encrypt_data_path == Some(true))
-            .then_some("--encrypt=on")
-            .or(of_proxy)
-            .map(|flag| (flag, crate::Release::V0_2))
+        if self.encrypt_data_path == Some(true) {
+            Some(("--encrypt=on", crate::Release::V0_2))
+        } else if self.proxy.as_ref().is_some_and(|proxy| proxy.needs_release_0_2()) {
+            Some(("of an entry point or a middleware", crate::Release::V0_2))
+        } else {
+            None
+        }
     }
 }
 
@@ -345,6 +343,7 @@ pub fn is_api_host(host: &str) -> bool {
     };
     let ends_in_number =
         host.rsplit('.').next().is_some_and(|label| label.chars().all(|c| c.is_ascii_digit()));
+
     host.parse::<std::net::IpAddr>().is_ok()
         || (host.len() <= 253 && host.split('.').all(is_label) && !ends_in_number)
 }

@@ -61,6 +61,7 @@ impl TaskState {
         use TaskState::{
             Assigned, Complete, New, Orphaned, Pending, Rejected, Remove, Running, Shutdown,
         };
+
         let on_node = Assigned <= self && self <= Running;
         match by {
             // The planner assigns tasks, shuts down those without a node, rejects those that no
@@ -159,7 +160,7 @@ impl TaskCause {
     /// Returns `None` if no fact is set.
     #[must_use]
     pub fn into_field(self) -> Option<Box<Self>> {
-        (!is_default(&self)).then(|| Box::new(self))
+        if is_default(&self) { None } else { Some(Box::new(self)) }
     }
 }
 
@@ -192,13 +193,14 @@ impl TaskStatus {
 
     /// Truncates the texts to the stored length.
     pub fn truncate_texts(&mut self) {
-        let container = self.container_status.as_mut().map(|container| &mut container.container_id);
-        let output = self.cause.as_mut().map(|cause| &mut cause.health_output);
-        [&mut self.message, &mut self.err]
-            .into_iter()
-            .chain(container)
-            .chain(output)
-            .for_each(truncate_status_text);
+        truncate_status_text(&mut self.message);
+        truncate_status_text(&mut self.err);
+        if let Some(container) = &mut self.container_status {
+            truncate_status_text(&mut container.container_id);
+        }
+        if let Some(cause) = &mut self.cause {
+            truncate_status_text(&mut cause.health_output);
+        }
     }
 }
 

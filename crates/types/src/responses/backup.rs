@@ -59,7 +59,8 @@ pub enum BackupHeaderError {
     NotBackup,
     /// This build would drop the fields that it does not know.
     #[error(
-        "the backup was written by the newer version {version} (format {format}); this is version {VERSION}, upgrade it first"
+        "the backup was written by the newer version {version} (format {format}); this is version \
+         {VERSION}, upgrade it first"
     )]
     Newer { version: String, format: u32 },
 }
@@ -68,6 +69,7 @@ impl BackupHeader {
     /// Consumes the first line of a stream that this build can restore.
     pub fn read(input: &mut impl BufRead) -> Result<Self, BackupHeaderError> {
         let header = Self::read_any_version(input)?;
+
         let numbers = |version: &str| {
             version
                 .split(['.', '-', '+'])
@@ -94,13 +96,16 @@ impl BackupHeader {
             format: u32,
             version: String,
         }
+
         let mut line = Vec::new();
         input.take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
+
         let Origin { format, version } =
             serde_json::from_slice(&line).map_err(|_| BackupHeaderError::NotBackup)?;
         if format > FORMAT {
             return Err(BackupHeaderError::Newer { version, format });
         }
+
         serde_json::from_slice(&line).map_err(|_| BackupHeaderError::NotBackup)
     }
 }

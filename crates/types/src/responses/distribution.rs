@@ -36,6 +36,7 @@ impl Distribution {
             if architecture == "unknown" || os == "unknown" {
                 continue;
             }
+
             let architecture = if architecture.eq_ignore_ascii_case("arm") {
                 String::new()
             } else {
@@ -54,7 +55,8 @@ impl Distribution {
 #[must_use]
 pub fn unpinned_warning(image: &str) -> String {
     format!(
-        "image {image} could not be accessed on a registry to record\nits digest. Each node will access {image} independently,\n\
+        "image {image} could not be accessed on a registry to record\n\
+         its digest. Each node will access {image} independently,\n\
          possibly leading to different nodes running different\nversions of the image.\n"
     )
 }
@@ -71,27 +73,33 @@ pub fn keep_pin(stored: &TaskSpec, new: &mut TaskSpec) -> Option<String> {
     let pinned = ImageReference::parse(stored_image).ok().filter(|image| image.digest.is_some())?;
     let container = new.container_spec.as_mut()?;
     let named = ImageReference::parse(&container.image).ok()?.with_default_tag();
-    if pinned != named && named != (ImageReference { digest: None, ..pinned }) {
+    let is_same_image = pinned == named || named == (ImageReference { digest: None, ..pinned });
+    if !is_same_image {
         return None;
     }
+
     container.image.clone_from(stored_image);
-    let platforms = stored
-        .placement
-        .as_ref()
-        .map(|placement| &placement.platforms)
-        .filter(|platforms| !platforms.is_empty());
-    if let Some(platforms) = platforms.filter(|_| !has_platforms(new)) {
-        new.placement.get_or_insert_default().platforms.clone_from(platforms);
+    if let Some(placement) = &stored.placement
+        && !placement.platforms.is_empty()
+        && !has_platforms(new)
+    {
+        new.placement.get_or_insert_default().platforms.clone_from(&placement.platforms);
     }
-    named.digest.is_none().then(|| kept_digest_warning(&named.familiar()))
+
+    if named.digest.is_some() {
+        return None;
+    }
+    Some(kept_digest_warning(&named.familiar()))
 }
 
 /// Like [`keep_pin`], if both specs come from stack files that name the same image. Under every
 /// `--resolve-image`, such a spec lacks its digest only after a failed look-up.
 pub fn keep_stack_pin(stored: &ServiceSpec, new: &mut ServiceSpec) -> Option<String> {
-    new.labels
-        .get(STACK_IMAGE_LABEL)
-        .filter(|image| stored.labels.get(STACK_IMAGE_LABEL) == Some(*image))?;
+    let image = new.labels.get(STACK_IMAGE_LABEL)?;
+    if stored.labels.get(STACK_IMAGE_LABEL) != Some(image) {
+        return None;
+    }
+
     keep_pin(&stored.task_template, &mut new.task_template)
 }
 

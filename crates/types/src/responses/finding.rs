@@ -80,7 +80,8 @@ impl Finding {
 
     #[must_use]
     pub fn unfinished_adoption(message: impl Into<String>) -> Self {
-        const ADVICE: &str = "On a manager, run `swarm adopt` to move Docker's services, and then `swarm adopt finish` or `swarm adopt undo`";
+        const ADVICE: &str = "On a manager, run `swarm adopt` to move Docker's services, and then \
+                              `swarm adopt finish` or `swarm adopt undo`";
         Self::warning(Self::ADOPTION, message, ADVICE)
     }
 

@@ -85,20 +85,15 @@ impl AddressUsage {
     /// `held` are the addresses of tasks, containers and services.
     #[must_use]
     pub fn count(subnets: &[Subnet], held: &[IpAddr]) -> Self {
-        Self {
-            ipam: IpamStatus {
-                subnets: subnets
-                    .iter()
-                    .map(|subnet| (subnet.subnet, count_subnet(subnet, held)))
-                    .collect(),
-            },
-        }
+        let statuses = subnets.iter().map(|subnet| (subnet.subnet, count_subnet(subnet, held)));
+        Self { ipam: IpamStatus { subnets: statuses.collect() } }
     }
 }
 
 fn count_subnet(subnet: &Subnet, held: &[IpAddr]) -> SubnetStatus {
     let all = subnet.subnet;
     let range = subnet.range.unwrap_or(subnet.subnet);
+
     let mut used: BTreeSet<IpAddr> = held
         .iter()
         .chain(subnet.reserved.values())
@@ -106,7 +101,11 @@ fn count_subnet(subnet: &Subnet, held: &[IpAddr]) -> SubnetStatus {
         .filter(|address| all.contains(address))
         .collect();
     used.extend([all.network(), subnet.gateway]);
-    used.extend(Some(all.broadcast()).filter(IpAddr::is_ipv4));
+    // IPv6 has no broadcast address.
+    if all.broadcast().is_ipv4() {
+        used.insert(all.broadcast());
+    }
+
     let size = 2_u128.saturating_pow(u32::from(range.max_prefix_len() - range.prefix_len()));
     let available = size - used.iter().filter(|address| range.contains(*address)).count() as u128;
     SubnetStatus {

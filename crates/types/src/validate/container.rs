@@ -23,6 +23,7 @@ pub fn check_container_form(container: &ContainerSpec) -> Result<(), MalformedSp
             }
         }
     }
+
     container.privileges.as_ref().map_or(Ok(()), check_privileges)
 }
 
@@ -32,6 +33,7 @@ fn check_privileges(privileges: &Privileges) -> Result<(), MalformedSpec> {
     {
         return Err(MalformedSpec::SeccompMode(seccomp.mode.clone()));
     }
+
     match &privileges.app_armor {
         Some(app_armor) if !matches!(app_armor.mode.as_str(), "" | "default" | "disabled") => {
             Err(MalformedSpec::AppArmorMode(app_armor.mode.clone()))
@@ -79,5 +81,6 @@ fn check_health(health: &HealthConfig) -> Result<(), InvalidSpec> {
             return Err(InvalidSpec::HealthDuration(name));
         }
     }
+
     if health.retries < 0 { Err(InvalidSpec::HealthRetries) } else { Ok(()) }
 }

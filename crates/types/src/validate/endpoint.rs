@@ -25,6 +25,7 @@ pub fn check_endpoint(endpoint: &EndpointSpec) -> Result<(), InvalidSpec> {
         if !(1..=PORT_MAX).contains(&port.target_port) {
             return Err(InvalidSpec::Port { which: "target", port: port.target_port });
         }
+
         // A dynamic port cannot be a duplicate.
         if port.published_port == 0 {
             continue;
@@ -54,6 +55,7 @@ pub fn check_ports_free<'a>(
     if ingress.is_empty() && host.is_empty() {
         return Ok(());
     }
+
     for holder in others {
         for port in holder.ports.into_iter().flatten() {
             let taken = match port.publish_mode {

@@ -16,6 +16,7 @@ pub fn check_engine_networks(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
         .iter()
         .flat_map(|e| &e.ports)
         .any(|p| p.publish_mode == PublishMode::Ingress);
+
     match own.find(|n| n.target != BRIDGE) {
         Some(exclusive) if networks.len() > 1 => {
             Err(InvalidSpec::EngineNetworkCombined(exclusive.target.clone()))

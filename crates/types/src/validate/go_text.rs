@@ -37,15 +37,13 @@ pub(super) fn float(nanos: i64) -> String {
     if value == 0.0 || (1e-4..1e6).contains(&value.abs()) {
         return value.to_string();
     }
+
     let text = format!("{value:e}");
+    let Some((digits, exponent)) = text.split_once('e') else { return text };
     // Go writes at least two digits of the exponent, and its sign.
-    match text
-        .split_once('e')
-        .map(|(digits, exponent)| (digits, exponent.strip_prefix('-').ok_or(exponent)))
-    {
-        Some((digits, Ok(exponent))) => format!("{digits}e-{exponent:0>2}"),
-        Some((digits, Err(exponent))) => format!("{digits}e+{exponent:0>2}"),
-        None => text,
+    match exponent.strip_prefix('-') {
+        Some(exponent) => format!("{digits}e-{exponent:0>2}"),
+        None => format!("{digits}e+{exponent:0>2}"),
     }
 }
 

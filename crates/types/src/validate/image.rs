@@ -49,11 +49,13 @@ impl ImageReference {
         {
             return Err(InvalidImageReference::LooksLikeId(text.to_owned()));
         }
+
         let (domain, rest) = split_domain(text);
         let remote = rest.split(':').next().unwrap_or_default();
         if remote.chars().any(char::is_uppercase) {
             return Err(InvalidImageReference::Uppercase(remote.to_owned()));
         }
+
         let (named, digest) = match rest.split_once('@') {
             Some((named, digest)) => (named, Some(digest)),
             None => (rest.as_str(), None),
@@ -63,6 +65,7 @@ impl ImageReference {
             Some(at) => (&named[..at], Some(&named[at + 1..])),
             None => (named, None),
         };
+
         if !is_domain(&domain) || !is_path(path) || !tag.is_none_or(is_tag) {
             return Err(InvalidImageReference::Format);
         }
@@ -70,6 +73,7 @@ impl ImageReference {
         if path.len() > PATH_CHARS_MAX {
             return Err(InvalidImageReference::TooLong);
         }
+
         Ok(Self {
             domain,
             path: path.to_owned(),
@@ -129,28 +133,31 @@ fn split_domain(text: &str) -> (String, String) {
         }
         Some(_) => (DOMAIN_DEFAULT, text),
     };
+
     let official = domain == DOMAIN_DEFAULT && !rest.contains('/');
     (domain.to_owned(), if official { format!("{OFFICIAL}{rest}") } else { rest.to_owned() })
 }
 
 fn is_domain(text: &str) -> bool {
+    // The port "0" stands in for an absent one, and `None` for a malformed one.
     let (host, port) = match text.strip_prefix('[') {
         Some(v6) => {
             let Some((address, after)) = v6.split_once(']') else { return false };
             if address.is_empty() || !address.bytes().all(|b| b.is_ascii_hexdigit() || b == b':') {
                 return false;
             }
-            (None, after.strip_prefix(':').map_or_else(|| after.is_empty().then_some("0"), Some))
+            (None, if after.is_empty() { Some("0") } else { after.strip_prefix(':') })
         }
         None => match text.split_once(':') {
             Some((host, port)) => (Some(host), Some(port)),
             None => (Some(text), Some("0")),
         },
     };
+
     let label = |l: &str| {
         let bytes = l.as_bytes();
-        let ends = bytes.first().zip(bytes.last());
-        ends.is_some_and(|(a, z)| a.is_ascii_alphanumeric() && z.is_ascii_alphanumeric())
+        bytes.first().is_some_and(u8::is_ascii_alphanumeric)
+            && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
             && bytes.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'-')
     };
     host.is_none_or(|h| h.split('.').all(label))
@@ -166,9 +173,12 @@ fn is_path(text: &str) -> bool {
 fn is_path_component(text: &str) -> bool {
     let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
-    if !bytes.first().zip(bytes.last()).is_some_and(|(a, z)| is_word(*a) && is_word(*z)) {
+    let has_word_ends =
+        bytes.first().copied().is_some_and(is_word) && bytes.last().copied().is_some_and(is_word);
+    if !has_word_ends {
         return false;
     }
+
     text.split(|c: char| c.is_ascii() && is_word(c as u8)).all(|separator| {
         matches!(separator, "" | "." | "_" | "__") || separator.bytes().all(|b| b == b'-')
     })
@@ -187,6 +197,7 @@ fn check_digest(text: &str) -> Result<(), InvalidImageReference> {
     if hex.len() < 32 || !hex.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Err(InvalidImageReference::Format);
     }
+
     let length = match algorithm {
         "sha256" => 64,
         "sha384" => 96,

@@ -10,12 +10,14 @@ pub fn check_service_name(name: &str) -> Result<(), InvalidSpec> {
     if name.is_empty() {
         return Err(InvalidSpec::NameMissing);
     }
+
     let bytes = name.as_bytes();
     let ends = [bytes[0], bytes[bytes.len() - 1]];
     let inner = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
     if !ends.iter().all(u8::is_ascii_alphanumeric) || !bytes.iter().all(inner) {
         return Err(InvalidSpec::NameForm);
     }
+
     if name.len() > NAME_CHARS_MAX {
         return Err(InvalidSpec::NameTooLong);
     }

@@ -36,7 +36,8 @@ pub enum InvalidNetwork {
     #[error("ingress network cannot be internal")]
     InternalIngress,
     #[error(
-        "label {LABEL_PREDEFINED} is for internally created predefined networks and cannot be applied by users"
+        "label {LABEL_PREDEFINED} is for internally created predefined networks and cannot be \
+         applied by users"
     )]
     PredefinedLabel,
     #[error("{0} are not supported if the network depends on a configuration network")]
@@ -84,7 +85,8 @@ pub enum InvalidNetwork {
     PreserveClientIpValue(String),
     /// A network has one VNI, regardless of the number of its subnets.
     #[error(
-        "invalid value of {OPTION_VXLAN_IDS}: {0:?}: expected one number between 1 and {VXLAN_ID_MAX}"
+        "invalid value of {OPTION_VXLAN_IDS}: {0:?}: expected one number between 1 and \
+         {VXLAN_ID_MAX}"
     )]
     VxlanIds(String),
 }
@@ -102,6 +104,7 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
     if PREDEFINED_NETWORKS.contains(&create.name.as_str()) {
         return Err(InvalidNetwork::Predefined(create.name));
     }
+
     if create.ingress && !create.driver.is_empty() && create.driver != DRIVER_OVERLAY {
         return Err(InvalidNetwork::IngressDriver);
     }
@@ -111,11 +114,13 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
     if create.ingress && create.internal {
         return Err(InvalidNetwork::InternalIngress);
     }
+
     check_service_name(&create.name)?;
     check_config_from(&create)?;
     if create.labels.contains_key(LABEL_PREDEFINED) {
         return Err(InvalidNetwork::PredefinedLabel);
     }
+
     // An engine has only one network of each of these drivers.
     if matches!(create.driver.as_str(), "host" | "null") {
         return Err(InvalidNetwork::Driver(create.driver));
@@ -125,11 +130,13 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
     {
         return Err(InvalidNetwork::WithoutIpv4);
     }
+
     let ipam = create.ipam.unwrap_or_default();
     let driver = if create.driver.is_empty() { DRIVER_OVERLAY.to_owned() } else { create.driver };
     if driver == DRIVER_OVERLAY && !ipam.driver.is_empty() && ipam.driver != IPAM_DEFAULT {
         return Err(InvalidNetwork::Driver(ipam.driver));
     }
+
     let ipv6 = create.enable_ipv6.unwrap_or_default();
     let subnets = check_subnets(&ipam.config, ipv6)?;
     let vni = if driver == DRIVER_OVERLAY { check_options(&create.options, ipv6)? } else { None };
@@ -138,6 +145,7 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
         None | Some("true" | "false") => {}
         Some(other) => return Err(InvalidNetwork::PreserveClientIpValue(other.to_owned())),
     }
+
     let spec = NetworkSpec {
         name: create.name,
         labels: create.labels,
@@ -157,6 +165,7 @@ fn check_config_from(create: &NetworkCreate) -> Result<(), InvalidNetwork> {
     if create.config_from.as_ref().is_none_or(|source| source.network.is_empty()) {
         return Ok(());
     }
+
     let is_set = |ipam: &Ipam| {
         !matches!(ipam.driver.as_str(), "" | IPAM_DEFAULT)
             || !ipam.config.is_empty()
@@ -168,6 +177,7 @@ fn check_config_from(create: &NetworkCreate) -> Result<(), InvalidNetwork> {
     {
         return Err(InvalidNetwork::ConfigFromConflict("user specified configurations"));
     }
+
     if create.options.is_empty() {
         Ok(())
     } else {
@@ -198,11 +208,12 @@ fn check_options(
             return Err(InvalidNetwork::MtuOfIpv6 { given, minimum });
         }
     }
-    let read = |list: &String| {
-        let id = list.parse().ok().filter(|id| VXLAN_IDS.contains(id));
-        id.ok_or_else(|| InvalidNetwork::VxlanIds(list.clone()))
-    };
-    options.get(OPTION_VXLAN_IDS).map(read).transpose()
+
+    let Some(list) = options.get(OPTION_VXLAN_IDS) else { return Ok(None) };
+    match list.parse::<u32>() {
+        Ok(id) if VXLAN_IDS.contains(&id) => Ok(Some(id)),
+        _ => Err(InvalidNetwork::VxlanIds(list.clone())),
+    }
 }
 
 fn check_subnets(configs: &[IpamConfig], ipv6: bool) -> Result<Vec<Subnet>, InvalidNetwork> {
@@ -229,6 +240,7 @@ fn check_subnet(config: &IpamConfig) -> Result<Subnet, InvalidNetwork> {
             expected: subnet.trunc(),
         });
     }
+
     // Link-local addresses are not routable.
     let is_link_local = matches!(subnet, IpNet::V6(net) if net.addr().is_unicast_link_local());
     if subnet.addr().is_multicast()
@@ -241,6 +253,7 @@ fn check_subnet(config: &IpamConfig) -> Result<Subnet, InvalidNetwork> {
     if subnet.max_prefix_len() - subnet.prefix_len() < HOST_BITS_MIN {
         return Err(InvalidNetwork::SubnetTooSmall(config.subnet.clone()));
     }
+
     let outside = |what, given: &str| InvalidNetwork::OutsideSubnet {
         subnet: config.subnet.clone(),
         what,
@@ -257,6 +270,7 @@ fn check_subnet(config: &IpamConfig) -> Result<Subnet, InvalidNetwork> {
             Some(range.trunc())
         }
     };
+
     let address = |what, given: &str| {
         let address: IpAddr =
             given.parse().map_err(|_| InvalidNetwork::Address { what, given: given.to_owned() })?;
@@ -270,6 +284,7 @@ fn check_subnet(config: &IpamConfig) -> Result<Subnet, InvalidNetwork> {
         .auxiliary_addresses
         .iter()
         .map(|(name, given)| Ok((name.clone(), address("auxiliary address", given)?)));
+
     Ok(Subnet {
         subnet,
         gateway,

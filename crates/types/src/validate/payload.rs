@@ -10,7 +10,8 @@ pub enum InvalidPayload {
     #[error("name must be provided")]
     NameMissing,
     #[error(
-        "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]"
+        "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character \
+         must be [a-zA-Z0-9]"
     )]
     Name,
     #[error("secret driver must have a name")]
@@ -35,6 +36,8 @@ pub fn check_payload(
     if name.len() > PAYLOAD_NAME_CHARS_MAX || !ends || !name.iter().all(inner) {
         return Err(InvalidPayload::Name);
     }
+
+    // A driver supplies the data, so the spec needs none.
     if let Some(driver) = &spec.driver {
         return if driver.name.is_empty() { Err(InvalidPayload::Driver) } else { Ok(()) };
     }
@@ -66,6 +69,7 @@ pub fn check_references(container: &ContainerSpec) -> Result<(), InvalidReferenc
         .iter()
         .map(|r| (r.secret_id.as_str(), r.secret_name.as_str(), r.file.as_ref(), false));
     check_kind("secret", secrets)?;
+
     let configs = container.configs.iter().map(|r| {
         (r.config_id.as_str(), r.config_name.as_str(), r.file.as_ref(), r.runtime.is_some())
     });
@@ -81,6 +85,7 @@ fn check_kind<'a>(
         if id.is_empty() || name.is_empty() {
             return Err(InvalidReference::Unnamed(kind));
         }
+
         let Some(file) = file else {
             if is_runtime {
                 continue;
@@ -90,6 +95,7 @@ fn check_kind<'a>(
         if file.name.is_empty() {
             return Err(InvalidReference::NoFileName(kind));
         }
+
         if let Some(first) = taken.insert(&file.name, name) {
             let first = first.to_owned();
             let second = name.to_owned();

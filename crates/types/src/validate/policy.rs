@@ -26,6 +26,7 @@ pub fn check_mode_form(mode: &ServiceMode) -> Result<(), MalformedSpec> {
 pub fn check_mode(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
     let negative = |number: Option<u64>| number.is_some_and(|n| i64::try_from(n).is_err());
     let mode = &spec.mode;
+
     let replicas = mode.replicated.as_ref().and_then(|r| r.replicas);
     if negative(replicas) {
         return Err(InvalidSpec::Replicas);
@@ -33,6 +34,7 @@ pub fn check_mode(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
     if replicas.is_some_and(|n| n > REPLICAS_MAX) {
         return Err(InvalidSpec::TooManyReplicas);
     }
+
     if let Some(job) = &mode.replicated_job {
         if negative(job.max_concurrent) {
             return Err(InvalidSpec::MaxConcurrent);
@@ -44,6 +46,7 @@ pub fn check_mode(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
             return Err(InvalidSpec::TooManyReplicas);
         }
     }
+
     let job = mode.is_job();
     if job && spec.update_config.is_some() { Err(InvalidSpec::JobWithUpdate) } else { Ok(()) }
 }
@@ -66,6 +69,7 @@ pub fn check_update(config: &UpdateConfig) -> Result<(), InvalidSpec> {
             return Err(InvalidSpec::Negative(name));
         }
     }
+
     // This form also rejects NaN.
     if (0.0..=1.0).contains(&config.max_failure_ratio) {
         Ok(())

@@ -16,6 +16,7 @@ pub fn check_resources_form(resources: &ResourceRequirements) -> Result<(), Malf
         Some(swap) if swap < -1 => return Err(MalformedSpec::Swap(swap)),
         _ => {}
     }
+
     match resources.memory_swappiness {
         Some(value) if !(-1..=100).contains(&value) => Err(MalformedSpec::Swappiness(value)),
         _ => Ok(()),
@@ -33,6 +34,7 @@ pub fn check_resources(resources: &ResourceRequirements) -> Result<(), InvalidSp
             return Err(InvalidSpec::GenericLimit);
         }
     }
+
     let Some(reserved) = &resources.reservations else { return Ok(()) };
     check_amounts(reserved.nano_cpus, reserved.memory_bytes)?;
     for resource in &reserved.generic_resources {

@@ -43,6 +43,7 @@ pub fn complete_swarm(mut spec: SwarmSpec) -> SwarmSpec {
     if spec.name.is_empty() {
         spec.name = NAME.to_owned();
     }
+
     spec.orchestration.task_history_retention_limit.get_or_insert(TASK_HISTORY_DEFAULT);
     spec.raft.keep_old_snapshots.get_or_insert(0);
     or_default(&mut spec.raft.snapshot_interval, SNAPSHOT_INTERVAL_DEFAULT);
@@ -74,11 +75,14 @@ pub fn check_swarm(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
     if spec.dispatcher.join_timeout.is_some_and(|timeout| timeout < 0) {
         return Err(InvalidSwarmSpec::JoinTimeout);
     }
-    if spec.labels.iter().any(|(name, value)| {
+
+    let has_invalid_handover = spec.labels.iter().any(|(name, value)| {
         name.starts_with(PortHandover::LABEL_PREFIX) && value.parse::<PortHandover>().is_err()
-    }) {
+    });
+    if has_invalid_handover {
         return Err(InvalidSwarmSpec::PortHandover);
     }
+
     check_api(spec)?;
     spec.proxy.as_deref().map_or(Ok(()), check_proxy)
 }
@@ -90,6 +94,7 @@ pub fn check_api(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
         .proxy
         .as_ref()
         .is_some_and(|proxy| proxy.enabled && proxy.ports().contains(&api.port.into()));
+
     let rules = [
         (api.port != 0, "it needs a port from 1 to 65535"),
         (api.port != 2377, "port 2377 serves the nodes"),
@@ -108,10 +113,11 @@ pub fn check_api(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
             "the host of the web UI must be a DNS name in lower case, without a port",
         ),
     ];
-    rules
-        .into_iter()
-        .find(|(holds, _)| !holds)
-        .map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Api(rule)))
+
+    match rules.into_iter().find(|(holds, _)| !holds) {
+        Some((_, rule)) => Err(InvalidSwarmSpec::Api(rule)),
+        None => Ok(()),
+    }
 }
 
 fn is_ui_host(host: &str) -> bool {
@@ -129,12 +135,14 @@ pub fn check_proxy(proxy: &ProxySpec) -> Result<(), InvalidSwarmSpec> {
     };
     let is_email =
         acme.email.split_once('@').is_some_and(|(user, domain)| is_word(user) && is_word(domain));
+
     let EntryPoints { http, https, tls_options, .. } = proxy.entry_points();
     let names = [http, https]
         .into_iter()
         .flat_map(|entry_point| entry_point.names.iter().chain(&entry_point.middlewares));
     let names = Vec::from_iter(names.chain(tls_options));
     let options = || proxy.definition_options();
+
     let rules = [
         (
             names.len() <= 128
@@ -190,8 +198,9 @@ pub fn check_proxy(proxy: &ProxySpec) -> Result<(), InvalidSwarmSpec> {
             "the ACME CA certificate must not include a private key",
         ),
     ];
-    rules
-        .into_iter()
-        .find(|(holds, _)| !holds)
-        .map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Proxy(rule)))
+
+    match rules.into_iter().find(|(holds, _)| !holds) {
+        Some((_, rule)) => Err(InvalidSwarmSpec::Proxy(rule)),
+        None => Ok(()),
+    }
 }
