@@ -62,7 +62,16 @@ impl Subject {
     /// Reads [`SUBJECT`](crate::headers::SUBJECT), which the local sockets omit.
     #[must_use]
     pub fn from_header(value: Option<&[u8]>) -> Self {
-        let parse = |value| match str::from_utf8(value).ok()?.split(' ').collect::<Vec<_>>()[..] {
+        match value {
+            None => Self::Local,
+            // A malformed header proves nothing.
+            Some(value) => Self::parse_header(value).unwrap_or(Self::Anonymous),
+        }
+    }
+
+    fn parse_header(value: &[u8]) -> Option<Self> {
+        let words: Vec<&str> = str::from_utf8(value).ok()?.split(' ').collect();
+        match words[..] {
             ["local"] => Some(Self::Local),
             ["user", user, credential] => {
                 Some(Self::User(user.parse().ok()?, credential.parse().ok()?))
@@ -70,8 +79,7 @@ impl Subject {
             ["browser", session] => session.parse().ok().map(Self::Browser),
             ["task", task] => task.parse().ok().map(Self::Task),
             _ => None,
-        };
-        value.map_or(Self::Local, |value| parse(value).unwrap_or(Self::Anonymous))
+        }
     }
 
     #[must_use]

@@ -4,8 +4,9 @@
 use serde::{Deserialize, Serialize};
 
 /// Docker's error text for a swarm without a leader.
-pub const NO_LEADER: &str = "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few managers \
-                             are online. Make sure more than half of the managers are online.";
+pub const NO_LEADER: &str = "rpc error: code = Unknown desc = The swarm does not have a leader. \
+    It's possible that too few managers are online. Make sure more than half of the managers are \
+    online.";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ErrorBody {

@@ -46,12 +46,15 @@ impl ImageName {
     /// and a digest other than SHA-256.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let mut reference = ImageReference::parse(text)
-            .ok()
-            .filter(|_| !text.starts_with(DIGEST_PREFIX))?
-            .with_default_tag();
+        // An id would parse as the repository `sha256` with a tag.
+        if text.starts_with(DIGEST_PREFIX) {
+            return None;
+        }
+
+        let mut reference = ImageReference::parse(text).ok()?.with_default_tag();
         let version = match (reference.digest.take(), reference.tag.take()) {
-            (Some(digest), _) => Some(digest).filter(|digest| digest.starts_with(DIGEST_PREFIX))?,
+            (Some(digest), _) if digest.starts_with(DIGEST_PREFIX) => digest,
+            (Some(_), _) => return None,
             (None, tag) => tag?,
         };
         Some(Self { repository: reference.familiar(), version })
@@ -100,13 +103,8 @@ impl ImageName {
 
 impl fmt::Display for ImageName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}{}{}",
-            self.repository,
-            if self.digest().is_some() { '@' } else { ':' },
-            self.version
-        )
+        let separator = if self.digest().is_some() { '@' } else { ':' };
+        write!(f, "{}{separator}{}", self.repository, self.version)
     }
 }
 
@@ -168,22 +166,17 @@ impl ImageList {
     pub fn id_of(&self, reference: &str) -> Option<&str> {
         let name = ImageName::parse(reference).map(String::from);
         let has_name = |image: &&ListedImage| {
-            image
-                .repo_tags
-                .iter()
-                .chain(&image.repo_digests)
-                .flatten()
-                .any(|listed| Some(listed) == name.as_ref())
+            let mut names = image.repo_tags.iter().chain(&image.repo_digests).flatten();
+            names.any(|listed| Some(listed) == name.as_ref())
         };
+
         let hex = reference.trim_start_matches(DIGEST_PREFIX);
         let has_id = |image: &&ListedImage| {
             !hex.is_empty() && image.id.trim_start_matches(DIGEST_PREFIX).starts_with(hex)
         };
-        self.0
-            .iter()
-            .find(has_name)
-            .or_else(|| self.0.iter().find(has_id))
-            .map(|image| image.id.as_str())
+
+        let image = self.0.iter().find(has_name).or_else(|| self.0.iter().find(has_id))?;
+        Some(image.id.as_str())
     }
 
     /// Whether the engine has the image under its name, under the agent's tag, or under the digest

@@ -1,6 +1,9 @@
 //! Every message, path, header and error code of port 2377 and of the manager's private socket.
 //! Start at [`paths`].
 //!
+//! For example, an agent posts to [`paths::SESSION`] and sends a [`Hello`]. The manager responds
+//! with an [`Assignment`] that has the task `web.1`, and the agent reports that task's status.
+//!
 //! A session is one HTTP/2 stream. The request body carries [`FromAgent`] frames and the response
 //! body [`FromManager`] frames.
 //!

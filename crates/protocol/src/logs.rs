@@ -79,8 +79,8 @@ pub struct KeptLogSelector {
 impl KeptLogSelector {
     #[must_use]
     pub fn matches(&self, log: &KeptLog) -> bool {
-        (self.stack.is_some() && self.stack == log.stack)
-            || self.service_names.contains(&log.service_name)
+        let is_of_stack = self.stack.is_some() && self.stack == log.stack;
+        is_of_stack || self.service_names.contains(&log.service_name)
     }
 }
 
@@ -148,13 +148,13 @@ impl LogPattern {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(InvalidPattern(format!("it has more than {PATTERN_BYTES_MAX} bytes")));
         }
+
         let parsed = ast::parse::Parser::new()
             .parse(text)
             .map_err(|error| InvalidPattern(error.kind().to_string()))?;
-        let rewritten = ast::visit(
-            &parsed,
-            AsciiEscapes { pattern: text, copied_bytes: 0, rewritten: String::new() },
-        )?;
+        let visitor = AsciiEscapes { pattern: text, copied_bytes: 0, rewritten: String::new() };
+        let rewritten = ast::visit(&parsed, visitor)?;
+
         let compiled = RegexBuilder::new(&rewritten).size_limit(COMPILED_PATTERN_BYTES_MAX).build();
         compiled.map(Self).map_err(|error| match error {
             // The lines before the last one draw the position.
@@ -277,6 +277,7 @@ impl<'a> Entry<'a> {
         if length > ENTRY_BYTES_MAX {
             return Err(InvalidEntry);
         }
+
         let Some((text, rest)) = rest.split_at_checked(length) else { return Ok(None) };
         *bytes = rest;
         Ok(Some(Self { output, text }))
@@ -290,6 +291,7 @@ impl<'a> Entry<'a> {
 pub fn put_entry(output: u8, text: &[&[u8]], out: &mut BytesMut) {
     let length: usize = text.iter().map(|part| part.len()).sum();
     out.reserve(HEADER_BYTES + length);
+
     out.put_slice(&[output, 0, 0, 0]);
     out.put_u32(u32::try_from(length).expect("texts are bounded"));
     text.iter().for_each(|part| out.put_slice(part));

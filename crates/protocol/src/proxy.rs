@@ -131,7 +131,7 @@ impl ProxyConfig {
     #[must_use]
     pub fn changes_since(&self, old: &Self) -> ProxyDelta {
         ProxyDelta {
-            spec: (self.spec != old.spec).then(|| Arc::clone(&self.spec)),
+            spec: if self.spec == old.spec { None } else { Some(Arc::clone(&self.spec)) },
             routes: diff_maps(&old.routes, &self.routes),
             tasks: diff_maps(&old.tasks, &self.tasks),
             canaries: diff_maps(&old.canaries, &self.canaries),

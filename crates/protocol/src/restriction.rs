@@ -59,15 +59,18 @@ pub struct ClusterHost {
 #[must_use]
 pub fn may_use_image_copy(stack: &str, grants: &Grants, image: &ImageName) -> bool {
     let repository = image.repository();
-    let is_own = !image.has_registry()
-        && repository
-            .strip_prefix(stack)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '_']));
-    is_own
-        || grants
-            .values(GrantKind::Image)
-            .filter_map(ImageName::parse)
-            .any(|granted| granted.repository() == repository)
+
+    // The stack `shop` owns `shop`, `shop_web` and `shop/web`.
+    let has_stack_name = repository
+        .strip_prefix(stack)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '_']));
+    if has_stack_name && !image.has_registry() {
+        return true;
+    }
+
+    // A grant covers each tag and digest of its repository.
+    let mut granted_images = grants.values(GrantKind::Image).filter_map(ImageName::parse);
+    granted_images.any(|granted| granted.repository() == repository)
 }
 
 /// Whether the source of a bind may pass a symbolic link at this path, as `/etc/localtime` does.

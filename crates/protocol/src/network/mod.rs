@@ -285,11 +285,18 @@ impl NetworkView {
         let live = || {
             self.tables.values().map(|table| &**table).filter(|table| table.network.api.is_some())
         };
+
+        if let Some(table) = live().find(|table| table.network.id.as_str() == reference) {
+            return Some(table);
+        }
+        if let Some(table) = live().find(|table| table.network.name == reference) {
+            return Some(table);
+        }
+
         let mut by_prefix = live().filter(|table| table.network.id.as_str().starts_with(reference));
-        live()
-            .find(|table| table.network.id.as_str() == reference)
-            .or_else(|| live().find(|table| table.network.name == reference))
-            .or_else(|| by_prefix.next().filter(|_| by_prefix.next().is_none()))
+        let first = by_prefix.next()?;
+        let is_ambiguous = by_prefix.next().is_some();
+        if is_ambiguous { None } else { Some(first) }
     }
 
     /// Returns the first network that `delta` refers to and that is defined neither there nor in
@@ -301,9 +308,10 @@ impl NetworkView {
     ) -> Option<NetworkId> {
         let defined: BTreeSet<NetworkId> =
             delta.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();
+
         let endpoints = delta.parts().flat_map(|part| &part.endpoints).map(|e| e.network);
-        let mut referenced =
-            endpoints.chain(delta.parts().flat_map(|part| &part.services).map(|s| s.network));
+        let services = delta.parts().flat_map(|part| &part.services).map(|s| s.network);
+        let mut referenced = endpoints.chain(services);
         referenced.find(|id| !defined.contains(id) && (complete || !self.tables.contains_key(id)))
     }
 
@@ -313,11 +321,13 @@ impl NetworkView {
         if complete {
             *self = Self::default();
         }
+
         let shared = std::mem::take(&mut delta.shared);
         self.apply_part(delta);
         for delta in shared {
             self.apply_part(delta.into_delta());
         }
+
         self.changes_since(&before)
     }
 
@@ -329,6 +339,7 @@ impl NetworkView {
         if delta.data_path_port != 0 {
             self.data_path_port = delta.data_path_port;
         }
+
         if !delta.nodes.is_empty() || !delta.nodes_removed.is_empty() {
             let nodes = Arc::make_mut(&mut self.nodes);
             for id in &delta.nodes_removed {
@@ -336,6 +347,7 @@ impl NetworkView {
             }
             nodes.extend(delta.nodes.into_iter().map(|n| (n.node, n)));
         }
+
         for id in &delta.networks_removed {
             self.tables.remove(id);
         }
@@ -345,6 +357,7 @@ impl NetworkView {
                 None => drop(self.tables.insert(network.id, Arc::new(NetworkTable::new(network)))),
             }
         }
+
         self.apply_endpoints(delta.endpoints, &delta.endpoints_removed);
         self.apply_services(delta.services, &delta.services_removed);
     }
@@ -359,6 +372,7 @@ impl NetworkView {
                 table.endpoints.remove(task);
             }
         }
+
         for endpoint in changed {
             if let Some(table) = self.table(endpoint.network) {
                 table.endpoints.insert(endpoint.task, Arc::new(endpoint));
@@ -372,6 +386,7 @@ impl NetworkView {
                 table.services.remove(service);
             }
         }
+
         for service in changed {
             if let Some(table) = self.table(service.network) {
                 table.services.insert(service.service, Arc::new(service));
@@ -383,19 +398,12 @@ impl NetworkView {
         let same = |id: &NetworkId, table: &Arc<NetworkTable>| {
             before.tables.get(id).is_some_and(|old| Arc::ptr_eq(old, table) || old == table)
         };
+
+        let changed = self.tables.iter().filter(|(id, table)| !same(id, table));
+        let removed = before.tables.keys().filter(|id| !self.tables.contains_key(id));
         ChangedNetworks {
-            changed: self
-                .tables
-                .iter()
-                .filter(|(id, table)| !same(id, table))
-                .map(|(id, _)| *id)
-                .collect(),
-            removed: before
-                .tables
-                .keys()
-                .filter(|id| !self.tables.contains_key(id))
-                .copied()
-                .collect(),
+            changed: changed.map(|(id, _)| *id).collect(),
+            removed: removed.copied().collect(),
             nodes_changed: self.nodes != before.nodes
                 || self.data_path_port != before.data_path_port,
         }

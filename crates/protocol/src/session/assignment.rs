@@ -66,10 +66,12 @@ impl AgentView {
             }
             _ => {}
         }
+
         let complete = assign.from.is_none();
         let sent: BTreeMap<SpecId, Arc<SharedSpec>> =
             assign.specs.into_iter().map(|s| (s.id, Arc::new(s))).collect();
         for task in &assign.tasks {
+            // A complete assignment replaces the stored templates, so it must bring its own.
             if !sent.contains_key(&task.spec) && (complete || !self.specs.contains_key(&task.spec))
             {
                 return Err(AssignmentError::UnknownSpec { task: task.id, spec: task.spec });
@@ -78,6 +80,8 @@ impl AgentView {
         if let Some(network) = self.networks.unknown_network(&assign.networks, complete) {
             return Err(AssignmentError::UnknownNetwork { network });
         }
+
+        // All checks have passed, and the view changes only from here on.
         let mut changes = AssignmentChanges {
             networks: self.networks.apply(assign.networks, complete),
             ..AssignmentChanges::default()
@@ -92,6 +96,7 @@ impl AgentView {
                 assign.removed.iter().filter(|id| self.tasks.contains_key(id)).copied().collect();
             self.specs.extend(sent);
         }
+
         for id in &changes.removed {
             Arc::make_mut(&mut self.tasks).remove(id);
         }
@@ -101,11 +106,14 @@ impl AgentView {
                 Arc::make_mut(&mut self.tasks).insert(task.id, task);
             }
         }
+
+        // A template stays while a task refers to it.
         for spec in &assign.specs_removed {
             if !self.tasks.values().any(|t| t.spec == *spec) {
                 self.specs.remove(spec);
             }
         }
+
         if complete || assign.claims.is_some() {
             self.claims = assign.claims.unwrap_or_default();
         }

@@ -25,6 +25,7 @@ impl PayloadCache {
         if id.number != 1 {
             return self.versions.get(&id).map(Arc::as_ref);
         }
+
         let secret = self.secrets.get(&id.payload.into()).map(|secret| &secret.spec);
         secret.or_else(|| self.configs.get(&id.payload.into()).map(|config| &config.spec))
     }
@@ -35,6 +36,7 @@ impl PayloadCache {
         if complete {
             *self = Self { complete, ..Self::default() };
         }
+
         for id in &delta.secrets_removed {
             self.secrets.remove(id);
         }
@@ -47,10 +49,12 @@ impl PayloadCache {
         for id in &delta.versions_removed {
             self.versions.remove(id);
         }
+
         self.versions.extend(delta.versions);
         self.registry_auths.extend(delta.registry_auths);
         self.secrets.extend(delta.secrets.into_iter().map(|secret| (secret.id, secret)));
         self.configs.extend(delta.configs.into_iter().map(|config| (config.id, config)));
+
         *self != before
     }
 }
@@ -61,6 +65,7 @@ impl PayloadDelta {
     pub fn split_off(&mut self, bytes: usize) -> Vec<Self> {
         let secrets = std::mem::take(&mut self.secrets);
         let configs = std::mem::take(&mut self.configs);
+
         let mut parts = vec![Self::default()];
         let mut filled = 0;
         let mut part_for = |length: usize, parts: &mut Vec<Self>| {
@@ -71,6 +76,7 @@ impl PayloadDelta {
             filled += length;
             parts.len() - 1
         };
+
         for secret in secrets {
             let part = part_for(secret.spec.data.bytes().len(), &mut parts);
             parts[part].secrets.push(secret);
@@ -83,9 +89,11 @@ impl PayloadDelta {
             let part = part_for(spec.data.bytes().len(), &mut parts);
             parts[part].versions.push((id, spec));
         }
+
         let first = parts.remove(0);
         self.versions = first.versions;
-        (self.secrets, self.configs) = (first.secrets, first.configs);
+        self.secrets = first.secrets;
+        self.configs = first.configs;
         parts
     }
 }

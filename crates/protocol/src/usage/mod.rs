@@ -50,11 +50,13 @@ impl UsageReport {
         self.tasks.sort_unstable_by_key(|(task, _)| *task);
         self.tasks.dedup_by_key(|(task, _)| *task);
         self.tasks.shrink_to_fit();
+
         self.requests.sort_unstable_by_key(|(service, _)| *service);
         self.requests.dedup_by_key(|(service, _)| *service);
         self.requests.sort_by_key(|(_, rates)| Reverse(rates.requests_per_minute));
         self.requests.truncate(SERVICES_MAX);
         self.requests.shrink_to_fit();
+
         self.canaries.truncate(SERVICES_MAX);
         self.canaries.shrink_to_fit();
     }
@@ -106,8 +108,11 @@ impl ClusterSelection {
         let routes_of =
             if self.proxies.contains(&node) { self.routes_of.clone() } else { BTreeSet::new() };
         let tasks_of = self.tasks_of.get(&node).cloned().unwrap_or_default();
+        if tasks_of.is_empty() && routes_of.is_empty() {
+            return None;
+        }
+
         Some(UsageSelection { tasks_of, routes_of })
-            .filter(|selection| *selection != UsageSelection::default())
     }
 }
 

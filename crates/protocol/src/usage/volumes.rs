@@ -22,6 +22,7 @@ impl VolumeList {
     pub fn enforce_limits(&mut self) {
         self.volumes.sort_unstable();
         self.volumes.dedup_by(|a, b| a.name == b.name);
+
         let count = self.volumes.len();
         self.volumes.retain(|volume| {
             volume.name.len() + volume.driver.len() + volume.stack.len() <= VOLUME_BYTES_MAX
