@@ -34,6 +34,7 @@ impl Filters {
         if text.is_empty() {
             return Ok(Self::default());
         }
+
         let map = serde_json::from_str::<Option<Map<String, Value>>>(text)
             .map_err(|_| FilterError::Malformed)?
             .unwrap_or_default();
@@ -81,6 +82,7 @@ impl Filters {
         if !self.values.is_empty() {
             parts.insert(0, format!("filters={}", percent_encode(&self.to_json())));
         }
+
         if parts.is_empty() { path.to_owned() } else { format!("{path}?{}", parts.join("&")) }
     }
 

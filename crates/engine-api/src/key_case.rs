@@ -14,12 +14,16 @@ pub fn canonicalize_keys(value: &mut Value, path: &str, names: &[&str]) -> bool 
     let mut is_changed = false;
     match value {
         Value::Array(items) => {
-            items.iter_mut().for_each(|item| is_changed |= canonicalize_keys(item, path, names))
+            for item in items {
+                is_changed |= canonicalize_keys(item, path, names);
+            }
         }
         Value::Object(fields) if path.is_empty() => is_changed = rename_fields(fields, names),
         Value::Object(fields) => {
             let children = fields.iter_mut().filter(|(key, _)| step == "*" || *key == step);
-            children.for_each(|(_, child)| is_changed |= canonicalize_keys(child, rest, names));
+            for (_, child) in children {
+                is_changed |= canonicalize_keys(child, rest, names);
+            }
         }
         _ => {}
     }
@@ -33,6 +37,7 @@ pub(crate) fn rename_fields(fields: &mut Map<String, Value>, names: &[&str]) -> 
             Some((key.clone(), *names.iter().find(|name| is_spelling_of(key, name))?))
         })
         .collect();
+
     for (key, name) in &renames {
         let value = fields.remove(key).unwrap_or_default();
         add_missing(fields.entry(*name).or_insert(Value::Null), value);
@@ -43,9 +48,9 @@ pub(crate) fn rename_fields(fields: &mut Map<String, Value>, names: &[&str]) -> 
 fn add_missing(kept: &mut Value, other: Value) {
     match (kept, other) {
         (Value::Object(kept), Value::Object(other)) => {
-            other.into_iter().for_each(|(key, value)| {
-                add_missing(kept.entry(key).or_insert(Value::Null), value)
-            });
+            for (key, value) in other {
+                add_missing(kept.entry(key).or_insert(Value::Null), value);
+            }
         }
         (kept @ Value::Null, other) => *kept = other,
         _ => {}

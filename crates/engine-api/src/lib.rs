@@ -1,6 +1,9 @@
 //! Reads and writes the parts of an Engine API request as Docker does: JSON bodies, queries,
 //! filters and percent-encoded text.
 //!
+//! For example, `docker service ls --filter name=web` sends `filters={"name":{"web":true}}`.
+//! [`Query`] decodes the parameter, and [`Filters`] matches it against the name of each service.
+//!
 //! The agent, the manager and the CLI share these rules, so they agree on what a request means. The
 //! crate has no I/O.
 //!

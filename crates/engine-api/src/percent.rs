@@ -32,8 +32,12 @@ pub fn decode_path(path: &str) -> Option<String> {
     let is_escape = |rest: &str| {
         rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
     };
+    if !path.split('%').skip(1).all(is_escape) {
+        return None;
+    }
+
     let decoded = percent_decode_str(path).decode_utf8().ok()?;
-    path.split('%').skip(1).all(is_escape).then(|| decoded.into_owned())
+    Some(decoded.into_owned())
 }
 
 /// Decodes one name or value of a query. A plus sign is a space, and an invalid escape counts as

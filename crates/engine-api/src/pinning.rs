@@ -20,13 +20,8 @@ pub enum DockerCli {
 impl DockerCli {
     #[must_use]
     pub fn of_user_agent(user_agent: &[u8]) -> Option<Self> {
-        let major: u32 = str::from_utf8(user_agent)
-            .ok()?
-            .strip_prefix("Docker-Client/")?
-            .split('.')
-            .next()?
-            .parse()
-            .ok()?;
+        let version = str::from_utf8(user_agent).ok()?.strip_prefix("Docker-Client/")?;
+        let major: u32 = version.split('.').next()?.parse().ok()?;
         Some(if major >= FIRST_CLIENT_WITHOUT_PINNING { Self::OmitsPinning } else { Self::Pins })
     }
 
@@ -57,6 +52,7 @@ pub fn pin_image(
         Some(distribution) => {
             task["ContainerSpec"]["Image"] =
                 format!("{name}@{}", distribution.descriptor.digest).into();
+
             let platforms = distribution.platforms();
             // The manager rejects a placement of another type.
             if !platforms.is_empty()

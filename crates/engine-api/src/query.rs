@@ -80,14 +80,14 @@ impl Query {
     /// Parses the object version that an update is based on.
     pub fn version(&self, kind: &'static str) -> Result<Version, QueryError> {
         let text = self.get("version");
-        let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-        let reason = if digits { "value out of range" } else { "invalid syntax" };
-        let index = text.parse().ok().filter(|_| digits);
-        index.map(|index| Version { index }).ok_or_else(|| QueryError::Version {
-            kind,
-            text: text.to_owned(),
-            reason,
-        })
+        let invalid =
+            |reason: &'static str| QueryError::Version { kind, text: text.to_owned(), reason };
+        if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
+            return Err(invalid("invalid syntax"));
+        }
+
+        let index = text.parse::<u64>().map_err(|_| invalid("value out of range"))?;
+        Ok(Version { index })
     }
 }
 
