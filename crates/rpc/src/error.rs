@@ -57,10 +57,12 @@ impl RpcError {
         let message = match serde_json::from_slice::<ErrorBody>(body) {
             Ok(body) => body.message,
             Err(_) if body.is_empty() => status.to_string(),
-            Err(_) => String::from_utf8_lossy(&body[..body.len().min(PLAIN_MESSAGE_BYTES_MAX)])
-                .trim()
-                .to_owned(),
+            Err(_) => {
+                let start = &body[..body.len().min(PLAIN_MESSAGE_BYTES_MAX)];
+                String::from_utf8_lossy(start).trim().to_owned()
+            }
         };
+
         let header = |name: &str| headers.get(name)?.to_str().ok();
         let code = header(headers::ERROR_CODE).and_then(ErrorCode::parse);
         Self::Status { status, message, code, leader: header(headers::LEADER).map(str::to_owned) }
@@ -78,6 +80,7 @@ fn go_dial_text(cause: &io::Error) -> String {
     if cause.kind() == io::ErrorKind::TimedOut {
         return "i/o timeout".to_owned();
     }
+
     let text = cause.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
     if cause.raw_os_error().is_some() {

@@ -26,6 +26,7 @@ pub async fn splice(client: OnUpgrade, server: OnUpgrade) {
 async fn relay(client: impl AsyncRead + AsyncWrite, server: impl AsyncRead + AsyncWrite) {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_server, mut to_server) = tokio::io::split(server);
+
     let input = async {
         let mut buffer = vec![0; INPUT_BUFFER_BYTES];
         loop {
@@ -42,16 +43,19 @@ async fn relay(client: impl AsyncRead + AsyncWrite, server: impl AsyncRead + Asy
             }
         }
     };
+
     let output = async {
         let copied = tokio::io::copy(&mut from_server, &mut to_client).await;
         // Unread input makes the engine's close a reset, which is not a failure of the stream to
         // the client.
         to_client.shutdown().await.and(copied)
     };
+
     if let Err(error) = tokio::try_join!(input, output) {
         tracing::trace!(%error, "an upgraded connection broke");
     }
     drop((from_server, to_server));
+
     // Closing a socket with unread input resets it. A client that has not yet read the end of the
     // output would report a failure.
     let discarded = tokio::time::timeout(

@@ -1,6 +1,9 @@
 //! The client of port 2377, for agents and managers: HTTP/2 over TLS. `swarm-protocol` defines the
 //! paths and messages.
 //!
+//! For example, an agent renews its certificate: it opens a [`Connection`] to `10.0.0.1:2377` and
+//! posts to `/ca/renew`. If the manager refuses, the agent gets an [`RpcError::Status`].
+//!
 //! An agent opens one [`Connection`] per request or stream. A manager shares one per peer
 //! (`manager/src/peer.rs`). This crate never repeats a request. It also has the byte streams that
 //! both programs run over such a connection.

@@ -36,13 +36,16 @@ pub fn node_stream(
         .new_read(StreamReader::new(incoming.boxed()));
     let chunks = stream::try_unfold((chunks, on_break), |(mut chunks, on_break)| async move {
         match chunks.next().await.unwrap_or_else(|| Err(io::ErrorKind::ConnectionAborted.into())) {
-            Ok(chunk) => Ok((!chunk.is_empty()).then_some((chunk, (chunks, on_break)))),
+            // An empty chunk is a half-close.
+            Ok(chunk) if chunk.is_empty() => Ok(None),
+            Ok(chunk) => Ok(Some((chunk, (chunks, on_break)))),
             Err(error) => {
                 on_break(&error);
                 Err(error)
             }
         }
     });
+
     let writer = ChunkWriter { chunks_tx: PollSender::new(outgoing_tx), is_shut_down: false };
     Box::new(tokio::io::join(StreamReader::new(chunks.boxed()), writer))
 }
@@ -55,9 +58,11 @@ struct ChunkWriter {
 impl ChunkWriter {
     fn poll_send(&mut self, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<()>> {
         ready!(self.chunks_tx.poll_reserve(context)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+
         let mut chunk = BytesMut::with_capacity(size_of::<u32>() + data.len());
         chunk.put_u32(u32::try_from(data.len()).expect("chunks are bounded"));
         chunk.put_slice(data);
+
         Poll::Ready(
             self.chunks_tx.send_item(chunk.freeze()).map_err(|_| io::ErrorKind::BrokenPipe.into()),
         )
