@@ -30,6 +30,7 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
     if rest.is_empty() {
         return Err(invalid());
     }
+
     let mut total = 0u64;
     while !rest.is_empty() {
         let (whole, after) = split_digits(rest);
@@ -40,6 +41,7 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
         if whole.is_empty() && fraction.is_empty() {
             return Err(invalid());
         }
+
         let end = after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
         let (unit_name, after) = after.split_at(end);
         if unit_name.is_empty() {
@@ -47,6 +49,7 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
             leading_int(whole).ok_or_else(invalid)?;
             return Err(DurationError::MissingUnit { text: text.into() });
         }
+
         let whole = leading_int(whole).ok_or_else(invalid)?;
         let unit = unit(unit_name).ok_or_else(|| DurationError::UnknownUnit {
             unit: unit_name.into(),
@@ -58,9 +61,11 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
             // Go uses floating point here, which affects the last digit.
             value += (digits as f64 * (unit as f64 / scale)) as u64;
         }
+
         total = total.checked_add(value).filter(|t| *t <= 1 << 63).ok_or_else(invalid)?;
         rest = after;
     }
+
     let total = i128::from(total);
     i64::try_from(if negative { -total } else { total }).map_err(|_| invalid())
 }
@@ -124,6 +129,7 @@ pub fn format(nanos: i64) -> String {
             hours => format!("{hours}h{minutes}m{seconds}"),
         }
     };
+
     if nanos < 0 { format!("-{body}") } else { body }
 }
 

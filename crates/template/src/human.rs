@@ -18,6 +18,7 @@ pub fn duration(nanos: i64) -> String {
     let seconds = nanos / SECOND;
     let minutes = nanos / MINUTE;
     let hours = rounded(nanos, HOUR);
+
     match () {
         () if seconds < 1 => "Less than a second".into(),
         () if seconds == 1 => "1 second".into(),

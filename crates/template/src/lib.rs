@@ -1,5 +1,8 @@
 //! Renders Go templates and the output formats of the docker CLI.
 //!
+//! For example, `swarm service ls --format '{{.Name}}: {{.Replicas}}'` parses one [`Template`] and
+//! renders it for each service, which prints `web: 3/3`.
+//!
 #![doc = include_str!("../README.md")]
 
 mod docker;

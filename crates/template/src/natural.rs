@@ -16,13 +16,15 @@ pub fn compare(a: &str, b: &str) -> Ordering {
                 if first_a != first_b {
                     return first_a.cmp(first_b);
                 }
-                (a, b) = (&a[1..], &b[1..]);
+                a = &a[1..];
+                b = &b[1..];
             }
             (true, true) => {
                 let (number_a, rest_a) = take_number(a);
                 let (number_b, rest_b) = take_number(b);
                 let zeros_a = a.len() - rest_a.len() - number_a.len();
                 let zeros_b = b.len() - rest_b.len() - number_b.len();
+
                 let order = number_a
                     .len()
                     .cmp(&number_b.len())
@@ -31,10 +33,13 @@ pub fn compare(a: &str, b: &str) -> Ordering {
                 if order.is_ne() {
                     return order;
                 }
-                (a, b) = (rest_a, rest_b);
+
+                a = rest_a;
+                b = rest_b;
             }
         }
     }
+
     a.len().cmp(&b.len())
 }
 

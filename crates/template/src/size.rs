@@ -28,6 +28,7 @@ pub fn memory_bytes(text: &str) -> Result<i64, SizeError> {
     if size < 0.0 {
         return Err(invalid());
     }
+
     let lower = suffix.to_lowercase();
     let factor = match lower.as_str() {
         "" | "b" => 1u64,
@@ -82,6 +83,7 @@ fn rational(text: &str) -> Result<(i128, i128), CpusError> {
         if !all_digits(unsigned) || !all_digits(denominator) {
             return Err(syntax());
         }
+
         let numerator: i64 = numerator.parse().map_err(|_| CpusError::TooLarge)?;
         let denominator: i64 = denominator.parse().map_err(|_| CpusError::TooLarge)?;
         if denominator == 0 {
@@ -89,6 +91,7 @@ fn rational(text: &str) -> Result<(i128, i128), CpusError> {
         }
         return Ok((numerator.into(), denominator.into()));
     }
+
     let negative = text.starts_with('-');
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
@@ -100,12 +103,14 @@ fn rational(text: &str) -> Result<(i128, i128), CpusError> {
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return Err(syntax());
     }
+
     // Moving trailing zeros into the exponent avoids overflows.
     let significant = digits.trim_end_matches('0');
     let zeros = digits.len() - significant.len();
     if significant.is_empty() {
         return Ok((0, 1));
     }
+
     let places = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     let shift = exponent.saturating_add(places(zeros)).saturating_sub(places(fraction.len()));
     let value: i64 = match significant.trim_start_matches('0').parse() {
@@ -114,6 +119,7 @@ fn rational(text: &str) -> Result<(i128, i128), CpusError> {
         Err(_) => return Err(CpusError::TooLarge),
     };
     let value = i128::from(if negative { -value } else { value });
+
     let power = 10i128.checked_pow(shift.unsigned_abs());
     match power {
         Some(power) if shift < 0 => Ok((value, power)),

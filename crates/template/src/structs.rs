@@ -201,10 +201,12 @@ fn go_time_text(rfc3339: &str) -> Option<String> {
             (&rest[..at], format!("{offset} {offset}"))
         }
     };
+
     let digits = |text: &str| text.bytes().all(|b| b.is_ascii_digit() || b":.-".contains(&b));
     if !digits(date) || !digits(clock) {
         return None;
     }
+
     let clock = match clock.split_once('.') {
         Some((whole, fraction)) => match fraction.trim_end_matches('0') {
             "" => whole.to_string(),

@@ -104,6 +104,7 @@ impl Value {
         ] {
             methods.insert(Arc::from(name), Function::constant(value));
         }
+
         Value::Named(Arc::new(NamedValue {
             text: Some(text),
             methods,
@@ -157,6 +158,7 @@ impl Value {
         if matches!(self, Value::Named(named) if named.pointer) {
             return true;
         }
+
         match self.basic() {
             Value::Nil | Value::NilPointer(_) => false,
             Value::Bool(b) => *b,
@@ -257,6 +259,7 @@ impl List {
         if &*self.type_name != "[]uint8" {
             return None;
         }
+
         let byte = |item: &Value| match item.basic() {
             Value::Uint(n) => u8::try_from(*n).ok(),
             _ => None,

@@ -119,6 +119,7 @@ fn pad(args: &[Value]) -> Result<Value, FunctionError> {
     if source.is_empty() {
         return Ok(Value::from(""));
     }
+
     let before = repeat_count(&args[1])?;
     let after = repeat_count(&args[2])?;
     Ok(Value::from(format!("{}{source}{}", " ".repeat(before), " ".repeat(after))))
@@ -151,6 +152,7 @@ fn truncate(args: &[Value]) -> Result<Value, FunctionError> {
             "runtime error: slice bounds out of range [:{length}]"
         )));
     };
+
     let kept = &source.as_bytes()[..length.min(source.len())];
     Ok(Value::from(String::from_utf8_lossy(kept).into_owned()))
 }

@@ -37,6 +37,7 @@ impl Inspector {
         {
             return Ok(text);
         }
+
         let raw = parse(json)?;
         Ok(self.template.clone().missing_key(MissingKey::Error).render(&raw)?)
     }

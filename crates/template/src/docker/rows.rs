@@ -125,6 +125,7 @@ pub fn render_rows(
     if !is_table {
         return Ok(body);
     }
+
     // Like Docker, ignore errors in the header, because the template already worked for the rows.
     let (headings, _) =
         template.functions(&header_functions()).render_partial(&Value::from(header.0.clone()));

@@ -38,6 +38,7 @@ impl Layout<'_> {
                 line += 1;
                 continue;
             }
+
             self.write(written, line);
             let start = line;
             let mut width = WIDTH_MIN;
@@ -45,11 +46,13 @@ impl Layout<'_> {
                 width = width.max(text_width(self.lines[line][column]) + PADDING);
                 line += 1;
             }
+
             self.widths.push(width);
             self.block(start, line);
             self.widths.pop();
             written = line;
         }
+
         self.write(written, end);
     }
 

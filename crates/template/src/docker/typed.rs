@@ -94,6 +94,7 @@ fn read_field(line: &'static str) -> Field {
         always_in_json: false,
         embedded: false,
     };
+
     for word in words {
         match word {
             "!" => field.always_in_json = true,
@@ -112,6 +113,7 @@ fn typed(go_type: &str, json: &Value) -> Option<Value> {
     if go_type == "[]uint8" {
         return bytes(json);
     }
+
     if let Some(item_type) = go_type.strip_prefix("[]") {
         return match json {
             Value::Nil => Some(List::nil(go_type).into()),
@@ -122,6 +124,7 @@ fn typed(go_type: &str, json: &Value) -> Option<Value> {
             _ => None,
         };
     }
+
     if let Some(value_type) = go_type.strip_prefix("map[string]") {
         let mut map = Map::new(go_type, typed(value_type, &Value::Nil)?);
         return match json {
@@ -135,6 +138,7 @@ fn typed(go_type: &str, json: &Value) -> Option<Value> {
             _ => None,
         };
     }
+
     match DEFINITIONS.get(go_type) {
         Some(Definition::Struct(fields)) => structure(Struct::new(go_type), fields, json),
         Some(Definition::Basic(basic)) => Some(Value::named(go_type, typed(basic, json)?)),
@@ -147,6 +151,7 @@ fn pointer(pointee: &str, json: &Value) -> Option<Value> {
         Some(Definition::Struct(fields)) => Some(fields),
         _ => None,
     };
+
     match (json, fields) {
         (Value::Nil, fields) => {
             let names: Vec<&str> = fields.into_iter().flatten().map(|field| field.name).collect();
@@ -164,6 +169,7 @@ fn structure(mut object: Struct, fields: &[Field], json: &Value) -> Option<Value
         Value::Map(map) => Some(map.entries()),
         _ => return None,
     };
+
     for field in fields {
         let value = if field.embedded {
             // JSON flattens an embedded struct into the outer object.
@@ -173,6 +179,7 @@ fn structure(mut object: Struct, fields: &[Field], json: &Value) -> Option<Value
             let entry = entries.and_then(|entries| entries.get(name)).unwrap_or(&Value::Nil);
             typed(field.go_type, entry)?
         };
+
         object = match field {
             Field { embedded: true, .. } => object.embed(field.name, value),
             Field { always_in_json: true, .. } => object.field(field.name, value),
@@ -182,6 +189,7 @@ fn structure(mut object: Struct, fields: &[Field], json: &Value) -> Option<Value
             object = object.json_name(name);
         }
     }
+
     if object.type_name() == "swarm.Version" {
         let index = object.get("Index").and_then(unsigned).unwrap_or(0);
         object = object.string_text(&index.to_string());
@@ -229,6 +237,7 @@ fn integer(go_type: &str, json: &Value) -> Option<Value> {
         Value::Number(text) => text,
         _ => "0",
     };
+
     Some(match go_type {
         "int" => Value::Int(text.parse().ok()?),
         "int64" => Value::int64(text.parse().ok()?),

@@ -18,10 +18,12 @@ pub fn ellipsis(text: &str, width_max: usize) -> String {
         1 => return text.chars().take(1).collect(),
         _ => {}
     }
+
     let cell_count = |c: char| if c.width() == Some(2) { 2 } else { 1 };
     if text.chars().map(cell_count).sum::<usize>() <= width_max {
         return text.to_string();
     }
+
     let mut width = 0;
     let mut cut: String = text
         .chars()

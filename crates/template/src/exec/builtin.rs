@@ -153,6 +153,7 @@ fn call(items: &[Item], callee: &str) -> Result<Item, FunctionError> {
             )));
         }
     };
+
     let arguments = &items[1..];
     let required = function.params.len();
     let given = arguments.len();
@@ -167,6 +168,7 @@ fn call(items: &[Item], callee: &str) -> Result<Item, FunctionError> {
             "wrong number of args for {callee}: got {given} want {required}"
         )));
     }
+
     let mut values = Vec::with_capacity(given);
     for (i, item) in arguments.iter().enumerate() {
         let param = function.params.get(i).copied().or(function.variadic).unwrap_or(Param::Any);
@@ -184,5 +186,6 @@ fn call(items: &[Item], callee: &str) -> Result<Item, FunctionError> {
         }
         values.push(item.value.clone());
     }
+
     function.call(&values).map(Item::new)
 }

@@ -25,6 +25,7 @@ impl<'t> Renderer<'t> {
             let function = function.clone();
             return self.call(dot, &function, name, at, arguments, last);
         }
+
         let Some(builtin) = Builtin::named(name) else {
             return self.fail(format!("{} is not a defined function", crate::gofmt::quote(name)));
         };
@@ -44,6 +45,7 @@ impl<'t> Renderer<'t> {
         let fixed: Vec<ParamType> = function.params.iter().copied().map(ParamType::Param).collect();
         let signature = Signature { fixed: &fixed, rest: function.variadic.map(ParamType::Param) };
         let items = self.arguments(dot, &signature, name, arguments, last)?;
+
         let values: Vec<Value> = items.into_iter().map(|item| item.value).collect();
         let result = function.call(&values);
         self.check_result(result.map(Item::new), name, at)
@@ -63,6 +65,7 @@ impl<'t> Renderer<'t> {
             self.check_arity(&signature, name, arguments.len(), last.is_some())?;
             return self.short_circuit(dot, decisive, arguments, last);
         }
+
         let callee = match arguments.first() {
             Some(operand) => operand.to_string(),
             None => last.as_ref().map_or_else(String::new, |item| item.value.type_name()),
@@ -139,6 +142,7 @@ impl<'t> Renderer<'t> {
     ) -> ExecResult<Vec<Item>> {
         self.step()?;
         self.check_arity(signature, name, arguments.len(), last.is_some())?;
+
         let mut items = Vec::with_capacity(arguments.len() + 1);
         for (i, operand) in arguments.iter().enumerate() {
             items.push(self.argument(dot, signature.expected(i), operand)?);
@@ -208,6 +212,7 @@ impl<'t> Renderer<'t> {
             }
             return self.fail(format!("invalid value; expected {}", expected.go_type()));
         }
+
         let fits = match (expected, &item.value) {
             (ParamType::Reflected | ParamType::Param(Param::Any), _)
             | (ParamType::Param(Param::String), Value::String(_))
@@ -218,6 +223,7 @@ impl<'t> Renderer<'t> {
         if fits {
             return Ok(item);
         }
+
         let type_name = match item.value {
             Value::Nil => item.static_type(),
             ref value => value.type_name(),

@@ -23,6 +23,7 @@ pub(super) fn len(item: &Item) -> Result<Item> {
     if item.is_nil_pointer() {
         return fail("len of nil pointer");
     }
+
     let len = match item.value.basic() {
         Value::Nil => return fail("reflect: call of reflect.Value.Type on zero Value"),
         Value::String(text) | Value::Number(text) => text.len(),
@@ -38,6 +39,7 @@ pub(super) fn index(item: &Item, indexes: &[Item]) -> Result<Item> {
     if matches!(item.value, Value::Nil) {
         return fail("index of untyped nil");
     }
+
     let mut item = item.clone();
     for index in indexes {
         if item.is_nil_pointer() {
@@ -87,6 +89,7 @@ pub(super) fn slice(item: &Item, indexes: &[Item]) -> Result<Item> {
     if indexes.len() > 3 {
         return fail(format!("too many slice indexes: {}", indexes.len()));
     }
+
     let len = match item.value.basic() {
         Value::String(_) | Value::Number(_) if indexes.len() == 3 => {
             return fail("cannot 3-index slice a string");
@@ -97,6 +100,7 @@ pub(super) fn slice(item: &Item, indexes: &[Item]) -> Result<Item> {
             return fail(format!("can't slice item of type {}", item.value.type_name()));
         }
     };
+
     let mut bounds = [0, len, len];
     for (bound, index) in bounds.iter_mut().zip(indexes) {
         *bound = match position(index, len) {
@@ -107,6 +111,7 @@ pub(super) fn slice(item: &Item, indexes: &[Item]) -> Result<Item> {
             at => at?,
         };
     }
+
     let [low, high, capacity] = bounds;
     if low > high {
         return fail(format!("invalid slice index: {low} > {high}"));
@@ -114,6 +119,7 @@ pub(super) fn slice(item: &Item, indexes: &[Item]) -> Result<Item> {
     if indexes.len() == 3 && high > capacity {
         return fail(format!("invalid slice index: {high} > {capacity}"));
     }
+
     Ok(Item::new(match item.value.basic() {
         Value::List(list) => Value::List(Arc::new(List {
             type_name: Arc::clone(&list.type_name),
@@ -141,6 +147,7 @@ fn position(index: &Item, len: usize) -> Result<usize> {
             return fail(format!("cannot index slice/array with type {type_name}"));
         }
     };
+
     match usize::try_from(number) {
         Ok(at) if at <= len => Ok(at),
         _ => fail(format!("index out of range: {number}")),

@@ -46,6 +46,7 @@ pub(super) fn equal(first: &Item, others: &[Item]) -> Result<bool> {
     if others.is_empty() {
         return Err(FunctionError::new("missing argument for comparison"));
     }
+
     for other in others {
         if equals(&first.value, &other.value)? {
             return Ok(true);
@@ -88,17 +89,17 @@ fn same_object(a: &Value, b: &Value) -> Result<bool> {
     if is_nil(a) || is_nil(b) {
         return Ok(is_nil(a) == is_nil(b));
     }
+
     match (a, b) {
         (Value::Struct(a), Value::Struct(other)) if a.is_pointer() || other.is_pointer() => {
             Ok(Arc::ptr_eq(a, other))
         }
-        (Value::Struct(a), Value::Struct(other)) if is_comparable(b) => Ok(a.type_name()
-            == other.type_name()
-            && a.fields().len() == other.fields().len()
-            && a.fields()
-                .iter()
-                .zip(other.fields())
-                .all(|(a, b)| equals(&a.value, &b.value).unwrap_or(false))),
+        (Value::Struct(a), Value::Struct(other)) if is_comparable(b) => {
+            let is_same_type =
+                a.type_name() == other.type_name() && a.fields().len() == other.fields().len();
+            let mut pairs = a.fields().iter().zip(other.fields());
+            Ok(is_same_type && pairs.all(|(a, b)| equals(&a.value, &b.value).unwrap_or(false)))
+        }
         _ => {
             let shown = sprintf("%s", std::slice::from_ref(b), usize::MAX).unwrap_or_default();
             Err(FunctionError::new(format!("non-comparable type {shown}: {}", b.type_name())))
@@ -151,6 +152,7 @@ pub(super) fn less(a: &Item, b: &Item) -> Result<bool> {
     if kind(a) == Kind::Other || kind(b) == Kind::Other {
         return not_ordered();
     }
+
     match (a.basic(), b.basic()) {
         (Value::Int(_) | Value::Uint(_), Value::Int(_) | Value::Uint(_)) => {
             Ok(integer(a) < integer(b))

@@ -16,12 +16,14 @@ impl<'t> Renderer<'t> {
     pub(super) fn pipeline(&mut self, dot: &Item, pipe: &'t Pipe) -> ExecResult<Item> {
         self.step()?;
         self.at(Location::Pipe(pipe));
+
         let mut last: PipedValue = None;
         for command in &pipe.commands {
             let mut item = self.command(dot, command, last.take())?;
             item.interface = false; // Later stages see the dynamic type.
             last = Some(item);
         }
+
         let item = last.unwrap_or_else(Item::invalid);
         for name in &pipe.variables {
             if pipe.assigns {
@@ -56,6 +58,7 @@ impl<'t> Renderer<'t> {
             }
             _ => {}
         }
+
         self.at(Location::Operand(first));
         self.reject_arguments(first, words, &last)?;
         match first {
@@ -102,6 +105,7 @@ impl<'t> Renderer<'t> {
             }
             _ => unreachable!("only called for operands with names"),
         };
+
         let (last_name, path) = names.split_last().expect("the parser gives every chain a name");
         for name in path {
             receiver = self.field(dot, name, operand, &[], None, &receiver)?;
@@ -139,10 +143,12 @@ impl<'t> Renderer<'t> {
             }
             return Ok(Item::invalid());
         }
+
         let arguments = words.get(1..).unwrap_or(&[]);
         if let Some(method) = method(&receiver.value, name) {
             return self.call(dot, &method, name, Location::Operand(operand), arguments, last);
         }
+
         let has_arguments = !arguments.is_empty() || last.is_some();
         let type_name = receiver.static_type();
         match &receiver.value {
@@ -161,6 +167,7 @@ impl<'t> Renderer<'t> {
                 if has_arguments {
                     return self.fail(format!("{name} is not a method but has arguments"));
                 }
+
                 let any = map.holds_interfaces();
                 if let Some(value) = map.entries.get(name) {
                     return Ok(Item::element(value, any));
@@ -180,6 +187,7 @@ impl<'t> Renderer<'t> {
             }
             _ => {}
         }
+
         self.fail(format!("can't evaluate field {name} in type {type_name}"))
     }
 
@@ -193,6 +201,7 @@ impl<'t> Renderer<'t> {
         if let Some((re, im)) = number.complex {
             return Ok(Item::new(Value::Complex(re, im)));
         }
+
         let text = &number.text;
         let is_hex_int = text.len() > 2
             && text.get(..2).is_some_and(|prefix| prefix.eq_ignore_ascii_case("0x"))
@@ -209,16 +218,18 @@ impl<'t> Renderer<'t> {
 
 /// The method `name` of a value, if its type has one.
 fn method(value: &Value, name: &str) -> Option<Function> {
+    let string_method = |text: Option<&str>| match text {
+        Some(text) if name == "String" => Some(Function::constant(text)),
+        _ => None,
+    };
+
     match value {
-        Value::Struct(object) => object
-            .find_method(name)
-            .cloned()
-            .or_else(|| object.text().filter(|_| name == "String").map(Function::constant)),
+        Value::Struct(object) => {
+            object.find_method(name).cloned().or_else(|| string_method(object.text()))
+        }
         Value::Map(map) => map.methods.get(name).cloned(),
         Value::Named(named) => {
-            named.methods.get(name).cloned().or_else(|| {
-                named.text.as_deref().filter(|_| name == "String").map(Function::constant)
-            })
+            named.methods.get(name).cloned().or_else(|| string_method(named.text.as_deref()))
         }
         Value::Number(text) => number_method(text, name),
         _ => None,
@@ -234,6 +245,7 @@ fn number_method(text: &str, name: &str) -> Option<Function> {
             crate::gofmt::quote(text)
         ))
     };
+
     Some(match name {
         "String" => Function::constant(text),
         "Int64" => Function::new(&[], move |_| {

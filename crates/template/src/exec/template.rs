@@ -77,6 +77,7 @@ impl Template {
         let is_function =
             |word: &str| functions.get(word).is_some() || Builtin::named(word).is_some();
         let trees = parse(name, text, &is_function)?;
+
         Ok(Template {
             name: name.into(),
             text: text.into(),

@@ -79,6 +79,7 @@ impl<'t> Renderer<'t> {
             steps: 0,
             depth: 0,
         };
+
         let result = match template.trees.get(&*template.name) {
             Some(body) => state.body(&dot, body).map(|_| ()),
             None => Ok(()),
@@ -95,6 +96,7 @@ impl<'t> Renderer<'t> {
         let before = &self.template.text[..pos];
         let line = 1 + before.matches('\n').count();
         let column = pos - before.rfind('\n').map_or(0, |newline| newline + 1);
+
         Box::new(ExecError {
             location: format!("{}:{line}:{column}", self.template.name),
             name: quote(self.current),
@@ -127,6 +129,7 @@ impl<'t> Renderer<'t> {
         if self.depth == max {
             return self.fail(format!("exceeded maximum template depth ({max})"));
         }
+
         self.depth += 1;
         let result = work(self);
         self.depth -= 1;
@@ -245,6 +248,7 @@ impl<'t> Renderer<'t> {
                 return self.fail(format!("range can't iterate over {shown}"));
             }
         };
+
         let is_number = matches!(item.value.basic(), Value::Int(_) | Value::Uint(_));
         if is_number && branch.pipe.variables.len() > 1 {
             let shown = printable(&item.value);
@@ -253,6 +257,7 @@ impl<'t> Renderer<'t> {
         if count == 0 {
             return self.else_body(dot, branch);
         }
+
         match item.value.basic() {
             Value::List(list) => {
                 let any = list.holds_interfaces();
@@ -297,6 +302,7 @@ impl<'t> Renderer<'t> {
                 self.set(branch, second, mark, 1, element.clone())?;
             }
         }
+
         let flow = self.body(&element, &branch.body)?;
         self.variables.truncate(mark);
         Ok(flow)
@@ -327,6 +333,7 @@ impl<'t> Renderer<'t> {
             Some(pipe) => self.pipeline(dot, pipe)?,
             None => Item::invalid(),
         };
+
         // The called template sees none of the caller's variables.
         let variables = std::mem::replace(&mut self.variables, vec![("$", dot.clone())]);
         let current = std::mem::replace(&mut self.current, name);

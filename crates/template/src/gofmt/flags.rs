@@ -23,6 +23,7 @@ impl Flags {
         if missing == 0 {
             return text.to_string();
         }
+
         if self.minus {
             return format!("{text}{}", " ".repeat(missing));
         }

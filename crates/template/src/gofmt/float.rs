@@ -22,6 +22,7 @@ pub(crate) fn format_float(value: f64, style: Style, precision: Option<usize>) -
     if value.is_infinite() {
         return if value > 0.0 { "+Inf" } else { "-Inf" }.into();
     }
+
     let body = match style {
         Style::Fixed => match precision {
             Some(digits) => format!("{:.digits$}", value.abs()),
@@ -56,6 +57,7 @@ fn general(value: f64, precision: Option<usize>) -> String {
     digits.truncate(digits.trim_end_matches('0').len().max(1));
     let count = i32::try_from(digits.len()).unwrap_or(i32::MAX);
     let point = exp + 1;
+
     // Go switches to exponent form when the exponent reaches the precision, which defaults to six.
     // The threshold drops to the digit count if those digits cover the integer part.
     let threshold = match digits_max {
@@ -65,11 +67,13 @@ fn general(value: f64, precision: Option<usize>) -> String {
         }
         None => 6,
     };
+
     if exp < -4 || exp >= threshold {
         let (first, rest) = digits.split_at(1);
         let dot = if rest.is_empty() { "" } else { "." };
         return format!("{first}{dot}{rest}e{}", signed_exponent(exp));
     }
+
     if point <= 0 {
         let zeros = usize::try_from(-point).unwrap_or(0);
         return format!("0.{}{digits}", "0".repeat(zeros));
@@ -118,6 +122,7 @@ fn hex(value: f64, precision: Option<usize>) -> String {
         fraction <<= shift;
         exponent -= i32::try_from(shift).unwrap_or(0) - 8;
     }
+
     if let Some(digits) = precision.filter(|digits| *digits < 15) {
         // Round half to even.
         let dropped = 60 - u32::try_from(digits).unwrap_or(0) * 4;
@@ -132,6 +137,7 @@ fn hex(value: f64, precision: Option<usize>) -> String {
             exponent += 1;
         }
     }
+
     let mut digits = format!("{:015x}", fraction & ((1 << 60) - 1));
     match precision {
         Some(limit) if limit < digits.len() => digits.truncate(limit),

@@ -82,6 +82,7 @@ impl Printer {
         {
             return self.print_text(value, text, verb);
         }
+
         // The underlying value of a named type selects the format, but errors show the named type.
         match value.basic() {
             Value::Bool(b) if matches!(verb, 't' | 'v') => self.padded(&b.to_string()),
@@ -125,7 +126,7 @@ impl Printer {
 
     fn print_list(&mut self, list: &List, verb: char, depth: usize) {
         let as_text = matches!(verb, 's' | 'q' | 'x' | 'X');
-        if let Some(bytes) = list.bytes().filter(|_| as_text) {
+        if as_text && let Some(bytes) = list.bytes() {
             return match verb {
                 'x' | 'X' => self.print_hex(&bytes, verb == 'X'),
                 'q' => self.print_quoted(&String::from_utf8_lossy(&bytes)),
@@ -135,6 +136,7 @@ impl Printer {
                 }
             };
         }
+
         let (open, separator, close) = if self.flags.sharp_v {
             // Go prints `[]byte` at the top level and `[]uint8` when nested.
             let is_bytes = depth == 0 && &*list.type_name == "[]uint8";
@@ -146,6 +148,7 @@ impl Printer {
         } else {
             ("[", " ", "]")
         };
+
         self.text.push_str(open);
         for (i, item) in list.items.iter().enumerate() {
             if i > 0 {
@@ -166,6 +169,7 @@ impl Printer {
         } else {
             ("map[", " ", "]")
         };
+
         self.text.push_str(open);
         for (i, (key, item)) in map.entries.iter().enumerate() {
             if i > 0 {
@@ -185,6 +189,7 @@ impl Printer {
         } else {
             " "
         };
+
         self.text.push('{');
         for (i, field) in object.fields().iter().enumerate() {
             if i > 0 {
@@ -228,6 +233,7 @@ impl Printer {
             (true, false) => "0x",
             (true, true) => "0X",
         };
+
         let mut hex = String::with_capacity(bytes.len() * 2);
         for (i, byte) in bytes.iter().enumerate() {
             if i > 0 && self.flags.space {
@@ -314,12 +320,14 @@ fn integer(flags: Flags, digits: &str, negative: bool, prefix: &str) -> String {
         // Go prints only the padding.
         return Flags { zero: false, ..flags }.pad("");
     }
+
     let digits_min = match flags.precision {
         Some(digits) => digits,
         None if flags.zero && !flags.minus => flags.width.unwrap_or(0).saturating_sub(sign.len()),
         None => 0,
     };
     let zeros = "0".repeat(digits_min.saturating_sub(digits.len()));
+
     // Octal needs no zero in front when the digits already start with one.
     let prefix = match prefix {
         "0" if !zeros.is_empty() => "",
@@ -331,11 +339,11 @@ fn integer(flags: Flags, digits: &str, negative: bool, prefix: &str) -> String {
 
 /// Converts a number to a character. An invalid code point becomes U+FFFD.
 fn rune(magnitude: u64, negative: bool) -> char {
-    u32::try_from(magnitude)
-        .ok()
-        .filter(|_| !negative || magnitude == 0)
-        .and_then(char::from_u32)
-        .unwrap_or(char::REPLACEMENT_CHARACTER)
+    if negative && magnitude != 0 {
+        return char::REPLACEMENT_CHARACTER;
+    }
+
+    u32::try_from(magnitude).ok().and_then(char::from_u32).unwrap_or(char::REPLACEMENT_CHARACTER)
 }
 
 fn unicode(flags: Flags, magnitude: u64, negative: bool) -> String {
@@ -360,12 +368,14 @@ fn float_text(flags: Flags, number: f64, verb: char) -> Option<String> {
         'e' | 'E' => (Style::Exponent, Some(6)),
         _ => return None,
     };
+
     let precision = flags.precision.or(default_precision);
     let mut text = format_float(number, style, precision);
     if matches!(verb, 'G' | 'X' | 'E') {
         text.make_ascii_uppercase();
         text = text.replace("INF", "Inf").replace("NAN", "NaN");
     }
+
     let (negative, digits) = match text.strip_prefix(['-', '+']) {
         Some(rest) => (text.starts_with('-'), rest),
         None => (false, text.as_str()),
@@ -378,6 +388,7 @@ fn float_text(flags: Flags, number: f64, verb: char) -> Option<String> {
     if !number.is_finite() {
         return Some(Flags { zero: false, ..flags }.pad(&format!("{sign}{digits}")));
     }
+
     let digits = if flags.sharp && verb != 'b' {
         with_point(digits, verb, precision)
     } else {
@@ -398,6 +409,7 @@ fn with_point(text: &str, verb: char, precision: Option<usize>) -> String {
         _ => text.find(['e', 'E']),
     };
     let (number, tail) = text.split_at(tail_at.unwrap_or(text.len()));
+
     let mut zeros = match verb {
         'v' | 'g' | 'G' | 'x' => precision.unwrap_or(6),
         _ => 0,
@@ -405,6 +417,7 @@ fn with_point(text: &str, verb: char, precision: Option<usize>) -> String {
     let digits = number.chars().filter(|c| *c != '.');
     let significant = digits.skip_while(|c| *c == '0').count();
     zeros = zeros.saturating_sub(significant);
+
     let mut text = number.to_string();
     if !number.contains('.') {
         if number == "0" {

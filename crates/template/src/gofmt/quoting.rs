@@ -5,6 +5,7 @@ pub(crate) fn is_print(c: char) -> bool {
     if c.is_ascii() {
         return (' '..='~').contains(&c);
     }
+
     // `escape_debug` escapes unprintable characters. It also escapes a combining character at the
     // start, which the leading letter prevents.
     let pair: String = ['a', c].into_iter().collect();

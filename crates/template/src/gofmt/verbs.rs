@@ -17,6 +17,7 @@ pub(crate) fn sprintf(format: &str, values: &[Value], bytes_max: usize) -> Optio
         good_index: true,
         printer: Printer::default(),
     };
+
     let mut any_reordered = false;
     while let Some(at) = state.rest.find('%') {
         state.printer.push_str(&state.rest[..at]);
@@ -27,10 +28,12 @@ pub(crate) fn sprintf(format: &str, values: &[Value], bytes_max: usize) -> Optio
             return None;
         }
     }
+
     state.printer.push_str(state.rest);
     if !any_reordered && state.next < values.len() {
         state.extra();
     }
+
     let text = state.printer.into_text();
     (text.len() <= bytes_max).then_some(text)
 }
@@ -142,12 +145,14 @@ impl<'f> FormatParser<'f> {
         let Some(inner) = self.rest.strip_prefix('[') else {
             return false;
         };
+
         self.reordered = true;
         let Some(end) = inner.find(']') else {
             self.good_index = false;
             self.rest = inner;
             return false;
         };
+
         let number = &inner[..end];
         self.rest = &inner[end + 1..];
         let index = if number.bytes().all(|b| b.is_ascii_digit()) {
@@ -166,6 +171,7 @@ impl<'f> FormatParser<'f> {
     fn star(&mut self) -> Option<i64> {
         let value = self.values.get(self.next)?;
         self.next += 1;
+
         let number = match value.basic() {
             Value::Int(n) => *n,
             Value::Uint(n) => i64::try_from(*n).ok()?,
@@ -180,6 +186,7 @@ impl<'f> FormatParser<'f> {
         if len == 0 {
             return None;
         }
+
         let mut number = 0i64;
         for digit in self.rest[..len].bytes() {
             if number > NUMBER_MAX {
@@ -188,6 +195,7 @@ impl<'f> FormatParser<'f> {
             }
             number = number * 10 + i64::from(digit - b'0');
         }
+
         self.rest = &self.rest[len..];
         usize::try_from(number).ok()
     }

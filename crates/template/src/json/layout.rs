@@ -6,6 +6,7 @@ use super::read::{JsonError, parse};
 /// objects on one line.
 pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
     parse(json)?;
+
     let mut out = String::with_capacity(json.len() * 2);
     let mut depth = 0usize;
     let mut opened = false;
@@ -15,6 +16,7 @@ pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
             depth += 1;
             new_line(&mut out, indent, depth);
         }
+
         match token {
             "{" | "[" => {}
             "," => {
@@ -32,6 +34,7 @@ pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
             }
             _ => {}
         }
+
         opened = matches!(token, "{" | "[");
         out.push_str(token);
     }
@@ -70,6 +73,7 @@ impl<'t> Iterator for Tokens<'t> {
                 .find(['{', '}', '[', ']', ',', ':', ' ', '\t', '\r', '\n'])
                 .unwrap_or(self.rest.len()),
         };
+
         let (token, rest) = self.rest.split_at(len);
         self.rest = rest;
         Some(token)

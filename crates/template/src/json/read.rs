@@ -62,6 +62,7 @@ impl Reader<'_> {
         if depth > DEPTH_MAX {
             return Err(JsonError::TooDeep);
         }
+
         self.skip_space();
         match self.peek() {
             Some(b'{') => self.object(depth),
@@ -83,6 +84,7 @@ impl Reader<'_> {
             self.at += 1;
             return Ok(List::any(items).into());
         }
+
         loop {
             items.push(self.value(depth + 1)?);
             if self.ends_with(b']')? {
@@ -99,6 +101,7 @@ impl Reader<'_> {
             self.at += 1;
             return Ok(map.into());
         }
+
         loop {
             self.skip_space();
             let key = self.string()?;
@@ -142,6 +145,7 @@ impl Reader<'_> {
         } else {
             self.digits()?;
         }
+
         if self.peek() == Some(b'.') {
             self.at += 1;
             self.digits()?;
@@ -153,6 +157,7 @@ impl Reader<'_> {
             }
             self.digits()?;
         }
+
         Ok(Value::Number(self.text[start..self.at].into()))
     }
 
@@ -206,6 +211,7 @@ impl Reader<'_> {
         if let Some(c) = char::from_u32(high) {
             return Ok(c);
         }
+
         let before = self.at;
         if high < 0xdc00 && self.text[self.at..].starts_with("\\u") {
             self.at += 2;

@@ -105,6 +105,7 @@ fn write_float(out: &mut String, value: f64) {
     if !value.is_finite() {
         return; // Go's encoder fails, and nothing is printed.
     }
+
     let magnitude = value.abs();
     if magnitude != 0.0 && !(1e-6..1e21).contains(&magnitude) {
         let text = format_float(value, Style::Exponent, None);

@@ -164,6 +164,7 @@ impl fmt::Display for Branch {
             BranchKind::With => "with",
             BranchKind::Range => "range",
         };
+
         write!(f, "{{{{{word} {}}}}}", self.pipe)?;
         self.body.iter().try_for_each(|node| node.fmt(f))?;
         if let Some(body) = &self.else_body {
@@ -180,6 +181,7 @@ impl fmt::Display for Pipe {
             let sign = if self.assigns { "=" } else { ":=" };
             write!(f, "{} {sign} ", self.variables.join(", "))?;
         }
+
         for (i, command) in self.commands.iter().enumerate() {
             if i > 0 {
                 f.write_str(" | ")?;

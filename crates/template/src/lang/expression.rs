@@ -11,6 +11,7 @@ impl Parser<'_> {
         let pos = self.peek_non_space().pos;
         let mut pipe = Pipe { pos, assigns: false, variables: Vec::new(), commands: Vec::new() };
         self.declarations(&mut pipe, context)?;
+
         loop {
             let token = self.next_non_space();
             match token.kind {
@@ -47,6 +48,7 @@ impl Parser<'_> {
             let after = self.next();
             let next =
                 if after.kind == Kind::Space { self.next_non_space() } else { after.clone() };
+
             match next.kind {
                 Kind::Assign | Kind::Declare => {
                     pipe.assigns = next.kind == Kind::Assign;
@@ -85,6 +87,7 @@ impl Parser<'_> {
         if pipe.commands.is_empty() {
             return self.error(format!("missing value for {context}"));
         }
+
         for (i, command) in pipe.commands.iter().enumerate().skip(1) {
             if let Operand::Bool { .. }
             | Operand::Dot { .. }
@@ -108,6 +111,7 @@ impl Parser<'_> {
             if let Some(operand) = self.operand()? {
                 words.push(operand);
             }
+
             let token = self.next();
             match token.kind {
                 Kind::Space => continue,
@@ -117,6 +121,7 @@ impl Parser<'_> {
             }
             break;
         }
+
         if words.is_empty() {
             return self.error("empty command");
         }
@@ -131,11 +136,13 @@ impl Parser<'_> {
         if self.peek().kind != Kind::Field {
             return Ok(Some(term));
         }
+
         let pos = self.peek().pos;
         let mut chain = Vec::new();
         while self.peek().kind == Kind::Field {
             chain.push(self.next().text[1..].to_string());
         }
+
         Ok(Some(match term {
             Operand::Field { mut names, .. } => {
                 names.append(&mut chain);

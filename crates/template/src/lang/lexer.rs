@@ -208,6 +208,7 @@ impl<'t> Lexer<'t> {
                 let kind = if self.pos > self.start { Kind::Text } else { Kind::Eof };
                 return self.token(kind);
             };
+
             if len > 0 {
                 let text = &self.rest()[..len];
                 let trimmed = if has_left_marker(&self.rest()[len + LEFT.len()..]) {
@@ -215,6 +216,7 @@ impl<'t> Lexer<'t> {
                 } else {
                     len
                 };
+
                 self.skip(trimmed);
                 let token = self.token(Kind::Text);
                 self.skip(len - trimmed);
@@ -223,6 +225,7 @@ impl<'t> Lexer<'t> {
                     return token;
                 }
             }
+
             if let Some(token) = self.left_delim() {
                 return token;
             }
@@ -238,6 +241,7 @@ impl<'t> Lexer<'t> {
             self.ignore();
             return self.comment();
         }
+
         let token = self.token(Kind::LeftDelim);
         self.inside_action = true;
         self.paren_depth = 0;
@@ -251,6 +255,7 @@ impl<'t> Lexer<'t> {
             return Some(self.fail("unclosed comment"));
         };
         self.skip(LEFT_COMMENT.len() + len + RIGHT_COMMENT.len());
+
         let Some(trims) = self.at_right_delim() else {
             return Some(self.fail("comment ends before closing delimiter"));
         };
@@ -284,8 +289,10 @@ impl<'t> Lexer<'t> {
             self.skip(MARKER_LEN);
             self.ignore();
         }
+
         self.skip(RIGHT.len());
         let token = self.token(Kind::RightDelim);
+
         if trims {
             let rest = self.rest();
             self.skip(rest.len() - rest.trim_start_matches(is_space).len());
@@ -302,6 +309,7 @@ impl<'t> Lexer<'t> {
             }
             return self.fail("unclosed left paren");
         }
+
         let Some(c) = self.peek() else {
             return self.fail("unclosed action");
         };
@@ -353,6 +361,7 @@ impl<'t> Lexer<'t> {
         let len = rest.len() - rest.trim_start_matches(is_space).len();
         let last = rest[..len].chars().next_back().map_or(0, char::len_utf8);
         let tail = &rest[len - last..];
+
         if has_right_marker(tail) && tail[MARKER_LEN..].starts_with(RIGHT) {
             if len == last {
                 return self.right_delim(true);
@@ -370,6 +379,7 @@ impl<'t> Lexer<'t> {
         if self.at_terminator() {
             return self.token(if kind == Kind::Field { Kind::Dot } else { kind });
         }
+
         while self.peek().is_some_and(is_alphanumeric) {
             self.bump();
         }
@@ -431,6 +441,7 @@ impl<'t> Lexer<'t> {
         if !self.scan_number() {
             return self.bad_number();
         }
+
         if matches!(self.peek(), Some('+' | '-')) {
             // Complex: 1+2i, no spaces, and it must end in i.
             if !self.scan_number() || !self.input[..self.pos].ends_with('i') {
@@ -450,6 +461,7 @@ impl<'t> Lexer<'t> {
         const DECIMAL: &str = "0123456789_";
         const HEX: &str = "0123456789abcdefABCDEF_";
         self.accept("+-");
+
         let mut digits = DECIMAL;
         if self.accept("0") {
             if self.accept("xX") {
@@ -460,6 +472,7 @@ impl<'t> Lexer<'t> {
                 digits = "01_";
             }
         }
+
         self.accept_run(digits);
         if self.accept(".") {
             self.accept_run(digits);
@@ -468,6 +481,7 @@ impl<'t> Lexer<'t> {
             self.accept("+-");
             self.accept_run(DECIMAL);
         }
+
         self.accept("i");
         if self.peek().is_some_and(is_alphanumeric) {
             self.bump();

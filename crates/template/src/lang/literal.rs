@@ -22,11 +22,13 @@ pub(super) fn number(kind: Kind, text: &str) -> Result<NumberLiteral, String> {
         }
         _ => {}
     }
+
     if let Some(im) = text.strip_suffix('i').and_then(float) {
         number.complex = Some((0.0, im));
         simplify_complex(&mut number, 0.0, im);
         return Ok(number);
     }
+
     number.int = signed(text);
     match (number.int, unsigned(text)) {
         (Some(n), _) => number.float = Some(n as f64),
@@ -51,10 +53,12 @@ pub(super) fn string(text: &str) -> Result<String, String> {
     if let Some(raw) = text.strip_prefix('`').and_then(|t| t.strip_suffix('`')) {
         return Ok(raw.replace('\r', ""));
     }
+
     let mut rest = text
         .strip_prefix('"')
         .and_then(|t| t.strip_suffix('"'))
         .ok_or_else(|| "invalid syntax".to_string())?;
+
     let mut bytes = Vec::with_capacity(rest.len());
     while !rest.is_empty() {
         let (unit, tail) = unquote_char(rest, '"').ok_or_else(|| "invalid syntax".to_string())?;
@@ -73,6 +77,7 @@ fn char_constant(text: &str) -> Result<u32, String> {
     if tail != "'" {
         return Err(format!("malformed character constant: {text}"));
     }
+
     Ok(match unit {
         Unit::Char(c) => u32::from(c),
         Unit::Byte(b) => u32::from(b),
@@ -92,6 +97,7 @@ fn unquote_char(text: &str, delimiter: char) -> Option<(Unit, &str)> {
         '\\' => {}
         c => return Some((Unit::Char(c), chars.as_str())),
     }
+
     let escape = chars.next()?;
     let rest = chars.as_str();
     let simple = |c| Some((Unit::Char(c), rest));
@@ -123,8 +129,10 @@ fn unquote_char(text: &str, delimiter: char) -> Option<(Unit, &str)> {
 
 fn digits(text: &str, len: usize, base: u32) -> Option<u32> {
     let part = text.get(..len)?;
-    let valid = part.bytes().all(|b| char::from(b).is_digit(base));
-    valid.then(|| u32::from_str_radix(part, base).ok()).flatten()
+    if !part.bytes().all(|b| char::from(b).is_digit(base)) {
+        return None;
+    }
+    u32::from_str_radix(part, base).ok()
 }
 
 fn simplify_complex(number: &mut NumberLiteral, re: f64, im: f64) {
@@ -172,6 +180,7 @@ fn unsigned(text: &str) -> Option<u64> {
     } else {
         (10, lower.as_str())
     };
+
     if digits.starts_with(['+', '-']) || !underscores_ok(&lower) {
         return None;
     }
@@ -186,6 +195,7 @@ pub(crate) fn float(text: &str) -> Option<f64> {
     if !underscores_ok(&lower) {
         return None;
     }
+
     let lower = lower.replace('_', "");
     let value = if let Some(hex) = lower.strip_prefix("0x") {
         hex_float(hex)?
@@ -204,10 +214,12 @@ fn hex_float(text: &str) -> Option<f64> {
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }
+
     let mut value = 0f64;
     for digit in whole.chars().chain(fraction.chars()) {
         value = value * 16.0 + f64::from(digit.to_digit(16)?);
     }
+
     let shift = exponent.parse::<i32>().ok()?;
     let shift = shift.checked_sub(4 * i32::try_from(fraction.len()).ok()?)?;
     Some(value * 2f64.powi(shift))
@@ -218,11 +230,13 @@ fn underscores_ok(lower: &str) -> bool {
     if !lower.contains('_') {
         return true;
     }
+
     let hex = lower.starts_with("0x");
     let body = match lower.as_bytes() {
         [b'0', b'x' | b'b' | b'o', ..] => format!("0{}", &lower[2..]),
         _ => lower.to_string(),
     };
+
     let is_digit = |c: char| c.is_ascii_digit() || (hex && c.is_ascii_hexdigit());
     let chars: Vec<char> = body.chars().collect();
     chars.iter().enumerate().all(|(i, c)| {

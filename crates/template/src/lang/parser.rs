@@ -31,6 +31,7 @@ pub(crate) fn parse(
         trees: Trees::new(),
         is_function,
     };
+
     let body = parser.top_level()?;
     parser.add(name, body)?;
     Ok(parser.trees)
@@ -134,6 +135,7 @@ impl Parser<'_> {
         if token.kind != Kind::Error {
             return self.error(format!("unexpected {} in {context}", token.display()));
         }
+
         let mut message = token.text.clone();
         let started = self.scope.action_line;
         if started != 0 && started != token.line {
@@ -158,6 +160,7 @@ impl Parser<'_> {
         if self.nesting == NESTING_MAX {
             return self.error(format!("exceeded maximum nesting depth ({NESTING_MAX})"));
         }
+
         self.nesting += 1;
         let result = parse(self);
         self.nesting -= 1;
@@ -202,6 +205,7 @@ impl Parser<'_> {
                 self.push_back(token);
                 self.push_back(delim);
             }
+
             match self.text_or_action()? {
                 Item::Node(node) => body.push(node),
                 Item::Terminator(end) => {
@@ -217,6 +221,7 @@ impl Parser<'_> {
         let token = self.next_non_space();
         let name = self.template_name(&token, CONTEXT)?;
         self.expect(Kind::RightDelim, CONTEXT)?;
+
         let (body, end) = self.item_list()?;
         if !matches!(end, Terminator::End) {
             return self.error(format!("unexpected {} in {CONTEXT}", end.display()));
@@ -307,6 +312,7 @@ impl Parser<'_> {
         };
         let variables = self.scope.variables.len();
         let pipe = self.pipeline(context, Kind::RightDelim)?;
+
         if kind == BranchKind::Range {
             self.scope.range_depth += 1;
         }
@@ -314,6 +320,7 @@ impl Parser<'_> {
         if kind == BranchKind::Range {
             self.scope.range_depth -= 1;
         }
+
         let else_body = match end {
             Terminator::End => None,
             Terminator::Else => Some(self.else_body(kind)?),
@@ -327,12 +334,14 @@ impl Parser<'_> {
         let same = match kind {
             BranchKind::If => Kind::If,
             BranchKind::With => Kind::With,
-            BranchKind::Range => Kind::RightDelim, // `else range` does not exist, so this never matches.
+            // `else range` does not exist, so this never matches.
+            BranchKind::Range => Kind::RightDelim,
         };
         if self.peek().kind == same {
             self.next();
             return Ok(vec![self.nested(|p| p.control(kind))?]);
         }
+
         let (body, end) = self.item_list()?;
         match end {
             Terminator::End => Ok(body),
@@ -345,12 +354,14 @@ impl Parser<'_> {
         let token = self.next_non_space();
         let name = self.template_name(&token, CONTEXT)?;
         let pipe = self.pipeline(CONTEXT, Kind::RightDelim)?;
+
         let line = self.last_line;
         let (body, end) = self.in_new_scope(Self::item_list)?;
         if !matches!(end, Terminator::End) {
             self.last_line = line;
             return self.error(format!("unexpected {} in {CONTEXT}", end.display()));
         }
+
         self.add(&name, body)?;
         Ok(Node::Template(TemplateCall { pos: token.pos, name, pipe: Some(pipe) }))
     }
@@ -359,6 +370,7 @@ impl Parser<'_> {
         const CONTEXT: &str = "template clause";
         let token = self.next_non_space();
         let name = self.template_name(&token, CONTEXT)?;
+
         let next = self.next_non_space();
         let pipe = if next.kind == Kind::RightDelim {
             None
