@@ -36,12 +36,13 @@ pub(crate) fn text_cost(text: &str) -> usize {
 /// Pays for the worst nesting that the brackets allow. No stack file needs a tag directive, whose
 /// expansion has no bound.
 pub(crate) fn scan_cost(text: &str) -> usize {
-    if text
+    let has_tag_directive = text
         .split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}', '\u{feff}'])
-        .any(|line| line.starts_with("%TAG"))
-    {
+        .any(|line| line.starts_with("%TAG"));
+    if has_tag_directive {
         return usize::MAX;
     }
+
     let brackets = text.matches(['[', '{']).count() - text.matches("${").count();
     text.len().saturating_mul(64 + brackets / 16)
 }
@@ -78,6 +79,7 @@ pub(crate) fn port_ranges_cost(services: &Value) -> usize {
             text.split([':', '/']).filter_map(range).map(|ports| ports.count() - 1).max()?;
         Some(copies.saturating_mul(copy_cost(port).max(4 * VALUE_COST)))
     };
+
     let lists = services
         .as_mapping()
         .into_iter()

@@ -27,6 +27,7 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
     let (pairs, []) = bytes.as_chunks::<2>() else {
         return Err("incomplete UTF-16 character".to_owned());
     };
+
     char::decode_utf16(pairs.iter().copied().map(to_unit))
         .collect::<Result<_, _>>()
         .map_err(|error| error.to_string())
@@ -37,8 +38,10 @@ pub(crate) fn first_document(text: &str, budget: Budget<'_>) -> Result<(Value, b
     let text = to_strict_yaml(text, budget);
     let mut decoder = ValueDecoder::new(&text, budget);
     let first = decoder.next_value(0)?;
+
     let mut others = std::iter::from_fn(|| decoder.next_value(0).transpose());
-    Ok((first.unwrap_or_default(), others.any(|document| !matches!(document, Ok(Value::Null)))))
+    let has_more = others.any(|document| !matches!(document, Ok(Value::Null)));
+    Ok((first.unwrap_or_default(), has_more))
 }
 
 /// Returns the first document. Each scalar is a string that carries its line, for [`split_mark`].
@@ -91,6 +94,7 @@ impl<'a> ValueDecoder<'a> {
         self.budget
             .charge(|| self.event_cost(&event))
             .map_err(|error| ScanError::new(mark, error.to_string()))?;
+
         let (value, anchor_id) = match &event {
             Event::Alias { anchor_id, .. } => return self.replay_anchor(*anchor_id, mark, depth),
             Event::Scalar { value, style, anchor_id, tag, .. } => {
@@ -106,6 +110,7 @@ impl<'a> ValueDecoder<'a> {
             }
             _ => return Ok(None),
         };
+
         self.anchors.insert(*anchor_id, first_index);
         Ok(Some(match event.tag().filter(|tag| tag.handle() == "!") {
             Some(tag) => Value::Tagged(Box::new(TaggedValue {
@@ -117,7 +122,10 @@ impl<'a> ValueDecoder<'a> {
     }
 
     fn next_event(&mut self) -> Result<Option<(Event<'a>, Marker)>, ScanError> {
-        self.replayed_count += usize::from(self.event_index < self.events.len());
+        if self.event_index < self.events.len() {
+            self.replayed_count += 1;
+        }
+
         while self.event_index == self.events.len() {
             let Some((event, span)) = self.parser.next().transpose()? else { return Ok(None) };
             if event.is_node()
@@ -126,6 +134,7 @@ impl<'a> ValueDecoder<'a> {
                 self.events.push((event, span.start));
             }
         }
+
         self.event_index += 1;
         Ok(Some(self.events[self.event_index - 1].clone()))
     }
@@ -134,6 +143,7 @@ impl<'a> ValueDecoder<'a> {
         if self.path.iter().map(String::len).sum::<usize>() > PATH_BYTES_MAX {
             return usize::MAX;
         }
+
         let texts = event.scalar().map_or(0, |(text, _)| text_cost(text))
             + event.tag().map_or(0, |tag| tag.to_string().len());
         if event.is_node() { VALUE_COST + texts } else { 0 }
@@ -148,10 +158,12 @@ impl<'a> ValueDecoder<'a> {
         if self.replayed_count > self.events.len().saturating_mul(REPLAYS_PER_EVENT_MAX) {
             return Err(ScanError::new(mark, "repetition limit exceeded"));
         }
+
         let first_index = *self
             .anchors
             .get(&anchor_id)
             .ok_or_else(|| ScanError::new(mark, "an anchor contains its own alias"))?;
+
         let next_index = std::mem::replace(&mut self.event_index, first_index);
         let value = self.next_value(depth);
         self.event_index = next_index;
@@ -168,6 +180,7 @@ impl<'a> ValueDecoder<'a> {
         if self.marks_lines {
             return Ok(format!("{text}\0{}", mark.line()).into());
         }
+
         let is_string =
             match tag.and_then(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:")).as_deref() {
                 Some("binary") => {
@@ -176,6 +189,7 @@ impl<'a> ValueDecoder<'a> {
                 Some(name) => name == "str",
                 None => !matches!(style, ScalarStyle::Plain { .. }),
             };
+
         let text =
             if matches!(style, ScalarStyle::Plain { implicit: true, .. }) { "" } else { text };
         Ok(if is_string { text.into() } else { plain_scalar::resolve(&self.path, text) })
@@ -192,10 +206,14 @@ impl<'a> ValueDecoder<'a> {
                     format!("duplicate entry with key {name:?}"),
                 ));
             }
-            self.path.extend((name != "<<").then_some(name));
+
+            if name != "<<" {
+                self.path.push(name);
+            }
             map.insert(key, self.next_value(depth)?.unwrap_or_default());
             self.path.truncate(key_count);
         }
+
         Ok(map)
     }
 }

@@ -32,6 +32,13 @@ impl DialectDifferences {
 
     pub(crate) fn warning(&self) -> Option<String> {
         let subjects = Vec::from_iter(self.0.borrow().iter().cloned()).join("; ");
-        (!subjects.is_empty()).then(|| format!("Reading the file as `docker stack` does. With --compose, these would differ: {subjects}"))
+        if subjects.is_empty() {
+            return None;
+        }
+
+        Some(format!(
+            "Reading the file as `docker stack` does. With --compose, these would differ: \
+             {subjects}"
+        ))
     }
 }

@@ -18,10 +18,12 @@ pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<Str
                 shown.join(" ")
             ));
         };
+
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let name = line.split('=').next().unwrap_or_default();
         if name.is_empty() {
             return Err(format!("poorly formatted environment: no variable name on line '{line}'"));
@@ -31,6 +33,7 @@ pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<Str
                 "poorly formatted environment: variable '{name}' contains whitespaces"
             ));
         }
+
         // A bare key without a value is dropped. Passed as `--env`, it would unset the image's
         // value instead.
         if line.contains('=') {
@@ -39,5 +42,6 @@ pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<Str
             variables.push(format!("{name}={value}"));
         }
     }
+
     Ok(variables)
 }

@@ -19,7 +19,8 @@ pub enum ComposeError {
     #[error("version mismatched between two composefiles : {first} and {second}")]
     VersionMismatch { first: String, second: String },
     #[error(
-        "invalid interpolation format for {path}: \"{text}\"; you may need to escape any $ with another $"
+        "invalid interpolation format for {path}: \"{text}\"; you may need to escape any $ with \
+         another $"
     )]
     Interpolation { path: String, text: String },
     #[error("required variable {name} is missing a value: {reason}")]
@@ -35,8 +36,9 @@ pub enum ComposeError {
     #[error("service {service}: {reason}")]
     Service { service: String, reason: String },
     #[error(
-        "service {service}: port {port} would be open to other hosts, because a swarm publishes on all addresses; remove the port, \
-         which the services on its networks do not need, or remove the address to accept this; --compose binds the address"
+        "service {service}: port {port} would be open to other hosts, because a swarm publishes \
+         on all addresses; remove the port, which the services on its networks do not need, or \
+         remove the address to accept this; --compose binds the address"
     )]
     HostAddress { service: String, port: String },
     #[error("invalid image reference for service {service}: {reason}")]
@@ -44,7 +46,8 @@ pub enum ComposeError {
     #[error("service {service} extends itself through {through}")]
     Circular { service: String, through: String },
     #[error(
-        "the stack file is too large or too complex for a manager to convert; deploy it with `swarm stack deploy`"
+        "the stack file is too large or too complex for a manager to convert; deploy it with \
+         `swarm stack deploy`"
     )]
     TooComplex,
 }

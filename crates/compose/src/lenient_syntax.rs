@@ -9,7 +9,10 @@ const COST_PER_BYTE: usize = 8;
 
 pub(crate) fn new_parser(text: &str) -> Parser<'_, StrInput<'_>> {
     // Docker's parser descends from libyaml, and these options select its behaviour.
-    let options = granit_parser::options! { block_scalar_eof_without_line_feed: true, bom_inside_document_as_content: true };
+    let options = granit_parser::options! {
+        block_scalar_eof_without_line_feed: true,
+        bom_inside_document_as_content: true
+    };
     Parser::new_from_str_with_options(text, options)
 }
 
@@ -27,6 +30,7 @@ pub(crate) fn to_strict_yaml(text: &str, budget: Budget<'_>) -> String {
 fn correct_first_error(text: &str) -> Option<String> {
     let error = first_error(text)?;
     let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
+
     match error.kind() {
         ErrorKind::CommentNotSeparated if after.starts_with('#') && !before.ends_with(' ') => {
             Some(format!("{before} {after}"))
@@ -38,8 +42,10 @@ fn correct_first_error(text: &str) -> Option<String> {
             let (lines, indent) = before.split_at(before.trim_end_matches([' ', '\t']).len());
             let is_in_brackets =
                 matches!(first_error(lines)?.kind(), ErrorKind::UnclosedFlowCollection { .. });
-            (is_in_brackets && indent.contains('\t'))
-                .then(|| format!("{lines}{}{after}", indent.replace('\t', " ")))
+            if !is_in_brackets || !indent.contains('\t') {
+                return None;
+            }
+            Some(format!("{lines}{}{after}", indent.replace('\t', " ")))
         }
         _ => None,
     }

@@ -1,5 +1,9 @@
 //! Converts compose files into the specs of a stack.
 //!
+//! For example, `swarm stack deploy -c compose.yaml shop` passes a file with the service `web` to
+//! [`load()`]. The resulting [`Project`] becomes a [`Stack`] with the service `shop_web` and the
+//! network `shop_default`.
+//!
 //! The crate supports the v3 schema of `docker stack deploy` and the parts of the Compose
 //! Specification that apply to a cluster. No option is ignored silently: an option without effect
 //! causes a warning, and an option that is unsafe to ignore causes an error. The caller provides

@@ -32,7 +32,10 @@ impl<'a> Node<'a> {
     /// Returns `None` if `key` is absent or null.
     pub(crate) fn get(&self, key: &str) -> Option<Node<'a>> {
         let value = self.value.as_mapping()?.get(key)?;
-        (!value.is_null()).then(|| Node::new(format!("{}.{key}", self.path), value))
+        if value.is_null() {
+            return None;
+        }
+        Some(Node::new(format!("{}.{key}", self.path), value))
     }
 
     /// Returns the entries of a map. Null counts as an empty map.
@@ -42,6 +45,7 @@ impl<'a> Node<'a> {
             Value::Mapping(map) => map,
             _ => return Err(self.must_be("a mapping")),
         };
+
         map.iter()
             .map(|(key, value)| {
                 let key =
@@ -54,11 +58,8 @@ impl<'a> Node<'a> {
 
     /// Checks that this is a map whose keys are in `known` or start with `x-`.
     pub(crate) fn check_keys(&self, known: &[&str]) -> Result<()> {
-        match self
-            .entries()?
-            .into_keys()
-            .find(|key| !known.contains(&key.as_str()) && !key.starts_with("x-"))
-        {
+        let is_unknown = |key: &String| !known.contains(&key.as_str()) && !key.starts_with("x-");
+        match self.entries()?.into_keys().find(is_unknown) {
             Some(key) => Err(ComposeError::UnknownKey { path: self.path.clone(), key }),
             None => Ok(()),
         }
@@ -172,6 +173,7 @@ impl<'a> Node<'a> {
             };
             return Ok(self.texts()?.into_iter().map(split).collect());
         }
+
         self.entries()?
             .into_iter()
             .map(|(key, node)| Ok((key, if node.is_null() { None } else { Some(node.text()?) })))

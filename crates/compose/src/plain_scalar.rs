@@ -32,6 +32,7 @@ pub(crate) fn resolve(path: &[String], text: &str) -> Value {
 
 fn resolve_number(path: &[String], text: &str) -> Option<Value> {
     let number = number_text(text)?;
+
     // The first two keys are a section and the name of an object.
     match path.get(2..).unwrap_or_default() {
         [.., map, _] if STRING_MAPS.contains(&map.as_str()) => Some(number.into()),
@@ -50,12 +51,14 @@ pub(crate) fn number_text(plain: &str) -> Option<String> {
     if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
         return None;
     }
+
     let sign = if plain.starts_with('-') { -1_i8 } else { 1 };
     let unsigned = unsigned.replace('_', "").to_ascii_lowercase();
     let prefixed = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)]
         .into_iter()
         .find_map(|(prefix, radix)| Some((unsigned.strip_prefix(prefix)?, radix)));
     let (digits, radix) = prefixed.unwrap_or((&unsigned, 10));
+
     match u64::from_str_radix(digits, radix) {
         Ok(number) if !digits.starts_with('+') => {
             Some((i128::from(sign) * i128::from(number)).to_string())

@@ -52,6 +52,7 @@ impl Project {
         let Some(value) = self.payload_variables.get(&(variable.path.clone(), name.clone())) else {
             return Ok((load_options.variables)(&name));
         };
+
         load_options.budget.charge(|| value.len())?;
         Ok(Some(value.clone()))
     }
@@ -69,6 +70,7 @@ impl Project {
             Some(rest) if rest.is_empty() || rest.starts_with('/') => home() + rest,
             _ => text.to_owned(),
         };
+
         // An absolute path stays as written. A different spelling would change the spec and restart
         // the tasks.
         if full.starts_with('/') {

@@ -35,6 +35,7 @@ fn resolve_sections(project: &Project, load_options: &LoadOptions<'_>) -> Result
         if section.starts_with("x-") {
             continue;
         }
+
         for (key, object) in objects.iter_mut() {
             let key = scalar(key).unwrap_or_default();
             let path = format!("{section}.{key}");
@@ -42,6 +43,7 @@ fn resolve_sections(project: &Project, load_options: &LoadOptions<'_>) -> Result
                 "services" => resolve_service(project, load_options, &path, object)?,
                 _ => resolve_object(project, &path, &key, object)?,
             }
+
             if matches!(load_options.dialect, Dialect::Compose)
                 && binds_device(object)
                 && let Some(Value::String(device)) = object["driver_opts"].get_mut("device")
@@ -50,11 +52,13 @@ fn resolve_sections(project: &Project, load_options: &LoadOptions<'_>) -> Result
             {
                 *device = project.host_path(device, load_options);
             }
+
             if load_options.interpolate {
                 double_dollars(object);
             }
         }
     }
+
     root.retain(|_, section| section.as_mapping().is_none_or(|map| !map.is_empty()));
     Ok(root)
 }
@@ -67,10 +71,12 @@ fn resolve_service(
 ) -> Result<()> {
     let node = Node::new(path, value);
     unsupported::check_service_keys(&node)?;
-    let variables = load_options
-        .interpolate
-        .then(|| environment::variables(&project.dir, load_options, &node))
-        .transpose()?;
+    let variables = if load_options.interpolate {
+        Some(environment::variables(&project.dir, load_options, &node)?)
+    } else {
+        None
+    };
+
     let Value::Mapping(service) = value else { return Ok(()) };
     if let Some(variables) = variables {
         service.remove("env_file");
@@ -83,31 +89,35 @@ fn resolve_service(
             service.insert("environment".into(), pairs.into());
         }
     }
+
     if let Some(Value::Mapping(labels)) = service.get_mut("labels") {
         labels.values_mut().filter(|label| label.is_null()).for_each(|label| *label = "".into());
     }
     if let Some(dependencies) = service.get_mut("depends_on") {
         restore_short_form(dependencies);
     }
+
     if let Some(Value::Mapping(build)) = service.get_mut("build") {
         let context = build.get("context").and_then(Value::as_str).unwrap_or(".");
         if !context.starts_with('$') && !is_remote_context(context) {
             build.insert("context".into(), project.host_path(context, load_options).into());
         }
     }
+
     for file in items(service, "env_file") {
         full_path(project, file, "path");
     }
     for mount in items(service, "volumes") {
-        let source =
-            mount.get("source").and_then(Value::as_str).filter(|source| !source.starts_with('$'));
-        if let Some(source) =
-            source.filter(|_| mount.get("type").and_then(Value::as_str) == Some("bind"))
+        let is_bind = mount.get("type").and_then(Value::as_str) == Some("bind");
+        if is_bind
+            && let Some(source) = mount.get("source").and_then(Value::as_str)
+            && !source.starts_with('$')
         {
             let source = project.host_path(source, load_options);
             mount.insert("source".into(), source.into());
         }
     }
+
     // These options have no effect, and older parsers reject them.
     for mount in items(service, "volumes") {
         mount.remove(IGNORED_OPTIONS);
@@ -119,6 +129,7 @@ fn resolve_service(
             }
         }
     }
+
     for port in service.get_mut("ports").and_then(Value::as_sequence_mut).into_iter().flatten() {
         // The output keeps a host address, so that its deployment is checked too. `docker stack`
         // accepts one only in the short form.
@@ -133,18 +144,17 @@ fn resolve_service(
             None => drop(port.as_mapping_mut().and_then(|port| port.remove("host_ip"))),
         }
     }
+
     for section in ["secrets", "configs"] {
         for reference in items(service, section) {
             // Older parsers accept only decimal numbers.
-            if let Some(mode) = reference
-                .get("mode")
-                .map(|mode| Node::new(format!("{path}.{section}.mode"), mode).mode())
-                .transpose()?
-            {
+            if let Some(written) = reference.get("mode") {
+                let mode = Node::new(format!("{path}.{section}.mode"), written).mode()?;
                 reference.insert("mode".into(), mode.into());
             }
         }
     }
+
     Ok(())
 }
 
@@ -171,6 +181,7 @@ fn resolve_object(project: &Project, path: &str, key: &str, value: &mut Value) -
     if value.is_null() {
         *value = Mapping::new().into();
     }
+
     let old = external(&Node::new(path, value))?;
     let Value::Mapping(object) = value else { return Ok(()) };
     if let Some(name) = old {
@@ -179,17 +190,15 @@ fn resolve_object(project: &Project, path: &str, key: &str, value: &mut Value) -
             object.insert("name".into(), name.unwrap_or_else(|| key.to_owned()).into());
         }
     }
+
     for section in ["labels", "driver_opts"] {
         if let Some(pairs) = object.get(section).filter(|pairs| !pairs.is_null()) {
             let pairs = Node::new(format!("{path}.{section}"), pairs).labels()?;
-            object.insert(
-                section.into(),
-                Value::Mapping(
-                    pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
-                ),
-            );
+            let pairs = pairs.into_iter().map(|(key, value)| (key.into(), value.into()));
+            object.insert(section.into(), Value::Mapping(pairs.collect()));
         }
     }
+
     full_path(project, object, "file");
     Ok(())
 }

@@ -19,6 +19,7 @@ pub(crate) fn split_words_as(dialect: Dialect, text: &str) -> Option<Vec<String>
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
+
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match (quote, c) {
@@ -34,6 +35,7 @@ pub(crate) fn split_words_as(dialect: Dialect, text: &str) -> Option<Vec<String>
             }
             (None, c) if is_in_substitution => word.get_or_insert_default().push(c),
             (None, ';' | '&' | '|' | '<' | '>') if is_compose => {
+                // The `2` of `2>file` belongs to the redirection.
                 word.take_if(|word| c == '>' && word.parse::<u32>().is_ok());
                 break;
             }
@@ -46,6 +48,7 @@ pub(crate) fn split_words_as(dialect: Dialect, text: &str) -> Option<Vec<String>
             (_, c) => word.get_or_insert_default().push(c),
         }
     }
+
     words.extend(word);
     (quote.is_none() && !is_in_substitution).then_some(words)
 }

@@ -50,26 +50,28 @@ fn map(out: &mut String, indent: usize, path: &[&str], map: &Mapping) {
     let leading_keys = leading_keys(path);
     let mut entries: Vec<(String, &Value)> =
         map.iter().map(|(key, value)| (scalar(key).unwrap_or_default(), value)).collect();
+
     // Docker sorts an underscore before all letters, and `healthcheck` after `hostname`.
     let sort_key = |key: &str| {
         if key == "healthcheck" { "hostname ".to_owned() } else { key.replace('_', " ") }
     };
     entries.sort_by_cached_key(|(key, _)| {
-        (
-            leading_keys.iter().position(|known| known == key).unwrap_or(leading_keys.len()),
-            sort_key(key),
-        )
+        let rank = leading_keys.iter().position(|known| known == key);
+        (rank.unwrap_or(leading_keys.len()), sort_key(key))
     });
+
     for (at, (name, inner)) in entries.iter().enumerate() {
         // The first key of a list item follows the dash.
         if at > 0 || !out.ends_with("- ") {
             out.extend(std::iter::repeat_n(' ', indent));
         }
-        out.push_str(&if name.contains('\n') {
+
+        let key = if name.contains('\n') {
             quoted(name)
         } else {
             format_scalar(&Value::from(name.as_str()), indent)
-        });
+        };
+        out.push_str(&key);
         out.push(':');
         value(out, indent, &[path, &[name.as_str()]].concat(), inner);
     }
@@ -123,6 +125,7 @@ fn format_scalar(value: &Value, indent: usize) -> String {
             && !text.chars().any(|c| c.is_control() && c != '\n');
         return if is_block { block(text, indent + INDENT) } else { quoted(text) };
     }
+
     if is_ambiguous(text) { quoted(text) } else { one_line(value) }
 }
 
@@ -136,6 +139,7 @@ fn block(text: &str, indent: usize) -> String {
         Some(text) => ("|".to_owned(), text),
         None => ("|-".to_owned(), text),
     };
+
     for line in text.split('\n') {
         written.push('\n');
         if !line.is_empty() {
@@ -157,6 +161,7 @@ fn is_ambiguous(text: &str) -> bool {
     let is_date = text.split_once('-').is_some_and(|(year, rest)| {
         year.len() == 4 && year.parse::<u16>().is_ok() && rest.contains('-')
     });
+
     is_date
         || is_plain
             && (is_sexagesimal

@@ -30,6 +30,7 @@ pub fn find_files(working_dir: &Path, options: &LoadOptions<'_>) -> Result<Vec<P
         let separator = setting("COMPOSE_PATH_SEPARATOR").unwrap_or_else(|| ":".to_owned());
         return Ok(list.split(&separator).map(|file| working_dir.join(file)).collect());
     }
+
     let exists =
         |path: &PathBuf| !(options.read)(path).is_err_and(|reason| is_missing_file(&reason));
     let find =
@@ -50,17 +51,18 @@ pub(super) fn declared_name(
     if let Some(name) = scope.lookup(PROJECT_NAME_VARIABLE).and_then(|name| normalize_name(&name)) {
         return Ok(Some(name));
     }
+
     let budget = scope.options.budget;
     for source in sources.iter().rev() {
         budget.charge(|| scan_cost(&source.text))?;
         // The loader reports a malformed file.
-        if let Some(name) = decode::first_document(&source.text, budget)
-            .ok()
-            .and_then(|(document, _)| scalar(&document["name"]))
+        if let Ok((document, _)) = decode::first_document(&source.text, budget)
+            && let Some(name) = scalar(&document["name"])
         {
             return Ok(normalize_name(&scope.expand("name", &name, warnings)?));
         }
     }
+
     Ok(None)
 }
 

@@ -23,7 +23,10 @@ impl MergeStep<'_> {
         path: &[&str],
         differences: &mut BTreeMap<String, &'static str>,
     ) {
-        differences.extend(self.explain_difference(path).map(|reason| (path.join("."), reason)));
+        if let Some(reason) = self.explain_difference(path) {
+            differences.insert(path.join("."), reason);
+        }
+
         for (key, base) in self.base.as_mapping().into_iter().flatten() {
             let name = scalar(key).unwrap_or_default();
             let is_merged =
@@ -51,6 +54,7 @@ impl MergeStep<'_> {
             || *self.over == false
             || self.over == 0
             || self.over.as_sequence().is_some_and(Vec::is_empty);
+
         let (differs, reason) = match path {
             _ if self.resets.is_bool() => {
                 (scalar(self.over).is_none() || is_empty, "it ignores `!reset` and `!override`")
@@ -104,12 +108,8 @@ pub(super) fn environment_differences(
     options: &LoadOptions<'_>,
 ) -> Vec<(String, &'static str)> {
     let mut differences = Vec::new();
-    for name in merged["services"]
-        .as_mapping()
-        .into_iter()
-        .flat_map(Mapping::keys)
-        .filter_map(Value::as_str)
-    {
+    let names = merged["services"].as_mapping().into_iter().flat_map(Mapping::keys);
+    for name in names.filter_map(Value::as_str) {
         let read = |tree: &Mapping| {
             environment::variables(dir, options, &Node::new("", &tree["services"][name]))
         };
@@ -119,6 +119,7 @@ pub(super) fn environment_differences(
         else {
             continue;
         };
+
         let is_empty = |value: &Option<String>| value.as_deref().is_none_or(str::is_empty);
         let mut of_docker = BTreeMap::new();
         for (key, value) in by_file.into_iter().flatten() {
@@ -128,6 +129,7 @@ pub(super) fn environment_differences(
                 *earlier = value;
             }
         }
+
         for (key, value) in own.iter().filter(|(key, value)| of_docker.get(*key) != Some(value)) {
             let reason = match (options.variables)(key) {
                 Some(shell) if is_empty(value) && !shell.is_empty() => {
@@ -139,5 +141,6 @@ pub(super) fn environment_differences(
             differences.push((format!("services.{name}.environment.{key}"), reason));
         }
     }
+
     differences
 }

@@ -32,16 +32,24 @@ impl DotEnv {
         // A comment may have another encoding.
         let text = String::from_utf8_lossy(bytes);
         let mut rest = text.trim_start_matches('\u{feff}').trim_start();
+
         let mut first_error = None;
         while !rest.is_empty() {
             budget.charge(|| VALUE_COST)?;
             let offset = text.len() - rest.len();
-            let result = take_entry(&mut rest).and_then(|entry| {
-                entry.map_or(Ok(()), |entry| self.add_entry(&file, entry, lookup, budget))
-            });
-            first_error = first_error.or(result.err().map(|reason| (offset, reason)));
+            let result = match take_entry(&mut rest) {
+                Ok(Some(entry)) => self.add_entry(&file, entry, lookup, budget),
+                Ok(None) => Ok(()),
+                Err(reason) => Err(reason),
+            };
+            if first_error.is_none()
+                && let Err(reason) = result
+            {
+                first_error = Some((offset, reason));
+            }
             rest = rest.trim_start();
         }
+
         let Some((offset, reason)) = first_error else { return Ok(()) };
         Err(ComposeError::EnvFile {
             path: path.to_owned(),
@@ -64,6 +72,7 @@ impl DotEnv {
         if template.contains(char::REPLACEMENT_CHARACTER) {
             return Err("the value is not valid UTF-8".to_owned());
         }
+
         let lookup =
             |name: &str| lookup(name).or_else(|| copy_value(self.values.get(name)?, budget));
         let mut expansion = Expansion::new(file, &template, &lookup, Dialect::Compose);
@@ -73,11 +82,13 @@ impl DotEnv {
             }
             error => error.to_string(),
         })?;
+
         for name in std::mem::take(&mut expansion.unset_without_default) {
             budget.charge(|| VALUE_COST + file.len()).map_err(|error| error.to_string())?;
             self.unset_variables.entry(name.to_owned()).or_insert_with(|| file.to_owned());
         }
         drop(expansion);
+
         self.values.insert(entry.name.to_owned(), value);
         Ok(())
     }
@@ -85,11 +96,10 @@ impl DotEnv {
 
 /// Returns `None` once the budget is exhausted, which fails the whole conversion.
 pub(super) fn copy_value(value: &str, budget: Budget<'_>) -> Option<String> {
-    budget
-        .charge(|| 0)
-        .and_then(|()| budget.charge(|| text_cost(value)))
-        .ok()
-        .map(|()| value.to_owned())
+    // The first charge fails before `text_cost` scans the value.
+    budget.charge(|| 0).ok()?;
+    budget.charge(|| text_cost(value)).ok()?;
+    Some(value.to_owned())
 }
 
 struct Entry<'a> {
@@ -105,6 +115,7 @@ fn take_entry<'a>(rest: &mut &'a str) -> std::result::Result<Option<Entry<'a>>, 
         take_line(rest);
         return Ok(None);
     }
+
     let text: &'a str = rest;
     let text =
         text.strip_prefix("export").filter(|after| after.starts_with([' ', '\t'])).unwrap_or(text);
@@ -114,10 +125,12 @@ fn take_entry<'a>(rest: &mut &'a str) -> std::result::Result<Option<Entry<'a>>, 
         take_line(rest);
         return Err("expected NAME=VALUE, with letters, digits or _.-[] in the name".to_owned());
     }
+
     let Some(value) = after.strip_prefix(['=', ':']) else {
         *rest = after;
         return Ok(Some(Entry { name, template: None }));
     };
+
     *rest = value.trim_start_matches([' ', '\t']);
     let template = match rest.chars().next() {
         Some('\'') => take_quoted(rest, '\'')?.replace("\\'", "'").replace('$', "$$"),
@@ -153,6 +166,7 @@ fn expand_escapes(mut text: &str) -> String {
     const LETTERS: &str = "abfnrtv\"\\$";
     const MEANINGS: [&str; 10] =
         ["\x07", "\x08", "\x0c", "\n", "\r", "\t", "\x0b", "\"", "\\", "$$"];
+
     let mut expanded = String::new();
     while let Some((before, after)) = text.split_once('\\') {
         expanded.push_str(before);
@@ -160,10 +174,9 @@ fn expand_escapes(mut text: &str) -> String {
         if let Some(index) = after.chars().next().and_then(|letter| LETTERS.find(letter)) {
             expanded.push_str(MEANINGS[index]);
             text = &after[1..];
-        } else if let Some(code) = after
-            .get(..4)
-            .filter(|it| it.starts_with('0'))
-            .and_then(|it| u8::from_str_radix(it, 8).ok())
+        } else if let Some(digits) = after.get(..4)
+            && digits.starts_with('0')
+            && let Ok(code) = u8::from_str_radix(digits, 8)
         {
             expanded.push(code.into());
             text = &after[4..];

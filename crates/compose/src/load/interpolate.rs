@@ -77,6 +77,7 @@ impl<'a> Expansion<'a> {
                 rest = &after[name.len()..];
             }
         }
+
         expanded.push_str(rest);
         Ok(expanded)
     }
@@ -88,18 +89,25 @@ impl<'a> Expansion<'a> {
         if name.is_empty() {
             return Err(self.invalid());
         }
+
         let value = (self.lookup)(name);
-        self.unset.extend(value.is_none().then_some(name));
+        if value.is_none() {
+            self.unset.insert(name);
+        }
         if operator.is_empty() {
-            self.unset_without_default.extend(value.is_none().then_some(name));
+            if value.is_none() {
+                self.unset_without_default.insert(name);
+            }
             return Ok(value.unwrap_or_default());
         }
+
         // With a colon, an empty value counts as unset.
         let (full, operator) = match operator.strip_prefix(':') {
             Some(operator) => (value.filter(|value| !value.is_empty()), operator),
             None => (value, operator),
         };
         let word = operator.get(1..).ok_or_else(|| self.invalid())?;
+
         let is_default = operator.starts_with('-');
         let has_substitution = word.split('$').skip(1).any(|after| !self::name(after).is_empty())
             || word.contains("$$");
@@ -108,6 +116,7 @@ impl<'a> Expansion<'a> {
         } else if inside.find(":-").or_else(|| inside.find('-')).is_some_and(|at| at > name.len()) {
             self.difference = Some("it reads the text after a hyphen inside `${…}` as the value");
         }
+
         match (operator.as_bytes()[0], full) {
             (b'-' | b'?', Some(value)) => Ok(value),
             (b'-', None) | (b'+', Some(_)) => self.expand(word),

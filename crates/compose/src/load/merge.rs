@@ -51,6 +51,7 @@ impl MergeRules<'_> {
             *base = over;
             return;
         }
+
         match (base, over) {
             (Value::Mapping(base), Value::Mapping(over)) => {
                 self.merge(path, base, over, differences)
@@ -75,9 +76,7 @@ impl MergeRules<'_> {
     /// Whether `over` replaces `base`, even if it is null or a collection.
     fn is_replaced(self, path: &[&str], base: &Value, over: &Value) -> bool {
         match (self, path) {
-            (_, ["services", _, "logging"]) => {
-                base.get("driver").zip(over.get("driver")).is_some_and(|(base, over)| base != over)
-            }
+            (_, ["services", _, "logging"]) => has_conflicting_key(base, over, "driver"),
             (Self::DockerStack { variables }, ["services", _, "environment", name]) => {
                 base == "" || variables(name).is_some()
             }
@@ -103,7 +102,7 @@ impl MergeRules<'_> {
             // A short form with a variable has no keys before the interpolation.
             _ if !one.is_mapping() || !other.is_mapping() => return one == other,
             (Self::Compose, ["services", _, "ports"])
-                if one.get("host_ip").zip(other.get("host_ip")).is_some_and(|(a, b)| a != b) =>
+                if has_conflicting_key(one, other, "host_ip") =>
             {
                 return false;
             }
@@ -119,15 +118,30 @@ impl MergeRules<'_> {
             (_, ["services", _, "env_file"]) => |file| scalar(&file["path"]),
             _ => return one == other,
         };
+
         identity(one) == identity(other)
+    }
+}
+
+/// Whether both maps have `key`, with different values.
+fn has_conflicting_key(one: &Value, other: &Value, key: &str) -> bool {
+    match (one.get(key), other.get(key)) {
+        (Some(one), Some(other)) => one != other,
+        _ => false,
     }
 }
 
 fn describe_replaced_port(path: &[&str], old: &Value, new: &Value) -> Option<String> {
     let ["services", service, "ports"] = path else { return None };
     let address = |port: &Value| scalar(&port["host_ip"]).filter(|address| address != "0.0.0.0");
-    (scalar(&old["target"]) != scalar(&new["target"]) || address(old) != address(new))
-        .then(|| format!("services.{service}.ports: a later port replaces one with the same published number; Compose keeps both"))
+    if scalar(&old["target"]) == scalar(&new["target"]) && address(old) == address(new) {
+        return None;
+    }
+
+    Some(format!(
+        "services.{service}.ports: a later port replaces one with the same published number; \
+         Compose keeps both"
+    ))
 }
 
 /// A swarm publishes a number only once for each protocol. The target identifies a dynamic port.

@@ -77,6 +77,7 @@ pub fn load_from(
         ..LoadWarnings::default()
     };
     let result = load_project(working_dir, sources, options, &mut warnings);
+
     let missing_variables = std::mem::take(&mut warnings.missing_variables);
     let (warnings, dialect_differences) = warnings.into_messages();
     match result {
@@ -95,12 +96,13 @@ fn load_project(
     warnings: &mut LoadWarnings,
 ) -> Result<Project> {
     let dir = sources.first().map(|first| first.dir.clone()).unwrap_or_default();
-    let outer = working_dir
-        .filter(|outer| *outer != dir)
-        .map(|outer| VariableScope::root(outer, options, warnings))
-        .transpose()?;
+    let outer = match working_dir {
+        Some(outer) if outer != dir => Some(VariableScope::root(outer, options, warnings)?),
+        _ => None,
+    };
     let mut scope =
         VariableScope::new(EnvFiles::of_project(&dir, options), outer.as_ref(), options, warnings)?;
+
     let mut project = Project { dir, ..Project::default() };
     if scope.is_compose() {
         let declared = discovery::declared_name(sources, &scope, warnings)?;
@@ -108,6 +110,7 @@ fn load_project(
         project.name = declared.or_else(|| discovery::folder_name(&project.dir));
         scope.project_name.clone_from(&project.name);
     }
+
     let mut loader = ProjectLoader {
         scope: &scope,
         warnings,
@@ -116,13 +119,16 @@ fn load_project(
     (project.version, project.tree) = loader.load_sources(sources)?;
     loader.inherit_variables(&mut project.tree)?;
     service_variables::inline_env_files(&mut project.tree, &project.dir, &scope, warnings)?;
+
     for (key, value) in &project.payload_variables {
-        if !read_variable(&key.1, &project.dir, options)
-            .is_ok_and(|own| own.as_ref() == Some(value))
-        {
+        let (_, name) = key;
+        let own = read_variable(name, &project.dir, options);
+        let is_own = own.is_ok_and(|own| own.as_ref() == Some(value));
+        if !is_own {
             project.foreign_variables.insert(key.clone());
         }
     }
+
     Ok(project)
 }
 
@@ -141,10 +147,12 @@ impl ProjectLoader<'_> {
             return Ok((VERSION.to_owned(), Mapping::new()));
         };
         let Document { version, mut tree, .. } = self.load_file(first, &mut Vec::new())?;
+
         // An upload has one file and no shell, and its budget does not cover this comparison.
         let compares_environment =
             options.interpolate && options.budget.spend.is_none() && !self.scope.is_compose();
-        let mut files = Vec::from_iter(compares_environment.then(|| tree.clone()));
+        let mut files = if compares_environment { vec![tree.clone()] } else { Vec::new() };
+
         for source in others {
             let over = self
                 .load_file(&Source { dir: first.dir.clone(), ..source.clone() }, &mut Vec::new())?;
@@ -153,6 +161,7 @@ impl ProjectLoader<'_> {
                 tree = of_compose;
                 continue;
             }
+
             if over.version != version {
                 self.warnings.dialect_differences.add("version");
                 let first = format!("{}:{version}", first.name);
@@ -161,6 +170,7 @@ impl ProjectLoader<'_> {
                     second: format!("{}:{}", source.name, over.version),
                 });
             }
+
             let base = Value::from(tree.clone());
             apply_resets(&mut tree, &over.resets);
             MergeRules::DockerStack { variables: options.variables }.merge(
@@ -169,6 +179,7 @@ impl ProjectLoader<'_> {
                 over.tree.clone(),
                 &mut Vec::new(),
             );
+
             let step = MergeStep {
                 base: &base,
                 over: &over.tree.clone().into(),
@@ -181,12 +192,13 @@ impl ProjectLoader<'_> {
             }
             files.push(over.tree);
         }
+
         self.apply_profiles(&mut tree)?;
         if compares_environment {
-            self.warnings
-                .differences
-                .extend(environment_differences(&files, &tree, &first.dir, options));
+            let differences = environment_differences(&files, &tree, &first.dir, options);
+            self.warnings.differences.extend(differences);
         }
+
         Ok((version, tree))
     }
 
@@ -206,29 +218,26 @@ impl ProjectLoader<'_> {
                 format!("must not nest more than {CHAIN_MAX} files"),
             ));
         }
+
         visited.push(file_path);
         let mut document = parse(&source.name, &source.text, self.scope, self.warnings)?;
+
         // The including file wins, and then the earlier entry.
-        for entry in
-            Node::new("include", &document.tree.remove("include").unwrap_or_default()).items()?
-        {
+        let include = document.tree.remove("include").unwrap_or_default();
+        for entry in Node::new("include", &include).items()? {
             self.warnings.needs_compose = true;
             let included = self.load_included(source, &entry, visited)?;
             document.tree = self.merge(&[], included, document.tree, &document.resets)?;
         }
+
         let mut services = Mapping::new();
-        for name in document.tree["services"]
-            .as_mapping()
-            .into_iter()
-            .flat_map(Mapping::keys)
-            .filter_map(Value::as_str)
-        {
-            services.insert(
-                name.into(),
-                self.resolve_extends(source, &document, name, &mut Vec::new())?.into(),
-            );
+        let names = document.tree["services"].as_mapping().into_iter().flat_map(Mapping::keys);
+        for name in names.filter_map(Value::as_str) {
+            let service = self.resolve_extends(source, &document, name, &mut Vec::new())?;
+            services.insert(name.into(), service.into());
         }
         document.tree.insert("services".into(), services.into());
+
         visited.pop();
         Ok(document)
     }
@@ -250,13 +259,14 @@ impl ProjectLoader<'_> {
         let Some((first_path, other_paths)) = paths.split_first() else {
             return Ok(Mapping::new());
         };
+
         let project_dir = entry.get("project_directory").map(|dir| dir.text()).transpose()?;
-        let dir = project_dir
-            .as_deref()
-            .map(Path::new)
-            .or(Path::new(first_path).parent())
-            .unwrap_or(Path::new(""));
+        let dir = match &project_dir {
+            Some(dir) => Path::new(dir),
+            None => Path::new(first_path).parent().unwrap_or(Path::new("")),
+        };
         let first = Source { dir: source.dir.join(dir), ..open(source, first_path, options)? };
+
         let env_files = match entry.get("env_file") {
             Some(files) => {
                 EnvFiles::Named(files.texts()?.iter().map(|file| source.dir.join(file)).collect())
@@ -264,6 +274,7 @@ impl ProjectLoader<'_> {
             None => EnvFiles::Default(first.dir.join(".env")),
         };
         let scope = VariableScope::new(env_files, Some(self.scope), options, self.warnings)?;
+
         let mut loader = ProjectLoader {
             scope: &scope,
             warnings: self.warnings,
@@ -271,16 +282,13 @@ impl ProjectLoader<'_> {
         };
         let mut tree = loader.load_file(&first, visited)?.tree;
         for path in other_paths {
-            let over = loader.load_file(
-                &Source { dir: first.dir.clone(), ..open(source, path, options)? },
-                visited,
-            )?;
+            let file = Source { dir: first.dir.clone(), ..open(source, path, options)? };
+            let over = loader.load_file(&file, visited)?;
             tree = loader.merge(&[], tree, over.tree, &over.resets)?;
         }
-        loader
-            .warnings
-            .messages
-            .extend(service_variables::describe_included_values(&mut tree, &scope, self.scope));
+
+        let messages = service_variables::describe_included_values(&mut tree, &scope, self.scope);
+        loader.warnings.messages.extend(messages);
         loader.inherit_variables(&mut tree)?;
         PathPrefix::of_dir(dir, options.interpolate).rebase_project(&mut tree);
         Ok(tree)
@@ -289,7 +297,11 @@ impl ProjectLoader<'_> {
     /// Reads the variables that the files name without a `$`, while their scope exists.
     fn inherit_variables(&mut self, tree: &mut Mapping) -> Result<()> {
         service_variables::fill_bare_keys(tree, self.scope);
-        for section in ["secrets", "configs"].into_iter().filter(|_| self.scope.is_compose()) {
+        if !self.scope.is_compose() {
+            return Ok(());
+        }
+
+        for section in ["secrets", "configs"] {
             let objects =
                 Node::new(section, tree.get(section).unwrap_or(&Value::Null)).entries()?;
             for variable in objects.values().filter_map(|object| object.get("environment")) {
@@ -326,6 +338,7 @@ impl ProjectLoader<'_> {
             ));
         }
         visited.push(step);
+
         let Some(service) = document.tree["services"][name].as_mapping() else {
             let reason =
                 format!("cannot extend service {name:?} in {}: service not found", source.name);
@@ -336,11 +349,13 @@ impl ProjectLoader<'_> {
                 .budget
                 .charge(|| service.keys().chain(service.values()).map(copy_cost).sum())?;
         }
+
         let mut service = service.clone();
         let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else {
             return Ok(service);
         };
         self.warnings.needs_compose = true;
+
         let node = Node::new(format!("services.{name}.extends"), &extends);
         let (file, other) = if extends.is_mapping() {
             node.check_keys(&["file", "service"])?;
@@ -351,6 +366,7 @@ impl ProjectLoader<'_> {
         } else {
             (None, node.text()?)
         };
+
         let base = match file {
             None => self.resolve_extends(source, document, &other, visited)?,
             Some(file) => {
@@ -361,6 +377,7 @@ impl ProjectLoader<'_> {
                 base
             }
         };
+
         self.merge(&["services", name], base, service, &document.resets["services"][name])
     }
 
@@ -372,6 +389,7 @@ impl ProjectLoader<'_> {
         resets: &Value,
     ) -> Result<Mapping> {
         self.scope.options.budget.charge(|| merge_cost(base.values().chain(over.values())))?;
+
         apply_resets(&mut base, resets);
         let mut differences = Vec::new();
         MergeRules::Compose.merge(path, &mut base, over, &mut differences);
@@ -395,6 +413,7 @@ impl ProjectLoader<'_> {
                 self.scope.report_if_unset(PROFILES_VARIABLE, self.warnings);
             }
         }
+
         if let Some(Value::Mapping(services)) = tree.get_mut("services") {
             services.retain(|name, _| scalar(name).is_none_or(|name| !disabled.contains(&name)));
         }
@@ -406,6 +425,7 @@ fn included_paths(entry: &Node<'_>) -> Result<Vec<String>> {
     if !entry.value.is_mapping() {
         return Ok(vec![entry.text()?]);
     }
+
     entry.check_keys(&["path", "env_file", "project_directory"])?;
     entry.get("path").map_or_else(|| Err(entry.invalid("must have a path")), |path| path.texts())
 }
@@ -426,11 +446,10 @@ fn disabled_services(tree: &Mapping, enabled: &BTreeSet<&str>) -> Result<BTreeSe
     for (name, service) in Node::new("services", &tree["services"]).entries()? {
         let profiles =
             service.get("profiles").map_or_else(|| Ok(Vec::new()), |profiles| profiles.texts())?;
-        if !profiles.is_empty()
-            && !profiles
-                .iter()
-                .any(|profile| enabled.contains(profile.as_str()) || enabled.contains("*"))
-        {
+        let has_enabled_profile = profiles
+            .iter()
+            .any(|profile| enabled.contains(profile.as_str()) || enabled.contains("*"));
+        if !profiles.is_empty() && !has_enabled_profile {
             disabled.insert(name);
         }
     }

@@ -17,13 +17,11 @@ const LISTS: [&str; 5] = ["dns", "dns_search", "dns_opt", "tmpfs", "expose"];
 pub(super) fn services(services: &mut Value, interpolated: bool) -> Result<()> {
     let Value::Mapping(services) = services else { return Ok(()) };
     for (name, service) in services.iter_mut() {
-        let path = format!(
-            "services.{}",
-            name.as_str().ok_or_else(|| ComposeError::invalid(
-                "services",
-                "must have keys that are strings"
-            ))?
-        );
+        let Some(name) = name.as_str() else {
+            return Err(ComposeError::invalid("services", "must have keys that are strings"));
+        };
+
+        let path = format!("services.{name}");
         match service {
             Value::Mapping(map) => normalize_service(&path, map, interpolated)?,
             _ => return Err(ComposeError::invalid(&path, "must be a mapping")),
@@ -36,12 +34,8 @@ pub(super) fn services(services: &mut Value, interpolated: bool) -> Result<()> {
 pub(super) fn objects(section: &str, objects: &mut Value) -> Result<()> {
     for (name, object) in objects.as_mapping_mut().into_iter().flatten() {
         if let Value::Mapping(object) = object {
-            change(
-                &format!("{section}.{}", scalar(name).unwrap_or_default()),
-                object,
-                "labels",
-                pairs,
-            )?;
+            let path = format!("{section}.{}", scalar(name).unwrap_or_default());
+            change(&path, object, "labels", pairs)?;
         }
     }
     Ok(())
@@ -58,6 +52,7 @@ fn change(
     if inner.is_null() {
         return Ok(());
     }
+
     *inner = change(&Node::new(format!("{path}.{key}"), inner))?;
     Ok(())
 }
@@ -66,6 +61,7 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
     let has_variable = |node: &Node<'_>| {
         !interpolated && node.value.as_str().is_some_and(|text| text.contains('$'))
     };
+
     for key in PAIRS {
         change(path, map, key, pairs)?;
     }
@@ -80,6 +76,7 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
     for key in ["networks", "depends_on"] {
         change(path, map, key, settings_by_name)?;
     }
+
     change(path, map, "ports", |node| {
         expand_items(node, |node| {
             if has_variable(node) {
@@ -103,6 +100,7 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
             expand_items(node, |node| Ok(vec![to_mapping(node, "source")?]))
         })?;
     }
+
     change(path, map, "build", |node| to_mapping(node, "context"))?;
     if let Some(Value::Mapping(build)) = map.get_mut("build") {
         let path = &format!("{path}.build");
@@ -113,6 +111,7 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
             expand_items(node, |node| Ok(vec![to_mapping(node, "source")?]))
         })?;
     }
+
     if let Some(Value::Mapping(health)) = map.get_mut("healthcheck") {
         change(&format!("{path}.healthcheck"), health, "test", health_test)?;
     }
@@ -158,6 +157,7 @@ fn extra_hosts(node: &Node<'_>) -> Result<Value> {
         };
         return Ok(node.texts()?.into_iter().map(line).collect::<Vec<_>>().into());
     }
+
     let mut lines = Vec::new();
     let mut hosts: Vec<_> = node.entries()?.into_iter().collect();
     // The colon sorts `db-1` before `db`.
@@ -191,6 +191,7 @@ fn settings_by_name(node: &Node<'_>) -> Result<Value> {
             node.texts()?.into_iter().map(|name| (name.into(), Value::Null)).collect(),
         ));
     }
+
     node.entries()?;
     Ok(node.value.clone())
 }

@@ -43,6 +43,7 @@ pub(super) fn parse(
 ) -> Result<Document> {
     let budget = scope.options.budget;
     budget.charge(|| scan_cost(text))?;
+
     let yaml = |error: granit_parser::ScanError| ComposeError::Yaml {
         file: file.to_owned(),
         reason: format!(
@@ -59,13 +60,16 @@ pub(super) fn parse(
         reason: reason.to_owned(),
         line: None,
     })?;
+
     let Value::Mapping(tree) = &value else {
         return Err(ComposeError::invalid("(root)", "Top-level object must be a mapping"));
     };
     Node::new("(root)", &value).check_keys(&[&KEYS[..], &IGNORED].concat())?;
     // Compose ignores the version.
-    let version = version(tree.get("version").filter(|_| !scope.is_compose()))
-        .inspect_err(|_| warnings.dialect_differences.add("version"))?;
+    let given_version = if scope.is_compose() { None } else { tree.get("version") };
+    let version =
+        version(given_version).inspect_err(|_| warnings.dialect_differences.add("version"))?;
+
     let Value::Mapping(mut tree) = value else { unreachable!("it was a mapping above") };
     tree.remove("version");
     if scope.is_compose() {
@@ -73,6 +77,7 @@ pub(super) fn parse(
     }
     let ignored: Vec<&str> =
         IGNORED.into_iter().filter(|key| tree.remove(*key).is_some()).collect();
+
     let mut resets = Mapping::new();
     for section in SECTIONS {
         let mut part = tree.remove(section).unwrap_or_default();
@@ -84,6 +89,7 @@ pub(super) fn parse(
         if !part.is_mapping() {
             return Err(ComposeError::invalid(section, "must be a mapping"));
         }
+
         scope.interpolate(section, &mut part, warnings)?;
         if section == "services" {
             budget.charge(|| port_ranges_cost(&part))?;
@@ -94,17 +100,21 @@ pub(super) fn parse(
         }
         tree.insert(section.into(), part);
     }
+
     if let Some(include) = tree.get_mut("include") {
         scope.interpolate("include", include, warnings)?;
     }
     scope.report_inherited(&tree, warnings);
+
     let messages = &mut warnings.messages;
-    messages.extend(
-        has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")),
-    );
-    messages.extend((!ignored.is_empty()).then(|| {
-        format!("{IGNORING_UNSUPPORTED} top-level options in {file}: {}", ignored.join(", "))
-    }));
+    if has_more {
+        messages.push(format!("Ignoring the YAML documents after the first one in {file}"));
+    }
+    if !ignored.is_empty() {
+        let keys = ignored.join(", ");
+        messages.push(format!("{IGNORING_UNSUPPORTED} top-level options in {file}: {keys}"));
+    }
+
     Ok(Document { version, tree, resets: resets.into() })
 }
 
@@ -150,6 +160,7 @@ fn apply_merge_keys(value: &mut Value) -> std::result::Result<(), &'static str> 
         Value::Mapping(map) => {
             // This includes the value of `<<`, which is therefore resolved before it is merged.
             map.values_mut().try_for_each(apply_merge_keys)?;
+
             let merged = match map.remove("<<") {
                 None => return Ok(()),
                 Some(Value::Sequence(maps)) => maps,
@@ -173,6 +184,7 @@ fn version(given: Option<&Value>) -> Result<String> {
     let Some(given) = given.filter(|given| !given.is_null()) else { return Ok(VERSION.to_owned()) };
     let version =
         scalar(given).ok_or_else(|| ComposeError::invalid("version", "must be a string"))?;
+
     let minor = match version.split_once('.') {
         None if version == "3" => return Ok(VERSION.to_owned()),
         Some(("3", minor)) => minor.parse::<u32>().ok(),

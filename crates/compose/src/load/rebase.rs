@@ -27,6 +27,7 @@ impl<'a> PathPrefix<'a> {
             }
             self.rebase_service(service);
         }
+
         for section in ["secrets", "configs"] {
             objects(tree, section).for_each(|object| self.rebase_key(object, "file"));
         }
@@ -38,17 +39,17 @@ impl<'a> PathPrefix<'a> {
     }
 
     pub(super) fn rebase_service(&self, service: &mut Mapping) {
-        if let Some(build) = service
-            .get_mut("build")
-            .filter(|build| !build["context"].as_str().is_some_and(is_remote_context))
+        if let Some(build) = service.get_mut("build")
+            && !build["context"].as_str().is_some_and(is_remote_context)
         {
             self.rebase_key(build, "context");
         }
+
         items(service, "env_file").for_each(|file| self.rebase_key(file, "path"));
         for mount in items(service, "volumes") {
-            if mount["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("bind"))
-                && mount["source"] != ""
-            {
+            let is_bind =
+                mount["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("bind"));
+            if is_bind && mount["source"] != "" {
                 self.rebase_key(mount, "source");
             }
         }
@@ -61,9 +62,8 @@ impl<'a> PathPrefix<'a> {
         if is_relative {
             let joined: PathBuf =
                 Path::new(".").join(self.dir).join(path.as_str()).components().collect();
-            *path = if joined.is_absolute() { clean_path(&joined) } else { joined }
-                .display()
-                .to_string();
+            let rebased = if joined.is_absolute() { clean_path(&joined) } else { joined };
+            *path = rebased.display().to_string();
         }
     }
 }

@@ -11,20 +11,22 @@ use std::path::Path;
 
 /// Gives the bare keys their values.
 pub(super) fn fill_bare_keys(tree: &mut Mapping, scope: &VariableScope<'_>) {
-    let fill = |pairs: Option<&mut Value>| {
-        for (key, value) in pairs
-            .and_then(Value::as_mapping_mut)
-            .into_iter()
-            .flatten()
-            .filter(|(_, value)| value.is_null())
-        {
-            *value =
-                key.as_str().and_then(|name| scope.lookup(name)).map_or(Value::Null, Value::from);
+    if !scope.is_compose() || !scope.options.interpolate {
+        return;
+    }
+
+    for (_, service) in services(tree) {
+        fill_pairs(service.get_mut("environment"), scope);
+        fill_pairs(service.get_mut("build").and_then(|build| build.get_mut("args")), scope);
+    }
+}
+
+fn fill_pairs(pairs: Option<&mut Value>, scope: &VariableScope<'_>) {
+    for (key, value) in pairs.and_then(Value::as_mapping_mut).into_iter().flatten() {
+        if value.is_null() {
+            let inherited = key.as_str().and_then(|name| scope.lookup(name));
+            *value = inherited.map_or(Value::Null, Value::from);
         }
-    };
-    for (_, service) in services(tree).filter(|_| scope.is_compose() && scope.options.interpolate) {
-        fill(service.get_mut("environment"));
-        fill(service.get_mut("build").and_then(|build| build.get_mut("args")));
     }
 }
 
@@ -35,25 +37,30 @@ pub(super) fn describe_included_values(
     scope: &VariableScope<'_>,
     parent: &VariableScope<'_>,
 ) -> Vec<String> {
-    let describe = |(name, service): (&Value, &mut Value)| {
+    if !scope.is_compose() || !scope.options.interpolate {
+        return Vec::new();
+    }
+
+    let mut messages = Vec::new();
+    for (name, service) in services(tree) {
         let pairs = [&service["environment"], &service["build"]["args"]]
             .into_iter()
             .filter_map(Value::as_mapping)
             .flatten();
         let bare = pairs.filter(|(_, value)| value.is_null()).filter_map(|(key, _)| key.as_str());
-        let keys = Vec::from_iter(
-            bare.filter(|key| parent.lookup(key).is_none() && scope.lookup(key).is_some()),
-        )
-        .join(", ");
-        let name = scalar(name).filter(|_| !keys.is_empty())?;
-        Some(format!(
-            "services.{name}: the included .env fills {keys}; Compose does that only for a list under environment"
-        ))
-    };
-    services(tree)
-        .filter(|_| scope.is_compose() && scope.options.interpolate)
-        .filter_map(describe)
-        .collect()
+        let filled = bare.filter(|key| parent.lookup(key).is_none() && scope.lookup(key).is_some());
+        let keys = Vec::from_iter(filled).join(", ");
+
+        if !keys.is_empty()
+            && let Some(name) = scalar(name)
+        {
+            messages.push(format!(
+                "services.{name}: the included .env fills {keys}; Compose does that only for a \
+                 list under environment"
+            ));
+        }
+    }
+    messages
 }
 
 /// Moves the variables of each `env_file` to `environment`. Without `--compose`, it only reports
@@ -64,9 +71,11 @@ pub(super) fn inline_env_files(
     scope: &VariableScope<'_>,
     warnings: &mut LoadWarnings,
 ) -> Result<()> {
-    for (name, service) in services(tree)
-        .filter(|(_, service)| scope.options.interpolate && !service["env_file"].is_null())
-    {
+    if !scope.options.interpolate {
+        return Ok(());
+    }
+
+    for (name, service) in services(tree).filter(|(_, service)| !service["env_file"].is_null()) {
         let node = Node::new(format!("services.{}", scalar(name).unwrap_or_default()), service);
         let files = environment::read_files(dir, scope.options, &node)?;
         let parsed = parse_files(&files, &service["environment"], scope);
@@ -77,6 +86,7 @@ pub(super) fn inline_env_files(
             }
             continue;
         }
+
         let parsed = parsed?;
         warnings.unset_variables.extend(parsed.unset_variables);
         let mut variables = Mapping::from_iter(
@@ -95,6 +105,7 @@ fn parse_files(files: &[EnvFile], own: &Value, scope: &VariableScope<'_>) -> Res
     let lookup = |name: &str| {
         scope.lookup_as_compose(name).or_else(|| copy_value(own[name].as_str()?, budget))
     };
+
     let mut parsed = DotEnv::default();
     for file in files {
         if file.is_raw {

@@ -13,28 +13,31 @@ pub(super) fn extract_resets(path: &str, value: &mut Value, warnings: &mut LoadW
     let is_reset = has_tag(value, "!reset") || has_tag(value, "!override");
     let is_empty = value.as_sequence().is_some_and(Vec::is_empty)
         || value.as_mapping().is_some_and(Mapping::is_empty);
-    warnings.differences.extend(
-        (has_tag(value, "!reset") && !is_empty).then(|| (path.to_owned(), "it ignores `!reset`")),
-    );
+    if has_tag(value, "!reset") && !is_empty {
+        warnings.differences.insert(path.to_owned(), "it ignores `!reset`");
+    }
+
     if let Value::Tagged(tagged) = value {
         *value = if tagged.value.is_null() && !is_reset {
             "".into()
         } else {
             std::mem::take(&mut tagged.value)
         };
-        warnings.messages.extend((!is_reset).then(|| {
-            format!("{path}: its YAML tag has no effect; quote a value that starts with `!`")
-        }));
+        if !is_reset {
+            warnings.messages.push(format!(
+                "{path}: its YAML tag has no effect; quote a value that starts with `!`"
+            ));
+        }
     }
+
     let mut resets = Mapping::new();
     let mut visit = |key: Value, inner: &mut Value| {
         let is_kept = !has_tag(inner, "!reset");
-        let inner_resets = extract_resets(
-            &format!("{path}.{}", scalar(&key).unwrap_or_default()),
-            inner,
-            warnings,
-        );
-        resets.extend((!inner_resets.is_null()).then_some((key, inner_resets)));
+        let inner_path = format!("{path}.{}", scalar(&key).unwrap_or_default());
+        let inner_resets = extract_resets(&inner_path, inner, warnings);
+        if !inner_resets.is_null() {
+            resets.insert(key, inner_resets);
+        }
         is_kept
     };
     let mut indexes = 0_usize..;
@@ -45,6 +48,7 @@ pub(super) fn extract_resets(path: &str, value: &mut Value, warnings: &mut LoadW
         }
         _ => {}
     }
+
     match resets {
         _ if is_reset => true.into(),
         resets if resets.is_empty() => Value::Null,

@@ -75,6 +75,7 @@ impl<'a> VariableScope<'a> {
         let project_name =
             parent.and_then(|parent| copy_value(parent.project_name.as_ref()?, options.budget));
         let mut scope = Self { options, project_name, parent, files, dot_env: OnceCell::new() };
+
         if scope.is_compose() {
             let (mut dot_env, result) = scope.read_files();
             result?;
@@ -86,12 +87,11 @@ impl<'a> VariableScope<'a> {
 
     /// Returns the valid entries also after an error.
     fn read_files(&self) -> (DotEnv, Result<()>) {
-        let lookup = |name: &str| {
-            self.parent.map_or_else(
-                || (self.options.variables)(name),
-                |parent| parent.lookup_as_compose(name),
-            )
+        let lookup = |name: &str| match self.parent {
+            Some(parent) => parent.lookup_as_compose(name),
+            None => (self.options.variables)(name),
         };
+
         let mut dot_env = DotEnv::default();
         let result =
             self.files.paths().iter().try_for_each(|path| match (self.options.read)(path) {
@@ -144,11 +144,8 @@ impl<'a> VariableScope<'a> {
                 self.interpolate(&format!("{path}.{at}"), item, warnings)
             }),
             Value::Mapping(map) => map.iter_mut().try_for_each(|(key, item)| {
-                self.interpolate(
-                    &format!("{path}.{}", scalar(key).unwrap_or_default()),
-                    item,
-                    warnings,
-                )
+                let item_path = format!("{path}.{}", scalar(key).unwrap_or_default());
+                self.interpolate(&item_path, item, warnings)
             }),
             _ => Ok(()),
         }
@@ -164,6 +161,7 @@ impl<'a> VariableScope<'a> {
         let lookup = |name: &str| self.lookup(name);
         let mut expansion = Expansion::new(path, text, &lookup, self.options.dialect);
         let result = expansion.run();
+
         for name in expansion.unset_without_default {
             budget.charge(|| VALUE_COST + path.len())?;
             warnings.unset_variables.entry(name.to_owned()).or_insert_with(|| path.to_owned());
@@ -173,14 +171,19 @@ impl<'a> VariableScope<'a> {
             warnings.missing_variables.extend(expansion.unset.into_iter().map(str::to_owned));
             return result;
         }
+
         let is_file_mode = matches!(
             path.rsplit('.').take(3).collect::<Vec<_>>()[..],
             ["mode", _, "secrets" | "configs"]
         );
-        let difference = expansion
-            .difference
-            .or(is_file_mode.then_some("it reads a mode from a variable as decimal, not as octal"));
-        warnings.differences.extend(difference.map(|reason| (path.to_owned(), reason)));
+        if let Some(reason) = expansion.difference {
+            warnings.differences.insert(path.to_owned(), reason);
+        } else if is_file_mode {
+            let reason = "it reads a mode from a variable as decimal, not as octal";
+            warnings.differences.insert(path.to_owned(), reason);
+        }
+
+        // The rest reports what `--compose` would change.
         if expansion.unset.contains(PROJECT_NAME_VARIABLE)
             && self.find_in_dot_env(PROJECT_NAME_VARIABLE).is_none()
         {
@@ -198,6 +201,7 @@ impl<'a> VariableScope<'a> {
         {
             expansion.unset.iter().for_each(|name| self.report_if_unset(name, warnings));
         }
+
         result
     }
 
@@ -215,6 +219,7 @@ impl<'a> VariableScope<'a> {
             .map(|(key, _)| key);
         let sources =
             objects("secrets").chain(objects("configs")).map(|object| &object["environment"]);
+
         bare_keys
             .chain(sources)
             .filter_map(Value::as_str)
@@ -225,6 +230,7 @@ impl<'a> VariableScope<'a> {
         if !self.options.interpolate || self.lookup(name).is_some() {
             return;
         }
+
         if self.is_compose() {
             warnings.missing_variables.insert(name.to_owned());
         } else if let Some((file, _)) = self.find_in_dot_env(name) {

@@ -29,12 +29,17 @@ impl LoadWarnings {
             let names = Vec::from_iter(names).join(", ");
             self.dialect_differences.add(format!("{names} from {}", file.display()));
         }
+
         for (name, path) in self.unset_variables {
             messages.push(format!("{path}: variable {name} is not set, so it counts as empty"));
         }
-        for (path, reason) in self.differences.into_iter().filter(|_| !self.needs_compose) {
-            messages.push(format!("{path}: `docker stack` gets another result, because {reason}"));
+        if !self.needs_compose {
+            for (path, reason) in self.differences {
+                messages
+                    .push(format!("{path}: `docker stack` gets another result, because {reason}"));
+            }
         }
+
         let mut seen = BTreeSet::new();
         messages.retain(|message| seen.insert(message.clone()));
         (messages, self.dialect_differences)

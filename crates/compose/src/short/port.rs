@@ -27,6 +27,7 @@ fn parse_with_host_ip(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
     if target.is_empty() {
         return Err(format!("no port specified: {text}<empty>"));
     }
+
     let targets = range(target).ok_or_else(|| format!("invalid containerPort: {target}"))?;
     let several_targets = targets.start() != targets.end();
     let publishes = match published {
@@ -41,10 +42,12 @@ fn parse_with_host_ip(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
             "invalid ranges specified for container and host Ports: {target} and {published}"
         ));
     }
+
     let protocol: PortProtocol = match protocol {
         "" => PortProtocol::Tcp,
         word => word.parse().map_err(|_| format!("invalid proto: {word}"))?,
     };
+
     let port = |target_port, published_port| PortConfig {
         protocol,
         target_port,
@@ -53,10 +56,9 @@ fn parse_with_host_ip(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
         ..PortConfig::default()
     };
     let ports = if several_targets {
-        targets
-            .zip(publishes.chain(std::iter::repeat(0)))
-            .map(|(target, published)| port(target, published))
-            .collect()
+        // Without a published range, each target gets 0, which is a dynamic port.
+        let publishes = publishes.chain(std::iter::repeat(0));
+        targets.zip(publishes).map(|(target, published)| port(target, published)).collect()
     } else {
         publishes.map(|published| port(*targets.start(), published)).collect()
     };
@@ -87,6 +89,7 @@ pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Vec<Value>, ComposeError
     if node.value.is_mapping() {
         return Ok(vec![node.value.clone()]);
     }
+
     let text = node.text()?;
     let (host, ports) = parse_with_host_ip(&text).map_err(|reason| node.invalid(reason))?;
     Ok(ports.iter().map(|port| to_mapping(host, port)).collect())

@@ -13,6 +13,7 @@ pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Value, ComposeError> {
     if node.value.is_mapping() {
         return Ok(node.value.clone());
     }
+
     let text = node.text()?;
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts[..] {
@@ -27,6 +28,7 @@ pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Value, ComposeError> {
     if target.is_empty() || (text.contains(':') && source.is_empty() && options.is_empty()) {
         return Err(node.invalid(format!("invalid spec: {text}: empty section between colons")));
     }
+
     let mut map = Mapping::new();
     let bind = is_path(source);
     map.insert("type".into(), if bind { "bind" } else { "volume" }.into());
@@ -34,10 +36,9 @@ pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Value, ComposeError> {
         map.insert("source".into(), source.into());
     }
     map.insert("target".into(), target.into());
-    options
-        .split(',')
-        .filter(|option| !option.is_empty())
-        .for_each(|option| apply(&mut map, bind, option));
+    for option in options.split(',').filter(|option| !option.is_empty()) {
+        apply(&mut map, bind, option);
+    }
     Ok(map.into())
 }
 
@@ -52,6 +53,7 @@ fn apply(map: &mut Mapping, bind: bool, option: &str) {
         inner.insert(key.into(), value);
         map.insert(section.into(), inner.into());
     };
+
     match option {
         "ro" => drop(map.insert("read_only".into(), true.into())),
         "rw" => drop(map.remove("read_only")),

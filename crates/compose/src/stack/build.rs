@@ -64,11 +64,8 @@ pub enum Dockerfile {
 
 impl ServiceBuild {
     pub fn set_image(&self, spec: &mut ServiceSpec, image: &BuiltImage) {
-        set_built_image(
-            spec,
-            format!("{}@{}", self.tag, image.digest),
-            vec![image.platform.clone()],
-        );
+        let reference = format!("{}@{}", self.tag, image.digest);
+        set_built_image(spec, reference, vec![image.platform.clone()]);
     }
 
     /// Gives the spec the image of the deployed service, if that comes from a build under the same
@@ -81,27 +78,22 @@ impl ServiceBuild {
         spec: &mut ServiceSpec,
         deployed: Option<&ServiceSpec>,
     ) -> Result<bool> {
-        let built = deployed.filter(|old| {
-            old.labels.contains_key(BUILT_LABEL)
-                && old.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL)
-        });
-        let Some((task, container)) = built
-            .and_then(|old| Some((&old.task_template, old.task_template.container_spec.as_ref()?)))
-        else {
-            let reason =
-                "no image specified, and none is built yet; use `swarm stack deploy --build`";
-            return if self.has_image {
-                Ok(false)
-            } else {
-                Err(ComposeError::service(&self.key, reason))
-            };
-        };
-        set_built_image(
-            spec,
-            container.image.clone(),
-            task.placement.clone().unwrap_or_default().platforms,
-        );
-        Ok(true)
+        if let Some(old) = deployed
+            && old.labels.contains_key(BUILT_LABEL)
+            && old.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL)
+            && let Some(container) = &old.task_template.container_spec
+        {
+            let platforms = old.task_template.placement.clone().unwrap_or_default().platforms;
+            set_built_image(spec, container.image.clone(), platforms);
+            return Ok(true);
+        }
+
+        if self.has_image {
+            return Ok(false);
+        }
+
+        let reason = "no image specified, and none is built yet; use `swarm stack deploy --build`";
+        Err(ComposeError::service(&self.key, reason))
     }
 }
 
@@ -156,6 +148,7 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<BTreeMap<String, S
             without_build.push((key, name));
             continue;
         };
+
         // A digest under the name of a registry stands for a manifest in that registry.
         let is_in_registry =
             image.digest.is_some() || name.starts_with(&format!("{}/", image.domain));
@@ -169,6 +162,7 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<BTreeMap<String, S
             has_image: service.get("image").is_some(),
             build: convert(context, service, &section).map_err(|error| error.to_string()),
         };
+
         let shared = by_image
             .entry(name.clone())
             .or_insert_with(|| ServiceBuild { has_image: true, ..own.clone() });
@@ -179,12 +173,13 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<BTreeMap<String, S
         }
         builds.insert(context.service_name(key), own);
     }
-    builds.extend(without_build.into_iter().filter_map(|(key, image)| {
-        Some((
-            context.service_name(key),
-            ServiceBuild { key: key.clone(), ..by_image.get(&image)?.clone() },
-        ))
-    }));
+
+    for (key, image) in without_build {
+        if let Some(shared) = by_image.get(&image) {
+            let build = ServiceBuild { key: key.clone(), ..shared.clone() };
+            builds.insert(context.service_name(key), build);
+        }
+    }
     Ok(builds)
 }
 
@@ -198,9 +193,11 @@ fn convert(context: &StackContext<'_>, service: &Node<'_>, node: &Node<'_>) -> R
         return Err(forbidden
             .invalid("is not supported; build this image with `docker build` on a manager"));
     }
+
     let text = |key: &str| node.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
     let texts = |key: &str| node.get(key).map_or_else(|| Ok(Vec::new()), |node| node.texts());
     let boolean = |key: &str| node.get(key).map_or(Ok(false), |node| node.boolean());
+
     let folder = text("context")?;
     if is_remote_context(&folder) {
         return Err(node.invalid("must have a local folder as its context"));
@@ -214,6 +211,7 @@ fn convert(context: &StackContext<'_>, service: &Node<'_>, node: &Node<'_>) -> R
         (None, Some(inline)) => Dockerfile::Inline(inline.text()?),
         (None, None) => Dockerfile::Path(folder.join("Dockerfile")),
     };
+
     let mut platforms =
         service.get("platform").map_or_else(|| texts("platforms"), |platform| platform.texts())?;
     if platforms.len() > 1 {
@@ -221,6 +219,7 @@ fn convert(context: &StackContext<'_>, service: &Node<'_>, node: &Node<'_>) -> R
             node.invalid("has several platforms; choose one with the `platform` of the service")
         );
     }
+
     let args = node.get("args").map(|args| args.pairs()).transpose()?.unwrap_or_default();
     let inherit = |(name, value): (String, Option<String>)| {
         value.or_else(|| (context.load_options.variables)(&name)).map(|value| (name, value))
@@ -238,6 +237,7 @@ fn convert(context: &StackContext<'_>, service: &Node<'_>, node: &Node<'_>) -> R
         secrets: secrets(context, node)?,
         ..BuildRequest::default()
     };
+
     Ok(Build {
         context: folder,
         dockerfile,
@@ -262,6 +262,7 @@ fn secrets(context: &StackContext<'_>, build: &Node<'_>) -> Result<BTreeMap<Stri
         if external(secret)?.is_some() {
             return Err(item.invalid("cannot be an external secret"));
         }
+
         let id = item.get("target").map_or(Ok(source), |target| target.text())?;
         secrets.insert(id, payloads::data(context, payloads::SECRETS, secret)?.into());
     }

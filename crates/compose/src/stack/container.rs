@@ -20,6 +20,7 @@ pub(super) fn spec(
     let boolean = |key: &str| node.get(key).map(|node| node.boolean()).transpose();
     let (capability_add, capability_drop) =
         capabilities::effective(&texts("cap_add")?, &texts("cap_drop")?);
+
     let mut hosts = Vec::new();
     for host in texts("extra_hosts")? {
         let (name, ip) = host
@@ -28,6 +29,7 @@ pub(super) fn spec(
         let ip = ip.strip_prefix('[').and_then(|ip| ip.strip_suffix(']')).unwrap_or(ip);
         hosts.push(format!("{ip} {name}"));
     }
+
     let labels =
         node.get("labels").map_or_else(|| Ok(BTreeMap::new()), |labels| labels.labels())?;
     let mut command = texts("entrypoint")?;
@@ -38,6 +40,7 @@ pub(super) fn spec(
         // The engine then drops the entrypoint of the image.
         command.push(String::new());
     }
+
     Ok(ContainerSpec {
         image: super::build::image_name(context, key, node)?,
         labels: context.labels(labels),
@@ -88,6 +91,7 @@ pub(super) fn health(context: &StackContext<'_>, node: &Node<'_>) -> Result<Heal
         "start_period",
         "start_interval",
     ])?;
+
     let test = node.get("test").map_or_else(|| Ok(Vec::new()), |test| test.texts())?;
     if node.get("disable").map(|node| node.boolean()).transpose()?.unwrap_or_default() {
         if !test.is_empty() && !context.follows_compose("a disabled healthcheck with a test") {
@@ -95,6 +99,7 @@ pub(super) fn health(context: &StackContext<'_>, node: &Node<'_>) -> Result<Heal
         }
         return Ok(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });
     }
+
     let time = |key: &str| -> Result<Nanos> { node.get(key).map_or(Ok(0), |node| node.duration()) };
     Ok(HealthConfig {
         test,
@@ -109,21 +114,21 @@ pub(super) fn health(context: &StackContext<'_>, node: &Node<'_>) -> Result<Heal
 /// Sorted by name. A single number sets both limits.
 fn ulimits(node: &Node<'_>) -> Result<Vec<Ulimit>> {
     let Some(limits) = node.get("ulimits") else { return Ok(Vec::new()) };
-    let one = |(name, node): (String, Node<'_>)| {
-        if !node.value.is_mapping() {
-            let both = node.integer()?;
-            return Ok(Ulimit { name, soft: both, hard: both });
-        }
-        node.check_keys(&["soft", "hard"])?;
-        let limit = |key: &str| {
-            node.get(key).map_or_else(
-                || Err(node.invalid(format!("must have a {key} limit"))),
-                |node| node.integer(),
-            )
-        };
-        Ok(Ulimit { name, soft: limit("soft")?, hard: limit("hard")? })
+    limits.entries()?.into_iter().map(|(name, limit)| ulimit(name, &limit)).collect()
+}
+
+fn ulimit(name: String, node: &Node<'_>) -> Result<Ulimit> {
+    if !node.value.is_mapping() {
+        let both = node.integer()?;
+        return Ok(Ulimit { name, soft: both, hard: both });
+    }
+
+    node.check_keys(&["soft", "hard"])?;
+    let limit = |key: &str| match node.get(key) {
+        Some(limit) => limit.integer(),
+        None => Err(node.invalid(format!("must have a {key} limit"))),
     };
-    limits.entries()?.into_iter().map(one).collect()
+    Ok(Ulimit { name, soft: limit("soft")?, hard: limit("hard")? })
 }
 
 pub(super) fn log_driver(node: &Node<'_>) -> Result<Option<Driver>> {
@@ -140,6 +145,7 @@ pub(super) fn log_driver(node: &Node<'_>) -> Result<Option<Driver>> {
 fn privileges(node: &Node<'_>) -> Result<Option<Privileges>> {
     let Some(credentials) = node.get("credential_spec") else { return Ok(None) };
     credentials.check_keys(&["config", "file", "registry"])?;
+
     let text =
         |key: &str| credentials.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
     let spec = CredentialSpec {
@@ -147,9 +153,9 @@ fn privileges(node: &Node<'_>) -> Result<Option<Privileges>> {
         file: text("file")?,
         registry: text("registry")?,
     };
-    if [&spec.config, &spec.file, &spec.registry].iter().filter(|text| !text.is_empty()).count()
-        != 1
-    {
+
+    let sources = [&spec.config, &spec.file, &spec.registry];
+    if sources.iter().filter(|text| !text.is_empty()).count() != 1 {
         return Err(credentials.invalid("must have exactly one of config, file and registry"));
     }
     Ok(Some(Privileges { credential_spec: Some(spec), ..Privileges::default() }))

@@ -48,9 +48,10 @@ impl StackContext<'_> {
     }
 
     pub(super) fn network_name(&self, key: &str) -> Result<String> {
-        let name = self
-            .object("networks", key)
-            .map_or_else(|| Ok(self.scoped_name(key)), |network| self.name_of(key, network))?;
+        let name = match self.object("networks", key) {
+            Some(network) => self.name_of(key, network)?,
+            None => self.scoped_name(key),
+        };
         Ok(self.replace_dots(name))
     }
 
@@ -61,15 +62,21 @@ impl StackContext<'_> {
 
     /// Rejects two services or networks that the replacement of dots would merge.
     pub(super) fn check_distinct_names(&self) -> Result<()> {
-        for section in ["services", "networks"].into_iter().filter(|_| self.is_compose()) {
+        if !self.is_compose() {
+            return Ok(());
+        }
+
+        for section in ["services", "networks"] {
             let mut names = BTreeMap::new();
             for (key, node) in self.section(section) {
                 let name = self.name_of(key, node)?;
-                if let Some(other) = names
-                    .insert(self.replace_dots(name.clone()), name.clone())
-                    .filter(|other| *other != name)
+                if let Some(other) = names.insert(self.replace_dots(name.clone()), name.clone())
+                    && other != name
                 {
-                    return Err(node.invalid(format!("would have the name of {other}, because a dash replaces each dot; rename one")));
+                    return Err(node.invalid(format!(
+                        "would have the name of {other}, because a dash replaces each dot; \
+                         rename one"
+                    )));
                 }
             }
         }
@@ -96,6 +103,7 @@ impl StackContext<'_> {
         self.load_options
             .budget
             .charge(|| copy_cost(&object.value["name"]) + copy_cost(&object.value["external"]))?;
+
         if let Some(name) = object.get("name") {
             return name.text();
         }

@@ -32,6 +32,7 @@ impl<'a> DependencyGraph<'a> {
                     .entry(link.service_key)
                     .or_insert(Node::new(link.node.path, &serde_norway::Value::Null));
             }
+
             for (other, node) in nodes {
                 let entry = DependencyEntry::parse(other, node)?;
                 if let Some(awaited) = context.object("services", &entry.key) {
@@ -51,6 +52,7 @@ impl<'a> DependencyGraph<'a> {
             }
             graph.entries.insert(key, entries);
         }
+
         graph.reject_cycles()?;
         Ok(graph)
     }
@@ -78,26 +80,26 @@ impl<'a> DependencyGraph<'a> {
         let mut visited = BTreeSet::new();
         let mut finished = BTreeSet::new();
         for (&root, entries) in &self.entries {
-            let mut path = Vec::from_iter(visited.insert(root).then(|| (root, entries.iter())));
+            if !visited.insert(root) {
+                continue;
+            }
+
+            let mut path = vec![(root, entries.iter())];
             while let Some((key, remaining)) = path.last_mut() {
                 let Some(entry) = remaining.next() else {
                     finished.insert(*key);
                     path.pop();
                     continue;
                 };
+
                 let next = entry.key.as_str();
                 if visited.insert(next) {
                     path.push((next, self.entries[next].iter()));
                 } else if !finished.contains(next) {
-                    let cycle = Vec::from_iter(
-                        path.iter()
-                            .map(|(key, _)| *key)
-                            .skip_while(|key| *key != next)
-                            .chain([next]),
-                    );
-                    return Err(entry
-                        .node
-                        .invalid(format!("closes a dependency cycle: {}", cycle.join(" -> "))));
+                    let keys = path.iter().map(|(key, _)| *key);
+                    let cycle = Vec::from_iter(keys.skip_while(|key| *key != next).chain([next]));
+                    let reason = format!("closes a dependency cycle: {}", cycle.join(" -> "));
+                    return Err(entry.node.invalid(reason));
                 }
             }
         }
@@ -108,6 +110,7 @@ impl<'a> DependencyGraph<'a> {
 impl<'a> DependencyEntry<'a> {
     fn parse(key: String, node: Node<'a>) -> Result<Self> {
         node.check_keys(&["condition", "required", "restart"])?;
+
         let condition = node.get("condition").map(|node| {
             node.text()?.parse().map_err(|_| {
                 node.invalid(
@@ -116,7 +119,11 @@ impl<'a> DependencyEntry<'a> {
             })
         });
         let is_required = node.get("required").map_or(Ok(true), |required| required.boolean())?;
-        node.get("restart").map(|restart| restart.boolean()).transpose()?;
+        // `restart` has no effect, so only its type is checked.
+        if let Some(restart) = node.get("restart") {
+            restart.boolean()?;
+        }
+
         Ok(Self { key, condition: condition.transpose()?.unwrap_or_default(), is_required, node })
     }
 
@@ -131,6 +138,7 @@ impl<'a> DependencyEntry<'a> {
             .get("healthcheck")
             .map(|node| super::container::health(context, &node))
             .transpose()?;
+
         match self.condition {
             DependencyCondition::CompletedSuccessfully
                 if mode == "replicated" || mode == "global" =>

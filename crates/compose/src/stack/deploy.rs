@@ -25,8 +25,9 @@ pub(super) const KEYS: [&str; 10] = [
 pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     let deploy = service.get("deploy");
     let resources = deploy.as_ref().and_then(|deploy| deploy.get("resources"));
-    let [limits, reservations] = ["limits", "reservations"]
-        .map(|key| resources.as_ref().and_then(|resources| resources.get(key)));
+    let limits = resources.as_ref().and_then(|resources| resources.get("limits"));
+    let reservations = resources.as_ref().and_then(|resources| resources.get("reservations"));
+
     let mut ignored = Vec::from_iter(
         reservations
             .iter()
@@ -42,19 +43,24 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     ] {
         let is_overridden = service.get(legacy).is_some()
             && part.as_ref().is_some_and(|part| part.get(key).is_some());
-        ignored.extend(is_overridden.then(|| legacy.to_owned()));
+        if is_overridden {
+            ignored.push(legacy.to_owned());
+        }
     }
+
     // Nodes report no variant of their architecture.
     let platform = service.get("platform").map(|node| node.text()).transpose()?.unwrap_or_default();
     ignored.extend(platform.splitn(3, '/').nth(2).map(|variant| format!("platform.{variant}")));
+
     // `max_concurrent` applies only to replicated jobs.
     let is_job = deploy
         .as_ref()
         .and_then(|deploy| deploy.get("mode"))
         .is_some_and(|mode| mode.text().is_ok_and(|mode| mode == "replicated-job"));
-    if let Some(deploy) = deploy.filter(|_| !is_job) {
+    if !is_job && let Some(deploy) = deploy {
         ignored.extend(deploy.present_keys("deploy", &["max_concurrent"]));
     }
+
     Ok(ignored)
 }
 
@@ -71,6 +77,7 @@ pub(super) fn mode(
     let replicas: Option<u64> = replicas.map(|node| node.integer()).transpose()?;
     let max_concurrent: Option<u64> =
         of_deploy("max_concurrent").map(|node| node.integer()).transpose()?;
+
     let only_replicated = |node: &Node<'_>| {
         node.invalid("replicas can only be used with replicated or replicated-job mode")
     };
@@ -80,7 +87,9 @@ pub(super) fn mode(
             Ok(ServiceMode { replicated: Some(ReplicatedService { replicas }), ..none })
         }
         ("" | "replicated-job", _) => {
-            let max_concurrent = max_concurrent.filter(|_| !mode.is_empty()).or(replicas);
+            // `max_concurrent` applies only if the file itself declares the job.
+            let max_concurrent =
+                if mode.is_empty() { replicas } else { max_concurrent.or(replicas) };
             Ok(ServiceMode {
                 replicated_job: Some(ReplicatedJob { max_concurrent, total_completions: replicas }),
                 ..none
@@ -102,6 +111,7 @@ pub(super) fn resources(
     if let Some(resources) = &resources {
         resources.check_keys(&["limits", "reservations"])?;
     }
+
     let part = |key: &str| resources.as_ref().and_then(|resources| resources.get(key));
     let limits = part("limits");
     let reservations = part("reservations");
@@ -111,6 +121,7 @@ pub(super) fn resources(
     if let Some(reservations) = &reservations {
         reservations.check_keys(&["cpus", "memory", "generic_resources", "devices", "pids"])?;
     }
+
     let cpus = |node: Option<Node<'_>>| node.map_or(Ok(0), |node| nano_cpus(&node));
     let bytes = |node: Option<Node<'_>>| node.map_or(Ok(0), |node| node.bytes());
     let limit = Limits {
@@ -133,6 +144,7 @@ pub(super) fn resources(
     };
     let swap =
         service.get("memswap_limit").map(|node| swap(&node, limit.memory_bytes)).transpose()?;
+
     let requirements = ResourceRequirements {
         limits: (limit != Limits::default()).then_some(limit),
         reservations: (reserved != Resources::default()).then_some(reserved),
@@ -157,6 +169,7 @@ fn swap(node: &Node<'_>, memory: i64) -> Result<i64> {
     if node.text()? == "-1" {
         return Ok(-1);
     }
+
     match node.bytes()? - memory {
         bytes if bytes >= 0 => Ok(bytes),
         _ => Err(node.invalid("must not be less than the memory limit")),
@@ -173,8 +186,10 @@ fn quota_as_nano_cpus(service: &Node<'_>) -> Result<i64> {
             .transpose()
             .map(|micros| micros.filter(|micros| *micros > 0))
     };
-    Ok(read("cpu_quota")?.unwrap_or(0).saturating_mul(1_000_000_000)
-        / read("cpu_period")?.unwrap_or(KERNEL_PERIOD))
+
+    let quota = read("cpu_quota")?.unwrap_or(0);
+    let period = read("cpu_period")?.unwrap_or(KERNEL_PERIOD);
+    Ok(quota.saturating_mul(1_000_000_000) / period)
 }
 
 fn nano_cpus(node: &Node<'_>) -> Result<i64> {
@@ -185,27 +200,29 @@ fn generic(reservations: Option<&Node<'_>>) -> Result<Vec<GenericResource>> {
     let Some(list) = reservations.and_then(|node| node.get("generic_resources")) else {
         return Ok(Vec::new());
     };
-    let one = |item: Node<'_>| {
-        if let Some(spec) = item.get("named_resource_spec") {
-            item.check_keys(&["named_resource_spec"])?;
-            spec.check_keys(&["kind", "value"])?;
-            let text = |key: &str| {
-                spec.get(key).ok_or_else(|| spec.invalid(format!("must have a {key}")))?.text()
-            };
-            return Ok(GenericResource::Named { kind: text("kind")?, value: text("value")? });
-        }
-        item.check_keys(&["discrete_resource_spec"])?;
-        let spec = item
-            .get("discrete_resource_spec")
-            .ok_or_else(|| item.invalid("must have a discrete_resource_spec"))?;
+    list.items()?.iter().map(generic_resource).collect()
+}
+
+fn generic_resource(item: &Node<'_>) -> Result<GenericResource> {
+    if let Some(spec) = item.get("named_resource_spec") {
+        item.check_keys(&["named_resource_spec"])?;
         spec.check_keys(&["kind", "value"])?;
-        let kind = spec.get("kind").map(|kind| kind.text()).transpose()?.unwrap_or_default();
-        Ok(GenericResource::Discrete {
-            kind,
-            value: spec.get("value").map_or(Ok(0), |value| value.integer())?,
-        })
-    };
-    list.items()?.into_iter().map(one).collect()
+        let text = |key: &str| {
+            spec.get(key).ok_or_else(|| spec.invalid(format!("must have a {key}")))?.text()
+        };
+        return Ok(GenericResource::Named { kind: text("kind")?, value: text("value")? });
+    }
+
+    item.check_keys(&["discrete_resource_spec"])?;
+    let spec = item
+        .get("discrete_resource_spec")
+        .ok_or_else(|| item.invalid("must have a discrete_resource_spec"))?;
+    spec.check_keys(&["kind", "value"])?;
+    let kind = spec.get("kind").map(|kind| kind.text()).transpose()?.unwrap_or_default();
+    Ok(GenericResource::Discrete {
+        kind,
+        value: spec.get("value").map_or(Ok(0), |value| value.integer())?,
+    })
 }
 
 /// The service-level `restart` applies if `deploy` has no `restart_policy`.
@@ -217,6 +234,7 @@ pub(super) fn restart(
         return service.get("restart").map_or(Ok(None), |node| legacy_restart(&node));
     };
     policy.check_keys(&["condition", "delay", "max_attempts", "window"])?;
+
     let time = |key: &str| -> Result<Option<Nanos>> {
         policy.get(key).map(|node| node.duration()).transpose()
     };
@@ -236,6 +254,7 @@ fn legacy_restart(node: &Node<'_>) -> Result<Option<RestartPolicy>> {
     let policy = |condition, max_attempts| {
         Some(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() })
     };
+
     match text.split_once(':').unwrap_or((&text, "")) {
         // YAML may parse a bare `no` as a boolean.
         ("" | "no" | "false", "") => Ok(None),
@@ -259,10 +278,12 @@ pub(super) fn placement(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result
         }
     });
     let mut placement = Placement { platforms: platforms.collect(), ..Placement::default() };
+
     let Some(given) = deploy.and_then(|deploy| deploy.get("placement")) else {
         return Ok(placement);
     };
     given.check_keys(&["constraints", "preferences", "max_replicas_per_node"])?;
+
     placement.constraints =
         given.get("constraints").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
     placement.max_replicas =
@@ -288,6 +309,7 @@ pub(super) fn policy(node: &Node<'_>) -> Result<UpdateConfig> {
         "max_failure_ratio",
         "order",
     ])?;
+
     let time = |key: &str| -> Result<Option<Nanos>> {
         node.get(key).map(|node| node.duration()).transpose()
     };
@@ -302,6 +324,7 @@ pub(super) fn policy(node: &Node<'_>) -> Result<UpdateConfig> {
     #[expect(clippy::cast_possible_truncation, reason = "a share from 0 to 1")]
     let max_failure_ratio =
         node.get("max_failure_ratio").map_or(Ok(0.0), |node| node.float())? as f32;
+
     Ok(UpdateConfig {
         parallelism: node.get("parallelism").map_or(Ok(1), |node| node.integer())?,
         delay: time("delay")?.unwrap_or_default(),

@@ -25,6 +25,7 @@ pub(super) fn for_service(context: &StackContext<'_>, service: &Node<'_>) -> Res
         .into_iter()
         .map(line)
         .collect();
+
     // Docker sorts whole entries, so `A2=` precedes `A=`. A different order would change the spec
     // and restart the tasks.
     lines.sort();
@@ -49,9 +50,10 @@ pub(crate) fn variables(
 ) -> Result<BTreeMap<String, Option<String>>> {
     let of_files = parse_raw(&read_files(dir, load_options, service)?, load_options.variables)?;
     let mut all = BTreeMap::from_iter(of_files.into_iter().map(|(key, value)| (key, Some(value))));
-    for (key, value) in
-        service.get("environment").map_or_else(|| Ok(BTreeMap::new()), |node| node.pairs())?
-    {
+
+    let own =
+        service.get("environment").map_or_else(|| Ok(BTreeMap::new()), |node| node.pairs())?;
+    for (key, value) in own {
         let value = value.or_else(|| (load_options.variables)(&key));
         all.insert(key, value);
     }
@@ -79,12 +81,11 @@ pub(crate) fn read_files(
         {
             return Err(file.invalid(format!("unsupported env_file format {format:?}")));
         }
-        let path = resolve_path(
-            dir,
-            &file
-                .get("path")
-                .map_or_else(|| Err(file.invalid("must have a path")), |path| path.text())?,
-        );
+
+        let path = match file.get("path") {
+            Some(path) => resolve_path(dir, &path.text()?),
+            None => return Err(file.invalid("must have a path")),
+        };
         match (load_options.read)(&path) {
             Ok(bytes) => files.push(EnvFile {
                 path,
@@ -105,12 +106,9 @@ pub(crate) fn parse_raw(files: &[EnvFile], lookup: Lookup<'_>) -> Result<BTreeMa
     for EnvFile { key_path, path, bytes, .. } in files {
         let lines = env_file::variables(&path.to_string_lossy(), bytes, lookup)
             .map_err(|reason| ComposeError::invalid(key_path, reason))?;
-        all.extend(
-            lines
-                .iter()
-                .filter_map(|line| line.split_once('='))
-                .map(|(key, value)| (key.to_owned(), value.to_owned())),
-        );
+        for (key, value) in lines.iter().filter_map(|line| line.split_once('=')) {
+            all.insert(key.to_owned(), value.to_owned());
+        }
     }
     Ok(all)
 }

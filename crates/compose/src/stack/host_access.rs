@@ -38,14 +38,17 @@ pub(super) fn find_keys<'a>(service: &Node<'a>) -> Vec<HostKey<'a>> {
         else {
             continue;
         };
+
         match option {
+            // `pid: service:db` asks for the namespace of a service, not for that of the host.
             HostOption::Pid | HostOption::Ipc
                 if node.value.as_str().is_some_and(|mode| mode.starts_with("service:")) => {}
             HostOption::Gpus => {
-                keys.extend(node.items().unwrap_or_else(|_| vec![node]).into_iter().map(|node| {
+                for node in node.items().unwrap_or_else(|_| vec![node]) {
                     let is_cdi = node.value["driver"].as_str() == Some("cdi");
-                    HostKey { name, option: if is_cdi { HostOption::Device } else { option }, node }
-                }))
+                    let option = if is_cdi { HostOption::Device } else { option };
+                    keys.push(HostKey { name, option, node });
+                }
             }
             _ => keys.push(HostKey { name, option, node }),
         }
@@ -75,12 +78,18 @@ pub(super) fn ignored_keys(context: &StackContext<'_>) -> (Vec<String>, Option<S
     let keys = keys.filter(|key| !context.project.host_options.contains(&key.option));
     let (names, grants): (BTreeSet<_>, BTreeSet<_>) =
         keys.map(|key| (key.name.to_owned(), format!("--host-option {}", key.option))).unzip();
-    let [names, grants] = [names, grants].map(Vec::from_iter);
-    let hint = (!names.is_empty()).then(|| {
-        let [names, grants] = [names.join(", "), grants.join(" ")];
-        format!("{names}: Effective after `swarm update --host-access=on`, for an admin or a stack with the grant `{grants}`.")
-    });
-    (names, hint)
+    let names = Vec::from_iter(names);
+    if names.is_empty() {
+        return (names, None);
+    }
+
+    let listed_names = names.join(", ");
+    let grants = Vec::from_iter(grants).join(" ");
+    let hint = format!(
+        "{listed_names}: Effective after `swarm update --host-access=on`, for an admin or a stack \
+         with the grant `{grants}`."
+    );
+    (names, Some(hint))
 }
 
 pub(super) fn apply_keys(
@@ -89,27 +98,28 @@ pub(super) fn apply_keys(
     spec: &mut ServiceSpec,
 ) -> Result<()> {
     let mut labels: BTreeMap<HostOption, Vec<String>> = BTreeMap::new();
-    for key in find_guarded_keys(context, service)
-        .into_iter()
-        .filter(|key| context.project.host_options.contains(&key.option))
-    {
+    for key in find_guarded_keys(context, service) {
         let HostKey { option, node, .. } = &key;
+        // `ignored_keys` reports a key that the caller does not allow.
+        if !context.project.host_options.contains(option) {
+            continue;
+        }
+
         for mut value in read_values(&key)?.into_iter().filter(|value| !value.is_empty()) {
-            if let Some(file) = seccomp_file(&value).filter(|_| *option == HostOption::SecurityOpt)
+            // The profile travels in the spec, and the label only says that there is one.
+            if *option == HostOption::SecurityOpt
+                && let Some(file) = seccomp_file(&value)
             {
                 let path = context.project.path(file);
                 let profile = (context.load_options.read)(&path)
                     .map_err(|reason| ComposeError::Unreadable { path, reason })?;
                 let seccomp = SeccompOpts::custom(&profile)
                     .ok_or_else(|| node.invalid(format!("names {file}, which is not JSON")))?;
-                spec.task_template
-                    .container_spec
-                    .get_or_insert_default()
-                    .privileges
-                    .get_or_insert_default()
-                    .seccomp = Some(seccomp);
+                let container = spec.task_template.container_spec.get_or_insert_default();
+                container.privileges.get_or_insert_default().seccomp = Some(seccomp);
                 CUSTOM_SECCOMP.clone_into(&mut value);
             }
+
             if !option.accepts(&value) {
                 return Err(node.invalid(format!("must be {}", option.expected())));
             } else if spec.labels.contains_key(option.label()) {
@@ -121,6 +131,7 @@ pub(super) fn apply_keys(
             }
         }
     }
+
     spec.labels.extend(
         labels.into_iter().map(|(option, values)| (option.label().to_owned(), values.join(","))),
     );
@@ -138,7 +149,8 @@ fn read_values(HostKey { name, option, node }: &HostKey<'_>) -> Result<Vec<Strin
         }
         HostOption::Gpus if node.value.is_mapping() => vec![read_gpu_request(node)?],
         HostOption::DeviceCgroupRule | HostOption::SecurityOpt => node.texts()?,
-        HostOption::Privileged => Vec::from_iter(node.boolean()?.then(|| "true".to_owned())),
+        HostOption::Privileged if node.boolean()? => vec!["true".to_owned()],
+        HostOption::Privileged => Vec::new(),
         HostOption::ShmSize => vec![format_shm_size(node.bytes()?)],
         HostOption::Gpus
         | HostOption::Ipc
@@ -153,30 +165,30 @@ fn read_device(node: &Node<'_>) -> Result<String> {
     if !node.value.is_mapping() {
         return node.text();
     }
+
     node.check_keys(&PARTS)?;
     let source = node.get("source").ok_or_else(|| node.invalid("must have a source"))?.text()?;
     // `docker compose config` writes all three parts for a CDI device too.
     if !source.starts_with('/') {
         return Ok(source);
     }
-    Ok(PARTS
-        .iter()
-        .filter_map(|part| node.get(part))
-        .map(|part| part.text())
-        .collect::<Result<Vec<_>>>()?
-        .join(":"))
+
+    let parts = PARTS.iter().filter_map(|part| node.get(part)).map(|part| part.text());
+    Ok(parts.collect::<Result<Vec<_>>>()?.join(":"))
 }
 
 /// As in Compose, a request without a count and without ids takes all GPUs.
 fn read_gpu_request(node: &Node<'_>) -> Result<String> {
     node.check_keys(&["capabilities", "driver", "count", "device_ids"])?;
     let driver = node.get("driver").map(|driver| driver.text()).transpose()?;
-    if let Some(capabilities) = node.get("capabilities").filter(|_| driver.is_none())
+    if driver.is_none()
+        && let Some(capabilities) = node.get("capabilities")
         && !capabilities.texts()?.iter().any(|name| name == "gpu")
     {
         return Err(capabilities
             .invalid("must include gpu; other devices need `driver: cdi` and device_ids"));
     }
+
     let selection = match (node.get("count"), node.get("device_ids")) {
         (Some(_), Some(_)) => return Err(node.invalid("must not have both count and device_ids")),
         (Some(count), None) => count.text()?,

@@ -96,6 +96,7 @@ impl Project {
         let context = self.context(namespace, load_options)?;
         unsupported::check(&context)?;
         context.check_distinct_names()?;
+
         let dependencies = DependencyGraph::read(&context)?;
         let migrations = dependencies.migrations();
         let mut services = Vec::new();
@@ -109,6 +110,7 @@ impl Project {
             });
         }
         compose_keys::aliases::add_to_services(&context, &mut services)?;
+
         let networks = networks::for_stack(&context)?;
         let secrets = payloads::for_stack(&context, payloads::SECRETS)?;
         let configs = payloads::for_stack(&context, payloads::CONFIGS)?;

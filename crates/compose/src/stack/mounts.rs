@@ -29,35 +29,33 @@ pub(super) fn for_service(
 pub(super) fn ignored_keys(context: &StackContext<'_>, service: &Node<'_>) -> Result<Vec<String>> {
     let mounts =
         service.get("volumes").map_or_else(|| Ok(Vec::new()), |volumes| volumes.items())?;
-    let of_mount = |mount: &Node<'_>| {
-        let mut ignored = mount.present_keys("volumes", &["cluster"]);
-        let of_volume: &[&str] =
-            if mount.get("source").is_some() { &["labels", "selinux"] } else { &VOLUME_KEYS };
-        let of_tmpfs: &[&str] =
-            if mount.value["tmpfs"]["mode"].is_null() || context.follows_compose("tmpfs") {
-                &[]
-            } else {
-                &["mode"]
-            };
-        for (section, keys) in [
-            ("bind", &BIND_KEYS[1 + usize::from(context.is_compose())..]),
-            ("volume", of_volume),
-            ("tmpfs", of_tmpfs),
-        ] {
-            ignored.extend(
-                mount
-                    .get(section)
-                    .map(|node| node.present_keys(&format!("volumes.{section}"), keys))
-                    .unwrap_or_default(),
-            );
-        }
-        ignored
-    };
-    let mut ignored: Vec<String> = mounts.iter().flat_map(of_mount).collect();
+    let mut ignored: Vec<String> =
+        mounts.iter().flat_map(|mount| ignored_mount_keys(context, mount)).collect();
+
     for options in mounts.iter().filter_map(|mount| mount.get(IGNORED_OPTIONS)) {
         ignored.extend(options.entries()?.into_keys().map(|option| format!("volumes.{option}")));
     }
     Ok(ignored)
+}
+
+fn ignored_mount_keys(context: &StackContext<'_>, mount: &Node<'_>) -> Vec<String> {
+    let of_bind: &[&str] = if context.is_compose() { &BIND_KEYS[2..] } else { &BIND_KEYS[1..] };
+    let of_volume: &[&str] =
+        if mount.get("source").is_some() { &["labels", "selinux"] } else { &VOLUME_KEYS };
+    let of_tmpfs: &[&str] =
+        if mount.value["tmpfs"]["mode"].is_null() || context.follows_compose("tmpfs") {
+            &[]
+        } else {
+            &["mode"]
+        };
+
+    let mut ignored = mount.present_keys("volumes", &["cluster"]);
+    for (section, keys) in [("bind", of_bind), ("volume", of_volume), ("tmpfs", of_tmpfs)] {
+        if let Some(node) = mount.get(section) {
+            ignored.extend(node.present_keys(&format!("volumes.{section}"), keys));
+        }
+    }
+    ignored
 }
 
 fn mount(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<Mount> {
@@ -73,13 +71,12 @@ fn mount(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<Mount
         "image",
         "cluster",
     ])?;
+
     let text = |key: &str| node.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
-    let kind = node.get("type").map(|kind| {
-        kind.text()?.parse().map_err(|_| {
-            kind.invalid("volume type must be volume, bind, tmpfs, image, npipe or cluster")
-        })
-    });
-    let kind: MountType = kind.transpose()?.ok_or_else(|| node.invalid("must have a type"))?;
+    let kind = node.get("type").ok_or_else(|| node.invalid("must have a type"))?;
+    let kind: MountType = kind.text()?.parse().map_err(|_| {
+        kind.invalid("volume type must be volume, bind, tmpfs, image, npipe or cluster")
+    })?;
     let mount = Mount {
         kind,
         source: text("source")?,
@@ -92,6 +89,7 @@ fn mount(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<Mount
         consistency: text("consistency")?,
         ..Mount::default()
     };
+
     let sections = [
         ("bind", MountType::Bind),
         ("volume", MountType::Volume),
@@ -105,6 +103,7 @@ fn mount(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<Mount
             );
         }
     }
+
     match kind {
         MountType::Bind => bind(context, node, mount),
         MountType::Volume | MountType::Cluster => volume(context, key, node, mount),
@@ -115,10 +114,10 @@ fn mount(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<Mount
             let options = node.get("tmpfs").map(|tmpfs| {
                 tmpfs.check_keys(&["size", "mode"])?;
                 let size_bytes = tmpfs.get("size").map_or(Ok(0), |size| size.bytes())?;
-                let mode = tmpfs
-                    .get("mode")
-                    .filter(|_| context.is_compose())
-                    .map_or(Ok(0), |mode| mode.mode())?;
+                let mode = match tmpfs.get("mode") {
+                    Some(mode) if context.is_compose() => mode.mode()?,
+                    _ => 0,
+                };
                 Ok(TmpfsOptions { size_bytes, mode, ..TmpfsOptions::default() })
             });
             Ok(Mount { tmpfs_options: options.transpose()?, ..mount })
@@ -142,6 +141,7 @@ fn bind(context: &StackContext<'_>, node: &Node<'_>, mount: Mount) -> Result<Mou
     if mount.source.is_empty() {
         return Err(node.invalid("invalid bind source, source cannot be empty"));
     }
+
     let options = node.get("bind").map(|bind| {
         bind.check_keys(&BIND_KEYS)?;
         let propagation = bind.get("propagation").map(|word| word.text()).transpose()?;
@@ -153,6 +153,7 @@ fn bind(context: &StackContext<'_>, node: &Node<'_>, mount: Mount) -> Result<Mou
         bind_options,
         ..mount
     };
+
     // A folder in the place of a socket, a device or a file of the system would damage the host.
     let may_be_folder =
         Storage::of(&mount) == Some(Storage::Bind) || is_runtime_folder(&mount.source);
@@ -187,14 +188,18 @@ fn volume(
         options.subpath =
             given.get("subpath").map(|node| node.text()).transpose()?.unwrap_or_default();
     }
+
+    // An anonymous volume has no definition, and its options have no effect.
     if mount.source.is_empty() {
         return Ok(mount);
     }
+
     let Some(object) = context.object("volumes", &mount.source) else {
         return Err(ComposeError::service(key, format!("undefined volume {:?}", mount.source)));
     };
     context.load_options.budget.charge(|| crate::budget::copy_cost(object.value))?;
     object.check_keys(&["name", "driver", "driver_opts", "labels", "external"])?;
+
     mount.source = context.name_of(&mount.source, object)?;
     if external(object)?.is_none() {
         options.labels = context.labels(
@@ -218,6 +223,7 @@ fn volume(
         }
         options.driver_config = (driver != Driver::default()).then_some(driver);
     }
+
     mount.volume_options = Some(options);
     Ok(mount)
 }

@@ -28,29 +28,22 @@ pub(super) fn exclusive_network<'a>(
     context: &StackContext<'_>,
     service: &Node<'a>,
 ) -> Option<&'a str> {
-    service
-        .get("network_mode")?
-        .value
-        .as_str()
-        .filter(|mode| matches!(*mode, "host" | "none") && context.follows_compose("network_mode"))
+    let mode = service.get("network_mode")?.value.as_str()?;
+    let is_exclusive = matches!(mode, "host" | "none") && context.follows_compose("network_mode");
+    is_exclusive.then_some(mode)
 }
 
 /// Returns the options of a bridge, which an overlay network replaces.
 pub(super) fn ignored_options(context: &StackContext<'_>) -> Result<Vec<String>> {
+    if !context.is_compose() {
+        return Ok(Vec::new());
+    }
+
     let mut ignored = Vec::new();
-    for options in context
-        .section("networks")
-        .values()
-        .filter(|_| context.is_compose())
-        .filter_map(|node| node.get("driver_opts"))
-    {
-        ignored.extend(
-            options
-                .labels()?
-                .keys()
-                .filter(|key| key.starts_with(BRIDGE_OPTION))
-                .map(|key| format!("{}.{key}", options.path)),
-        );
+    for options in context.section("networks").values().filter_map(|node| node.get("driver_opts")) {
+        for key in options.labels()?.keys().filter(|key| key.starts_with(BRIDGE_OPTION)) {
+            ignored.push(format!("{}.{key}", options.path));
+        }
     }
     Ok(ignored)
 }
@@ -81,19 +74,19 @@ pub(super) fn for_service(
         }
         return Ok(vec![attachment(network.to_owned(), Vec::new(), key, BTreeMap::new())]);
     }
+
+    // A sidecar runs in the network namespace of its primary, so it gets no default network.
     if used.is_empty() && super::sidecar::primary_key(service).is_none() {
-        return Ok(vec![attachment(
-            context.network_name(DEFAULT)?,
-            Vec::new(),
-            key,
-            BTreeMap::new(),
-        )]);
+        let network = context.network_name(DEFAULT)?;
+        return Ok(vec![attachment(network, Vec::new(), key, BTreeMap::new())]);
     }
+
     let mut attachments = Vec::new();
     for (name, settings) in used {
         if name != DEFAULT && context.object("networks", &name).is_none() {
             return Err(ComposeError::service(key, format!("undefined network {name:?}")));
         }
+
         let target = context.network_name(&name)?;
         settings.check_keys(&[&IGNORED[..], &["aliases", "driver_opts"]].concat())?;
         let aliases =
@@ -103,6 +96,7 @@ pub(super) fn for_service(
             .map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
         attachments.push(attachment(target, aliases, key, options));
     }
+
     attachments.sort_by(|one, other| one.target.cmp(&other.target));
     Ok(attachments)
 }
@@ -133,6 +127,7 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<NetworkCreate>
         }
         names.extend(used.into_keys());
     }
+
     let mut to_create = Vec::new();
     for key in names {
         let name = context.network_name(&key)?;
@@ -140,6 +135,7 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<NetworkCreate>
             to_create.push(NetworkCreate { name, ..default_request(context) });
             continue;
         };
+
         network.check_keys(&[
             "name",
             "driver",
@@ -170,31 +166,32 @@ fn default_request(context: &StackContext<'_>) -> NetworkCreate {
 fn create(context: &StackContext<'_>, network: &Node<'_>) -> Result<NetworkCreate> {
     let boolean = |key: &str| network.get(key).map(|node| node.boolean()).transpose();
     let mut create = default_request(context);
-    if let Some(driver) = network
-        .get("driver")
-        .filter(|driver| !context.is_compose() || driver.value.as_str() != Some("bridge"))
+
+    // With `--compose`, an overlay network replaces a bridge.
+    if let Some(driver) = network.get("driver")
+        && (!context.is_compose() || driver.value.as_str() != Some("bridge"))
     {
         create.driver = driver.text()?;
         if create.driver == "bridge" {
-            return Err(
-                driver.invalid("\"bridge\" creates a single-host network: omit the driver to create an overlay network, or pass --compose")
-            );
+            return Err(driver.invalid(
+                "\"bridge\" creates a single-host network: omit the driver to create an overlay \
+                 network, or pass --compose",
+            ));
         }
     }
+
     create.options =
         network.get("driver_opts").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
     if context.is_compose() {
-        if create
-            .options
-            .get(&format!("{BRIDGE_OPTION}host_binding_ipv4"))
-            .is_some_and(|address| address != "0.0.0.0")
-        {
+        let default_address = create.options.get(&format!("{BRIDGE_OPTION}host_binding_ipv4"));
+        if default_address.is_some_and(|address| address != "0.0.0.0") {
             return Err(network.invalid(
                 "cannot give its ports a default address; write the address before each port",
             ));
         }
         create.options.retain(|key, _| !key.starts_with(BRIDGE_OPTION));
     }
+
     create.labels = context
         .labels(network.get("labels").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?);
     create.internal = boolean("internal")?.unwrap_or_default();
@@ -215,6 +212,7 @@ fn ipam(node: &Node<'_>) -> Result<Ipam> {
         if !subnet.is_empty() && subnet.parse::<ipnet::IpNet>().is_err() {
             return Err(item.invalid(format!("invalid CIDR address: {subnet}")));
         }
+
         config.push(IpamConfig {
             subnet,
             ip_range: text("ip_range")?,
@@ -224,6 +222,7 @@ fn ipam(node: &Node<'_>) -> Result<Ipam> {
                 .map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?,
         });
     }
+
     let driver = node.get("driver").map(|driver| driver.text()).transpose()?.unwrap_or_default();
     let options = node.get("options").map(|options| options.labels()).transpose()?;
     Ok(Ipam { driver, options, config })

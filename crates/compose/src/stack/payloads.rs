@@ -41,6 +41,7 @@ pub(super) fn for_stack(context: &StackContext<'_>, kind: PayloadKind) -> Result
         if external(node)?.is_some() {
             continue;
         }
+
         let driver = Driver {
             name: node.get("driver").map(|driver| driver.text()).transpose()?.unwrap_or_default(),
             options: node
@@ -50,6 +51,7 @@ pub(super) fn for_stack(context: &StackContext<'_>, kind: PayloadKind) -> Result
                 .unwrap_or_default(),
         };
         let driver = (driver != Driver::default()).then_some(driver);
+
         let data = if driver.is_some() { Ok(Vec::new()) } else { data(context, kind, node) };
         // Such an object often belongs to a disabled profile.
         if data.is_err()
@@ -58,6 +60,7 @@ pub(super) fn for_stack(context: &StackContext<'_>, kind: PayloadKind) -> Result
         {
             continue;
         }
+
         let template = node.get("template_driver").map(|driver| driver.text()).transpose()?;
         specs.push(PayloadSpec {
             name: context.name_of(key, node)?,
@@ -96,6 +99,7 @@ pub(super) fn data(
     if let Some(content) = node.get("content") {
         return Ok(content.text()?.into_bytes());
     }
+
     let Some(variable) = node.get("environment") else {
         return Err(node
             .invalid(format!("{} must have a file, content, environment or external", kind.word)));
@@ -123,17 +127,18 @@ pub enum SecretSource {
 pub(super) fn secret_sources(context: &StackContext<'_>) -> Result<BTreeMap<String, SecretSource>> {
     let mut sources = BTreeMap::new();
     for (key, node) in context.section(SECRETS.section) {
+        if external(node)?.is_some() {
+            continue;
+        }
+
         let source = match ["driver", "file", "content", "environment"].map(|key| node.get(key)) {
-            _ if external(node)?.is_some() => continue,
             [None, Some(file), ..] => SecretSource::File(context.project.path(&file.text()?)),
             [None, None, None, Some(variable)] if context.is_compose() => {
                 let name = variable.text()?;
                 let dir = context.project.dir.clone();
-                if context
-                    .project
-                    .foreign_variables
-                    .contains(&(variable.path.clone(), name.clone()))
-                {
+                // The value comes from the `.env` of another folder, so `dir` cannot supply it.
+                let variable_key = (variable.path.clone(), name.clone());
+                if context.project.foreign_variables.contains(&variable_key) {
                     continue;
                 }
                 SecretSource::DotEnv { name, dir }
@@ -169,6 +174,7 @@ fn references(
                 format!("undefined {} {source:?}", kind.word),
             ));
         };
+
         references.push(Reference {
             name: context.name_of(&source, object)?,
             file: FileTarget {
@@ -179,6 +185,7 @@ fn references(
             },
         });
     }
+
     references.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(references)
 }
@@ -212,6 +219,7 @@ pub(super) fn configs(
         ..ConfigReference::default()
     };
     let mut configs: Vec<ConfigReference> = references.into_iter().map(config).collect();
+
     if let Some(key) = node.get("credential_spec").and_then(|credentials| credentials.get("config"))
     {
         let key = key.text()?;

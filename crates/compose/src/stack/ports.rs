@@ -21,19 +21,24 @@ pub(super) struct HostAddressPorts {
 
 impl HostAddressPorts {
     pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<Self>> {
+        // With `--compose`, such a port is open only on its address.
+        if context.is_compose() {
+            return Ok(Vec::new());
+        }
+
         let mut services = Vec::new();
-        for (key, service) in context.section("services").iter().filter(|_| !context.is_compose()) {
+        for (key, service) in context.section("services") {
             let mut entries = Vec::new();
             for item in items(service)? {
                 if let Some(text) = short_form_with_address(&item)? {
                     entries.push((text, port(&item)?));
                 }
             }
-            services.extend((!entries.is_empty()).then(|| Self {
-                key: key.clone(),
-                service_name: context.scoped_name(key),
-                entries,
-            }));
+
+            if !entries.is_empty() {
+                let service_name = context.scoped_name(key);
+                services.push(Self { key: key.clone(), service_name, entries });
+            }
         }
         Ok(services)
     }
@@ -50,11 +55,9 @@ impl HostAddressPorts {
         let published = BTreeSet::from_iter(
             endpoint.into_iter().flat_map(|endpoint| &endpoint.ports).map(identity),
         );
-        match self
-            .entries
-            .iter()
-            .find(|(_, ports)| ports.iter().any(|port| !published.contains(&identity(port))))
-        {
+
+        let is_new = |port: &PortConfig| !published.contains(&identity(port));
+        match self.entries.iter().find(|(_, ports)| ports.iter().any(is_new)) {
             Some((port, _)) => {
                 Err(ComposeError::HostAddress { service: self.key.clone(), port: port.clone() })
             }
@@ -70,6 +73,7 @@ pub(super) fn warnings(context: &StackContext<'_>, service: &Node<'_>) -> Result
         .iter()
         .filter_map(|port| short_form_with_address(port).transpose())
         .collect::<Result<_>>()?;
+
     let path = &service.path;
     Ok(match super::networks::exclusive_network(context, service) {
         Some(network) if !ports.is_empty() => {
@@ -83,7 +87,8 @@ pub(super) fn warnings(context: &StackContext<'_>, service: &Node<'_>) -> Result
             .collect(),
         _ if bound.len() == ports.len() => Vec::new(),
         _ => vec![format!(
-            "{path}.ports: one port has an address, so the others are also open only on the node of each task"
+            "{path}.ports: one port has an address, so the others are also open only on the node \
+             of each task"
         )],
     })
 }
@@ -98,6 +103,7 @@ pub(crate) fn short_form_with_address(port: &Node<'_>) -> Result<Option<String>>
     if address.is_empty() || address.parse().is_ok_and(|address: IpAddr| address.is_unspecified()) {
         return Ok(None);
     }
+
     let address = if address.parse::<std::net::Ipv6Addr>().is_ok() {
         format!("[{address}]")
     } else {
@@ -136,12 +142,17 @@ pub(super) fn for_service(
     } else {
         items(service)?
     };
+
     for item in entries {
         let is_bound = context.is_compose() && short_form_with_address(&item)?.is_some();
-        let Some(host) = item.get("host_ip").filter(|_| is_bound) else {
-            open.extend(port(&item)?);
-            continue;
+        let host = match item.get("host_ip") {
+            Some(host) if is_bound => host,
+            _ => {
+                open.extend(port(&item)?);
+                continue;
+            }
         };
+
         let address: IpAddr = host
             .text()?
             .trim_matches(['[', ']'])
@@ -154,6 +165,7 @@ pub(super) fn for_service(
             protocol: port.protocol,
         }));
     }
+
     if !bound.is_empty() {
         open.iter_mut().for_each(|port| port.publish_mode = PublishMode::Host);
     }
@@ -172,6 +184,7 @@ pub(super) fn add_bound_ports(
         return Err(service
             .invalid(format!("has both a port with an address and the label {PUBLISH_LABEL}")));
     }
+
     BoundPort::write_label(ports, labels);
     Ok(())
 }
@@ -187,10 +200,9 @@ fn port(node: &Node<'_>) -> Result<Vec<PortConfig>> {
         "protocol",
         "app_protocol",
     ])?;
-    let target = node.get("target").map_or_else(
-        || Err(node.invalid("must have a target")),
-        |target| target.integer::<u16>(),
-    )?;
+
+    let target = node.get("target").ok_or_else(|| node.invalid("must have a target"))?;
+    let target = target.integer::<u16>()?;
     let published = match node.get("published") {
         None => 0..=0,
         Some(published) => {
@@ -200,6 +212,7 @@ fn port(node: &Node<'_>) -> Result<Vec<PortConfig>> {
             range.ok_or_else(|| published.invalid(format!("invalid hostPort: {text}")))?
         }
     };
+
     let word =
         |key: &str| node.get(key).map(|word| word.text().map(|text| (word, text))).transpose();
     let protocol = word("protocol")?.map(|(node, text)| {
@@ -212,6 +225,7 @@ fn port(node: &Node<'_>) -> Result<Vec<PortConfig>> {
             ))
         })
     });
+
     let port = PortConfig {
         name: word("name")?.map(|(_, text)| text).unwrap_or_default(),
         protocol: protocol.transpose()?.unwrap_or_default(),

@@ -16,15 +16,18 @@ pub(super) fn describe_project(
 ) -> Result<Option<ComposeProject>> {
     let mut unlabelled = services
         .iter()
-        .map(|it| &it.spec)
+        .map(|service| &service.spec)
         .filter(|spec| !spec.mode.is_global() && sticky_label(&spec.labels).is_none());
     // The author of a constraint has chosen the nodes.
-    if unlabelled.any(|spec| {
-        spec.task_template.placement.iter().all(|it| it.constraints.is_empty())
+    let has_unplaced_data = unlabelled.any(|spec| {
+        spec.task_template.placement.iter().all(|placement| placement.constraints.is_empty())
             && DataClaim::of_spec(spec).any(DataClaim::has_home)
-    }) {
+    });
+    if has_unplaced_data {
+        // The call only adds to the warning about `--compose`.
         context.follows_compose("the nodes of volumes and binds");
     }
+
     let folder = clean_path(&context.project.dir);
     let name = context.project.name.clone().unwrap_or_default();
     let mut project =
@@ -35,11 +38,14 @@ pub(super) fn describe_project(
             project.without_restart.insert(context.scoped_name(key));
         }
     }
+
     for volumes in context.section("services").values().filter_map(|service| service.get("volumes"))
     {
         for mount in volumes.items()? {
-            let Some((kind, source)) = mount.get("type").zip(mount.get("source")) else { continue };
+            let Some(kind) = mount.get("type") else { continue };
+            let Some(source) = mount.get("source") else { continue };
             let source = source.text()?;
+
             if kind.text()?.eq_ignore_ascii_case("bind") {
                 if !source.starts_with(['/', '~']) && context.follows_compose("relative binds") {
                     let source = context.project.host_path(&source, context.load_options);
@@ -56,6 +62,7 @@ pub(super) fn describe_project(
             }
         }
     }
+
     Ok(context.is_compose().then_some(project))
 }
 
@@ -63,6 +70,7 @@ pub(super) fn describe_project(
 fn relative_path(folder: &Path, source: &Path) -> String {
     let shared = folder.iter().zip(source).take_while(|(one, other)| one == other).count();
     let ups = folder.iter().count() - shared;
+
     let mut path =
         if ups == 0 { PathBuf::from(".") } else { std::iter::repeat_n("..", ups).collect() };
     path.extend(source.iter().skip(shared));

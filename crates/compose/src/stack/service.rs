@@ -23,11 +23,13 @@ pub(super) fn spec(
         service: key.to_owned(),
         reason: error.to_string(),
     })?;
+
     let name = context.service_name(key);
     let hint =
         if key.contains('.') && !context.is_compose() { "; --compose allows dots" } else { "" };
     check_service_name(&name)
         .map_err(|error| ComposeError::service(key, format!("{error}{hint}")))?;
+
     let mut labels = deploy
         .as_ref()
         .and_then(|deploy| deploy.get("labels"))
@@ -41,6 +43,7 @@ pub(super) fn spec(
     if context.is_compose() {
         swarm_types::deploy::add_compose_labels(&mut labels);
     }
+
     let policy = |key: &str| {
         deploy
             .as_ref()
@@ -48,8 +51,11 @@ pub(super) fn spec(
             .map(|node| deploy::policy(&node))
             .transpose()
     };
-    let default_restart = is_migration
-        .then(|| RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
+    let default_restart = if is_migration {
+        Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() })
+    } else {
+        None
+    };
     Ok(ServiceSpec {
         name,
         labels: context.labels(labels),
@@ -78,6 +84,7 @@ fn endpoint(mut ports: Vec<PortConfig>, deploy: Option<&Node<'_>>) -> Result<End
             .parse::<EndpointMode>()
             .map_err(|error| mode.invalid(error.to_string()))
     });
+
     ports.sort_by_key(|port| port.published_port);
     Ok(EndpointSpec { mode: mode.transpose()?, ports })
 }

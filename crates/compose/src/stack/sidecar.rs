@@ -24,14 +24,14 @@ pub(super) fn converts(service: &Node<'_>, key: &str) -> bool {
 }
 
 pub(super) fn labels(context: &StackContext<'_>, service: &Node<'_>) -> Result<Labels> {
-    let Some((primary, mode)) = primary_key(service).zip(service.get("network_mode")) else {
-        return Ok(Labels::new());
-    };
+    let Some(primary) = primary_key(service) else { return Ok(Labels::new()) };
+    let Some(mode) = service.get("network_mode") else { return Ok(Labels::new()) };
     if context.object("services", &primary).is_none() {
         return Err(
             mode.invalid("names a service that is undefined or whose profile is not enabled")
         );
     }
+
     let mut labels = Labels::from([(SIDECAR_LABEL.to_owned(), context.service_name(&primary))]);
     for entry in
         service.get("volumes_from").map_or_else(|| Ok(Vec::new()), |entries| entries.items())?
@@ -47,19 +47,23 @@ pub(super) fn labels(context: &StackContext<'_>, service: &Node<'_>) -> Result<L
         };
         labels.insert(SIDECAR_VOLUMES_LABEL.to_owned(), access.to_owned());
     }
+
     let namespaces =
         Vec::from_iter(["pid", "ipc"].into_iter().filter(|key| converts(service, key)));
-    labels.extend(
-        (!namespaces.is_empty())
-            .then(|| (SIDECAR_NAMESPACES_LABEL.to_owned(), namespaces.join(","))),
-    );
+    if !namespaces.is_empty() {
+        labels.insert(SIDECAR_NAMESPACES_LABEL.to_owned(), namespaces.join(","));
+    }
     Ok(labels)
 }
 
 /// Returns the keys that the primary decides.
 pub(super) fn ignored_keys(service: &Node<'_>) -> Vec<String> {
-    let deploy = primary_key(service).and_then(|_| service.get("deploy"));
-    deploy.map(|deploy| deploy.present_keys("deploy", &["replicas", "mode"])).unwrap_or_default()
+    match service.get("deploy") {
+        Some(deploy) if primary_key(service).is_some() => {
+            deploy.present_keys("deploy", &["replicas", "mode"])
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn named_service(service: &Node<'_>, key: &str) -> Option<String> {

@@ -105,7 +105,8 @@ const IGNORED: &[&str] = &[
 const ALTERNATIVES: &[(&str, &str)] = &[
     (
         "network_mode",
-        "For `host` or `none`, attach the service to a network with `external: true` and that `name`.",
+        "For `host` or `none`, attach the service to a network with `external: true` and that \
+         `name`.",
     ),
     ("tmpfs", "Add an entry with `type: tmpfs` and a `target` to the `volumes` of the service."),
 ];
@@ -115,7 +116,8 @@ const DEPRECATED: &[(&str, &str)] = &[
     ("container_name", "Setting the container name is not supported."),
     (
         "expose",
-        "Exposing ports is unnecessary - services on the same network can access each other's containers on any port.",
+        "Exposing ports is unnecessary - services on the same network can access each other's \
+         containers on any port.",
     ),
 ];
 
@@ -123,11 +125,13 @@ const DEPRECATED: &[(&str, &str)] = &[
 const FORBIDDEN: &[(&str, &str)] = &[
     (
         "volume_driver",
-        "Instead of setting the volume driver on the service, define a volume using the top-level `volumes` option and specify the driver there.",
+        "Instead of setting the volume driver on the service, define a volume using the top-level \
+         `volumes` option and specify the driver there.",
     ),
     (
         "volumes_from",
-        "To share a volume between services, define it using the top-level `volumes` option and reference it from each service that shares it using the service-level `volumes` option.",
+        "To share a volume between services, define it using the top-level `volumes` option and \
+         reference it from each service that shares it using the service-level `volumes` option.",
     ),
     ("cpu_count", "Set resource limits using deploy.resources"),
     ("cpu_period", "Set resource limits using deploy.resources"),
@@ -160,15 +164,14 @@ pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
             });
         }
     }
+
     let is_accepted = |key: &str| {
         (CPU_LIMIT_KEYS.contains(&key) || IGNORED_CPU_KEYS.contains(&key))
             && context.section("services").values().any(|service| service.get(key).is_some())
             && context.follows_compose(key)
     };
-    let keys = explain(
-        context,
-        &Vec::from_iter(FORBIDDEN.iter().copied().filter(|(key, _)| !is_accepted(key))),
-    );
+    let forbidden = Vec::from_iter(FORBIDDEN.iter().copied().filter(|(key, _)| !is_accepted(key)));
+    let keys = explain(context, &forbidden);
     if keys.is_empty() { Ok(()) } else { Err(ComposeError::Forbidden { keys }) }
 }
 
@@ -193,6 +196,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
         ignored.extend(super::sidecar::ignored_keys(service));
         ignored.extend(super::compose_keys::ignored_keys(context, service)?);
     }
+
     let mut warnings = context.project.warnings.clone();
     if !ignored.is_empty() {
         warnings.push(format!(
@@ -200,26 +204,36 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
             ignored.into_iter().collect::<Vec<_>>().join(", ")
         ));
     }
-    warnings.extend(explain(context, ALTERNATIVES).into_iter().filter(|_| !context.is_compose()));
+    if !context.is_compose() {
+        warnings.extend(explain(context, ALTERNATIVES));
+    }
     warnings.extend(host_hint);
+
     let deprecated = explain(context, DEPRECATED);
     if !deprecated.is_empty() {
         warnings.push(format!("Ignoring deprecated options:\n\n{}\n", deprecated.join("\n")));
     }
+
     warnings.extend(super::dependencies::warnings(context)?);
     for service in context.section("services").values() {
         warnings.extend(super::ports::warnings(context, service)?);
     }
     warnings.extend(restart_warnings(context)?);
     warnings.extend(external_name_warnings(context)?);
-    let other_name = context
-        .project
-        .name
-        .as_ref()
-        .filter(|name| !["", name.as_str()].contains(&context.namespace));
-    warnings.extend(other_name.filter(|_| context.project.is_name_declared).map(|name| {
-        format!("name: new objects get the name of the stack {} as their prefix, not that of the project {name}", context.namespace)
-    }));
+
+    if context.project.is_name_declared
+        && let Some(name) = &context.project.name
+        && !context.namespace.is_empty()
+        && context.namespace != name.as_str()
+    {
+        warnings.push(format!(
+            "name: new objects get the name of the stack {} as their prefix, not that of the \
+             project {name}",
+            context.namespace
+        ));
+    }
+
+    // This warning comes last, because the steps above add to it.
     warnings.extend(context.project.dialect_differences.warning());
     Ok(warnings)
 }
@@ -235,6 +249,7 @@ fn restart_warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
             .filter(|(_, entry)| entry.value["condition"] == "service_completed_successfully");
         migrations.extend(awaited.map(|(key, _)| key));
     }
+
     let restarted = services.iter().filter(|(key, service)| {
         super::compose_keys::runs_once(service)
             && !migrations.contains(*key)
@@ -280,12 +295,8 @@ fn ignored_object_keys(context: &StackContext<'_>) -> Result<Vec<String>> {
                     .filter(|key| key != "name" && key != "external" && !key.starts_with("x-"));
                 ignored.extend(keys.map(|key| format!("{path}.{key}")));
             } else {
-                ignored.extend(
-                    object
-                        .present_keys(&path, &["file", "content", "environment"])
-                        .into_iter()
-                        .skip(1),
-                );
+                let sources = object.present_keys(&path, &["file", "content", "environment"]);
+                ignored.extend(sources.into_iter().skip(1));
             }
         }
     }
@@ -303,7 +314,10 @@ fn external_name_warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     ] {
         for (key, node) in context.section(section) {
             if let Some(Some(_)) = external(node)? {
-                warnings.push(format!("{kind} {key}: {kind}.external.name is deprecated. Please set {kind}.name with external: true"));
+                warnings.push(format!(
+                    "{kind} {key}: {kind}.external.name is deprecated. Please set {kind}.name \
+                     with external: true"
+                ));
             }
         }
     }

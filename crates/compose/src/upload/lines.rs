@@ -39,6 +39,7 @@ impl LineIndex {
         if let Some((text, line)) = split_mark(value) {
             self.add_entry(path, text, line);
         }
+
         for (index, item) in value.as_sequence().into_iter().flatten().enumerate() {
             let path = join(&index.to_string());
             if let Some((_, line)) =
@@ -48,13 +49,10 @@ impl LineIndex {
             }
             self.add_value(&path, item);
         }
+
         let mut merged = Vec::new();
-        for ((key, line), inner) in value
-            .as_mapping()
-            .into_iter()
-            .flatten()
-            .filter_map(|(key, inner)| Some((split_mark(key)?, inner)))
-        {
+        for (key, inner) in value.as_mapping().into_iter().flatten() {
+            let Some((key, line)) = split_mark(key) else { continue };
             if key == "<<" {
                 merged
                     .extend(inner.as_sequence().map_or(std::slice::from_ref(inner), Vec::as_slice));
@@ -63,6 +61,7 @@ impl LineIndex {
                 self.add_value(&join(key), inner);
             }
         }
+
         // The map's own keys win, so they come first.
         merged.into_iter().for_each(|inner| self.add_value(path, inner));
     }
@@ -118,6 +117,7 @@ impl LineIndex {
             }
             ComposeError::TooComplex => None,
         };
+
         vec![Diagnostic { message: error.to_string(), is_error: true, line }]
     }
 
@@ -135,6 +135,7 @@ impl LineIndex {
             }
             _ => ("", vec![warning]),
         };
+
         items.into_iter().map(move |item| Diagnostic {
             message: format!("{prefix}{item}"),
             is_error: false,
@@ -150,6 +151,7 @@ impl LineIndex {
                 entry.option.starts_with("ports") && entry.text.starts_with(address)
             });
         }
+
         // "network front" is the key `networks.front`.
         let subject = subject.replacen(' ', "s.", 1);
         self.find(|entry| entry.path == subject)
@@ -163,19 +165,22 @@ impl LineIndex {
         let ends = Vec::from_iter(
             path.match_indices('.').map(|(at, _)| at).take(KEYS_MAX).chain([path.len()]),
         );
+
         ends.into_iter().rev().map(|end| &path[..end]).find_map(|path| {
-            self.find(|entry| entry.path == path).or_else(|| {
-                let (parent, key) =
-                    path.rsplit_once('.').filter(|(parent, _)| parent.contains('.'))?;
-                let is_named = |text: &str| {
-                    text.strip_prefix(key)
-                        .is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '=']))
-                };
-                self.find(|entry| {
-                    is_named(&entry.text)
-                        && entry.path.strip_prefix(parent).is_some_and(|rest| rest.starts_with('.'))
-                })
-            })
+            self.find(|entry| entry.path == path).or_else(|| self.find_short_form(path))
+        })
+    }
+
+    /// Finds the item `A=1` for the path `services.web.environment.A`.
+    fn find_short_form(&self, path: &str) -> Option<usize> {
+        let (parent, key) = path.rsplit_once('.').filter(|(parent, _)| parent.contains('.'))?;
+        let is_named = |text: &str| {
+            text.strip_prefix(key)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '=']))
+        };
+        self.find(|entry| {
+            is_named(&entry.text)
+                && entry.path.strip_prefix(parent).is_some_and(|rest| rest.starts_with('.'))
         })
     }
 

@@ -48,48 +48,43 @@ impl Upload<'_> {
     pub fn convert(&self) -> (Option<Stack>, Vec<Diagnostic>) {
         let remaining = Cell::new(Some(COST_MAX));
         let spend = |cost: usize| {
-            remaining.set(
-                remaining
-                    .get()
-                    .and_then(|remaining| remaining.checked_sub(cost))
-                    .filter(|_| !(self.is_late)()),
-            );
+            match remaining.get().and_then(|remaining| remaining.checked_sub(cost)) {
+                Some(rest) if !(self.is_late)() => remaining.set(Some(rest)),
+                _ => remaining.set(None),
+            }
             remaining.get().is_some()
         };
         let budget = Budget { spend: Some(&spend) };
+
         let result = self.load_stack(budget);
         // An exhausted budget hides files and variables, so it explains any other result.
         if let Err(error) = budget.charge(|| 0) {
             return (None, LineIndex::default().locate_error(&error));
         }
+
         remaining.set(Some(COST_MAX));
         let lines = LineIndex::new(&self.request.text, budget);
         let stack = match result {
             Ok(stack) => stack,
             Err(error) => return (None, lines.locate_error(&error)),
         };
+
         let mut diagnostics = Vec::new();
         for spec in stack.spec.services.iter().map(|service| &service.spec) {
             if let Err(error) = budget.charge(|| 0) {
                 return (None, lines.locate_error(&error));
             }
-            if let Some(reason) =
-                (self.find_error)(spec).filter(|_| diagnostics.len() < DIAGNOSTICS_MAX)
+            if let Some(reason) = (self.find_error)(spec)
+                && diagnostics.len() < DIAGNOSTICS_MAX
             {
-                diagnostics.extend(lines.locate_error(&ComposeError::service(
-                    &spec.name[self.stack.len() + 1..],
-                    reason,
-                )));
+                let key = &spec.name[self.stack.len() + 1..];
+                diagnostics.extend(lines.locate_error(&ComposeError::service(key, reason)));
             }
         }
+
         let is_valid = diagnostics.is_empty();
-        diagnostics.extend(
-            stack
-                .warnings
-                .iter()
-                .flat_map(|warning| lines.locate_warning(warning))
-                .take(DIAGNOSTICS_MAX),
-        );
+        let warnings = stack.warnings.iter().flat_map(|warning| lines.locate_warning(warning));
+        diagnostics.extend(warnings.take(DIAGNOSTICS_MAX));
         (is_valid.then_some(stack), diagnostics)
     }
 
@@ -97,14 +92,16 @@ impl Upload<'_> {
         let ConvertRequest { text, files, variables } = self.request;
         let files: BTreeMap<_, _> =
             files.iter().map(|(path, data)| (file_key(Path::new(path)), data.bytes())).collect();
+
         let pay = |cost: &dyn Fn() -> usize| {
             budget.charge(|| VALUE_COST).and_then(|()| budget.charge(cost))
         };
         let read = |path: &Path| {
-            let file = (path.as_os_str().len() <= PATH_BYTES_MAX)
-                .then(|| files.get(&file_key(path)))
-                .flatten();
-            let data = file.ok_or(FILE_NOT_SENT)?;
+            if path.as_os_str().len() > PATH_BYTES_MAX {
+                return Err(FILE_NOT_SENT.to_owned());
+            }
+
+            let data = files.get(&file_key(path)).ok_or(FILE_NOT_SENT)?;
             pay(&|| data.len() + data.split(|byte| *byte == b'\n').count() * VALUE_COST)
                 .map_err(|error| error.to_string())?;
             Ok(data.to_vec())
@@ -112,6 +109,7 @@ impl Upload<'_> {
         let lookup = |name: &str| {
             variables.get(name).filter(|value| pay(&|| text_cost(value)).is_ok()).cloned()
         };
+
         let profiles =
             variables.get("COMPOSE_PROFILES").into_iter().flat_map(|list| list.split(','));
         let profiles: Vec<_> = profiles
@@ -125,22 +123,27 @@ impl Upload<'_> {
             profiles: &profiles,
             budget,
         };
+
         let source = Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.clone() };
         let mut project = load(&[source], &options).map_err(|failure| failure.error)?;
+
         // The managers store the text of a stack, and not the `.env` with which it was deployed.
         if !project.missing_variables.is_empty()
             && !files.contains_key(&file_key(Path::new(".env")))
         {
             let names = Vec::from_iter(project.missing_variables.iter().cloned()).join(", ");
-            project
-                .warnings
-                .push(format!("no .env was sent with the stack file, so these variables are unset or get their defaults: {names}"));
+            project.warnings.push(format!(
+                "no .env was sent with the stack file, so these variables are unset or get their \
+                 defaults: {names}"
+            ));
         }
+
         let services = Node::new("services", project.tree.get("services").unwrap_or(&Value::Null));
         budget.charge(|| port_ranges_cost(services.value))?;
         reject_relative_binds(&services)?;
         self.keep_stored_data(&mut project, &options)?;
         project.host_options = self.host_options.to_vec();
+
         let mut stack = project.stack(self.stack, &options)?;
         stack.check_host_addresses(self.find_service)?;
         let warnings = stack.keep_deployed_images(self.find_service)?;
@@ -173,6 +176,7 @@ impl Upload<'_> {
                 }
             }
         }
+
         for (section, kind, key, source) in kept {
             if let Some(object) = project
                 .tree
@@ -198,12 +202,12 @@ fn file_key(path: &Path) -> PathBuf {
 fn reject_relative_binds(services: &Node<'_>) -> Result<()> {
     for volumes in services.entries()?.values().filter_map(|service| service.get("volumes")) {
         for mount in volumes.items()? {
-            let is_bind = mount
-                .get("type")
-                .map(|kind| kind.text())
-                .transpose()?
-                .is_some_and(|kind| kind.eq_ignore_ascii_case("bind"));
-            if let Some(source) = mount.get("source").filter(|_| is_bind)
+            let is_bind = match mount.get("type") {
+                Some(kind) => kind.text()?.eq_ignore_ascii_case("bind"),
+                None => false,
+            };
+            if is_bind
+                && let Some(source) = mount.get("source")
                 && !source.text()?.starts_with('/')
             {
                 return Err(source.invalid(

@@ -17,6 +17,7 @@ use swarm_types::{RestartCondition, RestartPolicy, ServiceSpec};
 /// Whether the key has an effect because of `--compose`, also without host access.
 pub(super) fn converts(context: &StackContext<'_>, service: &Node<'_>, key: &str) -> bool {
     let Some(node) = service.get(key) else { return false };
+
     let is_allowed = |option: HostOption| context.project.host_options.contains(&option);
     // With host access, the key has the same effect without the flag.
     let replaces = |option: HostOption| {
@@ -27,15 +28,17 @@ pub(super) fn converts(context: &StackContext<'_>, service: &Node<'_>, key: &str
         service.get("ipc").is_some()
             && (is_allowed(HostOption::Ipc) || super::sidecar::converts(service, "ipc"))
     };
+
     match key {
         "container_name" | "links" | "tmpfs" => context.follows_compose(key),
         "expose" => context.is_compose(),
         "network_mode" => networks::exclusive_network(context, service).is_some(),
         "shm_size" => !shares_ipc() && replaces(HostOption::ShmSize),
         "security_opt" => {
-            node.texts()
-                .is_ok_and(|options| options.iter().all(|it| parse_no_new_privileges(it).is_some()))
-                && replaces(HostOption::SecurityOpt)
+            let only_restricts = node.texts().is_ok_and(|options| {
+                options.iter().all(|option| parse_no_new_privileges(option).is_some())
+            });
+            only_restricts && replaces(HostOption::SecurityOpt)
         }
         _ => false,
     }
@@ -50,26 +53,34 @@ pub(super) fn apply(
     if !context.is_compose() {
         return Ok(());
     }
+
     // Compose restarts nothing by default. Here only `no` says so, because the service would not
     // survive a drain.
     let condition = if runs_once(service) {
         Some(RestartCondition::None)
+    } else if spec.mode.is_job() {
+        None
     } else {
-        (!spec.mode.is_job()).then_some(RestartCondition::OnFailure)
+        Some(RestartCondition::OnFailure)
     };
     if let Some(condition) = condition {
         spec.task_template
             .restart_policy
             .get_or_insert(RestartPolicy { condition, ..RestartPolicy::default() });
     }
+
     let container = spec.task_template.container_spec.get_or_insert_default();
     let options =
         service.get("security_opt").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
     if options.iter().rev().find_map(|option| parse_no_new_privileges(option)) == Some(true) {
         container.privileges.get_or_insert_default().no_new_privileges = true;
     }
-    let shm_size = service.get("shm_size").filter(|_| converts(context, service, "shm_size"));
-    tmpfs::add_mounts(service, shm_size.map_or(Ok(0), |size| size.bytes())?, &mut container.mounts)
+
+    let shm_bytes = match service.get("shm_size") {
+        Some(size) if converts(context, service, "shm_size") => size.bytes()?,
+        _ => 0,
+    };
+    tmpfs::add_mounts(service, shm_bytes, &mut container.mounts)
 }
 
 /// Returns the options of the converted keys that have no effect.

@@ -25,12 +25,14 @@ pub(super) fn move_to_service(
     if !has_new_label || !context.follows_compose("Traefik's labels under labels") {
         return Ok(());
     }
+
     for (name, value) in of_container.iter().filter(|(name, _)| is_traefiks(name)) {
         spec.labels.entry(name.clone()).or_insert_with(|| value.clone());
     }
     if !runs_traefik(context) {
         of_container.retain(|name, _| !is_traefiks(name));
     }
+
     if let Some(port) = find_only_port(service, spec)? {
         let names = list_portless_services(&spec.labels, &spec.name);
         spec.labels.extend(
@@ -56,14 +58,14 @@ fn find_only_port(service: &Node<'_>, spec: &ServiceSpec) -> Result<Option<u32>>
             .filter(|port| port.protocol == PortProtocol::Tcp)
             .map(|port| port.target_port),
     );
+
     let exposed = service.get("expose").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
-    ports.extend(
-        exposed
-            .iter()
-            .filter_map(|text| range(text.trim_end_matches("/tcp")))
-            .flat_map(|numbers| numbers.take(2)),
-    );
-    Ok(ports.first().copied().filter(|_| ports.len() == 1))
+    for numbers in exposed.iter().filter_map(|text| range(text.trim_end_matches("/tcp"))) {
+        // Two ports of a range already show that there is more than one.
+        ports.extend(numbers.take(2));
+    }
+
+    Ok(if ports.len() == 1 { ports.first().copied() } else { None })
 }
 
 /// Returns the names of Traefik's services that lack a port. If the labels define none, a router
@@ -75,6 +77,7 @@ fn list_portless_services(labels: &Labels, default_name: &str) -> Vec<String> {
             keys.iter().filter_map(|key| key.strip_prefix(prefix)?.split('.').next()),
         )
     };
+
     let mut names = names_below(SERVICES);
     if names.is_empty()
         && names_below(ROUTERS)
@@ -83,6 +86,7 @@ fn list_portless_services(labels: &Labels, default_name: &str) -> Vec<String> {
     {
         names.insert(default_name);
     }
+
     let has_target = |name: &str| {
         [PORT, "loadbalancer.server.url"]
             .iter()

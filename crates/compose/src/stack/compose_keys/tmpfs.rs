@@ -14,12 +14,10 @@ pub(super) fn add_mounts(
     mounts: &mut Vec<Mount>,
 ) -> Result<()> {
     // The last entry of a target wins, as when one file overrides another.
-    mounts.extend(
-        BTreeMap::from_iter(
-            parse_entries(service)?.into_iter().map(|(mount, _)| (mount.target.clone(), mount)),
-        )
-        .into_values(),
-    );
+    let entries = parse_entries(service)?.into_iter();
+    let by_target = BTreeMap::from_iter(entries.map(|(mount, _)| (mount.target.clone(), mount)));
+    mounts.extend(by_target.into_values());
+
     if shm_bytes > 0 && mounts.iter().all(|mount| mount.target.trim_end_matches('/') != SHM_TARGET)
     {
         mounts.push(new_mount(
@@ -43,6 +41,7 @@ fn parse_entries(service: &Node<'_>) -> Result<Vec<(Mount, Vec<String>)>> {
 fn parse_entry(node: &Node<'_>) -> Result<(Mount, Vec<String>)> {
     let text = node.text()?;
     let (target, words) = text.split_once(':').unwrap_or((&text, ""));
+
     let mut tmpfs = TmpfsOptions::default();
     let mut read_only = false;
     let mut ignored = Vec::new();
@@ -56,9 +55,10 @@ fn parse_entry(node: &Node<'_>) -> Result<(Mount, Vec<String>)> {
             ("ro" | "rw", "") => read_only = word == "ro",
             ("exec", "") => tmpfs.options.push(vec![word.to_owned()]),
             ("noexec", "") => tmpfs.options.retain(|option| option[0] != "exec"),
-            (key @ ("uid" | "gid"), id) => tmpfs
-                .options
-                .push(vec![key.to_owned(), id.parse::<u32>().map_err(|_| invalid())?.to_string()]),
+            (key @ ("uid" | "gid"), id) => {
+                let id = id.parse::<u32>().map_err(|_| invalid())?;
+                tmpfs.options.push(vec![key.to_owned(), id.to_string()]);
+            }
             ("size", size) if !size.ends_with('%') => {
                 tmpfs.size_bytes =
                     swarm_template::size::memory_bytes(size).map_err(|_| invalid())?
@@ -67,6 +67,7 @@ fn parse_entry(node: &Node<'_>) -> Result<(Mount, Vec<String>)> {
             (key, _) => ignored.push(format!("tmpfs.{key}")),
         }
     }
+
     Ok((Mount { read_only, ..new_mount(target, tmpfs) }, ignored))
 }
 
