@@ -1,5 +1,8 @@
 //! Authenticated encryption with XChaCha20-Poly1305 for data at rest.
 //!
+//! For example, [`Cipher::seal`] turns 100 bytes into 140: the nonce, the ciphertext and the tag.
+//! If one of these bytes changes on the disk, [`Cipher::open`] returns `None`.
+//!
 //! The cipher is generic code, which is compiled as part of the crate that uses it. This crate is
 //! optimized in every profile, so that development builds seal a megabyte in milliseconds and the
 //! crates that call it need no optimization of their own.
@@ -37,6 +40,7 @@ impl Cipher {
         sealed.extend_from_slice(&nonce);
         let start = sealed.len();
         sealed.extend_from_slice(plaintext);
+
         let tag = self
             .0
             .encrypt_inout_detached(
@@ -54,6 +58,7 @@ impl Cipher {
     pub fn open(&self, associated_data: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = sealed.split_first_chunk::<NONCE_BYTES>()?;
         let (ciphertext, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
+
         let mut plaintext = ciphertext.to_vec();
         let nonce = XNonce::from(*nonce);
         let tag = Tag::from(*tag);

@@ -1,5 +1,8 @@
 //! Logs a repeated warning or error once per minute, with a count.
 //!
+//! For example, an agent logs the same warning 60 times within a minute. The log shows it once,
+//! and later one line with `repeats=59`.
+//!
 //! It never hides the first occurrence of a line. It has no thread, so a count appears before the
 //! first line that follows its minute.
 
@@ -24,18 +27,22 @@ pub struct RepeatFilter(Mutex<RecentLines>);
 impl<S: Subscriber> Layer<S> for RepeatFilter {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
+        // The counts that this function logs are never filtered.
         if metadata.target() == module_path!() {
             return true;
         }
+
         let now = Instant::now();
         let recent = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let ended = recent().take_ended(now);
         for RecentLine { text, repeats, .. } in ended {
             tracing::warn!(repeats, line = text, "an earlier line was repeated within a minute");
         }
+
         if *metadata.level() > Level::WARN {
             return true;
         }
+
         let text = format_fields(event);
         // openraft puts request ids and times into its lines. The name of an event is its place in
         // the source.
@@ -74,11 +81,10 @@ impl RecentLines {
             line.repeats += 1;
             return false;
         }
+
         if self.0.len() < LINES_MAX && text.len() <= LINE_BYTES_MAX {
-            self.0.insert(
-                key.to_owned(),
-                RecentLine { text: text.to_owned(), logged_at: now, repeats: 0 },
-            );
+            let line = RecentLine { text: text.to_owned(), logged_at: now, repeats: 0 };
+            self.0.insert(key.to_owned(), line);
         }
         true
     }

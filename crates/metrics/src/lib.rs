@@ -1,5 +1,13 @@
 //! Encodes the response to one Prometheus scrape, for the agent, the manager and the proxy.
 //!
+//! For example, `add_gauge("nodes", "The nodes of the cluster", 3_u64)` yields:
+//!
+//! ```text
+//! # HELP swarm_nodes The nodes of the cluster.
+//! # TYPE swarm_nodes gauge
+//! swarm_nodes 3
+//! ```
+//!
 //! Each scrape builds a new [`Exposition`] from the current state. The series of a removed service
 //! or task therefore disappear with it.
 //!
@@ -65,11 +73,8 @@ impl Exposition {
         help: &str,
         series: impl IntoIterator<Item = (LabelSet, impl Value)>,
     ) {
-        self.0.register(
-            name,
-            help,
-            MetricFamily { kind: MetricType::Gauge, series: series.into_iter().collect() },
-        );
+        let family = MetricFamily { kind: MetricType::Gauge, series: series.into_iter().collect() };
+        self.0.register(name, help, family);
     }
 
     /// The label sets must be distinct.
@@ -79,11 +84,9 @@ impl Exposition {
         help: &str,
         series: impl IntoIterator<Item = (LabelSet, impl Value)>,
     ) {
-        self.0.register(
-            name,
-            help,
-            MetricFamily { kind: MetricType::Counter, series: series.into_iter().collect() },
-        );
+        let family =
+            MetricFamily { kind: MetricType::Counter, series: series.into_iter().collect() };
+        self.0.register(name, help, family);
     }
 
     pub fn add_histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
@@ -129,6 +132,7 @@ impl<V: Value> EncodeMetric for MetricFamily<V> {
             MetricType::Counter => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
             _ => encoder.encode_gauge(value),
         };
+
         self.series.iter().try_for_each(|(labels, value)| match &*labels.0 {
             [] => encode_value(&mut encoder, value),
             labels => encode_value(&mut encoder.encode_family(&labels)?, value),
