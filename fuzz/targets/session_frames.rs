@@ -2,10 +2,11 @@
 //! survive encoding and decoding.
 #![cfg_attr(not(test), no_main)]
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use swarm_protocol::{
     FrameDecoder, FromAgent, FromManager, LogCommand, LogMessage, encode, frame::FORMAT,
 };
+use swarm_types::msgpack::MessagePack;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     // Most mutations would break a length prefix, so the input also serves as the body of a correct
@@ -20,7 +21,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     }
 });
 
-fn decode_stream<T: Serialize + DeserializeOwned>(stream: &[u8]) {
+fn decode_stream<T: MessagePack + DeserializeOwned>(stream: &[u8]) {
     let mut decoder = FrameDecoder::default();
     decoder.extend(stream);
     while let Ok(Some(message)) = decoder.next_value::<T>() {

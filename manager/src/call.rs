@@ -71,7 +71,7 @@ pub struct Msgpack<T>(pub T);
 
 impl<T: Serialize> IntoResponse for Msgpack<T> {
     fn into_response(self) -> Response {
-        match rmp_serde::to_vec_named(&self.0) {
+        match swarm_types::msgpack::to_vec(&self.0) {
             Ok(bytes) => ([(header::CONTENT_TYPE, headers::MSGPACK)], bytes).into_response(),
             Err(error) => {
                 CallError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()

@@ -169,7 +169,8 @@ impl Peers {
         path: &str,
         message: &T,
     ) -> Result<R, RpcError> {
-        let encoded = rmp_serde::to_vec_named(message).map_err(|e| RpcError::codec(addr, e))?;
+        let encoded =
+            swarm_types::msgpack::to_vec(message).map_err(|e| RpcError::codec(addr, e))?;
         let request =
             Request::post(path).header(CONTENT_TYPE, headers::MSGPACK).body(Body::from(encoded));
         let response = self.send(addr, request.map_err(|e| RpcError::codec(addr, e))?).await?;

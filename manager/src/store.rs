@@ -5,6 +5,7 @@ use crate::version_gate::{self, FeatureUnavailable, MemberVersion};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 use swarm_state::{Batch, Change, Cluster, Conflict, Event, Key, Object, Requirement, State};
+use swarm_types::msgpack::MessagePack as _;
 use swarm_types::{
     Actor, NodeId, RemoteManager, Version,
     limits::{BATCH_BYTES_MAX, OPERATOR_BATCH_BYTES_MAX},
@@ -135,10 +136,10 @@ impl EncodedBatch {
     /// Rejects an oversized batch, because a log entry that cannot be stored would stop Raft.
     pub(crate) fn new(batch: Batch) -> Result<Self, ProposeError> {
         let mut bytes = Vec::with_capacity(SMALL_BATCH_BYTES);
-        let written = rmp_serde::encode::write_named(&mut bytes, &batch);
-        written.map_err(|error| {
+        batch.write_msgpack(&mut bytes).map_err(|error| {
             ProposeError::Closed(format!("the batch cannot be written: {error}"))
         })?;
+
         let bytes_max = match batch.by {
             Actor::Operator => OPERATOR_BATCH_BYTES_MAX,
             Actor::Planner | Actor::Agent => BATCH_BYTES_MAX,

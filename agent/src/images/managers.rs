@@ -89,7 +89,7 @@ impl ImageRpc {
             part,
             service: image.service,
         };
-        let request = rmp_serde::to_vec_named(&request).expect("the request serializes");
+        let request = swarm_types::msgpack::to_vec(&request).expect("the request serializes");
 
         let mut connection = self.connect().await?;
         let start = async {

@@ -325,7 +325,7 @@ fn count_fitting(reports: &[StatusReport]) -> usize {
     let mut bytes = 0;
     let fits = |report: &&StatusReport| {
         // A status that cannot be encoded is sent alone, which reports the error.
-        bytes += encode(report).map_or(REPORTS_BYTES_MAX, |frame| frame.len());
+        bytes += encode(*report).map_or(REPORTS_BYTES_MAX, |frame| frame.len());
         bytes <= REPORTS_BYTES_MAX
     };
     reports.iter().take_while(fits).count().max(1)

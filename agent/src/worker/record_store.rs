@@ -25,6 +25,7 @@ use swarm_protocol::{
     NetworkView, NodeNetwork, SharedSpec,
     proxy::{ProxyConfig, RoutedTask},
 };
+use swarm_types::msgpack::MessagePack as _;
 use swarm_types::{NetworkId, NodeId, SpecId, TaskId};
 
 pub(super) const FLUSH_DELAY: Duration = Duration::from_millis(200);
@@ -175,7 +176,7 @@ impl RecordStore {
         gone_specs.for_each(|id| batch.remove(spec_key(*id).as_bytes()));
         for (id, spec) in &new.specs {
             if !old.specs.get(id).is_some_and(|held| Arc::ptr_eq(held, spec)) {
-                batch.insert(spec_key(*id).as_bytes(), encode(spec)?);
+                batch.insert(spec_key(*id).as_bytes(), spec.to_msgpack()?);
             }
         }
 
@@ -248,7 +249,7 @@ impl Disk {
 
         let view = AgentView {
             generation: self.value::<Generation>(GENERATION)?.unwrap_or_default(),
-            specs: self.values::<Arc<SharedSpec>>(SPEC)?.map(|s| (s.id, s)).collect(),
+            specs: self.load_specs()?.into_iter().map(|spec| (spec.id, Arc::new(spec))).collect(),
             tasks: Arc::new(self.values::<AssignedTask>(TASK)?.map(|t| (t.id, t)).collect()),
             networks: self.load_networks()?,
             claims: self.value(CLAIMS)?.unwrap_or_default(),
@@ -261,6 +262,15 @@ impl Disk {
         // Earlier versions stored errors of any length, which the managers reject.
         records.values_mut().for_each(|record| record.status.truncate_texts());
         Ok(StoredState { view, records, node: self.value(NODE)? })
+    }
+
+    fn load_specs(&self) -> Result<Vec<SharedSpec>, LoadError> {
+        let mut specs = Vec::new();
+        for value in self.db.scan_prefix(SPEC).values() {
+            let spec = SharedSpec::from_msgpack(&value?);
+            specs.push(spec.map_err(|error| LoadError::Corrupt(error.to_string()))?);
+        }
+        Ok(specs)
     }
 
     fn load_networks(&self) -> Result<NetworkView, LoadError> {
@@ -401,7 +411,7 @@ fn record_key(id: TaskId) -> String {
 }
 
 fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    rmp_serde::to_vec_named(value)
+    swarm_types::msgpack::to_vec(value)
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {

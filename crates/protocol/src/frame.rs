@@ -6,11 +6,9 @@
 //! the next version may add kinds.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use serde::{
-    Serialize,
-    de::{self, DeserializeOwned, IgnoredAny, value::StrDeserializer},
-};
+use serde::de::{self, DeserializeOwned, IgnoredAny, value::StrDeserializer};
 use std::collections::BTreeMap;
+use swarm_types::msgpack::MessagePack;
 
 /// MessagePack with field names.
 pub const FORMAT: u8 = 1;
@@ -37,17 +35,18 @@ pub enum FrameError {
     Decode(#[from] rmp_serde::decode::Error),
 }
 
-pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, FrameError> {
+pub fn encode<T: MessagePack>(value: &T) -> Result<Bytes, FrameError> {
     encode_with_max(value, FRAME_BYTES_MAX)
 }
 
 /// `bytes_max` is the limit of the receiver's [`FrameDecoder`].
-pub fn encode_with_max<T: Serialize>(value: &T, bytes_max: usize) -> Result<Bytes, FrameError> {
-    let body = rmp_serde::to_vec_named(value)?;
+pub fn encode_with_max<T: MessagePack>(value: &T, bytes_max: usize) -> Result<Bytes, FrameError> {
+    let body = value.to_msgpack()?;
     let length = body.len() + 1;
     if length > bytes_max {
         return Err(FrameError::TooLarge(length));
     }
+
     let mut out = BytesMut::with_capacity(length + 4);
     out.put_u32(u32::try_from(length).map_err(|_| FrameError::TooLarge(length))?);
     out.put_u8(FORMAT);
@@ -81,9 +80,11 @@ impl FrameDecoder {
 
     /// Returns `None` until the next frame is complete. Skips variants that the enum `T` lacks. The
     /// decoder is unusable after an error.
-    pub fn next_value<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
+    pub fn next_value<T: MessagePack + DeserializeOwned>(
+        &mut self,
+    ) -> Result<Option<T>, FrameError> {
         while let Some(body) = self.next_body()? {
-            match rmp_serde::from_slice(&body) {
+            match T::from_msgpack(&body) {
                 Err(_) if message_kind(&body).is_some_and(is_unknown_variant::<T>) => {}
                 decoded => return Ok(Some(decoded?)),
             }
@@ -103,12 +104,14 @@ impl FrameDecoder {
         if self.buffer.len() < 4 + length {
             return Ok(None);
         }
+
         self.buffer.advance(4);
         let mut frame = self.buffer.split_to(length);
         // An idle stream must not keep the memory of its largest message.
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
+
         if frame[0] != FORMAT {
             return Err(FrameError::Format(frame[0]));
         }
@@ -193,15 +196,19 @@ mod tests {
         assert!(matches!(decoder.next_value::<FromAgent>(), Err(FrameError::Decode(_))));
     }
 
-    #[derive(Serialize)]
+    #[derive(serde::Serialize, serde::Deserialize)]
     enum NextMessage {
         Ping,
         Metrics { values: Vec<u64> },
         StatusesAcked { added: Vec<u64>, seq: u64 },
-        Close(&'static str),
+        Close(String),
     }
 
-    fn decode<T: DeserializeOwned>(messages: &[NextMessage]) -> Result<Option<T>, FrameError> {
+    swarm_types::impl_msgpack!(NextMessage);
+
+    fn decode<T: MessagePack + DeserializeOwned>(
+        messages: &[NextMessage],
+    ) -> Result<Option<T>, FrameError> {
         let mut decoder = FrameDecoder::default();
         messages.iter().for_each(|message| decoder.extend(&encode(message).expect("encodes")));
         decoder.next_value()
@@ -225,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_malformed_message_is_not_skipped() {
-        assert!(decode::<FromManager>(&[NextMessage::Close("UnknownReason")]).is_err());
+        assert!(decode::<FromManager>(&[NextMessage::Close("UnknownReason".into())]).is_err());
         let mut decoder = FrameDecoder::default();
         // The map has the unknown key `X` and no value.
         decoder.extend(&[0, 0, 0, 4, FORMAT, 0x81, 0xa1, b'X']);

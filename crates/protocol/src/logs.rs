@@ -69,6 +69,8 @@ pub enum LogCommand {
     ListKept(KeptLogSelector),
 }
 
+swarm_types::impl_msgpack!(LogCommand);
+
 /// Selects the logs of the stack, and those of the services.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptLogSelector {
@@ -245,6 +247,8 @@ pub enum LogMessage {
     /// kept one.
     Kept(Vec<KeptLog>),
 }
+
+swarm_types::impl_msgpack!(LogMessage);
 
 /// Returns the credit that a chunk uses. An oversized chunk counts as a full one, because it could
 /// never be sent otherwise.

@@ -175,6 +175,8 @@ pub enum ToProxy {
     Avoid(BTreeSet<TaskId>),
 }
 
+swarm_types::impl_msgpack!(ToProxy);
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FromProxy {
     /// The first frame of a connection. It has the value of the flag `--launch-id`.
@@ -194,6 +196,8 @@ pub enum FromProxy {
     RequestCounts(Vec<RequestCount>),
     CanaryCounts(Vec<(ServiceId, CanaryCounts)>),
 }
+
+swarm_types::impl_msgpack!(FromProxy);
 
 /// The requests since the proxy first served a route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

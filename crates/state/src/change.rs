@@ -30,6 +30,13 @@ pub struct Batch {
     pub changes: Vec<Change>,
 }
 
+swarm_types::impl_msgpack!(Batch);
+
+/// Decodes the content of a log entry, which is a MessagePack array of batches.
+pub fn decode_batches(bytes: &[u8]) -> Result<Vec<Batch>, swarm_types::msgpack::DecodeError> {
+    rmp_serde::from_slice(bytes)
+}
+
 /// A complete new object or a deletion, with the version that it replaces.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Change {

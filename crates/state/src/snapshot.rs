@@ -4,6 +4,8 @@
 //! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a
 //! MessagePack value with field names. The header comes first, then one frame per object, templates
 //! before their users. The object count in the header reveals truncation.
+//!
+//! The streams are trait objects, so that only this crate compiles the codec of the objects.
 
 use crate::{
     AccessTables, AlertTables, BackupTables, NewerState, Object, StackTables, State, VolumeTables,
@@ -47,7 +49,7 @@ pub enum SnapshotError {
 impl State {
     /// Writes the whole state, for a snapshot or a backup. After an error the output is unusable.
     #[deny(unused_variables, reason = "a table that is not written would be lost")]
-    pub fn write_to(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
+    pub fn write_to(&self, out: &mut dyn Write) -> Result<(), SnapshotError> {
         // The pattern has no `..`, so a new field does not compile until it is listed. Only the
         // indexes that `put` rebuilds get a `_`.
         let Self {
@@ -76,6 +78,7 @@ impl State {
             addresses: _,
             spec_uses: _,
         } = self;
+
         let records = audit_log.after(0);
         let sections = [
             Section::new(cluster.iter().len(), cluster.iter(), Object::Cluster),
@@ -112,6 +115,7 @@ impl State {
             ),
             Section::new(tasks.len(), tasks.values(), Object::Task),
         ];
+
         out.write_all(&[FORMAT])?;
         let objects = sections.iter().map(|section| section.len as u64).sum();
         let changed = changed.iter().map(|(table, index)| (*table, *index)).collect();
@@ -130,20 +134,23 @@ impl State {
     }
 
     /// Reads a whole state. Never returns a partial one.
-    pub fn read_from(input: &mut impl Read) -> Result<Self, SnapshotError> {
+    pub fn read_from(input: &mut dyn Read) -> Result<Self, SnapshotError> {
         let mut format = [0];
         input.read_exact(&mut format)?;
         if format[0] != FORMAT {
             return Err(SnapshotError::Format(format[0]));
         }
+
         let header: Header = read_frame(input)?;
         let mut state = Self { applied: header.applied, ..Self::default() };
+
         // Decoding and indexing take about the same time, so they run in two threads.
         let (objects_tx, objects_rx) = mpsc::sync_channel::<Vec<Object>>(QUEUED_GROUPS_MAX);
         thread::scope(|scope| {
             thread::Builder::new().spawn_scoped(scope, || {
                 objects_rx.into_iter().flatten().for_each(|object| drop(state.put(object)))
             })?;
+
             for first in (0..header.objects).step_by(GROUP_OBJECTS.into()) {
                 let count = (header.objects - first).min(GROUP_OBJECTS.into());
                 // The scope reports the panic of a receiver that is gone.
@@ -155,6 +162,7 @@ impl State {
             drop(objects_tx);
             Ok::<_, SnapshotError>(())
         })?;
+
         state.changed = header.changed.into_iter().collect();
         Ok(state)
     }
@@ -190,18 +198,22 @@ impl Write for ByteCounter {
     }
 }
 
-fn write_frame<T: Serialize>(out: &mut impl Write, value: &T) -> Result<(), SnapshotError> {
+fn write_frame<T: Serialize>(out: &mut dyn Write, value: &T) -> Result<(), SnapshotError> {
     let mut bytes = Vec::with_capacity(USUAL_FRAME_BYTES);
     rmp_serde::encode::write_named(&mut bytes, value)?;
-    let length =
-        u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= SNAPSHOT_OBJECT_BYTES_MAX);
-    out.write_all(&length.ok_or(SnapshotError::Length(bytes.len()))?.to_be_bytes())?;
+
+    let length = match u32::try_from(bytes.len()) {
+        Ok(length) if bytes.len() <= SNAPSHOT_OBJECT_BYTES_MAX => length,
+        _ => return Err(SnapshotError::Length(bytes.len())),
+    };
+
+    out.write_all(&length.to_be_bytes())?;
     out.write_all(&bytes)?;
     Ok(())
 }
 
 /// The cluster is the first object, so an older release stops before it meets an unknown kind.
-fn read_object(input: &mut impl Read) -> Result<Object, SnapshotError> {
+fn read_object(input: &mut dyn Read) -> Result<Object, SnapshotError> {
     let object = read_frame(input)?;
     if let Object::Cluster(cluster) = &object {
         cluster.check_release()?;
@@ -209,13 +221,14 @@ fn read_object(input: &mut impl Read) -> Result<Object, SnapshotError> {
     Ok(object)
 }
 
-fn read_frame<T: serde::de::DeserializeOwned>(input: &mut impl Read) -> Result<T, SnapshotError> {
+fn read_frame<T: serde::de::DeserializeOwned>(input: &mut dyn Read) -> Result<T, SnapshotError> {
     let mut length = [0; 4];
     input.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > SNAPSHOT_OBJECT_BYTES_MAX {
         return Err(SnapshotError::Length(length));
     }
+
     let mut bytes = vec![0; length];
     input.read_exact(&mut bytes)?;
     Ok(rmp_serde::from_slice(&bytes)?)

@@ -22,6 +22,7 @@ mod backoff;
 pub mod error_chain;
 mod extensions;
 pub mod ids;
+pub mod msgpack;
 mod parse_text;
 mod release;
 mod schema;

@@ -484,10 +484,11 @@ fn entry_with(payload_bytes: usize) -> Entry {
         guards: vec![],
         changes: vec![Change::create(Object::Config(Arc::new(config)))],
     };
+
     // Deserializing bypasses the size limit.
-    let proposal: Proposal =
-        rmp_serde::from_slice(&rmp_serde::to_vec_named(&[batch]).expect("serializes"))
-            .expect("is read");
+    let batches = rmp_serde::to_vec_named(&[batch]).expect("serializes");
+    let content = rmp_serde::to_vec(serde_bytes::Bytes::new(&batches)).expect("serializes");
+    let proposal: Proposal = rmp_serde::from_slice(&content).expect("is read");
     Entry { log_id: log_id(0, 3, 0), payload: EntryPayload::Normal(proposal) }
 }
 

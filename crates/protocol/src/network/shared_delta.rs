@@ -52,7 +52,8 @@ impl Serialize for SharedNetworkDelta {
         let encoded = match self.0.encoded.get() {
             Some(encoded) => encoded,
             None => {
-                let encoded = rmp_serde::to_vec_named(&self.0.delta).map_err(ser::Error::custom)?;
+                let encoded =
+                    swarm_types::msgpack::to_vec(&self.0.delta).map_err(ser::Error::custom)?;
                 self.0.encoded.get_or_init(|| encoded.into())
             }
         };

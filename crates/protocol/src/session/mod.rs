@@ -119,6 +119,8 @@ pub enum FromAgent {
     Goodbye { reason: String },
 }
 
+swarm_types::impl_msgpack!(FromAgent);
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Hello {
     /// [`PROTOCOL_VERSION`].
@@ -156,6 +158,8 @@ pub struct StatusReport {
     pub task_id: TaskId,
     pub status: TaskStatus,
 }
+
+swarm_types::impl_msgpack!(StatusReport);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FromManager {
@@ -206,6 +210,8 @@ pub enum FromManager {
     ReportSelectedUsage(crate::usage::UsageSelection),
     Close(CloseReason),
 }
+
+swarm_types::impl_msgpack!(FromManager);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CloseReason {

@@ -1,8 +1,9 @@
 //! Sends and receives frames on a Unix socket.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use std::{io, time::Duration};
 use swarm_protocol::frame::{self, FrameDecoder};
+use swarm_types::msgpack::MessagePack;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{UnixListener, UnixStream},
@@ -21,13 +22,15 @@ impl FrameStream {
         Self { stream, decoder: FrameDecoder::with_max(frame::LARGE_FRAME_BYTES_MAX) }
     }
 
-    pub(super) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
+    pub(super) async fn send(&mut self, message: &impl MessagePack) -> io::Result<()> {
         let bytes = frame::encode(message).map_err(io::Error::other)?;
         tokio::time::timeout(PEER_TIMEOUT, self.stream.write_all(&bytes)).await?
     }
 
     /// Returns `None` when the peer has closed. Dropping the future loses no frame.
-    pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
+    pub(super) async fn receive<T: MessagePack + DeserializeOwned>(
+        &mut self,
+    ) -> io::Result<Option<T>> {
         loop {
             if let Some(message) = self.decoder.next_value().map_err(io::Error::other)? {
                 return Ok(Some(message));

@@ -42,6 +42,8 @@ enum HandoverMessage {
     Stop,
 }
 
+swarm_types::impl_msgpack!(HandoverMessage);
+
 /// Returns `None` if no proxy runs. The caller is root, so this reads only descriptors.
 pub(super) fn receive_listeners(
     path: &Path,

@@ -151,3 +151,5 @@ pub struct SharedSpec {
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub payload_versions: super::metadata::PayloadVersions,
 }
+
+crate::impl_msgpack!(SharedSpec);

@@ -12,15 +12,12 @@
 
 use crate::store::EncodedBatch;
 use bytes::Bytes;
-use serde::{
-    Deserialize, Deserializer, Serialize, Serializer,
-    de::{Error as _, SeqAccess, Visitor, value::SeqAccessDeserializer},
-};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Visitor};
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError},
 };
-use swarm_state::Batch;
+use swarm_state::{Batch, change::decode_batches};
 use swarm_types::{Actor, limits::ENTRY_BYTES_MAX};
 
 /// First byte of a MessagePack array whose length follows in four bytes.
@@ -92,9 +89,9 @@ impl Proposal {
                     .and_then(|size| size.try_into().ok());
                 let plain =
                     zstd::bulk::decompress(&self.encoded, size.unwrap_or(0).min(ENTRY_BYTES_MAX));
-                rmp_serde::from_slice(&plain.map_err(rmp_serde::decode::Error::InvalidDataRead)?)
+                decode_batches(&plain.map_err(rmp_serde::decode::Error::InvalidDataRead)?)
             }
-            None => rmp_serde::from_slice(&self.encoded),
+            None => decode_batches(&self.encoded),
         }
     }
 }
@@ -134,13 +131,6 @@ impl<'de> Visitor<'de> for ProposalVisitor {
 
     fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<Proposal, E> {
         Ok(Proposal { encoded: Bytes::copy_from_slice(bytes), batches: Arc::default() })
-    }
-
-    /// Earlier versions stored the batches as a plain sequence.
-    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Proposal, A::Error> {
-        let batches = Vec::<Batch>::deserialize(SeqAccessDeserializer::new(items))?;
-        let encoded = rmp_serde::to_vec_named(&batches).map_err(A::Error::custom)?;
-        Ok(Proposal::of(encoded.into(), batches))
     }
 }
 
@@ -198,10 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_earlier_versions_are_read_and_others_refused() {
-        let old = rmp_serde::to_vec_named(&vec![batch(3)]).expect("encodes");
-        let read: Proposal = rmp_serde::from_slice(&old).expect("is read");
-        assert_eq!(read.take().expect("is there"), [batch(3)]);
+    fn an_entry_without_batches_is_refused() {
         let garbage = rmp_serde::to_vec_named(&raw(b"\xc1")).expect("is bytes");
         assert!(rmp_serde::from_slice::<Proposal>(&garbage).expect("is bytes").decode().is_err());
     }

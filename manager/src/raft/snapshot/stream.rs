@@ -52,7 +52,7 @@ fn write_snapshot(
     snapshot: &StateSnapshot,
     out: &mut impl io::Write,
 ) -> io::Result<()> {
-    let encoded = rmp_serde::to_vec_named(header).map_err(io::Error::other)?;
+    let encoded = swarm_types::msgpack::to_vec(header).map_err(io::Error::other)?;
     let length = u32::try_from(encoded.len()).map_err(io::Error::other)?;
 
     out.write_all(&length.to_be_bytes())?;
