@@ -9,8 +9,7 @@ use swarm_types::{
     backup::BackupLocation,
 };
 
-/// Replaces the value of an environment variable.
-pub const REDACTED: &str = "<redacted>";
+pub use swarm_types::REDACTED;
 /// Starts the error of a restore, also within that of a task. It may quote the target of the
 /// backups.
 pub const RESTORE_FAILURE: &str = "could not restore";

@@ -77,3 +77,6 @@ pub use task::*;
 pub use task_spec::*;
 pub use text_enum::InvalidWord;
 pub use time::{Nanos, Timestamp};
+
+/// Stands in a response or an error for a value that its reader must not see.
+pub const REDACTED: &str = "<redacted>";

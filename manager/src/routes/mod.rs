@@ -33,7 +33,7 @@ pub(crate) use acme::client::ProxyBarrier;
 pub(crate) use compile::{
     changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui,
 };
-pub(crate) use dns::{provider::check_dns_variables, records::RecordCleaner};
+pub(crate) use dns::records::RecordCleaner;
 pub(crate) use import::import_certificates;
 pub(crate) use monitoring::{add_route_metrics, check_proxy};
 pub(crate) use secret_budget::check_secret_size;

@@ -95,9 +95,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-volumes",
         ],
     ),
+    ("swarm-dns-providers", &["swarm-types", "swarm-state"]),
     (
         "swarm-manager",
         &[
+            "swarm-dns-providers",
             "swarm-types",
             "swarm-engine-api",
             "swarm-files",
@@ -160,6 +162,7 @@ const RANDOM: &[&str] = &["rand", "rand_core", "getrandom", "fastrand", "uuid"];
 /// External crates, each with the only crates that may depend on it.
 const ONLY: &[(&str, &[&str])] = &[
     ("bollard", &["swarm-agent"]),
+    ("dns-update", &["swarm-dns-providers"]),
     ("openraft", &["swarm-raftlog", "swarm-manager"]),
     ("sled", &["swarm-raftlog", "swarm-agent"]),
 ];

@@ -1,19 +1,17 @@
 //! Stores and removes the DNS zones for ACME challenges. No response and no audit record has the
 //! value of a variable.
 
-use crate::{
-    api::{
-        ApiError, Context,
-        commit::{WritePlan, commit, require_cluster},
-        request::ApiRequest,
-        resolve::ResolveError,
-        status::{ApiResult, empty, json},
-    },
-    routes::check_dns_variables,
+use crate::api::{
+    ApiError, Context,
+    commit::{WritePlan, commit, require_cluster},
+    request::ApiRequest,
+    resolve::ResolveError,
+    status::{ApiResult, empty, json},
 };
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::View;
+use swarm_dns_providers::check_dns_variables;
 use swarm_state::{Change, Cluster, Guard, Object, State, Table};
 use swarm_types::{DnsZoneSpec, Version};
 

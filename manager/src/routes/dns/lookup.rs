@@ -1,7 +1,6 @@
 //! Reads DNS around a challenge. Split DNS or a firewall may hide the public records from the
 //! leader, so no failed query fails an order.
 
-use super::provider::resolve_primary;
 use futures_util::future::join_all;
 use hickory_proto::{
     op::{Message, Query, ResponseCode},
@@ -12,6 +11,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
 };
+use swarm_dns_providers::resolve_primary;
 use swarm_state::DnsChallengeRecord;
 use swarm_types::DnsZoneSpec;
 use tokio::{net::UdpSocket, time::timeout};

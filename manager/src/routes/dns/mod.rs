@@ -1,8 +1,7 @@
-//! Answers the challenge DNS-01. `zones` decides without I/O, `lookup` reads DNS, `provider` writes
-//! it, and `records` owns each record.
+//! Answers the challenge DNS-01. `zones` decides without I/O, `lookup` reads DNS, and `records` owns
+//! each record. The crate `swarm-dns-providers` writes them.
 
 pub(super) mod zones;
 
 mod lookup;
-pub(super) mod provider;
 pub(super) mod records;

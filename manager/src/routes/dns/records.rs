@@ -6,7 +6,6 @@
 
 use super::{
     lookup::Resolvers,
-    provider::{ProviderError, RecordChange, change_record},
     zones::{enclosing_zone, validating_zone},
 };
 use crate::{
@@ -14,6 +13,7 @@ use crate::{
     store::{ProposeError, Store},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_dns_providers::{ProviderError, RecordChange, change_record};
 use swarm_state::DnsChallengeRecord;
 use swarm_types::{DnsZoneSpec, Version};
 use tokio::{

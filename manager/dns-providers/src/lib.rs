@@ -1,16 +1,19 @@
-//! Adds and removes TXT records at a provider. Only this file reads the credentials, and none of
-//! its errors has one.
+//! Adds and removes TXT records at the provider of a DNS zone.
+//!
+//! For a certificate of `*.example.com`, the leader adds `_acme-challenge.example.com` through
+//! Cloudflare's API, and removes it after the order.
+//!
+//! Only this crate reads the credentials, and none of its errors has one. It is apart from the
+//! manager, because `dns-update` compiles the clients of all providers into its caller.
 
-use crate::outbound_tls::load_host_roots;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use dns_update::{
     DnsRecord, DnsRecordType, DnsUpdater, Error, TsigAlgorithm,
     providers::{ovh::OvhEndpoint, rfc2136::DnsAddress, route53::Route53Config},
 };
-use std::{net::SocketAddr, time::Duration};
-use swarm_access::REDACTED;
+use std::{net::SocketAddr, pin::Pin, time::Duration};
 use swarm_state::DnsChallengeRecord;
-use swarm_types::{DnsProvider, DnsZoneSpec, validate::is_api_host};
+use swarm_types::{DnsProvider, DnsZoneSpec, REDACTED, validate::is_api_host};
 
 /// Of one change, which takes several requests.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,7 +23,7 @@ const CAUSE_CHARS_MAX: usize = 300;
 const PUBLIC_VARIABLES: [&str; 4] = ["_NAMESERVER", "_TSIG_KEY", "_TSIG_ALGORITHM", "_ENDPOINT"];
 
 #[derive(Clone, Copy)]
-pub(super) enum RecordChange {
+pub enum RecordChange {
     Add,
     Remove,
 }
@@ -28,10 +31,10 @@ pub(super) enum RecordChange {
 /// The cause of a failure, for operators.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct ProviderError(String);
+pub struct ProviderError(String);
 
 /// Checks the values that have a syntax. It contacts no server.
-pub(crate) fn check_dns_variables(spec: &DnsZoneSpec) -> Result<(), ProviderError> {
+pub fn check_dns_variables(spec: &DnsZoneSpec) -> Result<(), ProviderError> {
     let result = match spec.provider {
         DnsProvider::Rfc2136 => {
             parse_primary(spec).and_then(|_| build_rfc2136(spec, ([0; 4], 0).into())).map(drop)
@@ -43,7 +46,18 @@ pub(crate) fn check_dns_variables(spec: &DnsZoneSpec) -> Result<(), ProviderErro
 }
 
 /// Both changes can be repeated, and keep the other values of the name.
-pub(super) async fn change_record(
+///
+/// The change may have happened after an error, and after dropping the future. The future is a
+/// trait object, so that this crate compiles it.
+pub fn change_record<'a>(
+    spec: &'a DnsZoneSpec,
+    record: &'a DnsChallengeRecord,
+    change: RecordChange,
+) -> Pin<Box<dyn Future<Output = Result<(), ProviderError>> + Send + 'a>> {
+    Box::pin(send_change(spec, record, change))
+}
+
+async fn send_change(
     spec: &DnsZoneSpec,
     record: &DnsChallengeRecord,
     change: RecordChange,
@@ -76,7 +90,7 @@ pub(super) async fn change_record(
 async fn build_updater(spec: &DnsZoneSpec) -> Result<DnsUpdater, Error> {
     // The HTTP client of the library requires the host's roots.
     if spec.provider != DnsProvider::Rfc2136
-        && tokio::task::spawn_blocking(load_host_roots).await.is_ok_and(|roots| roots.is_empty())
+        && tokio::task::spawn_blocking(lacks_host_roots).await.unwrap_or(false)
     {
         return Err(Error::Client(
             "the leader's host has no root certificates; install ca-certificates".into(),
@@ -120,6 +134,13 @@ async fn build_updater(spec: &DnsZoneSpec) -> Result<DnsUpdater, Error> {
     }
 }
 
+/// Blocks.
+fn lacks_host_roots() -> bool {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots.is_empty()
+}
+
 fn parse_ovh_endpoint(spec: &DnsZoneSpec) -> Result<OvhEndpoint, Error> {
     spec.variable("OVH_ENDPOINT")
         .unwrap_or_default()
@@ -154,7 +175,7 @@ fn build_rfc2136(spec: &DnsZoneSpec, primary: SocketAddr) -> Result<DnsUpdater, 
 }
 
 /// Returns the server that takes the updates of RFC 2136.
-pub(super) async fn resolve_primary(spec: &DnsZoneSpec) -> Result<SocketAddr, Error> {
+pub async fn resolve_primary(spec: &DnsZoneSpec) -> Result<SocketAddr, Error> {
     let (host, port) = parse_primary(spec)?;
     let address =
         tokio::net::lookup_host((host, port)).await.ok().and_then(|mut addresses| addresses.next());
