@@ -1,12 +1,11 @@
 //! Encodes, decodes and verifies backup files.
 
 use super::chunk_reader::ChunkReader;
-use super::keys::DecryptionFlags;
+use super::encryption::{FileEncryptor, decrypt_file};
+use super::keys::{DAMAGED, DecryptionFlags};
 use crate::error::{CliError, CliResult};
-use age::{DecryptError, Decryptor, Encryptor};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use swarm_files::beneath::open_input;
 use swarm_types::backup::{BackupHeader, BackupHeaderError, TRAILER};
 use swarm_types::limits::STATE_BACKUP_BYTES_MAX;
 use swarm_types::read_limit::ReadLimit;
@@ -16,21 +15,24 @@ const COMPRESSION_LEVEL: i32 = 1;
 /// The block size of zstd.
 const CHUNK_BYTES: usize = 128 << 10;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
-const DAMAGED: &str = "the backup is damaged or incomplete";
 
 /// Verifies, compresses and encrypts `stream`.
 pub(super) fn write_file(
     stream: impl BufRead,
-    encryptor: Encryptor,
+    encryptor: FileEncryptor,
     file: &File,
 ) -> CliResult<BackupHeader> {
-    let mut compressor = zstd::Encoder::new(encryptor.wrap_output(file)?, COMPRESSION_LEVEL)?;
-    compressor.include_checksum(true)?;
-    let header = copy_and_verify(stream, &mut compressor, |mut line| {
-        BackupHeader::read_any_version(&mut line)
-    })?;
-    compressor.finish()?.finish()?;
-    Ok(header)
+    encryptor.encrypt(file, |plaintext| {
+        let mut compressor = zstd::Encoder::new(plaintext, COMPRESSION_LEVEL)?;
+        compressor.include_checksum(true)?;
+
+        let header = copy_and_verify(stream, &mut compressor, |mut line| {
+            BackupHeader::read_any_version(&mut line)
+        })?;
+
+        compressor.finish()?;
+        Ok(header)
+    })
 }
 
 /// Verifies a whole file in constant memory.
@@ -73,6 +75,7 @@ fn copy_and_verify(
         .map_err(describe_read_error)?;
     let header = parse_header(&line).map_err(|error| error.to_string())?;
     output.write_all(&line)?;
+
     let mut tail = Vec::new();
     loop {
         let chunk = stream.fill_buf().map_err(describe_read_error)?;
@@ -80,6 +83,7 @@ fn copy_and_verify(
         if length == 0 {
             return if tail == TRAILER { Ok(header) } else { Err(DAMAGED.into()) };
         }
+
         output.write_all(chunk)?;
         tail.extend_from_slice(&chunk[length.saturating_sub(TRAILER.len())..]);
         tail.drain(..tail.len().saturating_sub(TRAILER.len()));
@@ -89,25 +93,7 @@ fn copy_and_verify(
 
 /// Returns the stream of a file. A second thread decrypts while the caller's thread decompresses.
 fn open_file(path: &str, flags: &DecryptionFlags) -> CliResult<impl Read> {
-    let decryptor = Decryptor::new_buffered(BufReader::new(open_input(path)?)).map_err(
-        |error| match error {
-            DecryptError::Io(error) if error.raw_os_error().is_some() => error.into(),
-            _ => {
-                CliError::new("the file is not a backup of a swarm, or it is damaged or incomplete")
-            }
-        },
-    )?;
-    let identities = flags.load_identities(decryptor.is_scrypt())?;
-    let plaintext = decryptor
-        .decrypt(identities.iter().map(|identity| identity.as_ref() as _))
-        .map_err(|error| match error {
-            // age cannot distinguish a wrong key from a changed byte in the encrypted file key.
-            DecryptError::DecryptionFailed | DecryptError::NoMatchingKeys => {
-                format!("wrong passphrase or key, or {DAMAGED}")
-            }
-            _ => DAMAGED.to_owned(),
-        })?;
-    let mut compressed = read_in_background(plaintext);
+    let mut compressed = read_in_background(decrypt_file(path, flags)?);
     if !compressed.fill_buf().map_err(describe_read_error)?.starts_with(&ZSTD_MAGIC) {
         return Err(BackupHeaderError::NotBackup.to_string().into());
     }

@@ -2,6 +2,7 @@
 
 use super::chunk_reader::ChunkReader;
 use super::destination::{Destination, OpenDestination};
+use super::encryption::Recipients;
 use super::file::write_file;
 use super::keys::EncryptionFlags;
 use super::target::is_target_url;
@@ -10,7 +11,6 @@ use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::service::flags::parse::duration;
-use age::{Encryptor, Recipient};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use rustix::process::{getpriority_process, setpriority_process};
@@ -71,20 +71,24 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
             "{target} is not a file: run `swarm backup enable {target} --key-file FILE`"
         )));
     }
+
     let failed = |error: CliError| error.context(&format!("could not save the swarm to {target}"));
     let destination = Destination::resolve(target).map_err(|error| failed(error.into()))?;
     if args.keep.is_some() && !destination.is_directory() {
         return Err(CliError::new(format!("--keep requires a directory, and {target} is not one")));
     }
-    let recipients = args.encryption.load_recipients()?;
+    let recipients = Recipients::load(&args.encryption)?;
+
     // New threads inherit the priority. The backup also works if the change fails.
     let _ = getpriority_process(None)
         .and_then(|niceness| setpriority_process(None, niceness.max(NICENESS)));
+
     let save_and_prune = async || {
         let destination = destination.open().map_err(|error| failed(error.into()))?;
         let (path, cluster) = save_backup(cli, &recipients, &destination).await.map_err(failed)?;
         let removal =
             args.keep.map_or(Ok(()), |keep| destination.remove_old_backups(&cluster, &path, keep));
+
         print_line(&format!("Saved the swarm to {}.", path.display()))?;
         if let Err(error) = cli.api.post_empty(paths::RECORD_BACKUP, None::<&()>).await {
             warn(&format!(
@@ -95,9 +99,11 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
             CliError::new(format!("could not remove old backups from {target}: {error}"))
         })
     };
+
     let Some(period) = args.every else {
         return save_and_prune().await;
     };
+
     let mut interval = tokio::time::interval(period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -112,16 +118,17 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
 /// Receives the stream on this thread while a second thread writes the file.
 async fn save_backup(
     cli: &Cli,
-    recipients: &[Box<dyn Recipient>],
+    recipients: &Recipients,
     destination: &OpenDestination<'_>,
 ) -> CliResult<(PathBuf, ClusterId)> {
-    let encryptor = Encryptor::with_recipients(recipients.iter().map(Box::as_ref))
-        .map_err(|error| error.to_string())?;
+    let encryptor = recipients.new_encryptor()?;
     let partial = destination.create_partial_file()?;
     let file = partial.file().try_clone()?;
+
     let (chunks_tx, stream) = ChunkReader::channel();
     let writer = tokio::task::spawn_blocking(move || write_file(stream, encryptor, &file));
     receive_stream(cli, chunks_tx).await?;
+
     let header = writer.await.map_err(|error| error.to_string())??;
     Ok((destination.publish_file(partial, &header.cluster_id)?, header.cluster_id))
 }
