@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use swarm_tests::scenario::Scenario;
 
 fn main() -> ExitCode {
-    swarm_tests::runner::main(&list_scenarios())
+    swarm_test_runner::main(&list_scenarios())
 }
 
 fn list_scenarios() -> Vec<Scenario> {

@@ -8,12 +8,12 @@ pub mod disks;
 pub mod networks;
 pub mod postgres;
 pub mod registry;
-pub mod runner;
-pub mod scenario;
 pub mod services;
 pub mod shell;
 pub mod walkthrough;
 pub mod webhook;
+
+pub use swarm_test_runner::scenario;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -122,6 +122,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("swarm-testkit", &[]),
+    ("swarm-test-runner", &["swarm-testkit"]),
     ("xtask", &[]),
 ];
 

@@ -6,6 +6,7 @@
 
 mod crate_tests;
 mod results;
+pub mod scenario;
 mod scenarios;
 
 use std::process::ExitCode;
