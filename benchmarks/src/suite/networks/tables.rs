@@ -147,7 +147,7 @@ async fn wait_for_endpoints(
         for change in before.diff(&now) {
             match change {
                 DiffItem::Add(id, new) | DiffItem::Update { new: (id, new), .. } if serves(new) => {
-                    drop(found.insert(*id))
+                    found.insert(*id);
                 }
                 DiffItem::Add(id, _)
                 | DiffItem::Update { new: (id, _), .. }
