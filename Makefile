@@ -1,29 +1,32 @@
 # Every recipe is one line; the logic is in scripts/ and in crates/dev/xtask.
-.PHONY: help setup build unit smoke test test-long sim bench chaos fuzz demo demo-down web-dev man check advisories fix
+.PHONY: help setup build unit smoke test test-all test-long sim bench chaos fuzz demo demo-down web-dev man check advisories fix
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16
 
-setup: ## Install the Debian packages for `make test`; every other target also installs what it needs
+setup: ## Install the Debian packages for `make test-all`; every other target also installs what it needs
 	@sh scripts/setup.sh web unit hosts demo test
 
 build: ## Build the web UI, and the binaries into target/debug
 	@sh scripts/setup.sh web && sh scripts/web.sh && cargo build --workspace --locked
 
-unit: ## Run the tests that need neither root nor Docker; ONLY=drain filters, REPEAT=20 repeats
+unit: ## Run the tests that need neither root nor Docker; ONLY=crates/planner or ONLY=drain selects, REPEAT=20 repeats
 	@sh scripts/test.sh unit
 
-smoke: ## Run the main path of the README on one cluster
-	@sh scripts/test.sh smoke
+smoke: ## Run only the promises of the README, on one cluster
+	@ONLY=smoke: sh scripts/test.sh test
 
-test: ## Run all tests and the checks on hosts; ONLY and REPEAT as above, JOBS=2 limits the clusters, ALLOW_SKIPS=yes allows skips
+test: ## Run the tests of all crates, 10 seeds, and the promises of the README on real engines; ONLY and REPEAT as above
 	@sh scripts/test.sh test
 
-test-long: ## Run `make test`, 1,000 seeds, chaos, upgrades and the tests of the packages; PART=chaos runs one part
+test-all: ## Also run all checks on hosts, the examples, the web UI and more seeds; JOBS=2 limits the clusters, ALLOW_SKIPS=yes allows skips
+	@sh scripts/test.sh test-all
+
+test-long: ## Run `make test-all`, 1,000 seeds, chaos, upgrades and the tests of the packages; PART=chaos runs one part
 	@sh scripts/test_long.sh $(PART)
 
 sim: ## Run the simulation: SEED=7 for one seed, SEEDS=0..1000 for many
-	@sh scripts/setup.sh && cargo run --locked --package swarm-simulation -- $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),0))
+	@sh scripts/setup.sh && . scripts/lib/build.sh && build --bins --package swarm-simulation && "$$target/debug/swarm-simulation" $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),0))
 
 bench: ## Compare with Docker Swarm, Nomad and etcd; ROW=writes runs one benchmark, ROW=list lists them
 	@sh scripts/bench.sh $(ROW)
@@ -58,7 +61,7 @@ release: ## Set VERSION=1.2.3, date the changelog, write packages and checksums 
 
 .PHONY: reference
 reference: ## Write docs/reference/commands.md from the flags, and openapi.yaml and the paths of the CLI from the endpoints
-	@SWARM_WRITE_REFERENCE=yes ONLY=the_generated_files_are_current sh scripts/test.sh unit && "$${CARGO_TARGET_DIR:-target}/debug/swarm" reference >docs/reference/commands.md
+	@SWARM_WRITE_REFERENCE=yes ONLY=the_generated_files_are_current sh scripts/test.sh unit && . scripts/lib/build.sh && build --bins --package swarm-cli && "$$target/debug/swarm" reference >docs/reference/commands.md
 
 check: ## Check format, types, lints, dependencies, import cycles, stored formats and rustdoc
 	@sh scripts/check.sh

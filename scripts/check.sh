@@ -10,7 +10,8 @@ sh scripts/setup.sh web unit
 ensure_cargo_deny
 
 cargo fmt --all --check
-cargo run --quiet --locked --package xtask
+build --quiet --bins --package xtask
+"$target/debug/xtask"
 sh tests/system/upgrade.sh --check
 sh tests/system/release.sh
 cargo deny --locked check bans licenses

@@ -3,7 +3,7 @@
 # It also lists the formats of the release in tests/golden/formats.txt.
 # usage: golden.sh VERSION
 #
-# Run it once per release, after `cargo build --profile test --workspace`. It needs jq. SWARM_BIN_DIR selects another build directory.
+# Run it once per release, after `make build`. It needs jq. SWARM_BIN_DIR selects another build directory.
 set -eu
 cd "$(dirname "$0")/.."
 destination=tests/golden/${1:?usage: golden.sh VERSION}

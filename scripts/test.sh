@@ -1,57 +1,77 @@
 #!/bin/sh
-# Sets the machine up, builds, and runs the tests of one size. usage: test.sh unit|smoke|test
+# Sets the machine up, builds, and runs the tests of one size. usage: test.sh unit|test|test-all
 #
-#   ONLY=WORDS        runs the tests and checks whose name contains WORDS
+#   ONLY=WORDS        builds and runs only the tests and checks whose name contains WORDS; a crate's directory selects that crate
 #   REPEAT=N          runs everything N times
 #   JOBS=N            runs N scenarios at a time
 #   ALLOW_SKIPS=yes   passes although the machine lacks the prerequisite of a check
 #   CHECK=yes         also runs `make check`, in the time that the checks on hosts leave
+#   AFTER_TEST=yes    lets test-all leave out what `make test` runs
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
+. scripts/lib/selection.sh
 programs=$target/debug
-flags="--repeat ${REPEAT:-1} ${JOBS:+--jobs $JOBS}"
-[ "${ALLOW_SKIPS:-}" != yes ] || flags="$flags --allow-skips"
+runner=crate-tests
 has_hosts=
+
+# A shell completes the name of a directory with a slash.
+filter=${ONLY:-}
+! starts_with_crate "${filter%/}" || filter=${filter%/}
+crates=$(select_crates "$filter")
+[ "$filter" ] || create_no_incremental_caches
+
+flags="--repeat ${REPEAT:-1} ${JOBS:+--jobs $JOBS} ${crates:+--crates}"
+[ "${ALLOW_SKIPS:-}" != yes ] || flags="$flags --allow-skips"
 
 run_unit() {
 	sh scripts/setup.sh unit
-	messages=$(step "build" build_tests)
-	# shellcheck disable=SC2086 # One argument for each flag.
-	printf '%s\n' "$messages" | step "run" "$programs/cluster-tests" $flags --crates --unit -- "${ONLY:-}"
-}
+	step "build the runner" build --bins --package swarm-test-runner
 
-run_smoke() {
-	sh scripts/setup.sh hosts
-	keep_root
-	step "build the programs" build_programs
-	has_hosts=yes
-	step "run" run_on_hosts smoke:
+	# shellcheck disable=SC2086 # One argument for each flag.
+	compile_in_idle_time | step "run" "$programs/$runner" $flags --sizes unit -- "$filter"
 }
 
 run_test() {
+	step "set up" sh scripts/setup.sh unit hosts
+	keep_root
+	build_selected_programs
+
+	run_on_hosts unit,test
+}
+
+run_test_all() {
 	step "set up" sh scripts/setup.sh web unit hosts demo test
 	keep_root
 	# The downloads mostly wait for the network.
 	step "download tools and build images" download &
 	downloads=$!
+
 	step "build the web UI" sh scripts/web.sh
-	[ "${ONLY:-}" ] || step "test the web UI" sh scripts/web.sh test
-	# A test runs `cargo metadata`, which must download nothing as root.
-	cargo fetch --locked
-	if [ "${ONLY:-}" ]; then
-		step "build the programs" build_programs
+	if [ "$filter" ]; then
+		build_selected_programs
 	else
-		step "build the programs" build_optimized
+		step "test the web UI" sh scripts/web.sh test
+		step "optimize the manager and the simulation" build_optimized
 		programs=$optimized
+		runner=cluster-tests
 	fi
+
 	wait "$downloads" || [ "${ALLOW_SKIPS:-}" = yes ] || {
 		echo "test: a download has failed, see above. ALLOW_SKIPS=yes runs the checks that do not need it." >&2
 		exit 1
 	}
-	has_hosts=yes
-	compile_in_idle_time | step "run" run_on_hosts --crates -- "${ONLY:-}"
-	[ ! "${CHECK:-}" ] || grep -q 'make check$' "$steps"
+	if [ "${AFTER_TEST:-}" = yes ]; then run_on_hosts test-all; else run_on_hosts unit,test,test-all; fi
+}
+
+# Cargo builds the programs of a crate with its tests. Only the checks on hosts run all programs.
+build_selected_programs() {
+	if starts_with_crate "$filter"; then
+		step "build the runner" build --bins --package swarm-test-runner --package swarm-testkit
+	else
+		step "build the programs" build_programs
+		runner=cluster-tests
+	fi
 }
 
 # A background command would ignore SIGINT. A failed download does not stop the others.
@@ -63,23 +83,26 @@ download() {
 	env --default-signal sh examples/images.sh --make $(ls examples/images) && return "$result"
 }
 
-# Prints Cargo's messages for the runner.
-build_tests() {
-	build_programs --tests --message-format json-render-diagnostics
-}
-
-# The scenarios need only the programs, so the other tests compile beside them.
+# Prints Cargo's messages for the runner, which runs what is built while the rest compiles.
 compile_in_idle_time() (
 	cargo() { nice -n 19 cargo "$@"; }
-	step "build the tests" build_tests
+	for crate in $crates; do set -- "$@" --package "$(package_in "$crate")"; done
+
+	[ ! "$crates" ] || step "build the tests" build --tests --message-format json-render-diagnostics "$@"
 	[ ! "${CHECK:-}" ] || step "make check" nice -n 19 sh scripts/check.sh >&2
 )
 
+# usage: run_on_hosts SIZES
 run_on_hosts() {
+	# A test runs `cargo metadata`, which must download nothing as root.
+	cargo fetch --locked
 	# Each container starts several Go programs, and these settings save a third of their CPU time.
 	export GOGC=400 GOMAXPROCS=1
+	has_hosts=yes
+
 	# shellcheck disable=SC2086 # One argument for each flag.
-	SWARM_BIN_DIR=$programs sh scripts/isolated.sh "$programs/cluster-tests" $flags "$@"
+	compile_in_idle_time |
+		step "run" env "SWARM_BIN_DIR=$programs" sh scripts/isolated.sh "$programs/$runner" $flags --sizes "$1" -- "$filter"
 }
 
 finish() {
@@ -91,4 +114,5 @@ finish() {
 }
 trap finish EXIT
 trap 'exit 130' HUP INT TERM
-"run_$1"
+"run_$(echo "$1" | tr - _)"
+[ ! "${CHECK:-}" ] || grep -q 'make check$' "$steps"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs `make test` and everything that is too slow for it. A failed part does not stop the others. usage: test_long.sh [PART]...
+# Runs `make test-all` and everything that is too slow for it. A failed part does not stop the others. usage: test_long.sh [PART]...
 #
 # PACKAGES names a directory with finished packages to test, and SWARM_BIN_DIR one with finished programs to pack.
 # PASSED_PARTS names a file that collects the parts that have passed. They do not run again.
@@ -11,10 +11,10 @@ packed_programs=${SWARM_BIN_DIR:-}
 # Each commit gets other random operations. A second run repeats them, so it cannot hide a failure behind another seed.
 seed=$(git log --max-count 1 --format=%ct)
 # The options of a partial run must not weaken this one.
-unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
+unset ONLY AFTER_TEST ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
 
 run_test() {
-	CHECK=yes sh scripts/test.sh test
+	CHECK=yes sh scripts/test.sh test-all
 }
 
 run_seeds() {
@@ -44,7 +44,7 @@ run_data() (
 	run_checks "SWARM_DATA_STEPS=${SWARM_DATA_STEPS:-50}" "data: PostgreSQL"
 )
 
-# Unlike the S3 server of `make test`, these check signatures. Garage ignores the conditions of a write.
+# Unlike the S3 server of `make test-all`, these check signatures. Garage ignores the conditions of a write.
 run_backups() {
 	prefix=$target/tools/garage-2.2.0-minio-2025.01
 	[ -x "$prefix/bin/minio" ] || micromamba create -q -y -p "$prefix" -c conda-forge garage=2.2.0 minio-server=2025.01 || return

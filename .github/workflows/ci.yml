@@ -46,7 +46,7 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: make test
+      - run: make test-all
 
   oldest-rust:
     runs-on: ubuntu-24.04

@@ -5,12 +5,19 @@ set -eu
 . "$here/one_node.sh"
 
 # The build runs as the calling user, before the script becomes root.
-build() {
+build_demo() {
 	say "building; the first time takes several minutes"
 	sh scripts/web.sh
-	SWARM_BIN_DIR=${CARGO_TARGET_DIR:-target}/demo
-	cargo build --locked --profile demo --package swarm-cli --package swarm-agent --package swarm-manager --package swarm-proxy \
-		--package swarm-testkit
+	. scripts/lib/build.sh
+	create_no_incremental_caches
+	SWARM_BIN_DIR=$target/debug
+
+	# The script `swarm` beside this one adds the backups at their first use. From then on, they must match the other programs.
+	if [ -e "$SWARM_BIN_DIR/swarm-backup" ]; then
+		build_cluster --package swarm-backup
+	else
+		build_cluster --no-default-features
+	fi
 }
 
 # Prints a swarm command and runs it. Arguments: host, arguments of swarm.
@@ -119,10 +126,13 @@ EOF
 	echo "  Drain a node         $demo/swarm node update --availability drain $node"
 	echo "    and use it again   $demo/swarm node update --availability active $node"
 	echo "  Roll an update       $demo/swarm service update --no-resolve-image --image shop.example/web:2 shop_web"
+	echo "  Enable backups       $demo/swarm backup enable file://$demo_dir/backups --key-file $demo_dir/backups.key"
+	echo "    take one           $demo/swarm backup run"
+	echo "    and restore it     $demo/swarm volume restore swarm-demo-orders"
 }
 
 cd "$here/../.."
-[ -n "${SWARM_BIN_DIR:-}" ] || build
+[ -n "${SWARM_BIN_DIR:-}" ] || build_demo
 SWARM_BIN_DIR=$(cd "$SWARM_BIN_DIR" && pwd -P)
 export SWARM_BIN_DIR
 become_root
@@ -133,7 +143,7 @@ if is_running; then
 else
 	[ ! -d "$demo_dir" ] || sh "$here/down.sh"
 	[ -z "$(ss --no-header --listening --tcp "sport = $port")" ] || fail "port $port is in use; choose another with SWARM_DEMO_PORT"
-	mkdir "$demo_dir"
+	mkdir -m 755 "$demo_dir"
 	ln -s "$SWARM_BIN_DIR" "$bin"
 	if [ "${SWARM_DEMO_NODES:-3}" = 1 ] || ! start_three_hosts; then start_one_node; fi
 	load_images

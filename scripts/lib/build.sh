@@ -1,4 +1,4 @@
-# Builds the programs for tests, and times the steps of a run. Sourced in the root of the repository.
+# Builds the programs for the demo and the tests, and times the steps of a run. Sourced in the root of the repository.
 # shellcheck shell=sh
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -6,15 +6,35 @@ export CARGO_TARGET_DIR="$target"
 mkdir -p "$target"
 steps=$target/steps.$$
 
-# Builds the programs, and the targets in the arguments. With all programs and one test, Cargo always selects the same features and
-# options, so no crate compiles twice.
+# usage: build CARGO_ARGUMENT... The arguments select packages, and their `--bins` or `--tests`. The package in tests/features gives each
+# selection the same features, so no crate compiles twice.
+build() {
+	cargo build --locked --package swarm-features "$@"
+}
+
+# Builds what the hosts of the demo run, and the packages in the arguments.
+build_cluster() {
+	build --bins --package swarm-cli --package swarm-agent --package swarm-manager --package swarm-proxy --package swarm-testkit "$@"
+}
+
+# Builds what the checks on hosts run.
 build_programs() {
-	cargo build --profile test --workspace --locked --bins --test stack "$@"
+	build_cluster --package swarm-backup --package swarm-tests "$@"
+}
+
+# For a run that is no part of a loop of edits. A wrapper of the user, such as sccache, stays.
+create_no_incremental_caches() {
+	export RUSTC_WRAPPER="${RUSTC_WRAPPER:-$PWD/scripts/lib/rustc_without_new_cache.sh}"
+}
+
+# usage: package_in CRATE_DIRECTORY
+package_in() {
+	sed -n '/^name = /{s/.*"\(.*\)"/\1/p;q}' "$1/Cargo.toml"
 }
 
 # usage: build_test CRATE_DIRECTORY NAME. Builds an integration test, and prints its path.
 build_test() {
-	messages=$(build_programs --test "$2" --message-format json-render-diagnostics) || return
+	messages=$(build --package "$(package_in "$1")" --test "$2" --message-format json-render-diagnostics) || return
 	printf '%s\n' "$messages" | sed -n "s,.*/$1/tests/$2/main.rs\".*\"executable\":\"\([^\"]*\)\".*,\1,p" | grep .
 }
 
@@ -26,7 +46,7 @@ run_ignored_tests() (
 # Builds with an optimized manager and simulation into $optimized. The programs are copied, because the next build restores the others.
 optimized=$target/optimized
 build_optimized() {
-	build_programs --config .config/optimized.toml && (
+	build_programs --package swarm-simulation --config .config/optimized.toml && (
 		cd "$target/debug" &&
 			install -D -t "$optimized" swarm swarm-agent swarm-manager swarm-proxy swarm-backup swarm-simulation testbed cluster-tests chaos
 	)

@@ -118,7 +118,7 @@ mod tests {
             .current_dir(swarm_testkit::repository_root());
         let ignored = swarm_testkit::run(search).unwrap().lines().unwrap().len();
         let note = format!(
-            "{checks} checks need hosts, and {ignored} ignored tests need root or other programs. `make test` runs them."
+            "{checks} checks need hosts, and {ignored} ignored tests need root or other programs. `make test-all` runs them."
         );
         writeln!(std::io::stderr(), "\nnote: {note}\n").unwrap();
     }

@@ -1,9 +1,10 @@
-//! The main path of the README on one cluster. `make smoke` runs it, so it uses no downloaded tool.
+//! The promises of the README on one cluster. `make test` runs it, so it uses no downloaded tool.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, WEB_1, WEB_2};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{swarm_stdout, tasks_per_host};
+use swarm_tests::shell::admin;
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
 use crate::deployments::{TestStack, expect_exit, get, set_up};
@@ -17,6 +18,8 @@ const CHECKS: &[Check<Cluster>] = &[
     ("an update replaces all tasks", an_update_replaces_all_tasks),
     ("a stack is built, planned, deployed and rolled back", a_stack_is_deployed),
     ("a drain moves the tasks", a_drain_moves_the_tasks),
+    ("a volume moves with its service", a_volume_moves),
+    ("a backup brings a deleted file back", a_backup_is_restored),
     ("the cluster heals without its leader", the_cluster_heals),
 ];
 
@@ -82,6 +85,35 @@ fn a_drain_moves_the_tasks(cluster: &Cluster) -> Result<()> {
     let hosts = tasks_per_host(cluster, "web")?;
     ensure!(!hosts.contains_key("h3"), "{hosts:?}");
     swarm_stdout(cluster, "node update --availability active h3").map(drop)
+}
+
+fn a_volume_moves(cluster: &Cluster) -> Result<()> {
+    let flags = "--mount src=orders,dst=/data --update-monitor 1s";
+    swarm_stdout(cluster, &format!("service create --name db {flags} {WEB_1}"))?;
+    swarm_stdout(cluster, "service exec db sh -c 'echo jam >/data/order'")?;
+    let target = if tasks_per_host(cluster, "db")?.contains_key("h2") { "h3" } else { "h2" };
+
+    swarm_stdout(cluster, &format!("volume move orders {target}"))?;
+
+    let hosts = tasks_per_host(cluster, "db")?;
+    ensure!(hosts.keys().eq([target]), "db runs on {hosts:?}, and not on {target}");
+    expect_order(cluster)
+}
+
+fn a_backup_is_restored(cluster: &Cluster) -> Result<()> {
+    admin(cluster, "swarm backup enable file://$PWD/backups --key-file backups.key")?;
+    swarm_stdout(cluster, "backup run orders")?;
+    swarm_stdout(cluster, "service exec db rm /data/order")?;
+
+    swarm_stdout(cluster, "volume restore orders")?;
+
+    expect_order(cluster)
+}
+
+fn expect_order(cluster: &Cluster) -> Result<()> {
+    let order = swarm_stdout(cluster, "service exec db cat /data/order")?;
+    ensure!(order.trim() == "jam", "the volume holds {order:?}");
+    Ok(())
 }
 
 fn the_cluster_heals(cluster: &Cluster) -> Result<()> {

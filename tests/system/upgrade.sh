@@ -59,7 +59,7 @@ build_other() {
 	mkdir "$scratch/target"
 	(cd "$target" && tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' debug/.fingerprint debug/build debug/deps/lib* \
 		debug/deps/*.d) | tar -xf - -C "$scratch/target"
-	# One small test and xtask select the features and the options of `build_programs`.
+	# The commit may have no tests/features, so the whole workspace and one small test select the features.
 	(cd "$scratch" && CARGO_INCREMENTAL=0 cargo build --profile test --workspace --target-dir target --test stack --bin xtask --bin 'swarm*')
 	rm -rf "$target/upgrade"
 	find "$scratch/target/debug" -maxdepth 1 -name 'swarm*' -executable -exec install -D -t "$target/upgrade" {} +

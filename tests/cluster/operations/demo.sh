@@ -26,6 +26,10 @@ services=$(swarm service ls --quiet)
 printed=$(sh examples/demo/up.sh)
 [ "$(swarm service ls --quiet)" = "$services" ]
 
+try "Enable backups"
+try "take one"
+try "and restore it"
+
 if [ "$SWARM_DEMO_NODES" = 3 ]; then
 	try "Cut the leader off"
 	wait_for "a new leader" 120 nodes_show 1 'Down.*Unreachable'

@@ -1,14 +1,4 @@
 //! Lists and runs the `#[test]` functions of the programs that Cargo has built.
-//!
-//! `cargo test` must pass for any user, so a test that needs more has an `#[ignore]` attribute. Its
-//! reason says what runs the test:
-//!
-//! | Reason | Runs in |
-//! |---|---|
-//! | `needs …` | `make test` |
-//! | `long: …` | a script of `make test-long` |
-//! | `not a test: …` | another test or a script, as its entry point |
-//! | any other | nothing, so it counts as skipped |
 
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
@@ -21,14 +11,9 @@ use swarm_testkit::{repository_root, run, run_with_timeout};
 
 use super::results::Results;
 use crate::scenario::{CHECK_TIMEOUT, Outcome};
+use crate::size::{IgnoreReason, Size};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Selection {
-    /// The tests that `cargo test` runs.
-    Unit,
-    All,
-}
-
+#[derive(Clone)]
 pub(super) struct CrateTest {
     program: TestProgram,
     name: String,
@@ -41,73 +26,32 @@ pub(super) struct CrateTest {
 struct TestProgram {
     path: PathBuf,
     crate_dir: PathBuf,
-    is_integration_test: bool,
 }
 
-/// Reads Cargo's messages until its build ends, and asks each program for its tests.
-pub(super) fn list(messages: impl BufRead, selection: Selection) -> Result<Vec<CrateTest>> {
-    let mut programs = read_programs(messages)?;
-    // The slowest tests start first: those of the manager's processes, and then the other
-    // integration tests.
-    programs.sort_by_key(|program| {
-        (
-            !program.is_integration_test,
-            !program.crate_dir.ends_with("manager"),
-            program.path.clone(),
-        )
-    });
-    let mut tests = Vec::new();
-    for program in programs {
-        let ignored = program.list_names(&["--ignored"])?;
-        for name in program.list_names(&[])? {
-            let skip_reason = match (ignored.contains(&name), selection) {
-                (false, _) => None,
-                (true, Selection::Unit) => continue,
-                (true, Selection::All) => match program.read_ignore_reason(&name)? {
-                    reason if reason.starts_with("needs ") => None,
-                    reason
-                        if reason.starts_with("long: ") || reason.starts_with("not a test: ") =>
-                    {
-                        continue;
-                    }
-                    reason => Some(reason),
-                },
-            };
-            tests.push(CrateTest {
-                program: program.clone(),
-                is_ignored: ignored.contains(&name),
-                name,
-                skip_reason,
-            });
-        }
-    }
-    Ok(tests)
-}
-
-fn read_programs(messages: impl BufRead) -> Result<Vec<TestProgram>> {
-    let mut programs = Vec::new();
+/// Reads Cargo's messages until its build ends. Passes the tests of each program to `on_test` as
+/// soon as that program is built.
+pub(super) fn list(
+    messages: impl BufRead,
+    sizes: &[Size],
+    mut on_test: impl FnMut(CrateTest),
+) -> Result<()> {
     for line in messages.lines() {
         let message: Value = serde_json::from_str(&line?).context("not a message of Cargo")?;
         if message["reason"] == "build-finished" {
             ensure!(message["success"] == true, "their build has failed, see above");
-            return Ok(programs);
+            return Ok(());
         }
-        if let Some(path) =
-            message["executable"].as_str().filter(|_| message["profile"]["test"] == true)
+
+        if let Some(path) = message["executable"].as_str()
+            && message["profile"]["test"] == true
         {
-            let crate_dir = message["manifest_path"]
-                .as_str()
-                .map(Path::new)
-                .and_then(Path::parent)
-                .context("no manifest")?
-                .into();
-            programs.push(TestProgram {
-                path: path.into(),
-                crate_dir,
-                is_integration_test: message["target"]["kind"][0] == "test",
-            });
+            let manifest = message["manifest_path"].as_str().map(Path::new);
+            let crate_dir = manifest.and_then(Path::parent).context("no manifest")?;
+            let program = TestProgram { path: path.into(), crate_dir: crate_dir.into() };
+            program.list_tests(sizes)?.into_iter().for_each(&mut on_test);
         }
     }
+
     bail!("their build has not finished")
 }
 
@@ -157,6 +101,30 @@ fn without_admin_capabilities(command: &Command, dir: &Path) -> Command {
 }
 
 impl TestProgram {
+    fn list_tests(&self, sizes: &[Size]) -> Result<Vec<CrateTest>> {
+        let ignored = self.list_names(&["--ignored"])?;
+
+        let mut tests = Vec::new();
+        for name in self.list_names(&[])? {
+            let is_ignored = ignored.contains(&name);
+            let (size, skip_reason) = if is_ignored {
+                let reason = self.read_ignore_reason(&name)?;
+                match IgnoreReason::parse(&reason) {
+                    IgnoreReason::RunsIn(size) => (size, None),
+                    IgnoreReason::RunsElsewhere => continue,
+                    IgnoreReason::Unknown => (Size::Test, Some(reason)),
+                }
+            } else {
+                (Size::Unit, None)
+            };
+
+            if sizes.contains(&size) {
+                tests.push(CrateTest { program: self.clone(), name, skip_reason, is_ignored });
+            }
+        }
+        Ok(tests)
+    }
+
     fn list_names(&self, flags: &[&str]) -> Result<Vec<String>> {
         let lines =
             run(self.command(&[&["--list", "--format", "terse"], flags].concat()))?.lines()?;
@@ -184,14 +152,23 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn list_own_tests(last_message: &str, selection: Selection) -> Result<Vec<String>> {
-        let program = json!({"executable": std::env::current_exe()?, "manifest_path": "/Cargo.toml", "profile": {"test": true}});
-        let tests = list(format!("{program}\n{last_message}").as_bytes(), selection)?;
-        Ok(tests
-            .iter()
-            .filter_map(|test| Some(test.name.split_once("::sample_")?.1.to_owned()))
-            .collect())
+    fn list_own_tests(last_message: &str, size: Size) -> Result<Vec<String>> {
+        let program = json!({
+            "executable": std::env::current_exe()?,
+            "manifest_path": "/Cargo.toml",
+            "profile": {"test": true},
+        });
+
+        let mut samples = Vec::new();
+        list(format!("{program}\n{last_message}").as_bytes(), &[size], |test| {
+            samples.extend(test.name.split_once("::sample_").map(|(_, name)| name.to_owned()));
+        })?;
+        Ok(samples)
     }
+
+    #[test]
+    #[ignore = "needs more than the hosts do"]
+    fn sample_with_other_needs() {}
 
     #[test]
     #[ignore = "not a test: a sample for the listing"]
@@ -206,14 +183,15 @@ mod tests {
     #[test]
     fn the_reason_of_an_ignored_test_selects_its_run() {
         let finished = r#"{"reason": "build-finished", "success": true}"#;
-        assert_eq!(list_own_tests(finished, Selection::All).unwrap(), ["for_root"]);
-        assert!(list_own_tests(finished, Selection::Unit).unwrap().is_empty());
+        assert_eq!(list_own_tests(finished, Size::Test).unwrap(), ["for_root"]);
+        assert_eq!(list_own_tests(finished, Size::TestAll).unwrap(), ["with_other_needs"]);
+        assert!(list_own_tests(finished, Size::Unit).unwrap().is_empty());
     }
 
     #[test]
     fn a_failed_or_interrupted_build_is_an_error() {
         for last_message in [r#"{"reason": "build-finished", "success": false}"#, ""] {
-            assert!(list_own_tests(last_message, Selection::All).is_err());
+            assert!(list_own_tests(last_message, Size::Test).is_err());
         }
     }
 }

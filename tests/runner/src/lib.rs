@@ -8,17 +8,18 @@ mod crate_tests;
 mod results;
 pub mod scenario;
 mod scenarios;
+mod size;
 
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, mpsc};
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{fs, io, iter, thread};
 
 use clap::Parser;
 
 use crate::scenario::{Outcome, Scenario, full_name};
-use crate_tests::Selection;
 use results::Results;
+use size::Size;
 
 /// A cluster spends CPU time on health checks and heartbeats while it exists, so more of them at
 /// once only take longer.
@@ -42,9 +43,9 @@ struct Options {
     /// `cargo build --tests --message-format json`.
     #[arg(long)]
     crates: bool,
-    /// Runs only the tests that `cargo test` runs, and no scenario.
-    #[arg(long, requires = "crates")]
-    unit: bool,
+    /// Runs the tests and checks that these targets of `make` add to the next smaller one.
+    #[arg(long, value_delimiter = ',', default_value = "unit,test,test-all")]
+    sizes: Vec<Size>,
     /// The number of scenarios that run at the same time [default: as many as the cores and the
     /// memory allow].
     #[arg(long)]
@@ -68,9 +69,11 @@ pub fn main(all: &[Scenario]) -> ExitCode {
     if let Some(name) = &options.scenario {
         return scenarios::run_in_this_process(all, name, filter);
     }
+
     let selected: Vec<_> = all
         .iter()
-        .filter(|scenario| !options.unit && !scenario.select(filter).is_empty())
+        .filter(|scenario| options.sizes.contains(&Size::of_scenario(scenario.name())))
+        .filter(|scenario| !scenario.select(filter).is_empty())
         .collect();
     if options.list {
         for scenario in selected {
@@ -81,51 +84,60 @@ pub fn main(all: &[Scenario]) -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
+
     let results = Results::default();
     let cores = thread::available_parallelism().map_or(1, usize::from);
+    let largest_size = options.sizes.iter().copied().max().unwrap_or(Size::TestAll);
     thread::scope(|scope| {
         if options.crates {
-            scope.spawn(|| run_crate_tests(&options, cores, &results));
+            // Many tests wait for timers. Beside all scenarios the cores are busy anyway.
+            let jobs = if largest_size == Size::TestAll { cores + 1 } else { 3 * cores };
+            let (options, results) = (&options, &results);
+            scope.spawn(move || run_crate_tests(options, jobs, results));
         }
+
         let jobs = options.jobs.unwrap_or_else(|| count_scenario_jobs(cores, read_available_kib()));
-        run_in_parallel(&selected, options.repeat, jobs, |scenario| {
+        let rounds = iter::repeat_n(&selected, options.repeat).flatten();
+        run_in_parallel(rounds, jobs, |scenario| {
             scenarios::run_process(scenario, filter, &results)
         });
     });
-    let summary =
-        results.summarize(if options.unit { "unit" } else { "test" }, options.allow_skips);
+
+    let summary = results.summarize(largest_size.make_target(), options.allow_skips);
     println!("\n{}", summary.text);
     if summary.has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn run_crate_tests(options: &Options, cores: usize, results: &Results) {
-    let selection = if options.unit { Selection::Unit } else { Selection::All };
-    // Many tests wait for timers. Beside the scenarios the cores are busy anyway.
-    let jobs = if options.unit { 3 * cores } else { cores + 1 };
-    match crate_tests::list(io::stdin().lock(), selection) {
-        Ok(mut tests) => {
-            tests.retain(|test| test.full_name().contains(&options.filter));
-            run_in_parallel(&tests, options.repeat, jobs, |test| test.run(results));
-        }
-        Err(error) => results.record(
-            "the tests of the crates".into(),
-            Outcome::Failed(format!("{error:#}")),
-            Duration::ZERO,
-        ),
+/// Runs the tests of each program while Cargo builds the next ones.
+fn run_crate_tests(options: &Options, jobs: usize, results: &Results) {
+    // The channel has no bound, because a slow test must not stop Cargo.
+    let (tests_tx, tests_rx) = mpsc::channel::<crate_tests::CrateTest>();
+
+    let listing = thread::scope(|scope| {
+        let rounds = tests_rx.into_iter().flat_map(|test| iter::repeat_n(test, options.repeat));
+        scope.spawn(|| run_in_parallel(rounds, jobs, |test| test.run(results)));
+
+        crate_tests::list(io::stdin().lock(), &options.sizes, move |test| {
+            if test.full_name().contains(&options.filter) {
+                tests_tx.send(test).expect("the receiver waits for the end of the listing");
+            }
+        })
+    });
+
+    if let Err(error) = listing {
+        let outcome = Outcome::Failed(format!("{error:#}"));
+        results.record("the tests of the crates".into(), outcome, Duration::ZERO);
     }
 }
 
 /// Starts the items in their order, `jobs` at a time.
-fn run_in_parallel<T: Sync>(items: &[T], rounds: usize, jobs: usize, run: impl Fn(&T) + Sync) {
-    let started = AtomicUsize::new(0);
-    let next_index = || {
-        Some(started.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < rounds * items.len())
-    };
+fn run_in_parallel<T>(items: impl Iterator<Item = T> + Send, jobs: usize, run: impl Fn(T) + Sync) {
+    let items = Mutex::new(items);
+    let next_item = || items.lock().expect("no thread panics with the lock").next();
+
     thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
-            scope.spawn(|| {
-                std::iter::from_fn(next_index).for_each(|index| run(&items[index % items.len()]))
-            });
+            scope.spawn(|| iter::from_fn(next_item).for_each(&run));
         }
     });
 }

@@ -63,7 +63,10 @@ impl Results {
         let skipped: usize = skips.values().sum();
         if passed + failed + skipped == 0 {
             return Summary {
-                text: "No test and no check has such a name.".into(),
+                text: format!(
+                    "No test and no check of `make {make_target}` has such a name. `make test-all` \
+                     selects among all."
+                ),
                 has_passed: false,
             };
         }

@@ -24,7 +24,7 @@ const CHECKS: &[(&str, Check)] = &[
 
 /// All checks share one testbed, because creating it takes seconds.
 #[test]
-#[ignore = "needs a host"]
+#[ignore = "needs a host and the newest docker client"]
 fn three_hosts_with_a_dockerd_each() -> Result<()> {
     let start = Instant::now();
     let testbed = Testbed::up(3)?;

@@ -128,6 +128,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 
 /// Crates that are for tests: they may use everything, and others only in their tests.
 const FOR_TESTS: &[&str] = &[
+    "swarm-features",
     "swarm-fixtures",
     "swarm-testkit",
     "swarm-tests",

@@ -8,6 +8,7 @@ mod cycles;
 mod formats;
 mod modules;
 mod pins;
+mod profile;
 mod protocol;
 mod source;
 mod tidy;
@@ -15,7 +16,7 @@ mod tidy;
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 6] = ["arrows", "tidy", "cycles", "protocol", "formats", "pins"];
+const CHECKS: [&str; 7] = ["arrows", "tidy", "cycles", "protocol", "formats", "pins", "profile"];
 
 fn main() -> Result<()> {
     match std::env::args().nth(1) {
@@ -39,6 +40,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
             "protocol" => protocol::check(&files),
             "formats" => formats::check(&files)?,
             "pins" => pins::check()?,
+            "profile" => profile::check(&files)?,
             _ => bail!("usage: xtask [{} | list-formats]", CHECKS.join(" | ")),
         });
     }
@@ -50,6 +52,6 @@ fn run_checks(names: &[&str]) -> Result<()> {
 mod tests {
     #[test]
     fn the_sources_pass_all_checks() {
-        super::run_checks(&["tidy", "cycles", "protocol", "formats", "pins"]).unwrap();
+        super::run_checks(&["tidy", "cycles", "protocol", "formats", "pins", "profile"]).unwrap();
     }
 }

@@ -13,7 +13,7 @@ fn silence(socket: &impl std::os::fd::AsFd) {
 }
 
 #[tokio::test]
-#[ignore = "needs root, for a filter on a TCP socket"]
+#[ignore = "needs root"] // For a filter on a TCP socket.
 async fn an_unsent_request_passes_refusing_and_silent_tasks() {
     let proxy = start_app(&[1, 2, 3]).await;
     let silent = listen(&proxy, 2).await;
@@ -49,7 +49,7 @@ async fn after_a_crash_only_an_idempotent_request_with_a_small_body_is_repeated(
 }
 
 #[tokio::test]
-#[ignore = "needs root, for a filter on a TCP socket"]
+#[ignore = "needs root"] // For a filter on a TCP socket.
 async fn a_request_leaves_a_silent_host_but_waits_for_a_slow_task() {
     let mut proxy = start_app(&[1]).await;
     let listener = listen(&proxy, 1).await;
