@@ -14,6 +14,7 @@ build --quiet --bins --package xtask
 "$target/debug/xtask"
 sh tests/system/upgrade.sh --check
 sh tests/system/release.sh
+sh tests/system/one_build.sh
 cargo deny --locked check bans licenses
 # It uses one core, and Cargo often leaves one idle.
 sh scripts/web.sh check &

@@ -21,7 +21,7 @@ names_only_checks() {
 select_crates() (
 	names_only_checks "$1" && exit
 	if starts_with_crate "$1"; then
-		list_crates | grep -E "^${1%% *}(/|\$)"
+		echo "${1%% *}"
 		exit
 	fi
 

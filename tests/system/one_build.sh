@@ -1,0 +1,63 @@
+#!/bin/sh
+# Checks that the demo and the selections of tests build parts of one whole, so that no crate compiles twice. It compiles nothing.
+set -eu
+cd "$(dirname "$0")/../.."
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+CARGO_TARGET_DIR=$scratch/target
+. scripts/lib/build.sh
+. scripts/lib/selection.sh
+
+# This compiler answers Cargo's questions, and fails on the first crate.
+export RUSTC_WRAPPER="$scratch/rustc"
+install /dev/stdin "$RUSTC_WRAPPER" <<'END'
+#!/bin/sh
+case "$*" in *--emit=*) exit 1 ;; *) exec "$@" ;; esac
+END
+
+fail() {
+	echo "one build: $*" >&2
+	exit 1
+}
+
+# Before it starts, Cargo creates a directory for each unit of the build. The name has a hash of the features and the options.
+list_units() {
+	rm -rf "$target/debug"
+	"$@" >"$scratch/output" 2>&1 || true
+	ls "$target/debug/.fingerprint" >"$scratch/units" || fail "$(cat "$scratch/output")"
+}
+
+# usage: expect_part BUILD_COMMAND... Only the command line has a second variant, the one without age.
+expect_part() {
+	list_units "$@"
+	others=$(comm -13 "$scratch/whole" "$scratch/units" | sed '/^swarm-cli-/d' | paste -s -d ' ')
+	[ ! "$others" ] || fail "\`$*\` compiles these again; does tests/features/Cargo.toml miss a feature? $others"
+}
+
+# usage: expect_none PATTERN. Looks at the packages of the last build.
+expect_none() {
+	! grep -E "^($1)-[0-9a-f]+$" "$scratch/units" || fail "this build should not need the packages above"
+}
+
+# usage: expect_crates FILTER DIRECTORY
+expect_crates() {
+	[ "$(select_crates "$1")" = "$2" ] || fail "ONLY='$1' builds: $(select_crates "$1")"
+}
+
+list_units build --workspace --bins --tests
+mv "$scratch/units" "$scratch/whole"
+
+expect_part build_programs
+expect_part build_cluster --no-default-features
+expect_none 'age|swarm-backup'
+expect_part build --bins --package swarm-test-runner
+expect_none 'swarm-types|tokio'
+expect_part build --tests --package swarm-planner
+expect_none 'swarm-manager|swarm-agent|swarm-cli|tokio'
+
+expect_crates crates/planner crates/planner
+expect_crates 'agent worker::' agent
+expect_crates 'manager api::' manager
+expect_crates worlds_heal_from_seed crates/dev/simulation
+expect_crates 'agent restarts: a task survives' ''
+expect_crates smoke: ''
