@@ -1,4 +1,4 @@
-// Runs one file of checks/ in a new browser. `make test ONLY=web:` runs all of them.
+// Runs one file of checks/ in a new browser. `make test-all ONLY=web:` runs all of them.
 // Every check also fails on a script error, a violation of the content security policy, or a request to another origin.
 
 import { launch, newProfile, usable } from "./browser.js";
