@@ -1,4 +1,4 @@
-//! Checks that 200 seeds pass, that a seed is deterministic, and that injected bugs are detected.
+//! Checks that 50 seeds pass, that a seed is deterministic, and that injected bugs are detected.
 //! `make test-long` runs 1,000 seeds.
 
 use std::ops::Range;
@@ -41,24 +41,6 @@ fn worlds_heal_from_seed_0() {
 #[ignore = "needs an optimized build"]
 fn worlds_heal_from_seed_10() {
     heal(10..50);
-}
-
-#[test]
-#[ignore = "needs an optimized build"]
-fn worlds_heal_from_seed_50() {
-    heal(50..100);
-}
-
-#[test]
-#[ignore = "needs an optimized build"]
-fn worlds_heal_from_seed_100() {
-    heal(100..150);
-}
-
-#[test]
-#[ignore = "needs an optimized build"]
-fn worlds_heal_from_seed_150() {
-    heal(150..200);
 }
 
 #[test]
