@@ -1,5 +1,6 @@
 //! Lists and runs the `#[test]` functions of the programs that Cargo has built.
 
+use std::collections::BTreeSet;
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -26,28 +27,44 @@ pub(super) struct CrateTest {
 struct TestProgram {
     path: PathBuf,
     crate_dir: PathBuf,
+    needs_program: bool,
 }
 
 /// Reads Cargo's messages until its build ends. Passes the tests of each program to `on_test` as
-/// soon as that program is built.
+/// soon as they can run.
 pub(super) fn list(
     messages: impl BufRead,
     sizes: &[Size],
     mut on_test: impl FnMut(CrateTest),
 ) -> Result<()> {
+    // An integration test can start the program of its crate, which Cargo may finish later.
+    let mut waiting = Vec::<TestProgram>::new();
+    let mut crates_with_program = BTreeSet::new();
+
     for line in messages.lines() {
         let message: Value = serde_json::from_str(&line?).context("not a message of Cargo")?;
         if message["reason"] == "build-finished" {
             ensure!(message["success"] == true, "their build has failed, see above");
+            ensure!(waiting.is_empty(), "the build lacks the program of an integration test");
             return Ok(());
         }
 
-        if let Some(path) = message["executable"].as_str()
-            && message["profile"]["test"] == true
-        {
-            let manifest = message["manifest_path"].as_str().map(Path::new);
-            let crate_dir = manifest.and_then(Path::parent).context("no manifest")?;
-            let program = TestProgram { path: path.into(), crate_dir: crate_dir.into() };
+        let Some(path) = message["executable"].as_str() else { continue };
+        let manifest = message["manifest_path"].as_str().map(Path::new);
+        let crate_dir = manifest.and_then(Path::parent).context("no manifest")?.to_owned();
+        if message["profile"]["test"] == true {
+            let has_program =
+                ["src/main.rs", "src/bin"].iter().any(|at| crate_dir.join(at).exists());
+            let needs_program = has_program && message["target"]["kind"][0] == "test";
+            waiting.push(TestProgram { path: path.into(), crate_dir, needs_program });
+        } else {
+            crates_with_program.insert(crate_dir);
+        }
+
+        let can_run = |tests: &mut TestProgram| {
+            !tests.needs_program || crates_with_program.contains(&tests.crate_dir)
+        };
+        for program in waiting.extract_if(.., can_run) {
             program.list_tests(sizes)?.into_iter().for_each(&mut on_test);
         }
     }
@@ -186,6 +203,26 @@ mod tests {
         assert_eq!(list_own_tests(finished, Size::Test).unwrap(), ["for_root"]);
         assert_eq!(list_own_tests(finished, Size::TestAll).unwrap(), ["with_other_needs"]);
         assert!(list_own_tests(finished, Size::Unit).unwrap().is_empty());
+    }
+
+    #[test]
+    fn an_integration_test_waits_for_the_program_of_its_crate() {
+        let artifact = |kind| {
+            json!({
+                "executable": std::env::current_exe().unwrap(),
+                "manifest_path": env!("CARGO_MANIFEST_PATH"),
+                "profile": {"test": kind == "test"},
+                "target": {"kind": [kind]},
+            })
+        };
+        let count_started = |messages: String| {
+            let mut count = 0;
+            list(messages.as_bytes(), &[Size::Test], |_| count += 1).expect_err("it has no end");
+            count
+        };
+
+        assert_eq!(count_started(artifact("test").to_string()), 0);
+        assert_eq!(count_started(format!("{}\n{}", artifact("test"), artifact("bin"))), 1);
     }
 
     #[test]
