@@ -1,12 +1,14 @@
 //! Derives the DNS settings of a container on cluster networks. Does no I/O.
 //!
 //! dockerd embeds a resolver in each container (127.0.0.11), and the agent's DNS server is its only
-//! upstream. In two cases the embedded resolver answers wrongly, and the container gets a
+//! upstream. In three cases the embedded resolver answers wrongly, and the container gets a
 //! `resolv.conf` that bypasses it:
 //! - With any `ndots` option it does not forward names without a dot, and reports that `web` does
 //!   not exist.
 //! - It resolves an explicit hostname to the container's own address, even if a service has the
 //!   same name.
+//! - For a container that has only internal networks, Debian's 20.10.24+dfsg1-1+deb12u2 forwards no
+//!   query, and answers SERVFAIL. The agent's server forwards none of such a container either.
 
 use std::{fmt::Write as _, net::IpAddr};
 use swarm_types::ContainerSpec;
@@ -26,15 +28,21 @@ pub struct Resolver {
 
 /// Derives the DNS settings. `gateway` belongs to any of the container's networks and serves the
 /// names of all of them. `host_file` is the content of the host's `resolv.conf` and supplies the
-/// defaults.
+/// defaults. `is_internal` says that each network of the container is an internal overlay.
 #[must_use]
-pub fn resolver(spec: &ContainerSpec, gateway: IpAddr, host_file: &str) -> Resolver {
+pub fn resolver(
+    spec: &ContainerSpec,
+    gateway: IpAddr,
+    is_internal: bool,
+    host_file: &str,
+) -> Resolver {
     let dns = spec.dns_config.clone().unwrap_or_default();
     let host = HostResolvConf::read(host_file);
     let options = if dns.options.is_empty() { host.options } else { dns.options.clone() };
     let servers = vec![gateway.to_string()];
 
-    let needs_bypass = !spec.hostname.is_empty() || options.iter().any(|option| is_ndots(option));
+    let needs_bypass =
+        is_internal || !spec.hostname.is_empty() || options.iter().any(|option| is_ndots(option));
     if !needs_bypass {
         return Resolver { servers, search: dns.search, options: dns.options, file: None };
     }
@@ -114,10 +122,11 @@ mod tests {
         let plain = resolver(
             &ContainerSpec::default(),
             GATEWAY,
+            false,
             "nameserver 192.0.2.2\nsearch host.example\n",
         );
         assert_eq!(plain, Resolver { servers: vec!["10.0.1.1".into()], ..Resolver::default() });
-        let given = resolver(&spec("", &["a.example"], &["timeout:1"]), GATEWAY, "");
+        let given = resolver(&spec("", &["a.example"], &["timeout:1"]), GATEWAY, false, "");
         assert_eq!(
             (given.servers, given.search),
             (vec!["10.0.1.1".into()], vec!["a.example".into()])
@@ -130,13 +139,15 @@ mod tests {
         let given = resolver(
             &spec("", &["a.example", "b.example"], &["ndots:2", "timeout:1"]),
             GATEWAY,
+            false,
             "search host.example\n",
         );
         let expected =
             "nameserver 10.0.1.1\nsearch a.example b.example\noptions ndots:2 timeout:1\n";
         assert_eq!(given.file.as_deref(), Some(expected));
         assert!(given.options.is_empty(), "the engine must not receive ndots");
-        let host = resolver(&spec("", &[], &[]), GATEWAY, "search host.example\noptions ndots:5\n");
+        let host =
+            resolver(&spec("", &[], &[]), GATEWAY, false, "search host.example\noptions ndots:5\n");
         assert_eq!(
             host.file.as_deref(),
             Some("nameserver 10.0.1.1\nsearch host.example\noptions ndots:5\n")
@@ -144,9 +155,20 @@ mod tests {
     }
 
     #[test]
+    fn a_container_on_internal_networks_asks_the_gateway_directly() {
+        let internal = resolver(&ContainerSpec::default(), GATEWAY, true, "");
+
+        assert_eq!(internal.file.as_deref(), Some("nameserver 10.0.1.1\noptions ndots:0\n"));
+    }
+
+    #[test]
     fn a_host_name_hides_no_service() {
-        let given =
-            resolver(&spec("web", &["."], &[]), GATEWAY, "search host.example\noptions rotate\n");
+        let given = resolver(
+            &spec("web", &["."], &[]),
+            GATEWAY,
+            false,
+            "search host.example\noptions rotate\n",
+        );
         assert_eq!(given.file.as_deref(), Some("nameserver 10.0.1.1\noptions rotate ndots:0\n"));
     }
 }

@@ -57,9 +57,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(1, 2)?;
-    for (name, more) in
-        [("front", json!({"Attachable": true})), ("inner", json!({"Internal": true}))]
-    {
+    for (name, more) in [
+        ("front", json!({"Attachable": true})),
+        ("inner", json!({"Internal": true, "Attachable": true})),
+    ] {
         create_network(&cluster, name, &more)?;
     }
     let ports = json!([{"Protocol": "tcp", "TargetPort": PORT, "PublishedPort": PUBLISHED_PORT, "PublishMode": "ingress"}]);
@@ -184,6 +185,10 @@ fn internal_network(cluster: &Cluster) -> Result<()> {
         }
         get(cluster, task, &service_vip(cluster, "inside", "inner")?)?;
     }
+
+    let run = ["run", "--rm", "--network", "inner", "--entrypoint", "nslookup", SLEEP, "inside"];
+    let found = cluster.docker(1, &run)?.ok()?;
+    ensure!(found.contains(&service_vip(cluster, "inside", "inner")?), "{found}");
     Ok(())
 }
 

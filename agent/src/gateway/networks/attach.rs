@@ -69,7 +69,9 @@ impl NetworkApi {
 
         let mut reservations = Vec::new();
         let mut found = Vec::new();
-        for requested in networks_of(&config) {
+        let requested_networks = networks_of(&config);
+        let network_count = requested_networks.len();
+        for requested in requested_networks {
             if let Some(network) = self.cluster_network(networks, &requested).await? {
                 let reservation = networks
                     .ensure_engine_network(&network)
@@ -95,8 +97,10 @@ impl NetworkApi {
         let mode = text(&config["HostConfig"]["NetworkMode"]);
         let (requested, _, network) =
             found.iter().find(|(_, name, _)| *name == mode).unwrap_or(&found[0]);
+        let is_internal =
+            found.len() == network_count && found.iter().all(|(.., network)| network.internal);
         let resolving = networks
-            .container_dns(network, &spec_of(&config))
+            .container_dns(network, &spec_of(&config), is_internal)
             .await
             .map_err(|error| failure(requested, &error))?;
 

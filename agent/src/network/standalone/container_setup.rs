@@ -151,19 +151,21 @@ impl Networks {
     }
 
     /// Returns the DNS settings for a container on `network`, or `None` if the network has no IPv4
-    /// gateway. Fails if the container's `resolv.conf` cannot be written.
+    /// gateway. Fails if the container's `resolv.conf` cannot be written. `is_internal` says that
+    /// each network of the container is an internal overlay.
     #[expect(clippy::disallowed_methods, reason = "only root writes these directories")]
     pub async fn container_dns(
         &self,
         network: &NodeNetwork,
         spec: &ContainerSpec,
+        is_internal: bool,
     ) -> Result<Option<ContainerDns>, NetworkSetupError> {
         let gateway = network.subnets.iter().map(|subnet| subnet.gateway).find(IpAddr::is_ipv4);
         let Some(gateway) = gateway else { return Ok(None) };
 
         // A missing file only means that the host contributes no settings.
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
-        let resolver = resolver(spec, gateway, &host_file);
+        let resolver = resolver(spec, gateway, is_internal, &host_file);
         let file = match &resolver.file {
             Some(content) => Some(self.engine.ensure_resolv_conf(content).await?),
             None => None,

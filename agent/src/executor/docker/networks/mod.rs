@@ -69,7 +69,9 @@ impl DockerExecutor {
         };
 
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
-        let resolver = resolver(&config.spec, first.gateway.into(), &host_file);
+        let is_internal = config.node_local.is_empty()
+            && config.attachments.iter().all(|attachment| attachment.internal);
+        let resolver = resolver(&config.spec, first.gateway.into(), is_internal, &host_file);
         let resolv_conf = match &resolver.file {
             Some(content) => Some(self.write_resolv_conf(content).await?),
             None => None,
