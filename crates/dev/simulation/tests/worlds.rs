@@ -1,5 +1,5 @@
-//! Checks that 50 seeds pass, that a seed is deterministic, and that injected bugs are detected.
-//! `make test-long` runs 1,000 seeds.
+//! Checks that 30 seeds pass, that a seed is deterministic, and that injected bugs are detected.
+//! `make test-long` runs 1,000 seeds, and 100 with all features.
 
 use std::ops::Range;
 use std::process::{Command, Output};
@@ -40,7 +40,7 @@ fn worlds_heal_from_seed_0() {
 #[test]
 #[ignore = "needs an optimized build"]
 fn worlds_heal_from_seed_10() {
-    heal(10..50);
+    heal(10..30);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_moving_volume_is_never_written_on_two_nodes() {
 #[test]
 #[ignore = "needs an optimized build"]
 fn all_features_work_together() {
-    heal(6_000_000..6_000_008);
+    heal(6_000_000..6_000_001);
 }
 
 #[test]
