@@ -21,5 +21,7 @@ sh scripts/web.sh check &
 web=$!
 trap wait EXIT
 cargo clippy --workspace --all-targets --locked -- -D warnings
+# No test builds the command line of the demo, which lacks age.
+cargo clippy --package swarm-features --package swarm-cli --bins --no-default-features --locked -- -D warnings
 RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 wait "$web"
