@@ -61,3 +61,7 @@ expect_crates 'manager api::' manager
 expect_crates worlds_heal_from_seed crates/dev/simulation
 expect_crates 'agent restarts: a task survives' ''
 expect_crates smoke: ''
+
+# A crate that the list misses would pass without running its tests.
+members=$(cargo tree --locked --workspace --depth 0 --prefix none | grep -c .)
+[ "$(select_crates '' | wc -l)" -eq "$members" ] || fail "a whole run misses a crate; give each member of Cargo.toml a line and a comma"
