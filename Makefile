@@ -1,4 +1,4 @@
-# Every recipe is one line; the logic is in scripts/ and in crates/dev/xtask.
+# Every recipe is one line; the logic is in scripts/ and in tests/xtask.
 .PHONY: help setup build unit smoke test test-all test-long sim bench chaos fuzz demo demo-down web-dev man check advisories fix
 
 help: ## List the targets
@@ -10,7 +10,7 @@ setup: ## Install the Debian packages for `make test-all`; every other target al
 build: ## Build the web UI, and the binaries into target/debug
 	@sh scripts/setup.sh web && sh scripts/web.sh && cargo build --workspace --locked
 
-unit: ## Run the tests that need neither root nor Docker; ONLY=crates/planner or ONLY=drain selects, REPEAT=20 repeats
+unit: ## Run the tests that need neither root nor Docker; ONLY=manager/core/planner or ONLY=drain selects, REPEAT=20 repeats
 	@sh scripts/test.sh unit
 
 smoke: ## Run only the promises of the README, on one cluster

@@ -18,7 +18,7 @@ export SWARM_BIN_DIR="$bin"
 scratch=$(mktemp -d)
 hosts=
 # `testbed down` would remove other testbeds too.
-trap '[ ! "$hosts" ] || sh crates/dev/testkit/src/scripts/sweep.sh "$hosts"; rm -rf "$scratch"' EXIT
+trap '[ ! "$hosts" ] || sh tests/testkit/src/scripts/sweep.sh "$hosts"; rm -rf "$scratch"' EXIT
 trap 'exit 130' HUP INT TERM
 "$bin/testbed" up 2 >"$scratch/hosts"
 hosts=$(sed -n '1s/.* data in //p' "$scratch/hosts")

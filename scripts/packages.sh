@@ -73,7 +73,7 @@ write_archive() {
 	rm -r "$root"
 }
 
-# usage: pack_linux DEBIAN_ARCHITECTURE KERNEL_ARCHITECTURE. crates/hosts/src/package_folder.rs reads the names of the files.
+# usage: pack_linux DEBIAN_ARCHITECTURE KERNEL_ARCHITECTURE. cli/hosts/src/package_folder.rs reads the names of the files.
 pack_linux() {
 	install_tool cargo-deb 3.8.0
 	install_tool cargo-generate-rpm 0.21.1

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sends the requests of crates/proxy/tests/proxy/traefik/requests.txt to a real Traefik, and writes its responses into that file.
+# Sends the requests of agent/proxy/tests/proxy/traefik/requests.txt to a real Traefik, and writes its responses into that file.
 #
 # It installs Traefik from conda-forge, so it needs micromamba.
 set -eu

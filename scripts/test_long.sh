@@ -32,7 +32,7 @@ run_compose() {
 run_traefik() {
 	prefix=$target/tools/traefik-3.7.1-oauth2-proxy-7.15.1
 	[ -x "$prefix/bin/traefik" ] || micromamba create -q -y -p "$prefix" -c conda-forge traefik=3.7.1 oauth2-proxy=7.15.1 || return
-	PATH=$prefix/bin:$PATH run_ignored_tests crates/proxy proxy traefik::generated traefik::login
+	PATH=$prefix/bin:$PATH run_ignored_tests agent/proxy proxy traefik::generated traefik::login
 }
 
 run_chaos() {

@@ -111,7 +111,7 @@ restore_network() {
 	for bridge in docker0 docker_gwbridge; do ip link del "$bridge" 2>/dev/null || true; done
 }
 
-# Computes the prefix of an agent's kernel objects, as crates/dataplane does.
+# Computes the prefix of an agent's kernel objects, as agent/dataplane does.
 prefix_of() {
 	hash=2166136261
 	rest=$1

@@ -1,6 +1,6 @@
 # Finds what a filter of tests can select, before anything is built. Sourced in the root of the repository.
 #
-# A test of a crate has a name like `crates/planner drain::a_task_moves`, and a check on hosts one like `smoke: a drain moves the tasks`.
+# A test of a crate has a name like `manager/core/planner drain::a_task_moves`, and a check on hosts one like `smoke: a drain moves the tasks`.
 # shellcheck shell=sh
 
 list_crates() {
@@ -31,7 +31,8 @@ select_crates() (
 		for word in $(printf '%s' "$1" | tr : ' '); do
 			case $crate in *"$word"*) continue ;; esac
 			case $word in */*) continue 2 ;; esac
-			grep -rqF --include '*.rs' -- "$word" "$crate" || continue 2
+			# The folder of a program also holds other crates.
+			grep -rqsF --include '*.rs' -- "$word" "$crate/src" "$crate/tests" "$crate/cluster" || continue 2
 		done
 		echo "$crate"
 	done

@@ -55,10 +55,10 @@ expect_none 'swarm-types|tokio'
 expect_part build --tests --package swarm-planner
 expect_none 'swarm-manager|swarm-agent|swarm-cli|tokio'
 
-expect_crates crates/planner crates/planner
+expect_crates manager/core/planner manager/core/planner
 expect_crates 'agent worker::' agent
 expect_crates 'manager api::' manager
-expect_crates worlds_heal_from_seed crates/dev/simulation
+expect_crates worlds_heal_from_seed tests/simulation
 expect_crates 'agent restarts: a task survives' ''
 expect_crates smoke: ''
 

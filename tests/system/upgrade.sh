@@ -40,8 +40,8 @@ patch_next_release() {
 	add_field $messages AssignedTask
 	add_field crates/protocol/src/control.rs ManagerStatus
 	add_field crates/protocol/src/raft.rs MemberStatus
-	add_field crates/state/src/objects/service.rs Service
-	add_field crates/state/src/objects/task.rs Task
+	add_field manager/core/state/src/objects/service.rs Service
+	add_field manager/core/state/src/objects/task.rs Task
 	edit crates/types/src/extensions/mod.rs '^const LABELS: .*' \
 		'& Label { name: "swarm.next", since: Release::CURRENT, expected: "any text", parse: |_, _| Some(()) },'
 

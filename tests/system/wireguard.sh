@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.."
 sh scripts/setup.sh hosts emulator
 PATH=$PATH:/usr/sbin
 
-program=$(build_test crates/dataplane it)
+program=$(build_test agent/dataplane it)
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

@@ -1,4 +1,4 @@
-//! Delivers the alerts that `crates/health` finds due. `controllers/alerts.rs` does so on the
+//! Delivers the alerts that `manager/core/health` finds due. `controllers/alerts.rs` does so on the
 //! leader, and `missing_leader.rs` without one.
 //!
 //! Invariants:

@@ -73,7 +73,7 @@ pub(super) fn list(
 }
 
 impl CrateTest {
-    /// For example `crates/planner drain::a_task_moves`.
+    /// For example `manager/core/planner drain::a_task_moves`.
     pub(super) fn full_name(&self) -> String {
         let dir = &self.program.crate_dir;
         format!("{} {}", dir.strip_prefix(repository_root()).unwrap_or(dir).display(), self.name)

@@ -1,4 +1,4 @@
-//! Tests the crate from labels to the route of a request. `crates/proxy/tests` compares the results
+//! Tests the crate from labels to the route of a request. `agent/proxy/tests` compares the results
 //! with those of Traefik.
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Collects what `crates/health` needs beside the state, for the doctor, the web UI and the
+//! Collects what `manager/core/health` needs beside the state, for the doctor, the web UI and the
 //! metrics. Only the doctor waits for the nodes.
 
 use super::survey::{ClusterSurvey, LeaderFaults};

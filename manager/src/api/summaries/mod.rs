@@ -1,4 +1,4 @@
-//! Feeds `crates/summary` with the state of this manager, for single requests and for the
+//! Feeds `manager/core/summary` with the state of this manager, for single requests and for the
 //! subscriptions of `port/watch.rs`.
 //!
 //! Invariants:

@@ -7,7 +7,7 @@ mod bad_disk;
 mod big_state;
 mod container;
 mod demoted;
-#[path = "../../../../crates/raftlog/tests/it/common/disk.rs"]
+#[path = "../../../../manager/raftlog/tests/it/common/disk.rs"]
 mod disk;
 mod full_disk;
 mod held_connections;

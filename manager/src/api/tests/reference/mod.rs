@@ -261,7 +261,7 @@ fn the_generated_files_are_current() {
     );
     for (file, text) in [
         ("docs/reference/openapi.yaml", format!("# {NOTICE}\n{}", sections.concat())),
-        ("crates/client/src/paths.rs", paths),
+        ("cli/client/src/paths.rs", paths),
     ] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
         if fs::read_to_string(&path).unwrap() != text {

@@ -1,5 +1,5 @@
 //! Tests admission together with the steps of the API around it: defaults, labels, templates and
-//! references. `crates/access/tests/it/admission.rs` tests the rules alone.
+//! references. `manager/core/access/tests/it/admission.rs` tests the rules alone.
 
 use super::*;
 

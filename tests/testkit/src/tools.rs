@@ -64,8 +64,8 @@ pub fn target_dir() -> PathBuf {
 pub fn repository_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
-        .nth(3)
-        .expect("this crate is three directories below the root")
+        .nth(2)
+        .expect("this crate is two directories below the root")
 }
 
 /// The oldest client is the least tolerant of API differences. `make smoke` and `make chaos`

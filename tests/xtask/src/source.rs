@@ -64,8 +64,8 @@ pub(crate) fn is_test(path: &str) -> bool {
 pub(crate) fn workspace_root() -> Result<&'static Path> {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
-        .nth(3)
-        .context("this crate is three directories below the root")
+        .nth(2)
+        .context("this crate is two directories below the root")
 }
 
 /// Returns the path and the content of each text file that git tracks or would add.

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, fs};
 
 const RELEASED: &str = "tests/golden/formats.txt";
 const CHANGES: &str = "tests/golden/format-changes.txt";
-const UNRELEASED_FOLDERS: [&str; 3] = ["benchmarks/", "crates/dev/", "fuzz/"];
+const UNRELEASED_FOLDERS: [&str; 3] = ["benchmarks/", "fuzz/", "tests/"];
 const FILES_OF_CONSTANTS: [&str; 2] =
     ["crates/protocol/src/paths.rs", "crates/protocol/src/headers.rs"];
 
@@ -30,16 +30,17 @@ pub(crate) fn check(files: &[RustFile]) -> Result<Vec<String>> {
 }
 
 /// Returns one line `CRATE TYPE | DECLARATION` for each type, field and variant. Moving a type
-/// within its crate changes no line.
+/// within its crate changes no line. After a move to another crate, change the first word of its
+/// lines in both files.
 pub(crate) fn list(files: &[RustFile]) -> String {
     let mut lines = BTreeSet::new();
     for file in files
         .iter()
         .filter(|file| !UNRELEASED_FOLDERS.iter().any(|folder| file.path.starts_with(folder)))
     {
-        let Some((package, _)) = file.path.trim_start_matches("crates/").split_once('/') else {
-            continue;
-        };
+        let Some((folder, _)) = file.path.split_once("/src/") else { continue };
+        let package = folder.rsplit_once('/').map_or(folder, |(_, name)| name);
+
         // A doc comment leaves its `#` behind.
         let tokens: Vec<_> =
             file.without_tests().iter().map(String::as_str).filter(|token| *token != "#").collect();

@@ -18,7 +18,7 @@ pub struct GoldenSet {
 impl GoldenSet {
     /// Returns the sets of all releases. Fails if there is none.
     pub fn all() -> Result<Vec<Self>> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden");
         let dirs =
             fs::read_dir(&root)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
         let sets: Vec<_> = dirs.map(|dir| Self { dir }).collect();

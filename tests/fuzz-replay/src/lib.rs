@@ -13,7 +13,7 @@ extern crate self as libfuzzer_sys;
 
 use std::{fs, path::Path};
 
-const FUZZ_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../fuzz");
+const FUZZ_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz");
 
 macro_rules! fuzz_target {
     (|$input:ident: &[u8]| $body:block) => {
@@ -32,35 +32,35 @@ macro_rules! fuzz_target {
 }
 use fuzz_target;
 
-#[path = "../../../../fuzz/targets/backup_index.rs"]
+#[path = "../../../fuzz/targets/backup_index.rs"]
 mod backup_index;
-#[path = "../../../../fuzz/targets/backup_pack.rs"]
+#[path = "../../../fuzz/targets/backup_pack.rs"]
 mod backup_pack;
-#[path = "../../../../fuzz/targets/backup_trees.rs"]
+#[path = "../../../fuzz/targets/backup_trees.rs"]
 mod backup_trees;
-#[path = "../../../../fuzz/targets/compose.rs"]
+#[path = "../../../fuzz/targets/compose.rs"]
 mod compose;
-#[path = "../../../../fuzz/targets/dns.rs"]
+#[path = "../../../fuzz/targets/dns.rs"]
 mod dns;
-#[path = "../../../../fuzz/targets/go_json.rs"]
+#[path = "../../../fuzz/targets/go_json.rs"]
 mod go_json;
-#[path = "../../../../fuzz/targets/image_archive.rs"]
+#[path = "../../../fuzz/targets/image_archive.rs"]
 mod image_archive;
-#[path = "../../../../fuzz/targets/image_manifest.rs"]
+#[path = "../../../fuzz/targets/image_manifest.rs"]
 mod image_manifest;
-#[path = "../../../../fuzz/targets/request_reader.rs"]
+#[path = "../../../fuzz/targets/request_reader.rs"]
 mod request_reader;
-#[path = "../../../../fuzz/targets/route_labels.rs"]
+#[path = "../../../fuzz/targets/route_labels.rs"]
 mod route_labels;
-#[path = "../../../../fuzz/targets/route_matcher.rs"]
+#[path = "../../../fuzz/targets/route_matcher.rs"]
 mod route_matcher;
-#[path = "../../../../fuzz/targets/session_frames.rs"]
+#[path = "../../../fuzz/targets/session_frames.rs"]
 mod session_frames;
-#[path = "../../../../fuzz/targets/state_backup.rs"]
+#[path = "../../../fuzz/targets/state_backup.rs"]
 mod state_backup;
-#[path = "../../../../fuzz/targets/volume_archive.rs"]
+#[path = "../../../fuzz/targets/volume_archive.rs"]
 mod volume_archive;
-#[path = "../../../../fuzz/targets/volume_messages.rs"]
+#[path = "../../../fuzz/targets/volume_messages.rs"]
 mod volume_messages;
 
 fn replay_seeds(module: &str, run: impl Fn(&[u8])) {

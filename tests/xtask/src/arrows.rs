@@ -181,8 +181,12 @@ pub(crate) fn check() -> Result<Vec<String>> {
     let graph = read_graph()?;
     let mut violations = violations(&graph);
     for name in PURE {
-        let directory = workspace_root()?.join("crates").join(name.trim_start_matches("swarm-"));
-        find_clocks(&directory.join("src"), &mut violations)?;
+        for parent in ["crates", "cli", "manager/core"] {
+            let directory = workspace_root()?.join(parent).join(name.trim_start_matches("swarm-"));
+            if directory.exists() {
+                find_clocks(&directory.join("src"), &mut violations)?;
+            }
+        }
     }
     Ok(violations)
 }
