@@ -1,6 +1,11 @@
-//! Checks the direction of dependencies between crates: daemons, modules, state, types.
+//! Checks that the dependencies between crates follow the folders.
+//!
+//! A crate uses only the crates in the folder of its own program and in `crates/`. For example,
+//! `agent/dataplane` may use `crates/types`, but not `manager/core/state`. The crates of
+//! `manager/core/` do no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -8,149 +13,32 @@ use serde_json::Value;
 
 use crate::source::workspace_root;
 
-/// For each crate, the crates of this workspace that it may use. Moving a boundary is a change
-/// here, in the same commit.
-const ALLOWED: &[(&str, &[&str])] = &[
-    ("swarm-aead", &[]),
-    ("swarm-files", &[]),
-    ("swarm-logging", &[]),
-    ("swarm-types", &[]),
-    ("swarm-template", &[]),
-    ("swarm-metrics", &[]),
-    ("swarm-engine-api", &["swarm-types"]),
-    ("swarm-state", &["swarm-types"]),
-    ("swarm-planner", &["swarm-types", "swarm-state"]),
-    ("swarm-routing", &["swarm-types"]),
-    ("swarm-adopt", &["swarm-types", "swarm-engine-api"]),
-    ("swarm-protocol", &["swarm-types", "swarm-routing"]),
-    (
-        "swarm-access",
-        &[
-            "swarm-types",
-            "swarm-planner",
-            "swarm-routing",
-            "swarm-template",
-            "swarm-state",
-            "swarm-protocol",
-        ],
-    ),
-    (
-        "swarm-health",
-        &["swarm-types", "swarm-state", "swarm-planner", "swarm-access", "swarm-template"],
-    ),
-    (
-        "swarm-deploy",
-        &["swarm-types", "swarm-state", "swarm-planner", "swarm-access", "swarm-health"],
-    ),
-    (
-        "swarm-summary",
-        &[
-            "swarm-types",
-            "swarm-engine-api",
-            "swarm-state",
-            "swarm-planner",
-            "swarm-access",
-            "swarm-deploy",
-            "swarm-protocol",
-            "swarm-health",
-        ],
-    ),
-    ("swarm-raftlog", &["swarm-aead", "swarm-files", "swarm-types", "swarm-state"]),
-    ("swarm-pki", &["swarm-aead", "swarm-files", "swarm-types"]),
-    ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
-    ("swarm-proxy", &["swarm-types", "swarm-metrics", "swarm-protocol", "swarm-routing"]),
-    ("swarm-dataplane", &["swarm-files", "swarm-types"]),
-    ("swarm-volumes", &["swarm-types", "swarm-files"]),
-    ("swarm-backup", &["swarm-types", "swarm-files", "swarm-volumes"]),
-    ("swarm-client", &["swarm-types", "swarm-engine-api"]),
-    ("swarm-hosts", &["swarm-types", "swarm-engine-api", "swarm-client"]),
-    ("swarm-compose", &["swarm-types", "swarm-template"]),
-    (
-        "swarm-cli",
-        &[
-            "swarm-files",
-            "swarm-types",
-            "swarm-engine-api",
-            "swarm-client",
-            "swarm-hosts",
-            "swarm-template",
-            "swarm-compose",
-            "swarm-routing",
-            "swarm-adopt",
-        ],
-    ),
-    (
-        "swarm-agent",
-        &[
-            "swarm-types",
-            "swarm-engine-api",
-            "swarm-files",
-            "swarm-logging",
-            "swarm-pki",
-            "swarm-protocol",
-            "swarm-rpc",
-            "swarm-template",
-            "swarm-dataplane",
-            "swarm-metrics",
-            "swarm-volumes",
-        ],
-    ),
-    ("swarm-dns-providers", &["swarm-types", "swarm-state"]),
-    (
-        "swarm-manager",
-        &[
-            "swarm-dns-providers",
-            "swarm-types",
-            "swarm-engine-api",
-            "swarm-files",
-            "swarm-logging",
-            "swarm-state",
-            "swarm-planner",
-            "swarm-access",
-            "swarm-compose",
-            "swarm-health",
-            "swarm-deploy",
-            "swarm-summary",
-            "swarm-routing",
-            "swarm-raftlog",
-            "swarm-pki",
-            "swarm-protocol",
-            "swarm-rpc",
-            "swarm-template",
-            "swarm-metrics",
-            "swarm-volumes",
-        ],
-    ),
-    ("swarm-testkit", &[]),
-    ("swarm-test-runner", &["swarm-testkit"]),
-    ("xtask", &[]),
-];
+const SHARED: &str = "crates";
+/// The crates in these folders may use every crate.
+const FOR_DEVELOPMENT: [&str; 2] = ["tests", "benchmarks"];
 
-/// Crates that are for tests: they may use everything, and others only in their tests.
-const FOR_TESTS: &[&str] = &[
-    "swarm-features",
-    "swarm-fixtures",
-    "swarm-testkit",
-    "swarm-tests",
-    "swarm-benchmarks",
-    "swarm-simulation",
-    "swarm-fuzz-replay",
-];
-
-/// Crates with neither I/O, clock nor randomness: their results depend on their arguments alone.
+/// The crates in these folders have neither I/O, clock nor randomness: their results depend on
+/// their arguments alone.
 const PURE: &[&str] = &[
-    "swarm-adopt",
-    "swarm-types",
-    "swarm-engine-api",
-    "swarm-state",
-    "swarm-planner",
-    "swarm-protocol",
-    "swarm-access",
-    "swarm-health",
-    "swarm-deploy",
-    "swarm-summary",
-    "swarm-routing",
-    "swarm-template",
+    "manager/core",
+    "cli/adopt",
+    "crates/engine-api",
+    "crates/protocol",
+    "crates/routing",
+    "crates/template",
+    "crates/types",
+];
+
+/// Pairs of crates that the folders would allow, but where the first must not reach the second, not
+/// even through other crates.
+const UNREACHABLE: &[(&str, &str)] = &[
+    // An edit of a decision does not compile consensus again.
+    ("swarm-raftlog", "swarm-planner"),
+    // Only the program `swarm-backup` links the code of repositories.
+    ("swarm-agent", "swarm-backup"),
+    ("swarm-manager", "swarm-backup"),
+    // The crate can be published alone.
+    ("swarm-template", "swarm-types"),
 ];
 
 /// A pure crate must not depend on these, even transitively.
@@ -171,8 +59,8 @@ const ONLY: &[(&str, &[&str])] = &[
 
 #[derive(Debug, Default)]
 struct Graph {
-    /// Names of the workspace's crates.
-    members: BTreeSet<String>,
+    /// The crates of the workspace, each with its folder below the root.
+    members: BTreeMap<String, PathBuf>,
     /// For each crate, its dependencies outside its tests.
     uses: BTreeMap<String, BTreeSet<String>>,
 }
@@ -180,13 +68,8 @@ struct Graph {
 pub(crate) fn check() -> Result<Vec<String>> {
     let graph = read_graph()?;
     let mut violations = violations(&graph);
-    for name in PURE {
-        for parent in ["crates", "cli", "manager/core"] {
-            let directory = workspace_root()?.join(parent).join(name.trim_start_matches("swarm-"));
-            if directory.exists() {
-                find_clocks(&directory.join("src"), &mut violations)?;
-            }
-        }
+    for folder in graph.members.values().filter(|folder| is_pure(folder)) {
+        find_clocks(&workspace_root()?.join(folder).join("src"), &mut violations)?;
     }
     Ok(violations)
 }
@@ -211,18 +94,24 @@ fn metadata() -> Result<Value> {
 fn parse_graph(metadata: &Value) -> Result<Graph> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().map(str::to_owned).context("no text");
+    let root = text(&metadata["workspace_root"])?;
+    let member_ids = list(&metadata["workspace_members"]);
+
+    let mut graph = Graph::default();
     let mut names = BTreeMap::new();
     for package in list(&metadata["packages"]) {
+        if member_ids.contains(&package["id"]) {
+            let manifest = PathBuf::from(text(&package["manifest_path"])?);
+            let folder = manifest.strip_prefix(&root)?.parent().context("no folder")?;
+            graph.members.insert(text(&package["name"])?, folder.to_owned());
+        }
         names.insert(text(&package["id"])?, text(&package["name"])?);
     }
     let name = |id: &Value| -> Result<String> {
         let id = text(id)?;
         names.get(&id).cloned().with_context(|| format!("no package {id}"))
     };
-    let mut graph = Graph::default();
-    for id in list(&metadata["workspace_members"]) {
-        graph.members.insert(name(&id)?);
-    }
+
     for node in list(&metadata["resolve"]["nodes"]) {
         // Several versions of a crate count as one: rules are about names.
         let uses = graph.uses.entry(name(&node["id"])?).or_default();
@@ -240,37 +129,57 @@ fn parse_graph(metadata: &Value) -> Result<Graph> {
 
 fn violations(graph: &Graph) -> Vec<String> {
     let mut violations = Vec::new();
-    for member in &graph.members {
-        let direct = graph.uses.get(member).cloned().unwrap_or_default();
-        if !FOR_TESTS.contains(&member.as_str()) {
-            let Some((_, allowed)) = ALLOWED.iter().find(|(name, _)| name == member) else {
-                violations.push(format!("{member} has no line in the table of arrows"));
-                continue;
-            };
-            for used in direct.intersection(&graph.members) {
-                if !allowed.contains(&used.as_str()) {
-                    violations.push(format!("{member} must not use {used}"));
-                }
-            }
-            for (used, by) in ONLY {
-                if direct.contains(*used) && !by.contains(&member.as_str()) {
-                    violations
-                        .push(format!("{member} must not use {used}: only {} may", by.join(", ")));
-                }
+    for (member, folder) in &graph.members {
+        if FOR_DEVELOPMENT.iter().any(|top| folder.starts_with(top)) {
+            continue;
+        }
+
+        for used in graph.uses.get(member).into_iter().flatten() {
+            if let Some(reason) = find_objection(graph, member, used) {
+                violations.push(format!("{member} must not use {used}: {reason}"));
             }
         }
-        if PURE.contains(&member.as_str()) {
-            for used in direct.iter().filter(|used| RANDOM.contains(&used.as_str())) {
-                violations.push(format!("{member} is pure and must not use {used}"));
+
+        for (used, chain) in transitive_dependencies(graph, member) {
+            if is_pure(folder) && IMPURE.contains(&used.as_str()) {
+                violations.push(format!("{member} is pure and must not use {used}: {chain}"));
             }
-            for (used, path) in transitive_dependencies(graph, member) {
-                if IMPURE.contains(&used.as_str()) {
-                    violations.push(format!("{member} is pure and must not use {used}: {path}"));
-                }
+            if UNREACHABLE.contains(&(member, &used)) {
+                violations.push(format!("{member} must not reach {used}: {chain}"));
             }
         }
     }
     violations
+}
+
+/// Returns why a crate of the product must not depend directly on `used`.
+fn find_objection(graph: &Graph, member: &str, used: &str) -> Option<String> {
+    let folder = &graph.members[member];
+
+    if let Some(used_folder) = graph.members.get(used) {
+        let is_same_program = folder.iter().next() == used_folder.iter().next();
+        if !is_same_program && !used_folder.starts_with(SHARED) {
+            return Some(format!("{} is not shared", used_folder.display()));
+        }
+        if is_pure(folder) && !is_pure(used_folder) {
+            return Some("a pure crate uses only pure crates".into());
+        }
+    }
+
+    if is_pure(folder) && RANDOM.contains(&used) {
+        return Some("a pure crate takes its seeds as arguments".into());
+    }
+
+    match ONLY.iter().find(|(name, _)| *name == used) {
+        Some((_, owners)) if !owners.contains(&member) => {
+            Some(format!("only {} may", owners.join(", ")))
+        }
+        _ => None,
+    }
+}
+
+fn is_pure(folder: &Path) -> bool {
+    PURE.iter().any(|pure| folder.starts_with(pure))
 }
 
 /// Returns the transitive dependencies of a crate, each with the chain that leads to it.
@@ -290,7 +199,7 @@ fn transitive_dependencies(graph: &Graph, from: &str) -> BTreeMap<String, String
 }
 
 /// Finds calls of clocks in the sources of a pure crate.
-fn find_clocks(directory: &std::path::Path, violations: &mut Vec<String>) -> Result<()> {
+fn find_clocks(directory: &Path, violations: &mut Vec<String>) -> Result<()> {
     const CLOCKS: &[&str] = &["SystemTime::now", "Instant::now", "Timestamp::now", "Zoned::now"];
     let entries = std::fs::read_dir(directory)
         .with_context(|| format!("could not read {}", directory.display()))?;
@@ -312,17 +221,24 @@ fn find_clocks(directory: &std::path::Path, violations: &mut Vec<String>) -> Res
 mod tests {
     use super::*;
 
-    fn graph(edges: &[(&str, &str)]) -> Graph {
+    /// Checks a chain of dependencies. A folder stands for a crate of the workspace.
+    fn check_chain(chain: &[&str]) -> Vec<String> {
         let mut graph = Graph::default();
-        for (from, to) in edges {
-            graph.uses.entry((*from).into()).or_default().insert((*to).into());
-            for name in [from, to] {
-                if name.starts_with("swarm-") {
-                    graph.members.insert((*name).into());
-                }
+        let mut names = Vec::new();
+        for link in chain {
+            if link.contains('/') {
+                let name = format!("swarm-{}", Path::new(link).file_name().unwrap().display());
+                graph.members.insert(name.clone(), link.into());
+                names.push(name);
+            } else {
+                names.push((*link).to_owned());
             }
         }
-        graph
+
+        for pair in names.windows(2) {
+            graph.uses.entry(pair[0].clone()).or_default().insert(pair[1].clone());
+        }
+        violations(&graph)
     }
 
     #[test]
@@ -331,34 +247,42 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_against_the_direction_is_found() {
-        let found =
-            violations(&graph(&[("swarm-cli", "swarm-types"), ("swarm-types", "swarm-cli")]));
-        assert_eq!(found, ["swarm-types must not use swarm-cli"]);
-        let found = violations(&graph(&[("swarm-agent", "swarm-manager")]));
-        assert_eq!(found, ["swarm-agent must not use swarm-manager"]);
+    fn a_crate_uses_its_own_program_and_the_shared_crates() {
+        assert!(check_chain(&["tests/simulation", "cli/", "cli/hosts", "crates/types"]).is_empty());
     }
 
     #[test]
-    fn impurity_is_found_through_other_crates() {
-        let found = violations(&graph(&[("swarm-state", "helper"), ("helper", "tokio")]));
+    fn an_arrow_to_another_program_or_upwards_is_found() {
         assert_eq!(
-            found,
+            check_chain(&["agent/", "manager/core/state"]),
+            ["swarm-agent must not use swarm-state: manager/core/state is not shared"]
+        );
+        assert_eq!(check_chain(&["crates/rpc", "cli/client"]).len(), 1);
+        assert_eq!(check_chain(&["agent/", "tests/testkit"]).len(), 1);
+    }
+
+    #[test]
+    fn impurity_is_found_also_through_other_crates() {
+        assert_eq!(
+            check_chain(&["manager/core/state", "helper", "tokio"]),
             ["swarm-state is pure and must not use tokio: swarm-state -> helper -> tokio"]
         );
-        let found = violations(&graph(&[("swarm-planner", "rand")]));
-        assert_eq!(found, ["swarm-planner is pure and must not use rand"]);
+        assert_eq!(check_chain(&["manager/core/new", "rand"]).len(), 1);
+        assert_eq!(check_chain(&["manager/core/new", "crates/files"]).len(), 1);
     }
 
     #[test]
-    fn a_crate_for_some_is_refused_to_others() {
-        let found = violations(&graph(&[("swarm-cli", "bollard")]));
-        assert_eq!(found, ["swarm-cli must not use bollard: only swarm-agent may"]);
+    fn an_external_crate_is_refused_to_all_but_its_owners() {
+        assert_eq!(
+            check_chain(&["cli/", "dns-update"]),
+            ["swarm-cli must not use dns-update: only swarm-dns-providers may"]
+        );
     }
 
     #[test]
-    fn an_unknown_crate_must_be_entered_in_the_table() {
-        let found = violations(&graph(&[("swarm-new", "serde")]));
-        assert_eq!(found, ["swarm-new has no line in the table of arrows"]);
+    fn consensus_must_not_reach_the_planner() {
+        let chain = ["manager/raftlog", "manager/core/access", "manager/core/planner"];
+
+        assert_eq!(check_chain(&chain).len(), 1);
     }
 }

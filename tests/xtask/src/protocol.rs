@@ -5,8 +5,7 @@ use crate::source::{RustFile, string_literal};
 
 const PATHS_FILE: &str = "crates/protocol/src/paths.rs";
 /// Test tools check the texts that users read.
-const TEST_TOOLS: &[&str] =
-    &["benchmarks/", "tests/simulation/", "tests/testkit/", "tests/xtask/"];
+const TEST_TOOLS: &[&str] = &["benchmarks/", "tests/simulation/", "tests/testkit/", "tests/xtask/"];
 /// Error texts of other programs that have no code. The product may search for these phrases only.
 const FOREIGN_PHRASES: &[&str] = &[
     "API version",               // dockerd
