@@ -6,7 +6,7 @@ use crate::{
     ca::Authority,
     call::CallError,
     dispatcher::Dispatcher,
-    epochs,
+    epochs::{self, successor},
     raft::{RaftNode, membership::MembershipError},
     store::Leadership,
 };
@@ -112,7 +112,7 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
             .chain(raft.restart_warning())
             .chain(api::swarm_warnings(&state))
             .collect(),
-        findings: epochs::superseded(&state)
+        findings: successor::superseded(&state)
             .or_else(|| epochs::check_newer_nodes(&state, epochs::unix_time()))
             .into_iter()
             .chain(control.older_managers_rx.borrow().clone())

@@ -6,7 +6,7 @@ use super::{
     users::session_admission::guard_rights,
 };
 use crate::{
-    epochs,
+    epochs::successor,
     store::{ProposeError, ReadError, Store},
 };
 use std::sync::Arc;
@@ -192,8 +192,8 @@ pub(super) fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
 fn require_writable(state: &State) -> Result<(), ApiError> {
     require_cluster(state)?;
 
-    match epochs::superseded(state) {
-        Some(finding) => Err(ApiError::Superseded(epochs::describe(&finding))),
+    match successor::superseded(state) {
+        Some(finding) => Err(ApiError::Superseded(successor::describe(&finding))),
         None => Ok(()),
     }
 }

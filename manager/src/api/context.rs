@@ -1,8 +1,8 @@
 //! Holds the dependencies that all API handlers share.
 
 use super::{
-    audit::RefusalLimiter, port::containers::NodeAccess, stack_policy::PolicyLocks,
-    summaries::Summarizer,
+    audit::RefusalLimiter, leader_status::ControllerFailures, node_access::NodeAccess,
+    stack_policy::PolicyLocks, summarizer::Summarizer,
 };
 use crate::{
     alerts::{AlertSender, deliver},
@@ -17,21 +17,15 @@ use crate::{
 use axum::body::Body;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 use swarm_pki::ClockFault;
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{NodeDiagnosis, NodeId, RemoteManager};
-use tokio::{
-    sync::{Mutex, watch},
-    time::Instant,
-};
+use tokio::sync::{Mutex, watch};
 
 /// A request extension: another manager forwarded this request, so it is not forwarded again.
 #[derive(Debug, Clone, Copy)]
 pub struct ForwardedMarker;
-
-/// The start of the failures and the last error, by the name of a controller.
-pub(crate) type ControllerFailures = watch::Sender<BTreeMap<&'static str, (Instant, String)>>;
 
 pub type ForwardFuture<'a> = BoxFuture<'a, Result<Response<Body>, ForwardError>>;
 

@@ -7,7 +7,8 @@
 use super::{
     ApiError::PageNotFound,
     Context,
-    cluster::{self, alerts, audit_log, backup, doctor, events, survey::LEADER_FAULTS_PATH},
+    cluster::{self, alerts, audit_log, backup, doctor, events},
+    leader_status::LEADER_FAULTS_PATH,
     networks::{self, diagnose},
     nodes::{self, rebalance},
     payloads, registries,

@@ -26,19 +26,25 @@ mod context;
 mod endpoints;
 mod ineffective;
 mod json_chunks;
+mod leader_status;
+mod node_access;
+mod node_request;
 mod port;
+mod port_addresses;
 mod request;
 mod resolve;
 mod serve;
-mod stack_policy;
+pub(crate) mod stack_policy;
 mod status;
+mod summarizer;
 mod unsupported;
+mod volume_archives;
 
 // One folder for each subject, with its handlers and its admission.
 mod cluster;
 mod networks;
 mod nodes;
-mod payloads;
+pub(crate) mod payloads;
 mod registries;
 mod routes;
 mod services;
@@ -51,19 +57,18 @@ mod volumes;
 mod tests;
 
 pub(crate) use audit::record_dump;
-pub(crate) use cluster::alerts::survey_for_alerts;
 pub use cluster::cluster_info;
 pub(crate) use cluster::survey::ClusterSurvey;
-pub(crate) use context::ControllerFailures;
+pub(crate) use cluster::survey::survey_for_alerts;
 pub use context::{
     Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder,
 };
 pub(crate) use ineffective::swarm_warnings;
+pub(crate) use leader_status::ControllerFailures;
 pub use port::{Port, WebFile};
+pub(crate) use port_addresses::ui_origin;
 pub(crate) use registries::{LoginVerdict, check_login, is_insecure_registry};
 pub use serve::{record_remote_access, router};
-pub(crate) use stack_policy::enforce as enforce_stack_policy;
 pub(crate) use stacks::step::advance_stack;
 pub use status::ApiError;
 pub(crate) use users::credentials::ensure_user_ca;
-pub(crate) use users::sessions::ui_origin;

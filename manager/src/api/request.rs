@@ -1,6 +1,9 @@
 //! Buffers a request up to a size limit, so that it can be retried or forwarded.
 
-use super::{ApiError, status::BodyError};
+use super::{
+    ApiError,
+    status::{ApiResult, BodyError},
+};
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, header, request::Parts};
@@ -160,4 +163,16 @@ async fn discard(mut body: Body) {
 
 fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+pub(super) fn parse_number(request: &ApiRequest, name: &str) -> ApiResult<Option<u64>> {
+    let text = request.query.get(name);
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let number: u64 = text.parse().map_err(|_| {
+        ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))
+    })?;
+    Ok(Some(number))
 }

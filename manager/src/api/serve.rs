@@ -8,7 +8,7 @@ use super::{
     request::ApiRequest,
     resolve::ResolveError,
     status::ApiResult,
-    volumes,
+    volume_archives,
 };
 use crate::store::Leadership;
 use axum::{Router, body::Body, extract::State, response::IntoResponse};
@@ -34,7 +34,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a router that handles every path, including unknown ones.
 pub fn router(context: Context) -> Router {
-    volumes::archive::local_routes()
+    volume_archives::local_routes()
         .fallback(async |State(context): State<Arc<Context>>, request| {
             serve(&context, request).await
         })

@@ -2,7 +2,7 @@
 
 use super::{json_chunks::JsonChunks, resolve::ResolveError, unsupported::UnsupportedFeature};
 use crate::{
-    ca::rotation::RotationError,
+    ca::new_root::RotationError,
     call::CallError,
     node_streams::{EntryError, OpenError, locate::AmbiguousPrefix},
     store::BatchTooLarge,

@@ -9,6 +9,7 @@ mod admit;
 mod certificate_records;
 mod expired;
 pub mod external;
+pub(crate) mod new_root;
 mod renewal_window;
 pub mod rotation;
 mod routes;

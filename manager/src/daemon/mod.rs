@@ -16,7 +16,7 @@ use crate::{
     controllers::{self, HintSender, PlannerMetrics},
     disk_space::DiskSpace,
     dispatcher::Dispatcher,
-    epochs::{self, EpochAnnouncer},
+    epochs::{EpochAnnouncer, successor},
     loops::Loops,
     metrics, node_streams,
     peer::Peers,
@@ -334,7 +334,7 @@ async fn wait_for_stop(stop: &Notify) -> Result<()> {
 async fn release_workers(store: Store, dispatcher: Dispatcher) {
     let mut cluster_rx = store.watch_cluster();
     while cluster_rx.changed().await.is_ok() {
-        if let Some(reason) = epochs::release_reason(&store.state()) {
+        if let Some(reason) = successor::release_reason(&store.state()) {
             dispatcher.redirect_agents(&reason);
         }
     }

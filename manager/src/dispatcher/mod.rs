@@ -17,6 +17,7 @@
 
 mod claim_table;
 mod diagnostics;
+mod draining;
 mod image_search;
 mod leader;
 mod leader_link;
@@ -40,7 +41,7 @@ use crate::{
     store::{Leadership, Store},
 };
 use axum::{body::Body, response::Response};
-use networks::{draining, journal};
+use networks::journal;
 use session::digests::send_digests;
 use session::{outbox, wake_ups};
 use shared::{DispatcherState, LeaderStatus};

@@ -1,9 +1,7 @@
 //! Holds the state that the dispatcher's loops and sessions share, including the table of sessions.
 
 use super::{
-    LeaderLink, Timing, leader,
-    networks::{draining, journal},
-    responses::PendingRequests,
+    LeaderLink, Timing, draining, leader, networks::journal, responses::PendingRequests,
     usage_reports::SessionUsage,
 };
 use crate::{connection_limits::Quota, loops::Loops, store::Store};

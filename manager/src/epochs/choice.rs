@@ -11,11 +11,11 @@
 //! - No number from a node becomes the epoch unless the CA has signed it, so a worker can neither
 //!   choose nor exhaust the epoch.
 
+use super::successor::CHECK;
 use std::time::SystemTime;
 use swarm_state::{Cluster, Node, State};
 use swarm_types::{EpochClaim, Finding, NodeId};
 
-pub(super) const CHECK: &str = "epoch";
 /// Two clusters that pass the same epoch must get different ones. Each adds its time modulo this.
 const SPREAD_MICROS: u64 = 1_000_000;
 /// A node cannot prove an epoch whose managers were lost before its renewal. This fixed step of a

@@ -12,6 +12,7 @@
 //! - A removed node supersedes nothing, because its old disk must not stop the cluster.
 
 mod choice;
+pub(crate) mod successor;
 
 pub(crate) use choice::{check_newer_nodes, explain_refusal, next_epoch, unix_time};
 
@@ -21,14 +22,15 @@ use crate::{
     store::{Leadership, Store},
 };
 use axum::{Extension, extract::State as AxumState};
-use choice::{CHECK, correct_restored_epoch};
+use choice::correct_restored_epoch;
 use futures_util::future::join_all;
 use http::StatusCode;
 use std::{sync::Arc, time::Duration};
+use successor::{CHECK, describe, superseded};
 use swarm_pki::{LiveIdentity, Peer};
 use swarm_protocol::{ErrorCode, ManagerAddresses, NO_LEADER, paths};
 use swarm_rpc::RpcError;
-use swarm_state::{Batch, Change, Cluster, Object, State, Successor};
+use swarm_state::{Batch, Change, Cluster, Object, Successor};
 use swarm_types::{Actor, Finding, RemoteManager};
 use tokio::{
     sync::watch,
@@ -42,41 +44,6 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A restore corrects its epoch for this long. Later the cluster may be stale itself, and only the
 /// operator can tell.
 const CORRECTION_WINDOW: Duration = Duration::from_secs(120);
-
-/// Returns what the operator must know if a newer epoch has superseded this one.
-pub(crate) fn superseded(state: &State) -> Option<Finding> {
-    let addr = &state.cluster()?.superseded_by.as_ref()?.manager.addr;
-    Some(Finding::error(
-        CHECK,
-        format!(
-            "this swarm accepts no writes, because `swarm init --force-new-cluster` or \
-             `swarm restore` replaced it with the one at {addr}"
-        ),
-        format!(
-            "To join that swarm, run `swarm reconnect {addr}` on each manager of this one, or \
-             `swarm leave --force` and `swarm join` on a host that it has removed. To keep this \
-             one instead, run `swarm init --force-new-cluster` here"
-        ),
-    ))
-}
-
-/// Joins a finding and its advice into an error message.
-pub(crate) fn describe(finding: &Finding) -> String {
-    format!("{}. {}", finding.message, finding.advice)
-}
-
-/// Returns why the agents must open their sessions with the newer epoch, if they must.
-pub(crate) fn release_reason(state: &State) -> Option<String> {
-    let successor = state.cluster()?.superseded_by.as_ref()?;
-
-    // A restored copy runs on a new node, and must not take the workers.
-    let is_own_node = state.node(successor.manager.node_id).is_some();
-    if is_own_node {
-        Some(format!("the swarm continues at {}", successor.manager.addr))
-    } else {
-        None
-    }
-}
 
 /// Records the caller as the successor if its certificate has a newer epoch. Returns whether it
 /// has.
@@ -265,8 +232,8 @@ impl EpochAnnouncer {
 mod tests {
     use super::*;
     use crate::{
-        ca::rotation::tests as fixtures, recovery::force_new::plan_new_cluster,
-        store::testing::LocalLog,
+        ca::rotation::tests as fixtures, epochs::successor::release_reason,
+        recovery::force_new::plan_new_cluster, store::testing::LocalLog,
     };
     use std::time::SystemTime;
     use swarm_pki::{NodeIdentity, StateIndex};

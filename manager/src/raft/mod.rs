@@ -12,17 +12,19 @@
 //! - A member is its Raft id and its certificate, so its address may change at any time.
 
 mod election;
+mod leadership;
 mod log_store;
 pub mod membership;
-mod message_check;
 pub mod node;
 pub mod replication;
 pub mod routes;
+mod single_flight;
 mod snapshot;
 mod startup;
 pub mod state_machine;
 mod store_backend;
 mod tuning;
+mod vote_requests;
 
 pub(crate) use election::clock_check::check_clock_for_signing;
 pub use membership::MembershipError;

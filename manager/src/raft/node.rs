@@ -2,8 +2,8 @@
 
 use super::{
     Member, Metrics, Raft, Snapshot, TypeConfig,
-    election::leadership::Roles,
-    replication::single_flight::ReadIndexQuery,
+    leadership::Roles,
+    single_flight::ReadIndexQuery,
     state_machine::{LoadError, save},
 };
 use crate::{

@@ -4,9 +4,11 @@
 use super::{
     AppendResponse, Entry, MembershipError, RaftNode, TypeConfig, election,
     membership::Membership,
-    message_check::{ImpossibleMessage, LogPosition},
     node::is_membership_committed,
-    replication::proposal::Proposal,
+    replication::{
+        message_check::{ImpossibleMessage, LogPosition},
+        proposal::Proposal,
+    },
     snapshot::stream::receive_snapshot,
 };
 use crate::{

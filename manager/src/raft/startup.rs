@@ -3,9 +3,8 @@
 
 use super::{
     OpenError, Raft, RaftNode, Tuning, TypeConfig,
-    election::{
-        self, clock_check, leadership::watch_leadership, leadership_transfer, quorum_check,
-    },
+    election::{self, clock_check, leadership_transfer, quorum_check},
+    leadership::watch_leadership,
     log_store::LogStore,
     replication::{
         network::{Network, VOTE_TIMEOUT},

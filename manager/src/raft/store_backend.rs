@@ -2,12 +2,13 @@
 
 use super::{
     Member, Metrics, QUORUM_TIMEOUT, Raft,
-    election::{leadership::leadership_of, quorum_check::ask_quorum},
+    election::quorum_check::ask_quorum,
+    leadership::leadership_of,
     replication::{
         network::{Network, status_path},
         proposer::Proposer,
-        single_flight::{ReadIndexQuery, SingleFlight},
     },
+    single_flight::{ReadIndexQuery, SingleFlight},
 };
 use crate::{
     peer::Peers,

@@ -1,6 +1,5 @@
 //! Finds the routes and the nodes of the proxy.
 
-use std::{collections::BTreeMap, net::IpAddr};
 use swarm_planner::Constraint;
 use swarm_routing::{ManagerPorts, RouteSet, StackBoundaries};
 use swarm_state::{Event, Node, Object, State};
@@ -79,12 +78,4 @@ pub(crate) fn has_routed_canary(state: &State, service: &swarm_state::Service) -
 
 pub(crate) fn has_ready_node(state: &State, proxy: &ProxySpec) -> bool {
     state.nodes().any(|node| node.api.status.state == NodeState::Ready && runs_on(proxy, node))
-}
-
-/// Returns the addresses that the managers know. A node may have more, for example behind NAT.
-pub(crate) fn node_addresses(state: &State) -> BTreeMap<IpAddr, &Node> {
-    let addresses = |node: &Node| {
-        node.api.status.addr.parse::<IpAddr>().ok().into_iter().chain(node.data_path_addr)
-    };
-    state.nodes().flat_map(|node| addresses(node).map(move |address| (address, &**node))).collect()
 }

@@ -3,11 +3,12 @@
 
 use super::{
     acme::{
+        checks::node_addresses,
         limits::RateLimits,
         schedule::{failure_at, issued_by, next_attempt},
         settings::{directory_url, is_internal},
     },
-    compile::{Visibility, compile_routes_for, has_ready_node, node_addresses, runs_on},
+    compile::{Visibility, compile_routes_for, has_ready_node, runs_on},
     demand::{RoutedNames, SecretIndex, routed_names},
     dns::zones::{NamedZone, list_zones, validating_zone},
     plan::{needs_acme, ordered_wildcard},

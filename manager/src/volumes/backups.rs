@@ -1,21 +1,19 @@
-//! Declares what the leader asks of the nodes and of the target for a backup, and counts the bytes.
+//! Declares what the leader asks of the nodes and of the target for a backup.
 
 use super::copier::CopyError;
 use futures_util::future::BoxFuture;
 use std::{
-    collections::BTreeMap,
     io::{self, Write},
     sync::{
-        Arc, Mutex, Weak,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 use swarm_access::proofs::{DumpProof, FreezeProof, MountProof, Reading};
-use swarm_health::SlowBackup;
 use swarm_planner::backups::SpareShare;
 use swarm_state::{SavedImage, State};
 use swarm_types::{
-    BackupSourceId, NodeId, Timestamp,
+    NodeId, Timestamp,
     backup::{BackupHeader, FORMAT, TRAILER, VERSION},
 };
 use swarm_volumes::backup::{GrowthLimit, Operation, Progress, Report, Repository, Snapshot};
@@ -147,40 +145,4 @@ pub fn write_state_backup(state: &State, time: Timestamp, out: &mut impl Write) 
         other => io::Error::other(other),
     })?;
     out.write_all(TRAILER)
-}
-
-/// The progress of the steps that run on this manager. Clones share their values.
-#[derive(Debug, Clone, Default)]
-pub struct BackupProgress {
-    steps: Arc<Mutex<BTreeMap<BackupSourceId, Weak<watch::Sender<Progress>>>>>,
-    slow_backups: Arc<Mutex<Vec<SlowBackup>>>,
-}
-
-impl BackupProgress {
-    /// Returns `None` unless a step works on the source.
-    #[must_use]
-    pub fn of(&self, id: BackupSourceId) -> Option<Progress> {
-        self.steps
-            .lock()
-            .expect("the lock is not poisoned")
-            .get(&id)?
-            .upgrade()
-            .map(|progress_tx| *progress_tx.borrow())
-    }
-
-    pub(crate) fn start(&self, id: BackupSourceId) -> Arc<watch::Sender<Progress>> {
-        let progress_tx = Arc::default();
-        let mut steps = self.steps.lock().expect("the lock is not poisoned");
-        steps.retain(|_, step| step.strong_count() > 0);
-        steps.insert(id, Arc::downgrade(&progress_tx));
-        progress_tx
-    }
-
-    pub(crate) fn slow_backups(&self) -> Vec<SlowBackup> {
-        self.slow_backups.lock().expect("the lock is not poisoned").clone()
-    }
-
-    pub(crate) fn set_slow_backups(&self, slow_backups: Vec<SlowBackup>) {
-        *self.slow_backups.lock().expect("the lock is not poisoned") = slow_backups;
-    }
 }

@@ -2,15 +2,17 @@
 //! `controllers/` drives it.
 
 mod backup_metrics;
+mod backup_progress;
 mod backups;
 mod copier;
 mod monitoring;
 mod restorer;
 
 pub(crate) use backup_metrics::add_backup_metrics;
+pub use backup_progress::BackupProgress;
 pub use backups::{
-    BackupFuture, BackupOrder, BackupProgress, BackupRunner, DataOrder, RepositoryOrder,
-    ShareBudget, write_state_backup,
+    BackupFuture, BackupOrder, BackupRunner, DataOrder, RepositoryOrder, ShareBudget,
+    write_state_backup,
 };
 pub use copier::{CopyError, CopyOrder, UndoOrder, VolumeCopier};
 pub use monitoring::MoveProgress;

@@ -13,7 +13,7 @@ use crate::{
         status::ApiResult,
         users::{credentials::ensure_user_ca, session_admission},
     },
-    ca::rotation::{self, NewRoot},
+    ca::new_root::{self, NewRoot},
 };
 use std::{sync::Arc, time::SystemTime};
 use swarm_access::View;
@@ -85,7 +85,7 @@ impl StatefulSteps for UpdateSwarm {
         let state = linearizable_state(&context.store).await?;
         let cluster = require_cluster(&state)?;
         let root =
-            rotation::requested_root(&cluster.api.spec.ca_config, &self.spec.ca_config, self.now)?;
+            new_root::requested_root(&cluster.api.spec.ca_config, &self.spec.ca_config, self.now)?;
 
         // An outdated request must not reach an external CA.
         self.check(context, &state, cluster)?;
@@ -94,7 +94,7 @@ impl StatefulSteps for UpdateSwarm {
         }
 
         let cross_signed =
-            rotation::prepare(&context.external, cluster, &self.spec.ca_config, root.as_ref())
+            new_root::prepare(&context.external, cluster, &self.spec.ca_config, root.as_ref())
                 .await?;
         self.new_root = root.map(|root| (root, cross_signed));
         Ok(())
@@ -170,7 +170,7 @@ impl StatefulSteps for UpdateSwarm {
         rotate_tokens(&mut cluster.api, self.rotate_worker_token, self.rotate_manager_token)?;
         update_unlock_key(&mut cluster, self.rotate_unlock_key);
         if let Some((root, cross_signed)) = &self.new_root {
-            rotation::begin(&mut cluster, root, cross_signed.clone(), self.now)?;
+            new_root::begin(&mut cluster, root, cross_signed.clone(), self.now)?;
         }
 
         changes.push(Change::update(Object::Cluster(Arc::new(cluster))));

@@ -1,7 +1,5 @@
-//! Handles the endpoints of alert channels and silences, and lists the problems that the channels
-//! may receive.
+//! Handles the endpoints of alert channels and silences.
 
-use super::survey::ClusterSurvey;
 use crate::{
     alerts::{Destination, deliver},
     api::{
@@ -13,13 +11,12 @@ use crate::{
     },
 };
 use http::StatusCode;
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
-use swarm_access::{Principal, View};
-use swarm_health::{Kind, Message, NodeChecks, Problem, describe_alerts};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use swarm_access::View;
+use swarm_health::{Message, describe_alerts};
 use swarm_state::{AlertChannel, AlertSettings, Change, Object, State};
 use swarm_types::{
     AlertChannelId, Nanos,
-    access::{Rights, UserRole},
     alerts::{self as api, AlertChannelCreate, Silence, SilenceRequest},
     validate::{NAME_CHARS_MAX, check_service_name},
 };
@@ -194,33 +191,4 @@ fn plan_settings(settings: AlertSettings, detail: String) -> ApiResult<WritePlan
 
     let change = Change::update(Object::AlertSettings(Arc::new(settings)));
     Ok(WritePlan { detail, ..WritePlan::new(vec![change], ()) })
-}
-
-/// Returns the problems of an admin. Those of workloads have the texts of a viewer, which quote no
-/// environment and no output.
-pub(crate) fn survey_for_alerts(context: &Context, state: &State) -> (Vec<Problem>, NodeChecks) {
-    let checks = context.findings.describe();
-    if state.alerts().shortest_wait().is_none() {
-        return (Vec::new(), checks);
-    }
-
-    let mut view = View { state: state.clone(), principal: Principal::local() };
-    let survey = ClusterSurvey::new(&view, context.store.peers());
-    let mut problems = survey.list_problems(context, &view);
-
-    let is_of_workload =
-        |problem: &Problem| problem.object.as_ref().is_some_and(|object| object.kind != Kind::Node);
-    if problems.iter().any(is_of_workload) {
-        view.principal.rights =
-            Rights { role: UserRole::Viewer, cluster: true, ..Rights::default() };
-        let of_viewer = survey.list_problems(context, &view).into_iter().filter(is_of_workload);
-        let mut redacted: BTreeMap<_, _> =
-            of_viewer.map(|problem| (problem.key.clone(), problem)).collect();
-        problems = problems
-            .into_iter()
-            .map(|problem| redacted.remove(&problem.key).unwrap_or(problem))
-            .collect();
-    }
-
-    (problems, checks)
 }

@@ -1,10 +1,10 @@
-//! Decides whether the data path may be encrypted, and whether it should be.
+//! Decides whether the data path may be encrypted.
 
 use crate::api::{ApiError, Context, status::ApiResult};
 use std::collections::BTreeMap;
 use swarm_protocol::DiagnoseRequest;
-use swarm_state::{Node, State};
-use swarm_types::{Finding, NodeState, Severity, is_public_address};
+use swarm_state::Node;
+use swarm_types::{Finding, NodeState, Severity};
 
 /// A closed port fails on every node. The error counts further nodes.
 const OBSTACLES_MAX: usize = 10;
@@ -59,30 +59,6 @@ fn find_obstacle(node: &Node, findings: &[Finding]) -> Option<String> {
         });
     };
     Some(obstacle.into())
-}
-
-/// Warns of plain text between public addresses.
-pub(in crate::api) fn check_exposure(state: &State) -> Finding {
-    const CHECK: &str = "encryption";
-
-    if state.encrypts_data_path() {
-        return Finding::ok(CHECK, "all traffic between the hosts is encrypted");
-    }
-
-    let mut addresses = state
-        .nodes()
-        .filter_map(|node| node.data_path_addr.or_else(|| node.api.status.addr.parse().ok()));
-    match addresses.find(|address| is_public_address(*address)) {
-        Some(address) if state.node_count() > 1 => Finding::warning(
-            CHECK,
-            format!(
-                "tasks, published ports and routes send plain text over public addresses, such as \
-                 {address}"
-            ),
-            "Run `swarm update --encrypt=on`",
-        ),
-        _ => Finding::ok(CHECK, "the data path is not encrypted, and crosses no public address"),
-    }
 }
 
 #[cfg(test)]

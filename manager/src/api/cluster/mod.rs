@@ -5,6 +5,7 @@ pub(super) mod alerts;
 pub(super) mod api_port;
 pub(super) mod audit_log;
 pub(super) mod backup;
+mod checks;
 pub(super) mod doctor;
 pub(super) mod encryption;
 pub(super) mod events;

@@ -1,23 +1,24 @@
-//! Counts the tasks and compiles the routes of a view, and defines what only the leader adds to
-//! them.
+//! Collects what `manager/core/health` needs beside the state, for the doctor, the web UI, the
+//! metrics and the alerts.
 
-use crate::{routes::visible_routes, store::Peer};
+use super::checks::{check_quorum, check_root, merge_adoption};
+use crate::{
+    api::{
+        context::Context,
+        leader_status::{LeaderFaults, observe_leader_faults},
+    },
+    routes::{check_proxy, visible_routes},
+    store::Peer,
+};
 use std::collections::BTreeMap;
-use swarm_access::View;
-use swarm_health::Tally;
-use swarm_types::{Finding, ServiceId, Timestamp, routes::RouteList};
-
-pub(in crate::api) const LEADER_FAULTS_PATH: &str = "/swarm/leader-faults";
-
-/// The faults that only the leader observes. A follower requests them at [`LEADER_FAULTS_PATH`].
-#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub(in crate::api) struct LeaderFaults {
-    pub(super) controllers: Vec<Finding>,
-    pub(super) autoscale_obstacles: BTreeMap<ServiceId, String>,
-    pub(super) login_failures: Vec<swarm_health::LoginFailure>,
-    pub(super) slow_backups: Vec<swarm_health::SlowBackup>,
-}
+use swarm_access::{Principal, View};
+use swarm_health::{Kind, NodeChecks, Observations, Problem, Tally, find_problems};
+use swarm_state::{Node, State};
+use swarm_types::{
+    Finding, NodeState, Timestamp,
+    access::{Rights, UserRole},
+    routes::RouteList,
+};
 
 /// The passes over the whole view that the problems share with the other summaries.
 pub(crate) struct ClusterSurvey {
@@ -32,4 +33,109 @@ impl ClusterSurvey {
         let now = crate::now();
         Self { now, peers, tally: Tally::new(view, now), routes: visible_routes(view, now) }
     }
+}
+
+impl ClusterSurvey {
+    /// Uses the last findings of the nodes, except where the state has newer facts. The nodes run
+    /// their checks only for the API port and for alerts.
+    pub(crate) fn list_problems(&self, context: &Context, view: &View) -> Vec<Problem> {
+        let is_responsive = |node: &Node| {
+            node.api.status.state == NodeState::Ready && !node.api.description.engine.unresponsive
+        };
+        let is_current = |finding: &&Finding| match finding.check.as_str() {
+            "node" | "quorum" | "session" => false,
+            "manager-path" if self.peers.iter().any(|peer| peer.reachable == Some(false)) => false,
+            _ => finding
+                .node_id
+                .and_then(|id| view.state.node(id))
+                .is_some_and(|node| is_responsive(node)),
+        };
+
+        let has_readers =
+            view.state.api_port().is_some() || view.state.alerts().shortest_wait().is_some();
+        let mut findings: Vec<Finding> = if view.principal.is_cluster_admin() && has_readers {
+            context.findings.current().iter().filter(is_current).cloned().collect()
+        } else {
+            Vec::new()
+        };
+
+        self.evaluate(context, view, &mut findings)
+    }
+
+    /// Adds the checks of the managers to the `findings` of the nodes.
+    pub(super) fn evaluate(
+        &self,
+        context: &Context,
+        view: &View,
+        findings: &mut Vec<Finding>,
+    ) -> Vec<Problem> {
+        let Self { now, ref peers, ref tally, ref routes } = *self;
+        findings.extend(check_quorum(&view.state, peers));
+        findings.push(super::checks::check_exposure(&view.state));
+        findings.extend(check_proxy(&view.state, routes));
+        if let Some(cluster) = view.state.cluster() {
+            findings.push(check_root(&cluster.api.tls_info.trust_root, now));
+            merge_adoption(findings, &cluster.api.spec.labels);
+        }
+
+        let is_leader = context.store.leadership().borrow().is_own();
+        let LeaderFaults {
+            controllers,
+            ref login_failures,
+            ref autoscale_obstacles,
+            ref slow_backups,
+        } = if is_leader {
+            observe_leader_faults(context, &view.state)
+        } else {
+            context.summarizer.leader_report().faults.clone()
+        };
+        findings.extend(controllers);
+
+        let observations = Observations {
+            view,
+            now,
+            tally,
+            routes,
+            findings,
+            login_failures,
+            autoscale_obstacles,
+            slow_backups,
+        };
+        let mut problems = find_problems(&observations);
+        context
+            .problem_starts
+            .lock()
+            .expect("the lock is not poisoned")
+            .backdate(&mut problems, now);
+        problems
+    }
+}
+
+/// Returns the problems of an admin. Those of workloads have the texts of a viewer, which quote no
+/// environment and no output.
+pub(crate) fn survey_for_alerts(context: &Context, state: &State) -> (Vec<Problem>, NodeChecks) {
+    let checks = context.findings.describe();
+    if state.alerts().shortest_wait().is_none() {
+        return (Vec::new(), checks);
+    }
+
+    let mut view = View { state: state.clone(), principal: Principal::local() };
+    let survey = ClusterSurvey::new(&view, context.store.peers());
+    let mut problems = survey.list_problems(context, &view);
+
+    let is_of_workload =
+        |problem: &Problem| problem.object.as_ref().is_some_and(|object| object.kind != Kind::Node);
+    if problems.iter().any(is_of_workload) {
+        view.principal.rights =
+            Rights { role: UserRole::Viewer, cluster: true, ..Rights::default() };
+        let of_viewer = survey.list_problems(context, &view).into_iter().filter(is_of_workload);
+        let mut redacted: BTreeMap<_, _> =
+            of_viewer.map(|problem| (problem.key.clone(), problem)).collect();
+        problems = problems
+            .into_iter()
+            .map(|problem| redacted.remove(&problem.key).unwrap_or(problem))
+            .collect();
+    }
+
+    (problems, checks)
 }

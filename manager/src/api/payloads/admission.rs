@@ -4,7 +4,7 @@ use super::payload_kind::PayloadKind;
 use crate::api::{
     ApiError, Context,
     admission::{StatefulSteps, StatelessSteps},
-    commit::WritePlan,
+    commit::{WritePlan, check_ownership},
     request::ApiRequest,
     resolve,
     status::ApiResult,
@@ -15,8 +15,8 @@ use swarm_access::{
     Admission, View, check_new_payload_data, check_payload_canaries, check_version_space,
     user_data::attribute_payload_version,
 };
-use swarm_planner::replace_payload_data;
-use swarm_state::{Change, Guard, State};
+use swarm_planner::{remove_payload_versions, replace_payload_data};
+use swarm_state::{Change, Guard, State, Table};
 use swarm_types::{
     CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadId, PayloadObject,
     PayloadSpec, PayloadVersionId, SecretId, Version, validate::check_payload,
@@ -301,4 +301,36 @@ fn guard_references<'a, K: PayloadKind>(
     } else {
         Err(ApiError::PayloadsMissing { kind: K::NOUN, names })
     }
+}
+
+pub(in crate::api) fn plan_removal<K: PayloadKind>(
+    view: &View,
+    object: &Arc<PayloadObject<K>>,
+) -> ApiResult<WritePlan<()>> {
+    let state = &view.state;
+    let mut changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
+    changes.extend(remove_payload_versions(state, object.id.into()));
+
+    // Only the owner learns whether the object is in use.
+    check_ownership(view, &changes)?;
+    let services = services_using(state, object.id);
+    if !services.is_empty() {
+        return Err(ApiError::PayloadInUse {
+            kind: K::NOUN,
+            name: object.spec.name.clone(),
+            services,
+        });
+    }
+
+    // The guard conflicts with a concurrent write that starts to use the object.
+    let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
+    Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
+}
+
+fn services_using<K: PayloadKind>(state: &State, id: K) -> Vec<String> {
+    let uses = |container: &ContainerSpec| id.is_used(container);
+    let services = state.services().filter(|s| {
+        s.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec).any(uses)
+    });
+    services.map(|s| s.current.spec.name.clone()).collect()
 }

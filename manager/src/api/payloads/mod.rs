@@ -2,26 +2,25 @@
 
 pub(super) mod admission;
 pub(super) mod payload_kind;
+pub(crate) mod updates;
 
 use crate::api::{
-    ApiError, Context,
+    Context,
     admission::admit,
-    commit::{WritePlan, check_ownership, commit, require_cluster},
+    commit::{commit, require_cluster},
     request::ApiRequest,
     resolve,
     status::{ApiResult, empty, json},
 };
-use admission::{CreatePayload, UpdatePayload};
+use admission::{CreatePayload, UpdatePayload, plan_removal};
 use http::StatusCode;
 use payload_kind::PayloadKind;
 use serde::Serialize;
 use std::sync::Arc;
 use swarm_access::{View, payload_usage};
 use swarm_engine_api::Filters;
-use swarm_planner::remove_payload_versions;
-use swarm_state::{Change, Guard, State, Table};
 use swarm_types::{
-    ContainerSpec, Payload, PayloadObject, PayloadSpec,
+    Payload, PayloadObject, PayloadSpec,
     access::{GrantKind, Right},
 };
 
@@ -92,36 +91,4 @@ pub(crate) async fn remove<K: PayloadKind>(context: &Context, request: &ApiReque
     })
     .await?;
     Ok(empty(StatusCode::NO_CONTENT))
-}
-
-pub(in crate::api) fn plan_removal<K: PayloadKind>(
-    view: &View,
-    object: &Arc<PayloadObject<K>>,
-) -> ApiResult<WritePlan<()>> {
-    let state = &view.state;
-    let mut changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
-    changes.extend(remove_payload_versions(state, object.id.into()));
-
-    // Only the owner learns whether the object is in use.
-    check_ownership(view, &changes)?;
-    let services = services_using(state, object.id);
-    if !services.is_empty() {
-        return Err(ApiError::PayloadInUse {
-            kind: K::NOUN,
-            name: object.spec.name.clone(),
-            services,
-        });
-    }
-
-    // The guard conflicts with a concurrent write that starts to use the object.
-    let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
-    Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
-}
-
-fn services_using<K: PayloadKind>(state: &State, id: K) -> Vec<String> {
-    let uses = |container: &ContainerSpec| id.is_used(container);
-    let services = state.services().filter(|s| {
-        s.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec).any(uses)
-    });
-    services.map(|s| s.current.spec.name.clone()).collect()
 }

@@ -3,7 +3,10 @@
 
 use super::{Port, authentication::Peer, connection::Connection, limits::source_of};
 use crate::{
-    api::users::credentials::{LOOPBACK_NAMES, Proof, host_of, user_ca},
+    api::{
+        port_addresses::host_of,
+        users::credentials::{LOOPBACK_NAMES, Proof, user_ca},
+    },
     connection_limits::{
         descriptors,
         host_pool::{HostPool, Lease},

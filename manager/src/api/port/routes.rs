@@ -11,7 +11,7 @@ use super::{
 use crate::api::{
     endpoints::declare_endpoints,
     status::ApiResult,
-    volumes::archive::{EXPORT_PATH, IMPORT_PATH},
+    volume_archives::{EXPORT_PATH, IMPORT_PATH},
 };
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;

@@ -9,7 +9,8 @@ use super::{
 use crate::api::{
     ApiError, Context,
     status::ApiResult,
-    summaries::{QueryResult, RateBudget, Snapshot, Subscription, run_in_turn, take_snapshot},
+    summaries::{QueryResult, Subscription, run_in_turn, take_snapshot},
+    summarizer::{snapshot::Snapshot, work_queue::RateBudget},
 };
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};

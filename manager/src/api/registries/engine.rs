@@ -3,7 +3,7 @@
 
 use crate::api::{
     ApiError, Context,
-    port::containers::{read_json, send},
+    node_request::{read_json, send},
     status::ApiResult,
 };
 use axum::body::Body;

@@ -7,9 +7,8 @@ use super::{
 use crate::api::{
     Context,
     commit::{commit, require_cluster},
-    request::ApiRequest,
+    request::{ApiRequest, parse_number},
     resolve, routes,
-    stacks::history::parse_number,
     status::{ApiResult, json},
 };
 use http::StatusCode;

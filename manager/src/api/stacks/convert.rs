@@ -1,7 +1,7 @@
 //! Converts a stack file for a client without a Compose parser. No file and no variable of this
 //! manager takes part.
 
-use super::{plan::require_stack, staging::fill_ids};
+use super::staging::{fill_ids, require_stack};
 use crate::api::{
     ApiError, Context,
     commit::require_cluster,

@@ -2,14 +2,13 @@
 //! also holds its first steps.
 
 use super::{
-    history::parse_number,
-    plan::{check_base, describe_base, dry_run, placement_warnings, require_stack},
-    staging::Staging,
+    plan::{check_base, describe_base, dry_run, placement_warnings},
+    staging::{Staging, require_stack},
 };
 use crate::api::{
     ApiError, Context, audit,
     commit::{WritePlan, commit, linearizable_state},
-    request::ApiRequest,
+    request::{ApiRequest, parse_number},
     services::host_access::describe_fallback_access,
     stack_policy,
     status::{ApiResult, json},

@@ -3,8 +3,8 @@
 
 use super::policies::not_found;
 use crate::api::{
-    ApiError, Context,
-    request::ApiRequest,
+    Context,
+    request::{ApiRequest, parse_number},
     status::{ApiResult, json},
 };
 use http::StatusCode;
@@ -37,16 +37,4 @@ pub(in crate::api) fn source(_: &Context, request: &ApiRequest, view: &View) -> 
         StatusCode::OK,
         &stack_source(view, &request.target).ok_or_else(|| not_found("file of stack", request))?,
     )
-}
-
-pub(in crate::api) fn parse_number(request: &ApiRequest, name: &str) -> ApiResult<Option<u64>> {
-    let text = request.query.get(name);
-    if text.is_empty() {
-        return Ok(None);
-    }
-
-    let number: u64 = text.parse().map_err(|_| {
-        ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))
-    })?;
-    Ok(Some(number))
 }

@@ -1,6 +1,6 @@
 //! Stages a whole deployment and discards it, to learn what it changes and whether it is allowed.
 
-use super::staging::{ServiceStep, Staging};
+use super::staging::{ServiceStep, Staging, require_stack};
 use crate::api::{
     ApiError, Context,
     commit::require_cluster,
@@ -22,22 +22,21 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_access::{Admission, Denial, View, check_new_payload_data, check_stack};
+use swarm_access::{Denial, View, check_new_payload_data, check_stack};
 use swarm_deploy::{
     Surveys, as_added, deploy_order, describe_removal, describe_service, plan_project, takes_over,
 };
 use swarm_planner::{contested_sticky_data, make_payload_current, preview_placement};
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
-    Actor, ConfigId, DRIVER_OVERLAY, Labels, NetworkCreate, Payload, PayloadId, PayloadSpec,
-    RegistryAuth, STACK_LABEL, SecretId, ServiceId, ServiceSpec,
+    Actor, ConfigId, DRIVER_OVERLAY, NetworkCreate, Payload, PayloadId, PayloadSpec, RegistryAuth,
+    SecretId, ServiceId, ServiceSpec,
     access::{StackCheck, format_violations},
     deploy::{
         DeployRequest, FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions,
         StackPlan, StackSpec, diff_fields,
     },
     distribution::keep_stack_pin,
-    validate::NAME_CHARS_MAX,
 };
 
 /// Bounds the time of a dry run and the size of its result.
@@ -70,19 +69,6 @@ pub(in crate::api) async fn plan(
         json(StatusCode::OK, &plan)
     })
     .await?
-}
-
-/// Checks that the stack is one of the client. The error does not depend on whether the stack
-/// exists.
-pub(super) fn require_stack(view: &View, stack: &str) -> ApiResult<()> {
-    if stack.len() > NAME_CHARS_MAX {
-        return Err(ApiError::invalid_stack(format!(
-            "the name of a stack has at most {NAME_CHARS_MAX} characters"
-        )));
-    }
-
-    Admission::of(view, &Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]), None)?;
-    Ok(())
 }
 
 pub(in crate::api) struct DryRun<'a> {

@@ -4,8 +4,7 @@
 //! cannot both be stored.
 
 use super::{
-    plan::require_stack,
-    staging::Staging,
+    staging::{Staging, require_stack},
     writer::{ProgressError, ProgressWriter},
 };
 use crate::{

@@ -1,7 +1,10 @@
 //! Lists the summaries by name, and gives each its inputs.
 
-use super::{Snapshot, events};
-use crate::api::{ApiError, ClusterSurvey, Context, resolve::ResolveError, status::ApiResult};
+use super::events;
+use crate::api::{
+    ApiError, ClusterSurvey, Context, resolve::ResolveError, status::ApiResult,
+    summarizer::snapshot::Snapshot,
+};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;

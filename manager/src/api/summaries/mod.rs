@@ -3,30 +3,26 @@
 //!
 //! Invariants:
 //! - All summaries together use at most one thread, which is none of the runtime's. Clients take
-//!   turns (`work_queue.rs`).
+//!   turns (`summarizer/work_queue.rs`).
 //! - Only clients with equal rights share a [`Snapshot`], and a snapshot exists only while a client
 //!   holds it.
 
 pub(super) mod catalog;
 mod events;
 mod peers;
-mod snapshot;
+mod standalone;
 mod subscription;
-mod summarizer;
-mod work_queue;
 
-pub(super) use snapshot::Snapshot;
 pub(super) use subscription::{QueryResult, Subscription};
-pub(super) use summarizer::Summarizer;
-pub(super) use work_queue::RateBudget;
 
 use super::{
     Context,
     commit::require_cluster,
-    port::containers::standalone::list_standalone_containers,
     request::ApiRequest,
     resolve,
     status::{ApiResult, json},
+    summaries::standalone::list_standalone_containers,
+    summarizer::{snapshot::Snapshot, work_queue},
 };
 use http::StatusCode;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::{
     api::{
         Context,
-        cluster::survey::{LEADER_FAULTS_PATH, LeaderFaults},
+        leader_status::{LEADER_FAULTS_PATH, LeaderFaults},
     },
     store::{Leadership, Peer},
 };

@@ -1,10 +1,7 @@
 //! Remembers the last result of one query of a client, and computes the difference to the next one.
 
-use super::{
-    Snapshot,
-    catalog::{compute, encode},
-};
-use crate::api::{ApiError, Context, status::ApiResult};
+use super::catalog::{compute, encode};
+use crate::api::{ApiError, Context, status::ApiResult, summarizer::snapshot::Snapshot};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::{

@@ -1,7 +1,7 @@
 //! Issues and verifies the credentials of users. Each one contains the id of its user, and the
 //! state has only its digest.
 
-use crate::store::Store;
+use crate::api::port_addresses::host_of;
 use std::{
     collections::BTreeSet,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -205,28 +205,4 @@ pub(in crate::api) fn plan_certificate(
         expires_at,
     };
     Ok(ApiCertificate { names, keyed, fingerprint })
-}
-
-/// Returns the `host:port` of each way to the API port, the preferred one first.
-pub(in crate::api) fn port_addresses(store: &Store) -> Vec<String> {
-    let api = store
-        .state()
-        .cluster()
-        .and_then(|cluster| cluster.api.spec.api.clone())
-        .unwrap_or_default();
-    let mut peers = store.peers();
-    peers.sort_by_key(|peer| !peer.leader);
-
-    let hosts =
-        api.hosts.iter().map(String::as_str).chain(peers.iter().map(|peer| host_of(&peer.addr)));
-    hosts.map(|host| join_host_port(host, api.port)).collect()
-}
-
-pub(in crate::api) fn join_host_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-/// Returns the host of `host:port` or `[host]:port`.
-pub(in crate::api) fn host_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }

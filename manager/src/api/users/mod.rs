@@ -5,6 +5,7 @@ pub(super) mod credentials;
 pub(super) mod session_admission;
 pub(super) mod sessions;
 
+use super::port_addresses::port_addresses;
 use crate::api::{
     ApiError, Context,
     commit::{WritePlan, commit, require_cluster},
@@ -13,7 +14,6 @@ use crate::api::{
     status::{ApiResult, empty, json, json_list},
 };
 use admission::{check_name, plan_credential, plan_rights};
-use credentials::port_addresses;
 use http::StatusCode;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_access::{Denial, View, users_behind};

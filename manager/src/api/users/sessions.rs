@@ -1,7 +1,7 @@
 //! Issues login links, turns them into the sessions of browsers, and ends those.
 
 use super::{
-    credentials::{SessionProof, new_secret, plan_certificate, port_addresses},
+    credentials::{SessionProof, new_secret, plan_certificate},
     session_admission::{
         delete_session, guard_sessions, new_link, plan_session, redeem_link, resolve_owner,
     },
@@ -9,6 +9,7 @@ use super::{
 use crate::api::{
     ApiError, Context, audit,
     commit::{WritePlan, commit, linearizable_state, require_cluster},
+    port_addresses::{port_addresses, proxy_address},
     request::ApiRequest,
     status::{ApiResult, empty, json},
 };
@@ -82,23 +83,6 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
 
     let _lock = context.sessions_lock.lock().await;
     commit(context, request, plan_write).await
-}
-
-/// Returns the preferred address of the web UI as the start of a URL, or `None` while the API port
-/// is off.
-pub(crate) fn ui_origin(store: &crate::store::Store) -> Option<String> {
-    let state = store.state();
-    state.api_port()?;
-
-    proxy_address(&state)
-        .or_else(|| port_addresses(store).into_iter().next())
-        .map(|address| format!("https://{address}"))
-}
-
-fn proxy_address(state: &State) -> Option<String> {
-    let host = state.ui_host()?;
-    let port = state.proxy()?.https_port;
-    Some(if port == 443 { host.to_owned() } else { format!("{host}:{port}") })
 }
 
 /// The API port calls this for a browser, which has no credential yet.

@@ -1,10 +1,10 @@
 //! Enables and disables the backups of the cluster.
 
-use super::streams;
 use crate::{
     api::{
         ApiError, Context,
         commit::{WritePlan, commit, linearizable_state},
+        node_access::streams,
         request::ApiRequest,
         status::{ApiResult, json},
     },

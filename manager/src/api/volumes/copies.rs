@@ -1,10 +1,10 @@
 //! Removes the copy of a volume from a node, and records an imported one.
 
-use super::streams;
 use crate::{
     api::{
         ApiError, Context, audit,
         commit::{WritePlan, commit, linearizable_state},
+        node_access::streams,
         request::ApiRequest,
         resolve,
         status::{ApiResult, empty},
@@ -148,7 +148,7 @@ pub(in crate::api) async fn record_import(context: &Context, request: &ApiReques
     commit(context, request, plan).await
 }
 
-pub(super) fn require_not_moving(state: &State, name: &str) -> Result<(), VolumeError> {
+pub(in crate::api) fn require_not_moving(state: &State, name: &str) -> Result<(), VolumeError> {
     let is_moving = state.volumes().named(name).is_some_and(|record| record.move_id.is_some());
     if is_moving {
         Err(VolumeError::Refused(format!("volume {name} is being moved")))

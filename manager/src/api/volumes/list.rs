@@ -1,9 +1,9 @@
 //! Lists the volumes of all nodes, and adds what the records know.
 
-use super::streams;
 use crate::{
     api::{
         ApiError, Context,
+        node_access::streams,
         request::ApiRequest,
         status::{ApiResult, json},
     },
@@ -145,7 +145,7 @@ async fn ask_nodes_within_limits(
     Ok(lists.into_iter().map(|(node, list)| (node, list.map_err(|_| hide_error(node)))).collect())
 }
 
-pub(super) async fn ask_nodes(
+pub(in crate::api) async fn ask_nodes(
     context: &Context,
     state: &State,
     filters: &str,

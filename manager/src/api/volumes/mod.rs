@@ -1,7 +1,6 @@
 //! Serves the requests that reach the volumes on the nodes. All but the lists and the restores need
 //! an admin of the cluster.
 
-pub(super) mod archive;
 pub(super) mod backup_settings;
 pub(super) mod backups;
 pub(super) mod copies;
@@ -9,10 +8,3 @@ pub(super) mod list;
 pub(super) mod records;
 pub(super) mod restores;
 pub(super) mod survey;
-
-use super::{ApiError, Context, status::ApiResult};
-use crate::node_streams::NodeStreams;
-
-fn streams(context: &Context) -> ApiResult<&NodeStreams> {
-    Ok(&context.node_access.as_ref().ok_or(ApiError::NotReady)?.streams)
-}

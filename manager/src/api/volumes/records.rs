@@ -1,14 +1,17 @@
 //! Handles the endpoints that move volumes and correct their records.
 
-use super::{restores::shows_move, streams};
-use crate::api::{
-    ApiError, Context,
-    commit::{WritePlan, commit, linearizable_state},
-    request::ApiRequest,
-    resolve,
-    status::{ApiResult, empty, json},
+use super::restores::shows_move;
+use crate::{
+    api::{
+        ApiError, Context,
+        commit::{WritePlan, commit, linearizable_state},
+        node_access::streams,
+        request::ApiRequest,
+        resolve,
+        status::{ApiResult, empty, json},
+    },
+    node_streams::volumes::{list_volumes, name_filters},
 };
-use crate::node_streams::volumes::{list_volumes, name_filters};
 use http::StatusCode;
 use std::time::Duration;
 use swarm_access::View;

@@ -1,7 +1,7 @@
 //! Reduces an increase to what the stack's policy and the nodes allow. A task that fits nowhere
 //! would fail the next deployment.
 
-use crate::api::enforce_stack_policy;
+use crate::api::stack_policy;
 use std::sync::Arc;
 use swarm_access::{Denial, View};
 use swarm_planner::{preview_placement, scaled_service};
@@ -33,7 +33,7 @@ pub(super) fn plan_scaling(
         );
 
         let mut changes = vec![Change::update(Object::Service(Arc::new(scaled)))];
-        let guards = Vec::from_iter(enforce_stack_policy(&view, &mut changes, true)?);
+        let guards = Vec::from_iter(stack_policy::enforce(&view, &mut changes, true)?);
         Ok::<_, Denial>(Batch { by: Actor::Planner, guards, changes })
     };
 

@@ -1,6 +1,5 @@
 //! Builds the network tables and updates that nodes receive.
 
-pub(super) mod draining;
 mod host_table;
 pub(super) mod journal;
 pub(super) mod proxy_table;

@@ -9,11 +9,14 @@ pub(super) mod wake_ups;
 
 use super::{
     LinkError,
+    draining::drain,
     image_search::ImageResponse,
-    networks::draining::drain,
     shared::{DispatcherState, SessionInbox},
 };
-use crate::{connection_limits::guard_bytes, epochs};
+use crate::{
+    connection_limits::guard_bytes,
+    epochs::{self, successor},
+};
 use assignments::SentAssignments;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
@@ -248,7 +251,7 @@ impl Session {
         let known = async {
             let newest =
                 self.shared.store.linearizable().await.map_err(|e| redirect(&e.to_string()))?;
-            if let Some(reason) = epochs::release_reason(&newest) {
+            if let Some(reason) = successor::release_reason(&newest) {
                 return Err(redirect(&reason));
             }
 
@@ -301,8 +304,12 @@ impl Session {
 
     /// Reports a node that knows a newer state to the leader. Returns the error for its agent.
     async fn report_refusal(&self, state: &State, node_id: NodeId, claim: EpochClaim) -> String {
-        let reason =
-            epochs::describe(&epochs::explain_refusal(state, node_id, claim, epochs::unix_time()));
+        let reason = successor::describe(&epochs::explain_refusal(
+            state,
+            node_id,
+            claim,
+            epochs::unix_time(),
+        ));
         tracing::warn!(%node_id, ?claim, "{reason}");
 
         let message = LeaderMessage::Problems {

@@ -20,25 +20,16 @@
 //!   (Ongaro, *Consensus*, section 4.2.2).
 
 pub(super) mod clock_check;
-pub(super) mod leadership;
 pub(super) mod leadership_transfer;
 pub(super) mod quorum_check;
 
-use super::{RaftNode, TypeConfig};
+use super::{RaftNode, TypeConfig, vote_requests::VoteRequests};
 use openraft::{
     Instant as _, ServerState,
     errors::RaftError,
     raft::{VoteRequest, VoteResponse},
 };
-use std::{
-    ops::Range,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
-use tokio::sync::watch;
+use std::{ops::Range, sync::atomic::Ordering, time::Duration};
 
 const DOUBLINGS_MAX: u32 = 4;
 /// The candidate syncs its vote, then the other managers sync theirs, then the winner syncs its
@@ -47,34 +38,6 @@ const SYNCS_PER_ELECTION: u32 = 3;
 /// Timeouts that a candidate waits after it has seen a longer log. The manager with that log needs
 /// one election to learn the term and another one to win.
 const TIMEOUTS_AFTER_LONGER_LOG: u32 = 4;
-
-/// Observes the vote requests of this manager. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct VoteRequests {
-    /// Has one receiver for each request that waits for its response.
-    pending: watch::Sender<()>,
-    saw_longer_log: Arc<AtomicBool>,
-}
-
-impl VoteRequests {
-    /// Records that a voter rejects this manager as removed. That voter has a longer log, but does
-    /// not reveal it.
-    pub(super) fn record_removal(&self) {
-        self.saw_longer_log.store(true, Ordering::Relaxed);
-    }
-
-    /// Waits for the response to `request` and passes it on.
-    pub(super) async fn observe<E>(
-        &self,
-        request: &VoteRequest<TypeConfig>,
-        response: impl Future<Output = Result<VoteResponse<TypeConfig>, E>>,
-    ) -> Result<VoteResponse<TypeConfig>, E> {
-        let _pending = self.pending.subscribe();
-        let response = response.await?;
-        self.saw_longer_log.fetch_or(response.last_log_id > request.last_log_id, Ordering::Relaxed);
-        Ok(response)
-    }
-}
 
 /// How long this manager waits for a leader, or for votes.
 #[derive(Debug)]
@@ -222,7 +185,7 @@ mod tests {
         network::RPCOption,
         storage::{RaftLogStorage, RaftLogStorageExt},
     };
-    use std::collections::BTreeMap;
+    use std::{collections::BTreeMap, sync::Arc};
     use swarm_raftlog::{Keys, RaftLog, Vote, log_id};
     use swarm_rpc::RpcError;
 

@@ -5,8 +5,8 @@
 
 use crate::{
     raft::{
-        Metrics, OpenError, QUORUM_TIMEOUT, RaftNode, StoredMembership,
-        election::leadership::has_quorum, node::is_membership_committed,
+        Metrics, OpenError, QUORUM_TIMEOUT, RaftNode, StoredMembership, leadership::has_quorum,
+        node::is_membership_committed,
     },
     store::{Leadership, ReadError},
 };

@@ -9,9 +9,9 @@ use crate::{
     peer::Peers,
     raft::{
         Member, Snapshot, StateSnapshot, TypeConfig,
-        election::VoteRequests,
-        message_check::ResponseVote,
+        replication::message_check::ResponseVote,
         snapshot::stream::{SnapshotHeader, send_snapshot},
+        vote_requests::VoteRequests,
     },
 };
 use futures_util::{

@@ -10,9 +10,13 @@ use super::{
     schedule::{failure_at, issued_by, lifetime, record_addresses, suggested_renewal},
     settings::directory_url,
 };
-use crate::routes::{compile::node_addresses, writes::commit_certificate};
-use std::{collections::BTreeSet, net::IpAddr, time::Duration};
-use swarm_state::{AcmeCertificate, Certificate};
+use crate::routes::writes::commit_certificate;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
+use swarm_state::{AcmeCertificate, Certificate, Node, State};
 use swarm_types::Timestamp;
 use tokio::sync::watch;
 
@@ -128,4 +132,12 @@ async fn check_renewal(
     }
 
     Ok(retry_after.max(HOUR / 60))
+}
+
+/// Returns the addresses that the managers know. A node may have more, for example behind NAT.
+pub(crate) fn node_addresses(state: &State) -> BTreeMap<IpAddr, &Node> {
+    let addresses = |node: &Node| {
+        node.api.status.addr.parse::<IpAddr>().ok().into_iter().chain(node.data_path_addr)
+    };
+    state.nodes().flat_map(|node| addresses(node).map(move |address| (address, &**node))).collect()
 }

@@ -9,10 +9,11 @@ use crate::api::{
         authentication::{find_session, refuse_attempt},
         request::PortRequest,
     },
+    port_addresses::{host_of, join_host_port},
     serve::serve_as,
     status::{ApiResult, BodyError, json},
     users::{
-        credentials::{SessionProof, host_of, join_host_port},
+        credentials::SessionProof,
         sessions::{IssuedSession, SessionCreate, SessionKey},
     },
 };

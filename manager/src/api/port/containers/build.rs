@@ -1,8 +1,11 @@
 //! Passes the build of an image to the agent of this manager. A build runs commands on that host,
 //! so it needs an admin of the cluster.
 
-use super::node_request::{connect_own_node, new_request, send, to_client};
-use crate::api::{port::request::PortRequest, serve, status::ApiResult};
+use super::node_request::{new_request, to_client};
+use crate::api::{
+    node_access::connect_own_node, node_request::send, port::request::PortRequest, serve,
+    status::ApiResult,
+};
 use axum::body::Body;
 use http::Method;
 use swarm_types::{access::AuditRecord, deploy::BUILD_PATH};

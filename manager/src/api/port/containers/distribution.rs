@@ -1,9 +1,10 @@
 //! Resolves the tag of an image to a digest and checks a login to a registry, through the engine of
 //! this manager's host.
 
-use super::node_request::{connect_own_node, read_json, send};
 use crate::api::{
     ApiError, Context,
+    node_access::connect_own_node,
+    node_request::{read_json, send},
     port::request::PortRequest,
     registries::{check_image, check_registry},
     request::read_in_time,

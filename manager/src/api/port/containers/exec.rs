@@ -3,11 +3,13 @@
 
 use super::{
     exec_id::ExecId,
-    node_request::{enter_task, new_request, read_json, send, to_client},
+    node_request::{new_request, to_client},
     task_container::{TaskContainer, is_engine_id},
 };
 use crate::api::{
     ApiError,
+    node_access::enter_task,
+    node_request::{read_json, send},
     port::request::PortRequest,
     request::read_in_time,
     status::{ApiResult, json},

@@ -11,12 +11,9 @@ pub(super) mod describe;
 pub(super) mod distribution;
 pub(super) mod exec;
 pub(super) mod relay;
-pub(in crate::api) mod standalone;
 pub(super) mod terminal;
 pub(super) mod volumes;
 
 mod exec_id;
 mod node_request;
 mod task_container;
-
-pub(in crate::api) use node_request::{NodeAccess, read_json, send};

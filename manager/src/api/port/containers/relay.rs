@@ -1,11 +1,16 @@
 //! Serves the logs, the usage, the processes and the files of a container from its node.
 
 use super::{
-    node_request::{enter_task, new_request, open_report, send, to_client},
+    node_request::{new_request, to_client},
     task_container::TaskContainer,
 };
 use crate::{
-    api::{port::request::PortRequest, status::ApiResult},
+    api::{
+        node_access::{enter_task, open_report},
+        node_request::send,
+        port::request::PortRequest,
+        status::ApiResult,
+    },
     node_streams::NodeReport,
 };
 use axum::body::Body;

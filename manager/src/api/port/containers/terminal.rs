@@ -2,10 +2,12 @@
 
 use super::{
     exec::{add_upgrade, find_exec, inspect},
-    node_request::{enter_task, new_request, read_json, send},
+    node_request::new_request,
 };
 use crate::api::{
     ApiError,
+    node_access::enter_task,
+    node_request::{read_json, send},
     port::{
         request::PortRequest,
         websocket::{WebSocket, WebSocketUpgrade},

@@ -3,10 +3,8 @@
 use crate::api::{
     port::request::PortRequest,
     status::ApiResult,
-    volumes::{
-        archive::{self, ArchiveRequest},
-        list::list_as_engine,
-    },
+    volume_archives::{self, ArchiveRequest},
+    volumes::list::list_as_engine,
 };
 
 pub(in crate::api::port) async fn list(
@@ -16,12 +14,12 @@ pub(in crate::api::port) async fn list(
 }
 
 pub(in crate::api::port) async fn export(call: PortRequest) -> ApiResult {
-    archive::export(archive_request(call)).await
+    volume_archives::export(archive_request(call)).await
 }
 
 pub(in crate::api::port) async fn import(mut call: PortRequest) -> ApiResult {
     let body = std::mem::take(call.http.body_mut());
-    archive::import(archive_request(call), body).await
+    volume_archives::import(archive_request(call), body).await
 }
 
 fn archive_request(

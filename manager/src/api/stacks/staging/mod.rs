@@ -14,9 +14,9 @@ use crate::api::{
 };
 use http::StatusCode;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_access::{Denial, View};
+use swarm_access::{Admission, Denial, View};
 use swarm_state::{Batch, Change, Guard, Key, Object, State};
-use swarm_types::{Actor, Labels, STACK_LABEL, access::stack_of};
+use swarm_types::{Actor, Labels, STACK_LABEL, access::stack_of, validate::NAME_CHARS_MAX};
 
 /// After an error the batch is incomplete, and must not be stored.
 /// [`commit`](crate::api::commit::commit) checks the quota.
@@ -165,4 +165,17 @@ impl<'a> Staging<'a> {
             },
         }
     }
+}
+
+/// Checks that the stack is one of the client. The error does not depend on whether the stack
+/// exists.
+pub(super) fn require_stack(view: &View, stack: &str) -> ApiResult<()> {
+    if stack.len() > NAME_CHARS_MAX {
+        return Err(ApiError::invalid_stack(format!(
+            "the name of a stack has at most {NAME_CHARS_MAX} characters"
+        )));
+    }
+
+    Admission::of(view, &Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]), None)?;
+    Ok(())
 }

@@ -6,9 +6,8 @@ use crate::api::{
     ineffective,
     networks::admission::ValidNetwork,
     payloads::{
-        admission::{CreatePayload, UpdatePayload},
+        admission::{CreatePayload, UpdatePayload, plan_removal},
         payload_kind::PayloadKind,
-        plan_removal,
     },
     status::ApiResult,
 };

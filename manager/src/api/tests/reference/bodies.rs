@@ -5,7 +5,7 @@ pub(in crate::api) use crate::{
     api::{
         services::UpdateResponse,
         users::sessions::{IssuedSession, SessionCreate, SessionKey},
-        volumes::archive::ImportedVolume,
+        volume_archives::ImportedVolume,
     },
     logs::line::LogLine,
 };

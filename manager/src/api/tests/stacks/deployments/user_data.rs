@@ -8,7 +8,7 @@ use super::{
     },
     *,
 };
-use crate::controllers::payloads::plan_admitted;
+use crate::api::payloads::updates::plan_admitted;
 use std::time::Duration;
 use swarm_access::user_data::{USER_DATA_ADMISSION, check_stored_service};
 use swarm_planner::{CanaryJudge, Planner};

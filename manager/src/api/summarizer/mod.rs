@@ -1,13 +1,17 @@
 //! Holds what the summaries of all clients share.
 
-use super::{snapshot::SnapshotCache, work_queue::WorkQueue};
-use crate::api::cluster::survey::LeaderFaults;
+pub(super) mod snapshot;
+pub(super) mod work_queue;
+
+use crate::api::leader_status::LeaderFaults;
+use snapshot::SnapshotCache;
 use std::sync::{Mutex, MutexGuard};
 use swarm_types::NodeId;
 use tokio::time::Instant;
+use work_queue::WorkQueue;
 
 #[derive(Default)]
-pub(in crate::api) struct Summarizer {
+pub(super) struct Summarizer {
     pub(super) queue: WorkQueue,
     pub(super) snapshots: SnapshotCache,
     leader_report: Mutex<LeaderReport>,
@@ -15,14 +19,14 @@ pub(in crate::api) struct Summarizer {
 
 /// The managers that the leader did not reach, and its faults, when this follower last asked.
 #[derive(Default)]
-pub(in crate::api) struct LeaderReport {
+pub(super) struct LeaderReport {
     pub(super) requested_at: Option<Instant>,
     pub(super) unreachable: Vec<NodeId>,
-    pub(in crate::api) faults: LeaderFaults,
+    pub(super) faults: LeaderFaults,
 }
 
 impl Summarizer {
-    pub(in crate::api) fn leader_report(&self) -> MutexGuard<'_, LeaderReport> {
+    pub(super) fn leader_report(&self) -> MutexGuard<'_, LeaderReport> {
         self.leader_report.lock().expect("the lock is not poisoned")
     }
 }

@@ -19,8 +19,8 @@ const AGE_MIN: Duration = Duration::from_millis(500);
 const AGE_PER_COST: u32 = 100;
 
 pub(in crate::api) struct Snapshot {
-    pub(super) state: State,
-    pub(super) survey: ClusterSurvey,
+    pub(in crate::api) state: State,
+    pub(in crate::api) survey: ClusterSurvey,
     rights: Rights,
     taken_at: Instant,
     /// Applies once the state has changed.
@@ -29,11 +29,11 @@ pub(in crate::api) struct Snapshot {
 
 /// Only the thread of the summaries takes the lock.
 #[derive(Default)]
-pub(super) struct SnapshotCache(Mutex<Vec<Weak<Snapshot>>>);
+pub(crate) struct SnapshotCache(Mutex<Vec<Weak<Snapshot>>>);
 
 impl SnapshotCache {
     /// `view` has the newest state. The result includes the change with the log index `change`.
-    pub(super) fn get(&self, view: View, peers: Vec<Peer>, change: u64) -> Arc<Snapshot> {
+    pub(crate) fn get(&self, view: View, peers: Vec<Peer>, change: u64) -> Arc<Snapshot> {
         let lock = || self.0.lock().expect("the lock is not poisoned");
         let newest = lock()
             .iter()

@@ -4,7 +4,10 @@
 //! An export uses `POST`, because proxies that give tools read-only access to the socket allow
 //! `GET`.
 
-use super::{copies::require_not_moving, list::ask_nodes, streams};
+use super::{
+    node_access::streams,
+    volumes::{copies::require_not_moving, list::ask_nodes},
+};
 use crate::{
     api::{
         ApiError, Context, ForwardedMarker, audit,
@@ -35,21 +38,21 @@ use swarm_types::{NodeId, access::AuditRecord, claims::CopyCondition};
 use swarm_volumes::{CHUNK_BYTES, Labels, Message, VolumeError, check_name};
 use tokio::time::timeout;
 
-pub(in crate::api) const EXPORT_PATH: &str = "/swarm/volumes/{id}/export";
-pub(in crate::api) const IMPORT_PATH: &str = "/swarm/volumes/{id}/import";
+pub(super) const EXPORT_PATH: &str = "/swarm/volumes/{id}/export";
+pub(super) const IMPORT_PATH: &str = "/swarm/volumes/{id}/import";
 
 /// The request of an admin of the cluster.
-pub(in crate::api) struct ArchiveRequest {
-    pub(in crate::api) context: Arc<Context>,
-    pub(in crate::api) view: View,
-    pub(in crate::api) subject: Subject,
-    pub(in crate::api) caller: Caller,
-    pub(in crate::api) volume: String,
-    pub(in crate::api) query: Query,
+pub(super) struct ArchiveRequest {
+    pub(super) context: Arc<Context>,
+    pub(super) view: View,
+    pub(super) subject: Subject,
+    pub(super) caller: Caller,
+    pub(super) volume: String,
+    pub(super) query: Query,
 }
 
 /// Serves the clients of the local socket. The API port has its own rows.
-pub(in crate::api) fn local_routes() -> Router<Arc<Context>> {
+pub(super) fn local_routes() -> Router<Arc<Context>> {
     Router::new()
         .route(
             EXPORT_PATH,
@@ -66,7 +69,7 @@ pub(in crate::api) fn local_routes() -> Router<Arc<Context>> {
 }
 
 /// A failure breaks the response before the end of the archive.
-pub(in crate::api) async fn export(request: ArchiveRequest) -> ApiResult {
+pub(super) async fn export(request: ArchiveRequest) -> ApiResult {
     let node =
         request.locate().await?.ok_or_else(|| ApiError::NoSuchVolume(request.volume.clone()))?;
 
@@ -109,7 +112,7 @@ pub(in crate::api) async fn export(request: ArchiveRequest) -> ApiResult {
     Ok((headers, Body::from_stream(parts)).into_response())
 }
 
-pub(in crate::api) async fn import(request: ArchiveRequest, mut body: Body) -> ApiResult {
+pub(super) async fn import(request: ArchiveRequest, mut body: Body) -> ApiResult {
     let result = relay_import(&request, &mut body).await;
     // A client whose upload breaks may not read the reason.
     tokio::spawn(discard_in_time(body));
@@ -175,7 +178,7 @@ async fn relay_import(request: &ArchiveRequest, body: &mut Body) -> ApiResult {
 
 #[derive(serde::Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::api) struct ImportedVolume {
+pub(super) struct ImportedVolume {
     /// The host name.
     node: String,
     warnings: Vec<String>,

@@ -40,10 +40,10 @@ impl RateBudget {
 
 /// The clients of a group share a lane. Each admin of the cluster has its own.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct LaneKey(ClientGroup, Option<String>);
+pub(in crate::api) struct LaneKey(ClientGroup, Option<String>);
 
 impl LaneKey {
-    pub(super) fn of(state: &State, principal: &Principal) -> Self {
+    pub(in crate::api) fn of(state: &State, principal: &Principal) -> Self {
         let admin =
             if principal.is_cluster_admin() { Some(principal.name.to_string()) } else { None };
         Self(ClientGroup::of(state, principal), admin)
@@ -53,14 +53,14 @@ impl LaneKey {
 /// Each lane has at most one job in the queue of the thread. The limits of the port bound the jobs
 /// that wait for a lane.
 #[derive(Default)]
-pub(super) struct WorkQueue {
+pub(crate) struct WorkQueue {
     lanes: std::sync::Mutex<HashMap<LaneKey, Arc<Mutex<RateBudget>>>>,
     thread: Arc<Mutex<()>>,
 }
 
 impl WorkQueue {
     /// A job that has started finishes and is charged, even if the future is dropped.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         key: LaneKey,
         work: impl FnOnce() -> T + Send + 'static,

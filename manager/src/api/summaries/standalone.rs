@@ -1,8 +1,7 @@
 //! Asks a node for its running containers that belong to no task.
 
-use super::node_request::{open_report, send};
 use crate::{
-    api::{ApiError, Context, status::ApiResult},
+    api::{ApiError, Context, node_access::open_report, node_request::send, status::ApiResult},
     node_streams::NodeReport,
 };
 use axum::body::{Body, to_bytes};

@@ -5,7 +5,7 @@
 //! authentication of the sender. They limit the damage from a member with corrupt memory or a
 //! modified binary.
 
-use super::{AppendResponse, Metrics, SnapshotMeta, TypeConfig};
+use crate::raft::{AppendResponse, Metrics, SnapshotMeta, TypeConfig};
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest, VoteResponse};
 use swarm_raftlog::{LogId, Vote};
 
@@ -16,7 +16,7 @@ const TERMS_AHEAD_MAX: u64 = 1 << 32;
 const INDEXES_AHEAD_MAX: u64 = 1 << 48;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ImpossibleMessage {
+pub(in crate::raft) enum ImpossibleMessage {
     #[error("term {term} cannot be reached from term {known}")]
     Term { term: u64, known: u64 },
     #[error("log index {index} cannot be reached from log index {known}")]
@@ -32,17 +32,17 @@ pub(super) enum ImpossibleMessage {
 
 /// This member's current term and last log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct LogPosition {
+pub(in crate::raft) struct LogPosition {
     term: u64,
     last_index: Option<u64>,
 }
 
 impl LogPosition {
-    pub(super) fn of(metrics: &Metrics) -> Self {
+    pub(in crate::raft) fn of(metrics: &Metrics) -> Self {
         Self { term: metrics.current_term, last_index: metrics.last_log_index }
     }
 
-    pub(super) fn check_vote_request(
+    pub(in crate::raft) fn check_vote_request(
         self,
         rpc: &VoteRequest<TypeConfig>,
     ) -> Result<(), ImpossibleMessage> {
@@ -50,7 +50,7 @@ impl LogPosition {
         self.check_log_id(&rpc.vote, rpc.last_log_id)
     }
 
-    pub(super) fn check_append(
+    pub(in crate::raft) fn check_append(
         self,
         rpc: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), ImpossibleMessage> {
@@ -76,7 +76,7 @@ impl LogPosition {
         Ok(())
     }
 
-    pub(super) fn check_snapshot(
+    pub(in crate::raft) fn check_snapshot(
         self,
         vote: &Vote,
         meta: &SnapshotMeta,
@@ -121,7 +121,7 @@ impl LogPosition {
 }
 
 /// A response that may carry a higher vote than its request.
-pub(super) trait ResponseVote {
+pub(in crate::raft) trait ResponseVote {
     fn vote(&self) -> Option<&Vote>;
 
     /// Checks the term of a response before this member adopts it. `sent` is the vote of the
