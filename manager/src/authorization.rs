@@ -70,7 +70,7 @@ pub(crate) fn state_index(state: &State) -> StateIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ca::rotation::tests as fixtures, store::testing::LocalLog};
+    use crate::store::testing::LocalLog;
     use std::{
         sync::Arc,
         time::{Duration, SystemTime},
@@ -96,8 +96,7 @@ mod tests {
 
     /// Returns a cluster with two workers.
     async fn store() -> (Store, Arc<LocalLog>) {
-        let (store, log, _leadership) =
-            LocalLog::store(fixtures::state(&fixtures::cluster(&fixtures::root()), &["", ""]));
+        let (store, log, _leadership) = LocalLog::store(swarm_fixtures::state_with_managers(0, 2));
         for n in 0..2 {
             record(&store, n, |node| node.role = Role::Worker).await;
         }
@@ -163,8 +162,13 @@ mod tests {
     #[tokio::test]
     async fn a_removed_node_is_refused_whatever_its_certificate_says() {
         let (store, _log) = store().await;
-        let now = crate::now();
-        let changes = swarm_planner::remove_node(&store.state(), id(0), now);
+        let state = store.state();
+        let mut cluster = Cluster::clone(state.cluster().expect("exists"));
+        cluster.removed_nodes.insert(id(0), crate::now());
+        let changes = vec![
+            Change::delete(&Object::Node(Arc::clone(state.node(id(0)).expect("exists")))),
+            Change::update(Object::Cluster(Arc::new(cluster))),
+        ];
         store
             .propose(Batch { by: Actor::Planner, guards: vec![], changes })
             .await

@@ -306,9 +306,8 @@ impl<W: std::io::Write> std::io::Write for SpaceLimitedWriter<'_, W> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ca;
     use std::io::{Error, ErrorKind, Write};
-    use swarm_types::{Availability, Config, ConfigId, NodeId, PayloadSpec, Timestamp};
+    use swarm_types::{Config, ConfigId, NodeId, PayloadSpec, Timestamp};
 
     #[test]
     fn a_full_disk_is_detected_in_nested_errors() {
@@ -360,7 +359,7 @@ mod tests {
             updated_at: now,
             spec: PayloadSpec::default(),
         };
-        let node = ca::first_node(NodeId::from_random([1; 16]), 1, "", Availability::Active, now);
+        let node = swarm_fixtures::manager(NodeId::from_random([1; 16]), 1, "", now);
         let config = Object::Config(Arc::new(config));
         let node = Object::Node(Arc::new(node));
         let write_class = |by, changes| WriteClass::of(&Batch { by, guards: vec![], changes });

@@ -43,6 +43,9 @@ pub mod store;
 pub mod version_gate;
 pub mod volumes;
 
+#[cfg(test)]
+mod tests;
+
 pub use swarm_types::error_chain::chain;
 
 /// The wall-clock time.

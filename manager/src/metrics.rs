@@ -5,10 +5,11 @@
 //! that sums count nothing twice. A scrape reads the local state and needs no quorum.
 
 use crate::{
-    api::{ClusterSurvey, Context},
+    api::{ClusterSurvey, ProblemSources},
     blocking,
     controllers::PlannerMetrics,
     dispatcher::Dispatcher,
+    node_reports::AutoscaleStatuses,
     raft::RaftNode,
     store::{Leadership, Store},
 };
@@ -30,17 +31,20 @@ struct MetricSources {
     raft: RaftNode,
     dispatcher: Dispatcher,
     planner: PlannerMetrics,
-    context: Context,
+    autoscaling: AutoscaleStatuses,
+    problems: ProblemSources,
 }
 
 pub(crate) fn router(
     raft: RaftNode,
     dispatcher: Dispatcher,
     planner: PlannerMetrics,
-    context: Context,
+    autoscaling: AutoscaleStatuses,
+    problems: ProblemSources,
 ) -> Router {
     // The lock allows one scrape at a time, so that clients can occupy at most one core.
-    let sources = Arc::new(Mutex::new(MetricSources { raft, dispatcher, planner, context }));
+    let sources =
+        Arc::new(Mutex::new(MetricSources { raft, dispatcher, planner, autoscaling, problems }));
     Router::new().route(paths::INTERNAL_METRICS, get(serve_metrics)).with_state(sources)
 }
 
@@ -107,7 +111,7 @@ impl MetricSources {
             crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
             crate::volumes::add_volume_metrics(&mut out, &store.state());
             crate::volumes::add_backup_metrics(&mut out, &store.state());
-            self.context.autoscaling.add_metrics(&mut out, &store.state());
+            self.autoscaling.add_metrics(&mut out, &store.state());
             add_host_access(&mut out, &store.state());
             self.add_services(&mut out, &store.state());
             crate::routes::add_route_metrics(&mut out, &store.state(), crate::now());
@@ -119,7 +123,7 @@ impl MetricSources {
     fn add_problems(&self, out: &mut Exposition, store: &Store) {
         let view = View { state: store.state(), principal: Principal::local() };
         let starts = ClusterSurvey::new(&view, store.peers())
-            .list_problems(&self.context, &view)
+            .list_problems(&self.problems, &view)
             .into_iter()
             .map(|problem| {
                 let object = problem.object.as_ref().map_or("", |object| &object.name);

@@ -5,7 +5,7 @@
 //! removal has no spec and calls [`commit`] directly.
 
 use super::{
-    Context,
+    Committer,
     commit::{WritePlan, commit},
     request::ApiRequest,
     status::ApiResult,
@@ -18,25 +18,33 @@ use tokio::sync::Mutex;
 /// Decodes, completes and validates a spec, resolves its names, checks it against the state, and
 /// stores it.
 pub(super) async fn admit<S: StatelessSteps>(
-    context: &Context,
+    committer: &Committer,
     request: &ApiRequest,
 ) -> ApiResult<<S::Valid as StatefulSteps>::Output> {
-    let mut write = S::decode(request)?.complete().validate(request)?;
-    write.prepare(context).await?;
+    let write = S::decode(request)?.complete().validate(request)?;
+    admit_valid(committer, request, write).await
+}
 
-    let _lock = OptionFuture::from(write.lock(context).map(Mutex::lock)).await;
-    commit(context, request, |view| plan_write(&write, context, view, &request.target)).await
+/// Continues [`admit`] after the validation. A handler calls it if it has work to do between both
+/// halves.
+pub(super) async fn admit_valid<S: StatefulSteps>(
+    committer: &Committer,
+    request: &ApiRequest,
+    write: S,
+) -> ApiResult<S::Output> {
+    let _lock = OptionFuture::from(write.lock(committer).map(Mutex::lock)).await;
+    commit(committer, request, |view| plan_write(&write, committer, view, &request.target)).await
 }
 
 /// Runs the steps that read the state.
 pub(super) fn plan_write<S: StatefulSteps>(
     write: &S,
-    context: &Context,
+    committer: &Committer,
     view: &View,
     target: &str,
 ) -> ApiResult<WritePlan<S::Output>> {
     let resolved = write.resolve(view, target)?;
-    let guards = write.check(context, &view.state, &resolved)?;
+    let guards = write.check(committer, &view.state, &resolved)?;
 
     let mut plan = write.plan(&view.state, resolved)?;
     plan.guards.extend(guards);
@@ -64,13 +72,8 @@ pub(super) trait StatefulSteps {
     type Resolved;
     type Output;
 
-    /// Does the work that a conflict must not repeat, such as calls to an external CA.
-    async fn prepare(&mut self, _context: &Context) -> ApiResult<()> {
-        Ok(())
-    }
-
     /// Returns the lock that serializes writes which would always conflict with each other.
-    fn lock<'a>(&self, _context: &'a Context) -> Option<&'a Mutex<()>> {
+    fn lock<'a>(&self, _committer: &'a Committer) -> Option<&'a Mutex<()>> {
         None
     }
 
@@ -85,7 +88,7 @@ pub(super) trait StatefulSteps {
     /// depends on.
     fn check(
         &self,
-        _context: &Context,
+        _committer: &Committer,
         _state: &State,
         _resolved: &Self::Resolved,
     ) -> ApiResult<Vec<Guard>> {

@@ -2,7 +2,7 @@
 //! are unchanged.
 
 use super::{
-    ApiError, Context, audit, request::ApiRequest, stack_policy,
+    ApiError, Committer, audit, request::ApiRequest, stack_policy,
     users::session_admission::guard_rights,
 };
 use crate::{
@@ -52,11 +52,11 @@ impl<T> WritePlan<T> {
 /// The first plan uses the local state. A rejection is confirmed on a linearizable state: a deposed
 /// leader that has not noticed yet may lack the requested object.
 pub(super) async fn commit<T>(
-    context: &Context,
+    committer: &Committer,
     request: &ApiRequest,
     mut plan_write: impl FnMut(&View) -> Result<WritePlan<T>, ApiError>,
 ) -> Result<T, ApiError> {
-    let store = &context.store;
+    let store = &committer.store;
     let mut plan_write = |state: State| {
         require_writable(&state)?;
         let view = request.authorize(state)?;
@@ -88,7 +88,7 @@ pub(super) async fn commit<T>(
             _ => None,
         });
         let lock =
-            context.policy_locks.find(store, plan.changes.iter().map(Change::key).chain(read));
+            committer.policy_locks.find(store, plan.changes.iter().map(Change::key).chain(read));
         if let Some(lock) = lock
             && policy_lock.is_none()
         {

@@ -1,18 +1,16 @@
 //! Holds the dependencies that all API handlers share.
 
 use super::{
-    audit::RefusalLimiter, leader_status::ControllerFailures, node_access::NodeAccess,
-    stack_policy::PolicyLocks, summarizer::Summarizer,
+    Committer, LeaderStatus, LocalEngine, ProblemSources, audit::RefusalLimiter,
+    node_access::NodeAccess, summarizer::Summarizer,
 };
 use crate::{
-    alerts::{AlertSender, deliver},
     ca::{ExternalCaClient, RenewalWindow},
     events::EventLog,
     logs::Logs,
-    node_reports::{AutoscaleStatuses, FindingsCache, UsageCache},
+    node_reports::FindingsCache,
     node_streams::NodeStreams,
     store::Store,
-    volumes::{BackupProgress, MoveProgress},
 };
 use axum::body::Body;
 use futures_util::future::BoxFuture;
@@ -21,7 +19,7 @@ use std::sync::Arc;
 use swarm_pki::ClockFault;
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{NodeDiagnosis, NodeId, RemoteManager};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 
 /// A request extension: another manager forwarded this request, so it is not forwarded again.
 #[derive(Debug, Clone, Copy)]
@@ -51,33 +49,20 @@ pub struct ForwardError {
     pub sent: bool,
 }
 
+/// The controllers share the public fields.
 #[derive(Clone)]
 pub struct Context {
+    pub committer: Committer,
+    pub status: LeaderStatus,
+    pub problems: ProblemSources,
     pub(super) store: Store,
     pub(super) forward: Arc<dyn Forwarder>,
-    pub(crate) node_id: NodeId,
-    /// Serializes writes of services with fixed published ports or routes, and of the proxy's
-    /// settings. Each depends on all services.
-    pub(super) ports_lock: Arc<Mutex<()>>,
-    /// Serializes network creation. Each creation depends on all networks.
-    pub(super) networks_lock: Arc<Mutex<()>>,
-    /// Serializes the deployments of stacks with the steps of the deployer.
-    pub(super) stacks_lock: Arc<Mutex<()>>,
+    pub(super) node_id: NodeId,
     /// Serializes the writes of browser sessions, and of the settings that end them all.
     pub(super) sessions_lock: Arc<Mutex<()>>,
-    pub(super) policy_locks: Arc<PolicyLocks>,
     pub(super) summarizer: Arc<Summarizer>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
-    pub(crate) move_progress: MoveProgress,
-    pub(crate) backup_progress: BackupProgress,
-    pub(crate) usage: UsageCache,
-    pub(crate) autoscaling: AutoscaleStatuses,
-    pub(super) findings: Arc<FindingsCache>,
-    pub(crate) controller_failures: ControllerFailures,
-    pub(crate) login_failures: watch::Sender<Vec<swarm_health::LoginFailure>>,
-    pub(crate) alert_sender: AlertSender,
-    pub(super) problem_starts: Arc<std::sync::Mutex<swarm_health::StartTimes>>,
     pub(super) node_access: Option<NodeAccess>,
     pub(super) refusals: Arc<RefusalLimiter>,
     pub(super) external: ExternalCaClient,
@@ -94,41 +79,27 @@ impl Context {
         events: EventLog,
         logs: Logs,
     ) -> Self {
-        let ports_lock = Arc::default();
-        let networks_lock = Arc::default();
-        let external = ExternalCaClient::default();
+        let status = LeaderStatus::default();
         let nodes = Arc::clone(&forward);
-        let findings = Arc::new(FindingsCache::new(
+        let findings = FindingsCache::new(
             store.clone(),
             Box::new(move || Box::pin(run_checks(Arc::clone(&nodes)))),
-        ));
+        );
 
         Self {
+            committer: Committer::new(store.clone()),
+            problems: ProblemSources::new(store.clone(), status.clone(), findings),
+            status,
             store,
             forward,
             node_id,
-            ports_lock,
-            networks_lock,
             sessions_lock: Arc::default(),
-            stacks_lock: Arc::default(),
-            policy_locks: Arc::default(),
             summarizer: Arc::default(),
             events,
             logs,
-            move_progress: MoveProgress::default(),
-            backup_progress: BackupProgress::default(),
-            usage: UsageCache::default(),
-            autoscaling: AutoscaleStatuses::default(),
-            findings,
-            controller_failures: ControllerFailures::default(),
-            login_failures: watch::Sender::default(),
-            alert_sender: Arc::new(|channel, message| {
-                Box::pin(async move { deliver(&channel, &message).await })
-            }),
-            problem_starts: Arc::default(),
             node_access: None,
             refusals: Arc::default(),
-            external,
+            external: ExternalCaClient::default(),
             renewal_window: RenewalWindow::default(),
             clock_fault: Arc::new(|| None),
         }
@@ -142,12 +113,6 @@ impl Context {
         clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static,
     ) -> Self {
         Self { clock_fault: Arc::new(clock_fault), ..self }
-    }
-
-    /// Replaces the network for the deliveries of alerts.
-    #[must_use]
-    pub fn with_alert_sender(self, alert_sender: AlertSender) -> Self {
-        Self { alert_sender, ..self }
     }
 
     /// Lets the API reach the containers of tasks and the volumes of nodes.
@@ -164,6 +129,12 @@ impl Context {
     #[must_use]
     pub fn with_renewal_window(self, renewal_window: RenewalWindow) -> Self {
         Self { renewal_window, ..self }
+    }
+
+    #[must_use]
+    pub fn local_engine(&self) -> LocalEngine {
+        let streams = self.node_access.as_ref().map(|access| access.streams.clone());
+        LocalEngine::new(streams, self.node_id)
     }
 }
 

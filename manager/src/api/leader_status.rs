@@ -1,42 +1,62 @@
 //! Holds what the controllers report beside the state, for the API and the metrics.
 
-use super::context::Context;
+use crate::{
+    node_reports::{AutoscaleStatuses, UsageCache},
+    volumes::{BackupProgress, MoveProgress},
+};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::State;
 use swarm_types::{Finding, ServiceId};
 use tokio::{sync::watch, time::Instant};
 
+pub(super) const LEADER_FAULTS_PATH: &str = "/swarm/leader-faults";
 /// A controller also fails during a conflict or an election.
 const CONTROLLER_GRACE: Duration = Duration::from_secs(30);
 
-pub(super) fn observe_leader_faults(context: &Context, state: &State) -> LeaderFaults {
-    let mut controllers = Vec::new();
-    for (name, (_, error)) in context
-        .controller_failures
-        .borrow()
-        .iter()
-        .filter(|(_, (since, _))| since.elapsed() > CONTROLLER_GRACE)
-    {
-        let message = format!("the leader's controller {name:?} keeps failing: {error}");
-        controllers.push(Finding::error("controller", message, "Read the log of the leader"));
-    }
+/// The start of the failures and the last error, by the name of a controller.
+pub(crate) type ControllerFailures = watch::Sender<BTreeMap<&'static str, (Instant, String)>>;
 
-    let statuses = state
-        .services()
-        .filter_map(|service| Some((service.id, context.autoscaling.status(service)?)));
-    let blocked = statuses.filter(|(_, status)| status.obstacle.is_some());
-    let login_failures = context.login_failures.borrow().clone();
-    let autoscale_obstacles = blocked.map(|(id, status)| (id, status.message)).collect();
-
-    LeaderFaults {
-        controllers,
-        login_failures,
-        autoscale_obstacles,
-        slow_backups: context.backup_progress.slow_backups(),
-    }
+/// What the controllers of this manager observe and do not store. Each controller gets the field
+/// that it needs, and the API reads them all. Clones share their values.
+#[derive(Clone, Default)]
+pub struct LeaderStatus {
+    pub(crate) move_progress: MoveProgress,
+    pub(crate) backup_progress: BackupProgress,
+    /// Unlike the other fields, it is also current on a follower.
+    pub(crate) usage: UsageCache,
+    pub(crate) autoscaling: AutoscaleStatuses,
+    pub(crate) controller_failures: ControllerFailures,
+    pub(crate) login_failures: watch::Sender<Vec<swarm_health::LoginFailure>>,
 }
 
-pub(super) const LEADER_FAULTS_PATH: &str = "/swarm/leader-faults";
+impl LeaderStatus {
+    pub(super) fn observe_faults(&self, state: &State) -> LeaderFaults {
+        let mut controllers = Vec::new();
+        for (name, (_, error)) in self
+            .controller_failures
+            .borrow()
+            .iter()
+            .filter(|(_, (since, _))| since.elapsed() > CONTROLLER_GRACE)
+        {
+            let message = format!("the leader's controller {name:?} keeps failing: {error}");
+            controllers.push(Finding::error("controller", message, "Read the log of the leader"));
+        }
+
+        let statuses = state
+            .services()
+            .filter_map(|service| Some((service.id, self.autoscaling.status(service)?)));
+        let blocked = statuses.filter(|(_, status)| status.obstacle.is_some());
+        let login_failures = self.login_failures.borrow().clone();
+        let autoscale_obstacles = blocked.map(|(id, status)| (id, status.message)).collect();
+
+        LeaderFaults {
+            controllers,
+            login_failures,
+            autoscale_obstacles,
+            slow_backups: self.backup_progress.slow_backups(),
+        }
+    }
+}
 
 /// The faults that only the leader observes. A follower requests them at [`LEADER_FAULTS_PATH`].
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -47,6 +67,3 @@ pub(super) struct LeaderFaults {
     pub(super) login_failures: Vec<swarm_health::LoginFailure>,
     pub(super) slow_backups: Vec<swarm_health::SlowBackup>,
 }
-
-/// The start of the failures and the last error, by the name of a controller.
-pub(crate) type ControllerFailures = watch::Sender<BTreeMap<&'static str, (Instant, String)>>;

@@ -22,6 +22,7 @@
 mod admission;
 mod audit;
 mod commit;
+mod committer;
 mod context;
 mod endpoints;
 mod ineffective;
@@ -57,16 +58,19 @@ mod volumes;
 mod tests;
 
 pub(crate) use audit::record_dump;
-pub use cluster::cluster_info;
 pub(crate) use cluster::survey::ClusterSurvey;
 pub(crate) use cluster::survey::survey_for_alerts;
+pub use cluster::{cluster_info, survey::ProblemSources};
+pub use committer::Committer;
 pub use context::{
     Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder,
 };
 pub(crate) use ineffective::swarm_warnings;
 pub(crate) use leader_status::ControllerFailures;
+pub use leader_status::LeaderStatus;
 pub use port::{Port, WebFile};
 pub(crate) use port_addresses::ui_origin;
+pub use registries::LocalEngine;
 pub(crate) use registries::{LoginVerdict, check_login, is_insecure_registry};
 pub use serve::{record_remote_access, router};
 pub(crate) use stacks::step::advance_stack;

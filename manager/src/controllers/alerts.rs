@@ -6,8 +6,8 @@
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
-    alerts::{Notifier, survey_interval},
-    api::{Context, survey_for_alerts, ui_origin},
+    alerts::{AlertSender, Notifier, survey_interval},
+    api::{ProblemSources, survey_for_alerts, ui_origin},
 };
 use std::{sync::Arc, time::Duration};
 use swarm_health::AlertTracker;
@@ -16,18 +16,15 @@ use swarm_types::Actor;
 use tokio::time::Instant;
 
 pub(crate) struct Alerts {
-    context: Context,
+    sources: ProblemSources,
     notifier: Notifier,
     surveyed_at: Option<Instant>,
 }
 
 impl Alerts {
-    pub(crate) fn new(context: Context, term: &LeaderTerm) -> Self {
-        let notifier = Notifier::new(
-            AlertTracker::resume(&term.store.state()),
-            Arc::clone(&context.alert_sender),
-        );
-        Self { context, notifier, surveyed_at: None }
+    pub(crate) fn new(sources: ProblemSources, sender: AlertSender, term: &LeaderTerm) -> Self {
+        let notifier = Notifier::new(AlertTracker::resume(&term.store.state()), sender);
+        Self { sources, notifier, surveyed_at: None }
     }
 }
 
@@ -44,7 +41,7 @@ impl Controller for Alerts {
 
         if self.surveyed_at.is_none_or(|at| at.elapsed() >= interval.unwrap_or(Duration::ZERO)) {
             self.surveyed_at = Some(Instant::now());
-            let (problems, checks) = survey_for_alerts(&self.context, &state);
+            let (problems, checks) = survey_for_alerts(&self.sources, &state);
             self.notifier.notify(&state, problems, checks, ui_origin(&term.store).as_deref());
         }
 

@@ -1,7 +1,7 @@
 //! Continues the deployments of all stacks.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::api::{Context, advance_stack};
+use crate::api::{Committer, advance_stack};
 use std::time::Duration;
 use swarm_deploy::{LeaderTime, orphan_deadline};
 use swarm_state::{Event, Key, Stack, State};
@@ -10,13 +10,13 @@ use swarm_state::{Event, Key, Stack, State};
 const PASS_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) struct Deployer {
-    context: Context,
+    committer: Committer,
     has_active_stack: bool,
 }
 
 impl Deployer {
-    pub(crate) fn new(context: Context) -> Self {
-        Self { context, has_active_stack: false }
+    pub(crate) fn new(committer: Committer) -> Self {
+        Self { committer, has_active_stack: false }
     }
 }
 
@@ -37,7 +37,7 @@ impl Controller for Deployer {
         let mut result = Ok(self.has_active_stack.then_some(PASS_INTERVAL_MAX));
         for name in names {
             let time = LeaderTime { now: crate::now(), leader_since: term.since };
-            if let Err(error) = advance_stack(&self.context, &name, time).await {
+            if let Err(error) = advance_stack(&self.committer, &name, time).await {
                 result =
                     Err(format!("could not store a step of the deployment of {name}: {error}"));
             }

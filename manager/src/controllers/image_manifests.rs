@@ -9,7 +9,7 @@
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
-    api::{Context, is_insecure_registry},
+    api::{LocalEngine, is_insecure_registry},
     blocking,
     registries::{ManifestError, RegistryClient, current_credentials},
     store::ProposeError,
@@ -45,15 +45,15 @@ struct ManifestRead {
 }
 
 pub(super) struct ImageManifests {
-    context: Context,
+    engine: LocalEngine,
     /// The results that a service still lacks, by digest.
     configs: BTreeMap<String, BTreeSet<String>>,
     retries: HashMap<ManifestRead, Instant>,
 }
 
 impl ImageManifests {
-    pub(super) fn new(context: Context) -> Self {
-        Self { context, configs: BTreeMap::new(), retries: HashMap::new() }
+    pub(super) fn new(engine: LocalEngine) -> Self {
+        Self { engine, configs: BTreeMap::new(), retries: HashMap::new() }
     }
 
     /// Returns whether it has made an attempt.
@@ -78,7 +78,7 @@ impl ImageManifests {
 
         let attempts: Vec<_> = due
             .iter()
-            .map(|read| timeout(READ_TIMEOUT, read_configs(&self.context, state, read)))
+            .map(|read| timeout(READ_TIMEOUT, read_configs(&self.engine, state, read)))
             .collect();
         let results = join_all(attempts).await;
 
@@ -227,13 +227,13 @@ fn with_configs(service: &Service, digest: &str, configs: &BTreeSet<String>) -> 
 }
 
 async fn read_configs(
-    context: &Context,
+    engine: &LocalEngine,
     state: &State,
     read: &ManifestRead,
 ) -> Result<BTreeSet<String>, BoxError> {
     let image = ImageReference::parse(&read.image)?;
     let is_insecure =
-        is_insecure_registry(context, &image.domain).await.map_err(|error| error.to_string())?;
+        is_insecure_registry(engine, &image.domain).await.map_err(|error| error.to_string())?;
     let auth = match &read.auth {
         Some(auth) if read.is_stored_login => Some(current_credentials(&image.domain, auth).await?),
         auth => auth.clone(),

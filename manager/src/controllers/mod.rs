@@ -27,7 +27,8 @@ pub use hints::HintSender;
 pub use planner::PlannerMetrics;
 
 use crate::{
-    api::Context,
+    alerts::AlertSender,
+    api::{Committer, LeaderStatus, LocalEngine, ProblemSources},
     dispatcher::Dispatcher,
     loops::Loops,
     node_reports::UsageLink,
@@ -37,11 +38,17 @@ use crate::{
 use driver::{Controller, LeaderTerm, drive};
 use futures_util::FutureExt as _;
 use std::sync::Arc;
+use swarm_types::NodeId;
 
-/// What the controllers need besides the store.
+/// What the controllers need besides the store. Each gets only the parts that it uses.
 #[derive(Clone)]
 pub struct Dependencies {
-    pub context: Context,
+    pub node_id: NodeId,
+    pub status: LeaderStatus,
+    pub committer: Committer,
+    pub problems: ProblemSources,
+    pub engine: LocalEngine,
+    pub alert_sender: AlertSender,
     pub dispatcher: Dispatcher,
     pub usage_link: Arc<dyn UsageLink>,
     pub copier: Arc<dyn VolumeCopier>,
@@ -54,17 +61,17 @@ impl Dependencies {
     pub fn start_controllers(&self, loops: &Loops, store: &Store) {
         let start = Starter { dependencies: self, loops, store };
         start.run(|it, term| planner::PlannerController::new(term, it.planner_metrics.clone()));
-        start.run(|it, _| canaries::Canaries::new(it.context.usage.clone()));
+        start.run(|it, _| canaries::Canaries::new(it.status.usage.clone()));
         start.run(|_, _| payloads::Payloads);
-        start.run(|it, _| deployer::Deployer::new(it.context.clone()));
+        start.run(|it, _| deployer::Deployer::new(it.committer.clone()));
         start.run(|it, _| {
             autoscaler::AutoscaleController::new(
-                it.context.autoscaling.clone(),
+                it.status.autoscaling.clone(),
                 Arc::clone(&it.usage_link),
             )
         });
         start.run(|it, _| {
-            volume_moves::VolumeMoves::new(Arc::clone(&it.copier), it.context.move_progress.clone())
+            volume_moves::VolumeMoves::new(Arc::clone(&it.copier), it.status.move_progress.clone())
         });
         start.run(|_, _| data_recovery::DataRecovery::default());
         start.run(|it, _| volume_records::VolumeRecords::new(Arc::clone(&it.copier)));
@@ -75,19 +82,26 @@ impl Dependencies {
                 Arc::new(move |index| dispatcher.clone().wait_for_proxies(index).boxed()),
             )
         });
-        start.run(|it, _| registry_logins::RegistryLogins::new(it.context.clone()));
-        start.run(|it, _| image_manifests::ImageManifests::new(it.context.clone()));
+        start.run(|it, _| {
+            registry_logins::RegistryLogins::new(
+                it.engine.clone(),
+                it.status.login_failures.clone(),
+            )
+        });
+        start.run(|it, _| image_manifests::ImageManifests::new(it.engine.clone()));
         start.run(|_, _| root_rotation::RootRotation);
         start.run(|it, _| {
-            backups::Backups::new(Arc::clone(&it.backup_runner), it.context.backup_progress.clone())
+            backups::Backups::new(Arc::clone(&it.backup_runner), it.status.backup_progress.clone())
         });
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
-        start.run(|it, term| alerts::Alerts::new(it.context.clone(), term));
+        start.run(|it, term| {
+            alerts::Alerts::new(it.problems.clone(), Arc::clone(&it.alert_sender), term)
+        });
 
-        let sender = Arc::clone(&self.context.alert_sender);
+        let sender = Arc::clone(&self.alert_sender);
         loops.spawn(
             "alert of a missing leader",
-            crate::alerts::report_missing_leader(store.clone(), self.context.node_id, sender),
+            crate::alerts::report_missing_leader(store.clone(), self.node_id, sender),
         );
     }
 }
@@ -101,7 +115,7 @@ struct Starter<'a> {
 impl Starter<'_> {
     fn run<C: Controller>(&self, new_controller: fn(&Dependencies, &LeaderTerm) -> C) {
         let dependencies = self.dependencies.clone();
-        let failures = dependencies.context.controller_failures.clone();
+        let failures = dependencies.status.controller_failures.clone();
 
         let driver =
             drive(self.store.clone(), failures, move |term| new_controller(&dependencies, term));

@@ -3,7 +3,7 @@
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
-    api::{Context, LoginVerdict, check_login},
+    api::{LocalEngine, LoginVerdict, check_login},
     registries::current_credentials,
 };
 use futures_util::future::join_all;
@@ -13,7 +13,7 @@ use swarm_deploy::repository_of;
 use swarm_health::{LoginFailure, LoginOwner};
 use swarm_state::{Event, Key, Object, RegistryLogin, Service, State};
 use swarm_types::{RegistryAuth, Timestamp};
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// The expired token of a service does not recover, and registries block an address after many
@@ -41,14 +41,15 @@ struct Check {
 }
 
 pub(super) struct RegistryLogins {
-    context: Context,
+    engine: LocalEngine,
+    failures_tx: watch::Sender<Vec<LoginFailure>>,
     checks: HashMap<Credentials, Check>,
     next_service_at: Instant,
 }
 
 impl RegistryLogins {
-    pub(super) fn new(context: Context) -> Self {
-        Self { context, checks: HashMap::new(), next_service_at: Instant::now() }
+    pub(super) fn new(engine: LocalEngine, failures_tx: watch::Sender<Vec<LoginFailure>>) -> Self {
+        Self { engine, failures_tx, checks: HashMap::new(), next_service_at: Instant::now() }
     }
 
     /// Returns the stored logins that are due, and the service's credentials that have waited
@@ -113,7 +114,7 @@ impl RegistryLogins {
                 since,
             })
         });
-        self.context.login_failures.send_replace(failures.collect());
+        self.failures_tx.send_replace(failures.collect());
     }
 }
 
@@ -137,7 +138,7 @@ impl Controller for RegistryLogins {
 
         let due = self.take_due(&owners);
         let verdicts =
-            join_all(due.iter().map(|credentials| check(&self.context, credentials))).await;
+            join_all(due.iter().map(|credentials| check(&self.engine, credentials))).await;
         for (credentials, verdict) in due.into_iter().zip(verdicts) {
             self.record(credentials, verdict);
         }
@@ -175,16 +176,16 @@ fn credentials_of_service(state: &State, service: &Service) -> Option<(LoginOwne
 }
 
 async fn check(
-    context: &Context,
+    engine: &LocalEngine,
     Credentials { registry, auth, login_index }: &Credentials,
 ) -> LoginVerdict {
     // The credentials that a client has sent must not name a helper.
     if login_index.is_none() {
-        return check_login(context, registry, auth).await;
+        return check_login(engine, registry, auth).await;
     }
 
     match current_credentials(registry, auth).await {
-        Ok(auth) => check_login(context, registry, &auth).await,
+        Ok(auth) => check_login(engine, registry, &auth).await,
         Err(error) => LoginVerdict::Refused(error.to_string()),
     }
 }

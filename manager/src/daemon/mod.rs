@@ -10,6 +10,7 @@ mod open;
 mod process_lock;
 
 use crate::{
+    alerts::deliver,
     api,
     config::Config,
     control::{self, Control, Phase},
@@ -175,9 +176,16 @@ async fn start(
     };
 
     let collect_usage =
-        context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+        context.status.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let controllers = controllers::Dependencies {
-        context: context.clone(),
+        node_id: identity.node_id,
+        status: context.status.clone(),
+        committer: context.committer.clone(),
+        problems: context.problems.clone(),
+        engine: context.local_engine(),
+        alert_sender: Arc::new(|channel, message| {
+            Box::pin(async move { deliver(&channel, &message).await })
+        }),
         dispatcher: dispatcher.clone(),
         usage_link: Arc::clone(&leader_client) as Arc<_>,
         copier: Arc::new(handlers.streams.clone()),
@@ -215,7 +223,8 @@ async fn start(
         raft.clone(),
         dispatcher.clone(),
         controllers.planner_metrics.clone(),
-        context.clone(),
+        context.status.autoscaling.clone(),
+        context.problems.clone(),
     ));
     let local = local.merge(node_streams::private_router(
         handlers.streams.clone(),

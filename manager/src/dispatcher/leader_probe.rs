@@ -3,7 +3,7 @@
 //! Agents gain nothing by reconnecting during an election, however long it takes. So this manager
 //! redirects its agents only if another manager may know a leader.
 
-use super::shared::{DispatcherState, LeaderStatus};
+use super::shared::{DispatcherState, LeaderPresence};
 use crate::store::Leadership;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -14,18 +14,18 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 
 impl DispatcherState {
-    /// Waits until the status has been [`LeaderStatus::Unknown`] for [`LEADER_WAIT`].
+    /// Waits until the status has been [`LeaderPresence::Unknown`] for [`LEADER_WAIT`].
     pub(super) async fn until_leader_unreachable(&self) {
-        let mut leader_status = self.leader_status.subscribe();
+        let mut leader_presence = self.leader_presence.subscribe();
         loop {
-            let since = match *leader_status.borrow_and_update() {
-                LeaderStatus::Unknown { since } => Some(since),
-                LeaderStatus::Known | LeaderStatus::NoLeader => None,
+            let since = match *leader_presence.borrow_and_update() {
+                LeaderPresence::Unknown { since } => Some(since),
+                LeaderPresence::Known | LeaderPresence::NoLeader => None,
             };
 
             // Both are cancel-safe. The sender lives as long as the dispatcher.
             tokio::select! {
-                Ok(()) = leader_status.changed() => {}
+                Ok(()) = leader_presence.changed() => {}
                 () = tokio::time::sleep_until(since.unwrap_or_else(Instant::now) + LEADER_WAIT), if since.is_some() => return,
                 else => std::future::pending().await,
             }
@@ -33,10 +33,10 @@ impl DispatcherState {
     }
 
     fn set_unknown(&self) {
-        self.leader_status.send_if_modified(|status| {
-            let is_new = !matches!(status, LeaderStatus::Unknown { .. });
+        self.leader_presence.send_if_modified(|status| {
+            let is_new = !matches!(status, LeaderPresence::Unknown { .. });
             if is_new {
-                *status = LeaderStatus::Unknown { since: Instant::now() };
+                *status = LeaderPresence::Unknown { since: Instant::now() };
             }
             is_new
         });
@@ -46,7 +46,7 @@ impl DispatcherState {
     async fn poll_managers(&self) {
         loop {
             if self.link.is_leaderless().await {
-                self.leader_status.send_replace(LeaderStatus::NoLeader);
+                self.leader_presence.send_replace(LeaderPresence::NoLeader);
             } else {
                 self.set_unknown();
             }
@@ -55,13 +55,13 @@ impl DispatcherState {
     }
 }
 
-/// Updates the [`LeaderStatus`] until Raft stops.
+/// Updates the [`LeaderPresence`] until Raft stops.
 pub(super) async fn watch(shared: Arc<DispatcherState>) {
     let mut leadership = shared.store.leadership();
     loop {
         let has_leader = *leadership.borrow_and_update() != Leadership::None;
         if has_leader {
-            shared.leader_status.send_replace(LeaderStatus::Known);
+            shared.leader_presence.send_replace(LeaderPresence::Known);
         } else {
             shared.set_unknown();
         }

@@ -32,8 +32,7 @@ mod usage_reports;
 pub(crate) use image_search::collect_sources;
 pub use leader::Timing;
 pub use leader_link::{LeaderLink, LinkError, LinkFuture};
-#[cfg(test)]
-pub(crate) use session::assignments::tests::complete_assignment;
+pub use session::assignments::complete_assignment;
 
 use crate::{
     connection_limits::Quota,
@@ -44,7 +43,7 @@ use axum::{body::Body, response::Response};
 use networks::journal;
 use session::digests::send_digests;
 use session::{outbox, wake_ups};
-use shared::{DispatcherState, LeaderStatus};
+use shared::{DispatcherState, LeaderPresence};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
@@ -98,7 +97,7 @@ impl Dispatcher {
             closed: Mutex::default(),
             digest_now: Notify::new(),
             leader,
-            leader_status: watch::Sender::new(LeaderStatus::Unknown { since: Instant::now() }),
+            leader_presence: watch::Sender::new(LeaderPresence::Unknown { since: Instant::now() }),
             loops: loops.clone(),
             stopping: watch::Sender::new(false),
         };

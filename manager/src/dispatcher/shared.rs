@@ -45,7 +45,7 @@ pub(super) struct DispatcherState {
     pub(super) closed: Mutex<Vec<ClosedSession>>,
     pub(super) digest_now: Notify,
     pub(super) leader: leader::LeaderHandle,
-    pub(super) leader_status: watch::Sender<LeaderStatus>,
+    pub(super) leader_presence: watch::Sender<LeaderPresence>,
     pub(super) loops: Loops,
     pub(super) stopping: watch::Sender<bool>,
 }
@@ -82,7 +82,7 @@ pub(super) struct SessionInbox {
 
 /// Whether an agent can reach a leader through this or another manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LeaderStatus {
+pub(super) enum LeaderPresence {
     /// This manager knows the leader.
     Known,
     /// This manager knows no leader, but other managers may.

@@ -118,7 +118,6 @@ pub(crate) fn explain_refusal(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ca::rotation::tests as fixtures;
     use std::sync::Arc;
     use swarm_state::{Batch, Change, Object, Successor};
     use swarm_types::{Actor, RemoteManager};
@@ -140,10 +139,7 @@ mod tests {
 
     /// Returns a cluster that was restored a minute ago, and has refused its node.
     fn restored(epoch: u64, certified_epoch: u64) -> State {
-        let mut state = fixtures::state(
-            &Cluster { epoch: NOW - MINUTE, ..fixtures::cluster(&fixtures::root()) },
-            &[""],
-        );
+        let mut state = swarm_fixtures::state_with_managers(NOW - MINUTE, 1);
         let mut node = Node::clone(state.nodes().next().expect("exists"));
         node.epoch_claim = Some(EpochClaim { epoch, certified_epoch });
         put(&mut state, Object::Node(Arc::new(node)));

@@ -17,8 +17,8 @@ use swarm_raftlog::{Keys, LogStatus, RaftLog};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{
-    Actor, Availability, ClusterId, Config, ConfigId, NodeId, PayloadSpec, Release, ServiceId,
-    SpecId, Timestamp, Version, limits::ENTRY_BYTES_MAX,
+    Actor, ClusterId, Config, ConfigId, NodeId, PayloadSpec, Release, ServiceId, SpecId, Timestamp,
+    Version, limits::ENTRY_BYTES_MAX,
 };
 use tokio::sync::watch;
 
@@ -98,11 +98,8 @@ async fn leader_in(dir: &Path, tuning: &Tuning) -> (RaftNode, watch::Receiver<Lo
 
 /// Creates a node with the manager role.
 pub(super) async fn create_node(node: &RaftNode, n: u8) -> Result<Version, ProposeError> {
-    let new = Node {
-        raft_id: None,
-        manager_addr: None,
-        ..ca::first_node(id(n), 0, "", Availability::Active, at())
-    };
+    let new =
+        Node { raft_id: None, manager_addr: None, ..swarm_fixtures::manager(id(n), 0, "", at()) };
     let changes = vec![Change::create(Object::Node(Arc::new(new)))];
     node.store().propose(Batch { by: Actor::Operator, guards: vec![], changes }).await
 }

@@ -4,7 +4,7 @@
 use super::{api_port, encryption};
 use crate::{
     api::{
-        ApiError, Context,
+        ApiError, Committer, Context,
         admission::{StatefulSteps, StatelessSteps},
         commit::{WritePlan, linearizable_state, require_cluster},
         request::ApiRequest,
@@ -50,6 +50,26 @@ impl UpdateSwarm {
             new_root: None,
         }
     }
+
+    /// Does the work that a conflict must not repeat, such as calls to an external CA.
+    pub(super) async fn prepare(&mut self, context: &Context) -> ApiResult<()> {
+        let state = linearizable_state(&context.store).await?;
+        let cluster = require_cluster(&state)?;
+        let root =
+            new_root::requested_root(&cluster.api.spec.ca_config, &self.spec.ca_config, self.now)?;
+
+        // An outdated request must not reach an external CA.
+        self.check(&context.committer, &state, cluster)?;
+        if self.spec.encrypt_data_path == Some(true) && !state.encrypts_data_path() {
+            encryption::check_nodes(context).await?;
+        }
+
+        let cross_signed =
+            new_root::prepare(&context.external, cluster, &self.spec.ca_config, root.as_ref())
+                .await?;
+        self.new_root = root.map(|root| (root, cross_signed));
+        Ok(())
+    }
 }
 
 impl StatelessSteps for UpdateSwarm {
@@ -81,35 +101,16 @@ impl StatefulSteps for UpdateSwarm {
     type Resolved = Cluster;
     type Output = ();
 
-    async fn prepare(&mut self, context: &Context) -> ApiResult<()> {
-        let state = linearizable_state(&context.store).await?;
-        let cluster = require_cluster(&state)?;
-        let root =
-            new_root::requested_root(&cluster.api.spec.ca_config, &self.spec.ca_config, self.now)?;
-
-        // An outdated request must not reach an external CA.
-        self.check(context, &state, cluster)?;
-        if self.spec.encrypt_data_path == Some(true) && !state.encrypts_data_path() {
-            encryption::check_nodes(context).await?;
-        }
-
-        let cross_signed =
-            new_root::prepare(&context.external, cluster, &self.spec.ca_config, root.as_ref())
-                .await?;
-        self.new_root = root.map(|root| (root, cross_signed));
-        Ok(())
-    }
-
-    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
+    fn lock<'a>(&self, committer: &'a Committer) -> Option<&'a Mutex<()>> {
         let may_claim_ports = self.spec.proxy.is_some() || self.spec.api.is_some();
-        may_claim_ports.then_some(&context.ports_lock)
+        may_claim_ports.then_some(&committer.ports_lock)
     }
 
     fn resolve(&self, view: &View, _: &str) -> ApiResult<Cluster> {
         Ok(Cluster::clone(require_cluster(&view.state)?))
     }
 
-    fn check(&self, _: &Context, state: &State, cluster: &Cluster) -> ApiResult<Vec<Guard>> {
+    fn check(&self, _: &Committer, state: &State, cluster: &Cluster) -> ApiResult<Vec<Guard>> {
         // A cluster that an earlier release stored has no `spec_version`.
         let oldest = if cluster.spec_version == Version::default() {
             cluster.api.version

@@ -52,7 +52,7 @@ pub(crate) async fn add(context: &Context, request: &ApiRequest) -> ApiResult {
         plan_settings(settings, format!("{} at {}", channel.api.kind, channel.api.host))
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     json(StatusCode::CREATED, &channel.api)
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
         plan_settings(settings, String::new())
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
@@ -159,7 +159,7 @@ pub(crate) async fn silence(context: &Context, request: &ApiRequest) -> ApiResul
         Ok(WritePlan { detail: plan.detail, ..WritePlan::new(plan.changes, silence) })
     };
 
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 /// A misspelled subject would silence nothing.

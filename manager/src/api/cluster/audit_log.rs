@@ -59,6 +59,8 @@ pub(crate) async fn append(context: &Context, request: &ApiRequest) -> ApiResult
     }
 
     let change = audit::to_change(request.json()?);
-    commit(context, request, |_| Ok(WritePlan::new(vec![change.clone()], empty(StatusCode::OK))))
-        .await
+    commit(&context.committer, request, |_| {
+        Ok(WritePlan::new(vec![change.clone()], empty(StatusCode::OK)))
+    })
+    .await
 }

@@ -55,7 +55,7 @@ pub(crate) async fn record_saved(context: &Context, request: &ApiRequest) -> Api
         ))
     };
 
-    commit(context, request, plan).await
+    commit(&context.committer, request, plan).await
 }
 
 /// Delays each chunk that follows a commit. The backup of an idle cluster runs at full speed.

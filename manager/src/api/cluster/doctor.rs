@@ -4,7 +4,6 @@ use super::survey::ClusterSurvey;
 use crate::api::{
     Context,
     commit::require_cluster,
-    leader_status::observe_leader_faults,
     status::{ApiResult, json},
 };
 use http::StatusCode;
@@ -16,7 +15,7 @@ use swarm_state::Node;
 use swarm_types::{Finding, NodeState, Severity};
 
 pub(crate) fn read_leader_faults(context: &Context, view: &View) -> ApiResult {
-    json(StatusCode::OK, &observe_leader_faults(context, &view.state))
+    json(StatusCode::OK, &context.status.observe_faults(&view.state))
 }
 
 /// Responds with the problems, and with the checks that have passed.
@@ -39,7 +38,7 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
         );
     }
 
-    let problems = survey.evaluate(context, view, &mut findings);
+    let problems = survey.evaluate(&context.problems, view, &mut findings);
     findings.retain(|finding| finding.severity == Severity::Ok);
     if problems.iter().all(|problem| problem.check != Finding::TASKS) {
         findings.push(Finding::ok(Finding::TASKS, "no service has a fault"));

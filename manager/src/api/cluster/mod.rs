@@ -14,7 +14,7 @@ pub(super) mod survey;
 use crate::{
     api::{
         Context,
-        admission::admit,
+        admission::{StatelessSteps as _, admit_valid},
         commit::require_cluster,
         request::ApiRequest,
         status::{ApiResult, empty, json},
@@ -46,7 +46,11 @@ pub(crate) fn unlock_key(_: &Context, _: &ApiRequest, view: &View) -> ApiResult 
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let _lock = context.sessions_lock.lock().await;
-    admit::<UpdateSwarm>(context, request).await?;
+
+    let mut update = UpdateSwarm::decode(request)?.complete().validate(request)?;
+    update.prepare(context).await?;
+
+    admit_valid(&context.committer, request, update).await?;
     Ok(empty(StatusCode::OK))
 }
 

@@ -1,24 +1,53 @@
 //! Collects what `manager/core/health` needs beside the state, for the doctor, the web UI, the
 //! metrics and the alerts.
 
-use super::checks::{check_quorum, check_root, merge_adoption};
+use super::checks::{check_exposure, check_quorum, check_root, merge_adoption};
 use crate::{
-    api::{
-        context::Context,
-        leader_status::{LeaderFaults, observe_leader_faults},
-    },
+    api::{LeaderStatus, leader_status::LeaderFaults},
+    node_reports::FindingsCache,
     routes::{check_proxy, visible_routes},
-    store::Peer,
+    store::{Peer, Store},
 };
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
 use swarm_access::{Principal, View};
-use swarm_health::{Kind, NodeChecks, Observations, Problem, Tally, find_problems};
+use swarm_health::{Kind, NodeChecks, Observations, Problem, StartTimes, Tally, find_problems};
 use swarm_state::{Node, State};
 use swarm_types::{
     Finding, NodeState, Timestamp,
     access::{Rights, UserRole},
     routes::RouteList,
 };
+
+/// What this manager knows about problems beside the state. Clones share their values.
+#[derive(Clone)]
+pub struct ProblemSources {
+    store: Store,
+    status: LeaderStatus,
+    findings: Arc<FindingsCache>,
+    /// The faults of the leader when this follower last asked.
+    reported_faults: Arc<Mutex<LeaderFaults>>,
+    problem_starts: Arc<Mutex<StartTimes>>,
+}
+
+impl ProblemSources {
+    pub(in crate::api) fn new(store: Store, status: LeaderStatus, findings: FindingsCache) -> Self {
+        Self {
+            store,
+            status,
+            findings: Arc::new(findings),
+            reported_faults: Arc::default(),
+            problem_starts: Arc::default(),
+        }
+    }
+
+    /// Keeps the response of the leader, which counts while this manager follows.
+    pub(in crate::api) fn record_leader_faults(&self, faults: LeaderFaults) {
+        *self.reported_faults.lock().expect("the lock is not poisoned") = faults;
+    }
+}
 
 /// The passes over the whole view that the problems share with the other summaries.
 pub(crate) struct ClusterSurvey {
@@ -33,12 +62,10 @@ impl ClusterSurvey {
         let now = crate::now();
         Self { now, peers, tally: Tally::new(view, now), routes: visible_routes(view, now) }
     }
-}
 
-impl ClusterSurvey {
     /// Uses the last findings of the nodes, except where the state has newer facts. The nodes run
     /// their checks only for the API port and for alerts.
-    pub(crate) fn list_problems(&self, context: &Context, view: &View) -> Vec<Problem> {
+    pub(crate) fn list_problems(&self, sources: &ProblemSources, view: &View) -> Vec<Problem> {
         let is_responsive = |node: &Node| {
             node.api.status.state == NodeState::Ready && !node.api.description.engine.unresponsive
         };
@@ -54,40 +81,40 @@ impl ClusterSurvey {
         let has_readers =
             view.state.api_port().is_some() || view.state.alerts().shortest_wait().is_some();
         let mut findings: Vec<Finding> = if view.principal.is_cluster_admin() && has_readers {
-            context.findings.current().iter().filter(is_current).cloned().collect()
+            sources.findings.current().iter().filter(is_current).cloned().collect()
         } else {
             Vec::new()
         };
 
-        self.evaluate(context, view, &mut findings)
+        self.evaluate(sources, view, &mut findings)
     }
 
     /// Adds the checks of the managers to the `findings` of the nodes.
     pub(super) fn evaluate(
         &self,
-        context: &Context,
+        sources: &ProblemSources,
         view: &View,
         findings: &mut Vec<Finding>,
     ) -> Vec<Problem> {
         let Self { now, ref peers, ref tally, ref routes } = *self;
         findings.extend(check_quorum(&view.state, peers));
-        findings.push(super::checks::check_exposure(&view.state));
+        findings.push(check_exposure(&view.state));
         findings.extend(check_proxy(&view.state, routes));
         if let Some(cluster) = view.state.cluster() {
             findings.push(check_root(&cluster.api.tls_info.trust_root, now));
             merge_adoption(findings, &cluster.api.spec.labels);
         }
 
-        let is_leader = context.store.leadership().borrow().is_own();
+        let is_leader = sources.store.leadership().borrow().is_own();
         let LeaderFaults {
             controllers,
             ref login_failures,
             ref autoscale_obstacles,
             ref slow_backups,
         } = if is_leader {
-            observe_leader_faults(context, &view.state)
+            sources.status.observe_faults(&view.state)
         } else {
-            context.summarizer.leader_report().faults.clone()
+            sources.reported_faults.lock().expect("the lock is not poisoned").clone()
         };
         findings.extend(controllers);
 
@@ -102,7 +129,7 @@ impl ClusterSurvey {
             slow_backups,
         };
         let mut problems = find_problems(&observations);
-        context
+        sources
             .problem_starts
             .lock()
             .expect("the lock is not poisoned")
@@ -113,22 +140,25 @@ impl ClusterSurvey {
 
 /// Returns the problems of an admin. Those of workloads have the texts of a viewer, which quote no
 /// environment and no output.
-pub(crate) fn survey_for_alerts(context: &Context, state: &State) -> (Vec<Problem>, NodeChecks) {
-    let checks = context.findings.describe();
+pub(crate) fn survey_for_alerts(
+    sources: &ProblemSources,
+    state: &State,
+) -> (Vec<Problem>, NodeChecks) {
+    let checks = sources.findings.describe();
     if state.alerts().shortest_wait().is_none() {
         return (Vec::new(), checks);
     }
 
     let mut view = View { state: state.clone(), principal: Principal::local() };
-    let survey = ClusterSurvey::new(&view, context.store.peers());
-    let mut problems = survey.list_problems(context, &view);
+    let survey = ClusterSurvey::new(&view, sources.store.peers());
+    let mut problems = survey.list_problems(sources, &view);
 
     let is_of_workload =
         |problem: &Problem| problem.object.as_ref().is_some_and(|object| object.kind != Kind::Node);
     if problems.iter().any(is_of_workload) {
         view.principal.rights =
             Rights { role: UserRole::Viewer, cluster: true, ..Rights::default() };
-        let of_viewer = survey.list_problems(context, &view).into_iter().filter(is_of_workload);
+        let of_viewer = survey.list_problems(sources, &view).into_iter().filter(is_of_workload);
         let mut redacted: BTreeMap<_, _> =
             of_viewer.map(|problem| (problem.key.clone(), problem)).collect();
         problems = problems

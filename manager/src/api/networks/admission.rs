@@ -1,7 +1,7 @@
 //! Admits new cluster networks.
 
 use crate::api::{
-    Context,
+    Committer,
     admission::{StatefulSteps, StatelessSteps},
     commit::WritePlan,
     request::ApiRequest,
@@ -51,8 +51,8 @@ impl StatefulSteps for ValidNetwork {
     type Resolved = Option<String>;
     type Output = (NetworkId, Option<String>);
 
-    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
-        Some(&context.networks_lock)
+    fn lock<'a>(&self, committer: &'a Committer) -> Option<&'a Mutex<()>> {
+        Some(&committer.networks_lock)
     }
 
     fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {

@@ -101,7 +101,7 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 }
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
-    let (id, restriction) = admit::<CreateNetwork>(context, request).await?;
+    let (id, restriction) = admit::<CreateNetwork>(&context.committer, request).await?;
 
     let ineffective = context
         .store
@@ -133,7 +133,7 @@ async fn commit_removal(context: &Context, request: &ApiRequest, target: &str) -
         Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     };
 
-    commit(context, request, plan_write).await
+    commit(&context.committer, request, plan_write).await
 }
 
 #[derive(Serialize)]

@@ -2,7 +2,7 @@
 
 use crate::{
     api::{
-        ApiError, Context,
+        ApiError, Committer,
         admission::{StatefulSteps, StatelessSteps},
         commit::WritePlan,
         request::ApiRequest,
@@ -65,8 +65,8 @@ impl StatefulSteps for UpdateNode {
         Ok(Node::clone(resolve::node(view, target)?))
     }
 
-    fn check(&self, context: &Context, state: &State, node: &Node) -> ApiResult<Vec<Guard>> {
-        check_role_change(state, &context.store.peers(), node, self.spec.role)?;
+    fn check(&self, committer: &Committer, state: &State, node: &Node) -> ApiResult<Vec<Guard>> {
+        check_role_change(state, &committer.store.peers(), node, self.spec.role)?;
 
         // Any version since the last spec change is accepted, so that status updates do not fail
         // the request.

@@ -103,7 +103,7 @@ fn to_api(view: &View, node: &Node, peers: &[Peer]) -> swarm_types::Node {
 }
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
-    admit::<UpdateNode>(context, request).await?;
+    admit::<UpdateNode>(&context.committer, request).await?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -129,6 +129,6 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
         Ok(WritePlan { by: Actor::Planner, ..WritePlan::new(changes, ()) })
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }

@@ -31,7 +31,7 @@ pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult 
             ..WritePlan::new(changes, plan.describe(&view.state))
         })
     };
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 pub(crate) async fn cancel(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -42,7 +42,7 @@ pub(crate) async fn cancel(context: &Context, request: &ApiRequest) -> ApiResult
         let changes = cancel_rebalance(&view.state, crate::now());
         Ok(WritePlan { detail: format!("moves: {}", changes.len()), ..WritePlan::new(changes, ()) })
     };
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
 
     json(StatusCode::OK, &rebalance_status(&context.store.state()))
 }

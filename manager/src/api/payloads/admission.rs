@@ -2,7 +2,7 @@
 
 use super::payload_kind::PayloadKind;
 use crate::api::{
-    ApiError, Context,
+    ApiError, Committer,
     admission::{StatefulSteps, StatelessSteps},
     commit::{WritePlan, check_ownership},
     request::ApiRequest,
@@ -173,7 +173,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
 
     fn check(
         &self,
-        _: &Context,
+        _: &Committer,
         state: &State,
         (object, _): &Self::Resolved,
     ) -> ApiResult<Vec<Guard>> {

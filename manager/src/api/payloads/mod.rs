@@ -76,17 +76,17 @@ struct CreateResponse<K> {
 }
 
 pub(crate) async fn create<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
-    let id = admit::<CreatePayload<K>>(context, request).await?;
+    let id = admit::<CreatePayload<K>>(&context.committer, request).await?;
     json(StatusCode::CREATED, &CreateResponse { id })
 }
 
 pub(crate) async fn update<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
-    admit::<UpdatePayload<K>>(context, request).await?;
+    admit::<UpdatePayload<K>>(&context.committer, request).await?;
     Ok(empty(StatusCode::OK))
 }
 
 pub(crate) async fn remove<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
-    commit(context, request, |view| {
+    commit(&context.committer, request, |view| {
         plan_removal::<K>(view, resolve::payload(view, &request.target)?)
     })
     .await?;

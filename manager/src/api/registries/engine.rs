@@ -1,17 +1,20 @@
 //! Asks the engine of this manager's host about a registry, because the engine has the operator's
 //! proxies and certificates.
 
-use crate::api::{
-    ApiError, Context,
-    node_request::{read_json, send},
-    status::ApiResult,
+use crate::{
+    api::{
+        ApiError,
+        node_request::{read_json, send},
+        status::ApiResult,
+    },
+    node_streams::NodeStreams,
 };
 use axum::body::Body;
 use http::{Request, StatusCode, header};
 use serde_json::{Value, json};
 use std::time::Duration;
 use swarm_rpc::node_stream::ByteStream;
-use swarm_types::{RegistryAuth, server_address};
+use swarm_types::{NodeId, RegistryAuth, server_address};
 use tokio::time::timeout;
 
 /// A login runs a helper first, and both must end within the timeout of a request.
@@ -20,6 +23,26 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 /// status 500.
 const REFUSALS: [&str; 5] =
     ["unauthorized", "forbidden", "denied:", "incorrect username", "authentication required"];
+
+/// The way to the engine of this manager's host, through its agent.
+#[derive(Clone)]
+pub struct LocalEngine {
+    /// `None` in tests without nodes.
+    streams: Option<NodeStreams>,
+    node_id: NodeId,
+}
+
+impl LocalEngine {
+    pub(in crate::api) fn new(streams: Option<NodeStreams>, node_id: NodeId) -> Self {
+        Self { streams, node_id }
+    }
+
+    async fn connect(&self) -> ApiResult<Box<dyn ByteStream>> {
+        let streams = self.streams.as_ref().ok_or(ApiError::NotReady)?;
+        // The request reports a broken stream.
+        Ok(streams.connect_own_node(self.node_id, |_| {}).await?)
+    }
+}
 
 pub(crate) enum LoginVerdict {
     Accepted,
@@ -30,7 +53,7 @@ pub(crate) enum LoginVerdict {
 
 /// Logs in without reading a manifest, which some registries count as a pull.
 pub(crate) async fn check_login(
-    context: &Context,
+    engine: &LocalEngine,
     registry: &str,
     auth: &RegistryAuth,
 ) -> LoginVerdict {
@@ -55,7 +78,7 @@ pub(crate) async fn check_login(
     let request = request.body(Body::from(login.to_string())).expect("the parts are valid");
 
     let check = async {
-        let stream = connect(context).await?;
+        let stream = engine.connect().await?;
         match send(stream, request).await {
             Ok(_) => Ok(LoginVerdict::Accepted),
             Err(error) if is_refusal(&error) => Ok(LoginVerdict::Refused(error.to_string())),
@@ -72,12 +95,12 @@ fn is_refusal(error: &ApiError) -> bool {
 }
 
 /// Whether the operator lets the engine reach the registry without TLS.
-pub(crate) async fn is_insecure_registry(context: &Context, registry: &str) -> ApiResult<bool> {
+pub(crate) async fn is_insecure_registry(engine: &LocalEngine, registry: &str) -> ApiResult<bool> {
     let request = Request::get("/info")
         .header(header::HOST, "docker")
         .body(Body::empty())
         .expect("the parts are valid");
-    let info: Value = read_json(send(connect(context).await?, request).await?).await?;
+    let info: Value = read_json(send(engine.connect().await?, request).await?).await?;
 
     let config = &info["RegistryConfig"];
     if let Some(is_secure) = config["IndexConfigs"][registry]["Secure"].as_bool() {
@@ -96,10 +119,4 @@ pub(crate) async fn is_insecure_registry(context: &Context, registry: &str) -> A
         .into_iter()
         .flatten()
         .any(|address| subnets.iter().any(|subnet| subnet.contains(&address.ip()))))
-}
-
-async fn connect(context: &Context) -> ApiResult<Box<dyn ByteStream>> {
-    let access = context.node_access.as_ref().ok_or(ApiError::NotReady)?;
-    // The request reports a broken stream.
-    Ok(access.streams.connect_own_node(context.node_id, |_| {}).await?)
 }

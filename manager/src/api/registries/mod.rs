@@ -3,6 +3,7 @@
 mod engine;
 mod grants;
 
+pub use engine::LocalEngine;
 pub(crate) use engine::{LoginVerdict, check_login, is_insecure_registry};
 pub(super) use grants::{check_image, check_registry};
 
@@ -35,7 +36,7 @@ const LOGIN_BYTES_MAX: usize = 8 << 10;
 pub(crate) fn list(context: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
 
-    let failures = context.login_failures.borrow();
+    let failures = context.status.login_failures.borrow();
     let describe = |login: &Arc<RegistryLogin>| {
         let failure = failures.iter().find(|failure| {
             failure.registry == login.registry && failure.owner == LoginOwner::of(login)
@@ -72,7 +73,7 @@ pub(crate) async fn log_in(context: &Context, request: &ApiRequest) -> ApiResult
 
     let credentials =
         current_credentials(&login.registry, &login.auth).await.map_err(ApiError::bad_request)?;
-    let warning = match check_login(context, &login.registry, &credentials).await {
+    let warning = match check_login(&context.local_engine(), &login.registry, &credentials).await {
         LoginVerdict::Accepted => None,
         LoginVerdict::Refused(reason) => {
             return Err(ApiError::bad_request(format!(
@@ -118,7 +119,7 @@ pub(crate) async fn log_in(context: &Context, request: &ApiRequest) -> ApiResult
             ..WritePlan::new(vec![Change::update(Object::RegistryLogin(Arc::new(login)))], ())
         })
     };
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
 
     // The state does not have the releases of the workers.
     let has_workers =
@@ -142,7 +143,7 @@ pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResul
         Ok(WritePlan::new(vec![Change::delete(&Object::RegistryLogin(Arc::clone(login)))], ()))
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

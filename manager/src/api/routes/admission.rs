@@ -1,7 +1,7 @@
 //! Admits the routes of a service, and keeps the services and the reverse proxy off each other's
 //! ports.
 //!
-//! `Context::ports_lock` serializes these writes. If an election still lets two services claim one
+//! `Committer::ports_lock` serializes these writes. If an election still lets two services claim one
 //! route, the older one keeps it.
 
 use crate::api::{ApiError, status::ApiResult};

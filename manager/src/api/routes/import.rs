@@ -26,12 +26,12 @@ pub(crate) async fn store(context: &Context, request: &ApiRequest) -> ApiResult 
     let import: RouteImport = request.json()?;
     let is_dry_run = request.query.strict_flag("dry-run")?;
 
-    let _lock = context.ports_lock.lock().await;
+    let _lock = context.committer.ports_lock.lock().await;
     let plan = |view: &View| {
         let plan = plan_import(context, request, view, &import)?;
         Ok(if is_dry_run { WritePlan::new(Vec::new(), plan.output) } else { plan })
     };
-    json(StatusCode::OK, &commit(context, request, plan).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan).await?)
 }
 
 fn plan_import(
@@ -46,7 +46,7 @@ fn plan_import(
         request.query.version("swarm")?,
     );
     let WritePlan { guards, mut changes, .. } =
-        plan_write(&update.validate(request)?, context, view, "")?;
+        plan_write(&update.validate(request)?, &context.committer, view, "")?;
     let Some(Change::Put { object: Object::Cluster(cluster), .. }) = changes.last_mut() else {
         unreachable!("an update of the swarm ends with the cluster")
     };
@@ -139,11 +139,11 @@ fn plan_secret(
         Some(stored) if stored.spec.data == spec.data => Ok(Vec::new()),
         Some(stored) => {
             let update = UpdatePayload::<SecretId>::staged(spec, stored.version);
-            Ok(plan_write(&update, context, view, name)?.changes)
+            Ok(plan_write(&update, &context.committer, view, name)?.changes)
         }
         None => {
             let secret = CreatePayload::<SecretId>::new(spec).into_object()?;
-            Ok(plan_write(&secret, context, view, name)?.changes)
+            Ok(plan_write(&secret, &context.committer, view, name)?.changes)
         }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn store(context: &Context, request: &ApiRequest) -> ApiResult 
         insert_zone(&mut cluster, name, spec.clone())?;
         Ok(plan_update(cluster, format!("zone {name}, provider {}", spec.provider)))
     };
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
 
     let is_unused = context.store.state().proxy().is_none_or(|proxy| proxy.acme.email.is_empty());
     let warning = is_unused.then_some(
@@ -68,7 +68,7 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
         Ok(WritePlan { guards, ..plan_update(cluster, format!("zone {name}")) })
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

@@ -6,7 +6,7 @@ use super::{
     host_access, random_names, service_spec, templates,
 };
 use crate::api::{
-    ApiError, Context,
+    ApiError, Committer,
     admission::{StatefulSteps, StatelessSteps, plan_write},
     cluster::api_port,
     commit::WritePlan,
@@ -23,11 +23,10 @@ use swarm_access::{
 };
 use swarm_deploy::{repository_of, rollback_target};
 use swarm_planner::{
-    CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update,
-    choose_payload_versions, is_same_spec, new_service_with, rollback_service, rollback_versions,
-    set_registry_auth, start_rollback, track_writers, update_service_with,
+    CanaryError, SidecarError, check_canary_sidecars, check_canary_spec, check_canary_update,
+    check_sidecar_pairs, choose_payload_versions, is_same_spec, new_service_with, rollback_service,
+    rollback_versions, set_registry_auth, start_rollback, track_writers, update_service_with,
 };
-use swarm_planner::{SidecarError, check_sidecar_pairs};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
     ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, RegistryAuth, ServiceId, ServiceMode,
@@ -92,8 +91,8 @@ impl StatefulSteps for CreateService {
     type Resolved = ResolvedCreation;
     type Output = (ServiceId, Option<String>);
 
-    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
-        depends_on_all_services(context, &self.spec).then_some(&context.ports_lock)
+    fn lock<'a>(&self, committer: &'a Committer) -> Option<&'a Mutex<()>> {
+        depends_on_all_services(committer, &self.spec).then_some(&committer.ports_lock)
     }
 
     fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {
@@ -122,7 +121,7 @@ impl StatefulSteps for CreateService {
 
     fn check(
         &self,
-        _: &Context,
+        _: &Committer,
         state: &State,
         ResolvedCreation { spec, .. }: &Self::Resolved,
     ) -> ApiResult<Vec<Guard>> {
@@ -228,13 +227,13 @@ impl StatefulSteps for UpdateService {
     type Resolved = ResolvedUpdate;
     type Output = (ServiceId, Option<String>);
 
-    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
+    fn lock<'a>(&self, committer: &'a Committer) -> Option<&'a Mutex<()>> {
         let needs_lock = match &self.spec {
-            Some(spec) => depends_on_all_services(context, spec),
+            Some(spec) => depends_on_all_services(committer, spec),
             // The spec of a rollback is not known yet.
             None => true,
         };
-        needs_lock.then_some(&context.ports_lock)
+        needs_lock.then_some(&committer.ports_lock)
     }
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
@@ -325,7 +324,7 @@ impl StatefulSteps for UpdateService {
 
     fn check(
         &self,
-        _: &Context,
+        _: &Committer,
         state: &State,
         ResolvedUpdate { service, spec, .. }: &ResolvedUpdate,
     ) -> ApiResult<Vec<Guard>> {
@@ -542,7 +541,7 @@ pub(in crate::api) enum StackStep {
 /// Admits a completed spec as a creation, or as an update of the service with its name. The caller
 /// checks the routes.
 pub(in crate::api) fn plan_stack_service(
-    context: &Context,
+    committer: &Committer,
     view: &View,
     spec: ServiceSpec,
     auth: Option<Arc<RegistryAuth>>,
@@ -553,7 +552,7 @@ pub(in crate::api) fn plan_stack_service(
     let step = Some(step);
     let Some(stored) = view.state.service_named(&spec.name) else {
         let creation = CreateService { spec, is_unnamed: false, auth, step, connection: 0 };
-        return plan_write(&creation, context, view, "");
+        return plan_write(&creation, committer, view, "");
     };
 
     let update = UpdateService {
@@ -564,7 +563,7 @@ pub(in crate::api) fn plan_stack_service(
         step,
         connection: 0,
     };
-    plan_write(&update, context, view, stored.id.as_str())
+    plan_write(&update, committer, view, stored.id.as_str())
 }
 
 /// Checks a completed spec by itself.
@@ -845,13 +844,13 @@ fn unused_name(state: &State) -> String {
     })
 }
 
-fn depends_on_all_services(context: &Context, spec: &ServiceSpec) -> bool {
+fn depends_on_all_services(committer: &Committer, spec: &ServiceSpec) -> bool {
     if has_fixed_ports(spec) || is_sidecar(&spec.labels) {
         return true;
     }
 
     // Routes conflict only while the proxy is on.
-    swarm_routing::has_routing_labels(&spec.labels) && context.store.state().proxy().is_some()
+    swarm_routing::has_routing_labels(&spec.labels) && committer.store.state().proxy().is_some()
 }
 
 fn has_fixed_ports(spec: &ServiceSpec) -> bool {

@@ -100,7 +100,7 @@ struct CreateResponse {
 }
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
-    let (id, warning) = admit::<CreateService>(context, request).await?;
+    let (id, warning) = admit::<CreateService>(&context.committer, request).await?;
     let warnings = warnings(context, request, id, warning);
     json(StatusCode::CREATED, &CreateResponse { id, warnings })
 }
@@ -113,7 +113,7 @@ pub(super) struct UpdateResponse {
 }
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
-    respond_to_update(context, request, admit::<UpdateService>(context, request).await?)
+    respond_to_update(context, request, admit::<UpdateService>(&context.committer, request).await?)
 }
 
 pub(super) fn respond_to_update(
@@ -132,13 +132,16 @@ pub(crate) fn inspect_autoscaling(
     view: &View,
 ) -> ApiResult {
     require_cluster(&view.state)?;
-    json(StatusCode::OK, &context.autoscaling.status(resolve::service(view, &request.target)?))
+    json(
+        StatusCode::OK,
+        &context.status.autoscaling.status(resolve::service(view, &request.target)?),
+    )
 }
 
 pub(crate) fn inspect_canary(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let service = resolve::service(view, &request.target)?;
-    let traffic = context.usage.canary_traffic(&view.state, service);
+    let traffic = context.status.usage.canary_traffic(&view.state, service);
     json(StatusCode::OK, &canary_status(&view.state, service, crate::now(), traffic.as_deref()))
 }
 
@@ -165,12 +168,12 @@ pub(crate) async fn promote(context: &Context, request: &ApiRequest) -> ApiResul
         })
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
-    commit(context, request, |view| {
+    commit(&context.committer, request, |view| {
         Ok(WritePlan::new(remove_service(resolve::service(view, &request.target)?), ()))
     })
     .await?;

@@ -17,12 +17,12 @@ use swarm_planner::preview_placement;
 
 pub(in crate::api) fn plan(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let update = UpdateService::decode(request)?.complete().validate(request)?;
-    let mut write = plan_write(&update, context, view, &request.target)
+    let mut write = plan_write(&update, &context.committer, view, &request.target)
         .map_err(|error| hide_other_stacks(view, error))?;
     check_ownership(view, &write.changes)?;
     stack_policy::enforce(view, &mut write.changes, write.only_scales)?;
 
-    let mut staging = Staging::new(context, view, "");
+    let mut staging = Staging::new(&context.committer, view, "");
     staging.add(write.guards, write.changes)?;
     let (id, warning) = write.output;
     let mut plan = plan_update(&view.state, staging.view(), id);

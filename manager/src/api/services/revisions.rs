@@ -45,7 +45,7 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
 
         let old = restored_spec(&view.state, service, number)?;
         let mut plan = plan_stack_service(
-            context,
+            &context.committer,
             view,
             (*old.spec).clone(),
             None,
@@ -71,6 +71,6 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
         Ok(plan)
     };
 
-    let _lock = context.ports_lock.lock().await;
-    respond_to_update(context, request, commit(context, request, plan_write).await?)
+    let _lock = context.committer.ports_lock.lock().await;
+    respond_to_update(context, request, commit(&context.committer, request, plan_write).await?)
 }

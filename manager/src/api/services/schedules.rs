@@ -35,7 +35,7 @@ pub(in crate::api) async fn run(context: &Context, request: &ApiRequest) -> ApiR
         })
     };
 
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 pub(in crate::api) async fn suspend(
@@ -48,6 +48,6 @@ pub(in crate::api) async fn suspend(
         Ok(WritePlan { only_scales: true, ..WritePlan::new(vec![change], ()) })
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }

@@ -30,16 +30,6 @@ use swarm_types::{
         StackSource,
     },
 };
-use tokio::sync::MutexGuard;
-
-/// The locks only save attempts: the guards of a batch decide.
-pub(super) async fn lock_stack_writes(context: &Context) -> [MutexGuard<'_, ()>; 3] {
-    [
-        context.stacks_lock.lock().await,
-        context.networks_lock.lock().await,
-        context.ports_lock.lock().await,
-    ]
-}
 
 /// A deployment whose dry run has passed.
 struct AdmittedDeployment {
@@ -95,8 +85,8 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
         AdmittedDeployment { plan: run.plan, revision, options }.start(run.prepared, name)
     };
 
-    let _locks = lock_stack_writes(context).await;
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    let _locks = context.committer.lock_stack_writes().await;
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 /// `POST /swarm/stacks/{id}/rollback`
@@ -108,11 +98,12 @@ pub(in crate::api) async fn roll_back(context: &Context, request: &ApiRequest) -
 
     let name = &request.target;
     let plan_write = |view: &View| {
-        admit_rollback(context, view, request)?.start(Staging::new(context, view, name), name)
+        admit_rollback(context, view, request)?
+            .start(Staging::new(&context.committer, view, name), name)
     };
 
-    let _locks = lock_stack_writes(context).await;
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    let _locks = context.committer.lock_stack_writes().await;
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 fn admit_rollback(
@@ -126,7 +117,7 @@ fn admit_rollback(
     check_base(state, name, Some(request.query.get("base")).filter(|base| !base.is_empty()))?;
 
     let (number, restored) = plan_rollback(view, name, parse_number(request, "to")?)?;
-    let mut staging = Staging::new(context, view, name);
+    let mut staging = Staging::new(&context.committer, view, name);
     // An admin may have added a service that the client could not deploy.
     let is_scaled = |spec: &ServiceSpec| {
         state.service_named(&spec.name).is_some_and(|live| live.current.spec.mode != spec.mode)
@@ -269,7 +260,7 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
             (order.iter().position(|kind| *kind == change.kind), change.name.clone())
         });
 
-        let mut staging = Staging::new(context, view, name);
+        let mut staging = Staging::new(&context.committer, view, name);
         removals.iter().try_for_each(|(_, object)| staging.remove(object))?;
         let history_removal =
             state.stacks().named(name).map(|stack| delete_stack(state, stack)).unwrap_or_default();
@@ -279,10 +270,10 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
         Ok(WritePlan { detail: format!("objects: {}", changes.len()), ..staging.finish(changes) })
     };
 
-    let _locks = lock_stack_writes(context).await;
+    let _locks = context.committer.lock_stack_writes().await;
     // An empty plan is not proposed, so it must not come from a stale state.
     linearizable_state(&context.store).await?;
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 fn describe_removed(object: &Object) -> Option<ObjectChange> {

@@ -90,7 +90,7 @@ pub(in crate::api) fn dry_run<'a>(
     mut request: DeployRequest,
     surveys: &Surveys,
 ) -> DryRun<'a> {
-    let prepared = Staging::new(context, view, stack);
+    let prepared = Staging::new(&context.committer, view, stack);
     let mut run = DryRun {
         plan: StackPlan::default(),
         prepared,

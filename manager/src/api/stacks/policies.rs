@@ -79,7 +79,7 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
         })
     };
 
-    let warnings = commit(context, request, plan_write).await?;
+    let warnings = commit(&context.committer, request, plan_write).await?;
     json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
 }
 
@@ -127,7 +127,7 @@ pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult 
         })
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     api::{
-        ApiError, Context,
+        ApiError, Committer,
         commit::{WritePlan, commit},
         request::ApiRequest,
         status::ApiResult,
@@ -34,23 +34,23 @@ pub(crate) enum StepError {
 }
 
 pub(crate) async fn advance_stack(
-    context: &Context,
+    committer: &Committer,
     name: &str,
     time: LeaderTime,
 ) -> Result<(), StepError> {
-    let view = View { state: context.store.state(), principal: Principal::local() };
+    let view = View { state: committer.store.state(), principal: Principal::local() };
     let state = &view.state;
     let Some(stack) = state.stacks().named(name) else { return Ok(()) };
 
     if orphan_deadline(state, stack).is_some_and(|deadline| deadline <= time.now) {
-        return commit_progress(context, WritePlan::new(delete_stack(state, stack), ())).await;
+        return commit_progress(committer, WritePlan::new(delete_stack(state, stack), ())).await;
     }
 
-    let mut writer = ProgressWriter(Staging::new(context, &view, name));
+    let mut writer = ProgressWriter(Staging::new(committer, &view, name));
     let refusal = match advance_deployment(&mut writer, name, time) {
-        Ok(()) => return commit_progress(context, writer.0.finish(())).await,
+        Ok(()) => return commit_progress(committer, writer.0.finish(())).await,
         Err(ProgressError::Staging(error)) => error,
-        Err(ProgressError::NeedsAuthor) => match commit_as_author(context, stack, time).await {
+        Err(ProgressError::NeedsAuthor) => match commit_as_author(committer, stack, time).await {
             Ok(()) => return Ok(()),
             Err(error) if is_transient(&error) => return Err(StepError::Commit(error)),
             Err(error) => error,
@@ -62,33 +62,33 @@ pub(crate) async fn advance_stack(
     let mut changes = fail_deployment(writer.0.state(), &mut failed, refusal.to_string(), time.now);
     changes.push(Change::update(Object::Stack(Arc::new(failed))));
     writer.0.add(Vec::new(), changes).map_err(StepError::Commit)?;
-    commit_progress(context, writer.0.finish(())).await
+    commit_progress(committer, writer.0.finish(())).await
 }
 
 async fn commit_progress(
-    context: &Context,
+    committer: &Committer,
     WritePlan { guards, changes, .. }: WritePlan<()>,
 ) -> Result<(), StepError> {
     if changes.is_empty() {
         return Ok(());
     }
 
-    let _lock = context.stacks_lock.lock().await;
-    match context.store.propose(Batch { by: Actor::Planner, guards, changes }).await {
+    let _lock = committer.stacks_lock.lock().await;
+    match committer.store.propose(Batch { by: Actor::Planner, guards, changes }).await {
         // The conflicting change causes the next pass.
         Ok(_) | Err(ProposeError::Conflict(_)) => Ok(()),
         Err(error) => Err(StepError::Propose(error)),
     }
 }
 
-async fn commit_as_author(context: &Context, stack: &Stack, time: LeaderTime) -> ApiResult<()> {
+async fn commit_as_author(committer: &Committer, stack: &Stack, time: LeaderTime) -> ApiResult<()> {
     let request = ApiRequest::of_deployment(stack);
-    let _locks = super::deploy::lock_stack_writes(context).await;
+    let _locks = committer.lock_stack_writes().await;
 
     let plan_write = |view: &View| {
         require_stack(view, &stack.name)?;
 
-        let mut staging = Staging::new(context, view, &stack.name);
+        let mut staging = Staging::new(committer, view, &stack.name);
         // A newer deployment has its own author.
         if view.state.version(Key::Stack(stack.id)) == Some(stack.version) {
             advance_deployment(&mut staging, &stack.name, time)?;
@@ -96,7 +96,7 @@ async fn commit_as_author(context: &Context, stack: &Stack, time: LeaderTime) ->
         Ok(staging.finish(()))
     };
 
-    commit(context, &request, plan_write).await
+    commit(committer, &request, plan_write).await
 }
 
 fn is_transient(error: &ApiError) -> bool {

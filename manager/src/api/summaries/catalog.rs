@@ -43,7 +43,7 @@ declare_summaries! {
     |context: &Context, survey: &ClusterSurvey, usage: &ClusterUsage, inputs: &Inputs<'_>, view: &View, parameters: &Parameters|
     overview: overview::Overview = overview::build(inputs);
     /// Errors first. Filters: `stack`, `service`, `node`.
-    problems: Page<Problem> = problems::list(view, parameters, survey.list_problems(context, view))?;
+    problems: Page<Problem> = problems::list(view, parameters, survey.list_problems(&context.problems, view))?;
     /// Newest first.
     events: Page<events::EventRow> = events::list(&context.events, view, parameters);
     /// Managers first, then by name. Filters: `service` (its nodes), `unsettled=1` (nodes whose
@@ -61,7 +61,7 @@ declare_summaries! {
     services: Page<services::ServiceRow> = services::list(inputs, parameters)?;
     /// Takes `service`.
     service: services::ServiceDetail = {
-        let traffic = parameters.service(view)?.and_then(|service| context.usage.canary_traffic(&view.state, service));
+        let traffic = parameters.service(view)?.and_then(|service| context.status.usage.canary_traffic(&view.state, service));
         services::detail(inputs, parameters, traffic.as_deref())?
     };
     /// Takes `stack` or `service`. Newest first.
@@ -121,7 +121,7 @@ pub(super) fn compute(
         })
         .collect();
 
-    let usage = context.usage.current();
+    let usage = context.status.usage.current();
     let inputs = &Inputs {
         view,
         now: snapshot.survey.now,

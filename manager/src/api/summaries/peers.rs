@@ -72,7 +72,7 @@ async fn update_report(context: &Context, leader: &RemoteManager) -> Result<(), 
 
     // A leader of 0.1 lacks this endpoint. The faults of its predecessor must not remain.
     let faults: Result<LeaderFaults, _> = fetch(context, leader, LEADER_FAULTS_PATH).await;
-    context.summarizer.leader_report().faults = faults.as_ref().cloned().unwrap_or_default();
+    context.problems.record_leader_faults(faults.as_ref().cloned().unwrap_or_default());
     faults.map(drop)
 }
 

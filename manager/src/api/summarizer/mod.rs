@@ -3,7 +3,6 @@
 pub(super) mod snapshot;
 pub(super) mod work_queue;
 
-use crate::api::leader_status::LeaderFaults;
 use snapshot::SnapshotCache;
 use std::sync::{Mutex, MutexGuard};
 use swarm_types::NodeId;
@@ -17,12 +16,11 @@ pub(super) struct Summarizer {
     leader_report: Mutex<LeaderReport>,
 }
 
-/// The managers that the leader did not reach, and its faults, when this follower last asked.
+/// The managers that the leader did not reach when this follower last asked.
 #[derive(Default)]
 pub(super) struct LeaderReport {
     pub(super) requested_at: Option<Instant>,
     pub(super) unreachable: Vec<NodeId>,
-    pub(super) faults: LeaderFaults,
 }
 
 impl Summarizer {

@@ -3,7 +3,6 @@
 mod audit_log;
 mod events;
 mod extensions;
-mod golden;
 mod hostile;
 mod invalid_services;
 mod leader;

@@ -63,7 +63,7 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
         plan_credential(view, request.subject, user, &credential, plan)
     };
 
-    let issued = commit(context, request, plan_write).await?;
+    let issued = commit(&context.committer, request, plan_write).await?;
     json(StatusCode::CREATED, &complete_credential(context, issued))
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn rotate(context: &Context, request: &ApiRequest) -> ApiResult
         plan_credential(view, request.subject, user, &credential, plan)
     };
 
-    let issued = commit(context, request, plan_write).await?;
+    let issued = commit(&context.committer, request, plan_write).await?;
     json(StatusCode::OK, &complete_credential(context, issued))
 }
 
@@ -111,7 +111,7 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
         Ok(plan)
     };
 
-    let warnings = commit(context, request, plan_write).await?;
+    let warnings = commit(&context.committer, request, plan_write).await?;
     json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
 }
 
@@ -128,7 +128,7 @@ pub(crate) async fn resume(context: &Context, request: &ApiRequest) -> ApiResult
         ))
     };
 
-    commit(context, request, plan_write).await
+    commit(&context.committer, request, plan_write).await
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -153,5 +153,5 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
         Ok(WritePlan::new(vec![Change::delete(&user)], empty(StatusCode::NO_CONTENT)))
     };
 
-    commit(context, request, plan_write).await
+    commit(&context.committer, request, plan_write).await
 }

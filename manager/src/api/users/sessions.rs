@@ -82,7 +82,7 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
     };
 
     let _lock = context.sessions_lock.lock().await;
-    commit(context, request, plan_write).await
+    commit(&context.committer, request, plan_write).await
 }
 
 /// The API port calls this for a browser, which has no credential yet.
@@ -112,7 +112,7 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
     };
 
     let _lock = context.sessions_lock.lock().await;
-    commit(context, request, plan_write).await
+    commit(&context.committer, request, plan_write).await
 }
 
 /// Has no effect for a client without a session.
@@ -124,7 +124,7 @@ pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResul
     };
 
     let _lock = context.sessions_lock.lock().await;
-    commit(context, request, plan_write).await
+    commit(&context.committer, request, plan_write).await
 }
 
 /// Ends all links and sessions of one user, except those with more rights than the client.
@@ -145,7 +145,7 @@ pub(crate) async fn remove_all(context: &Context, request: &ApiRequest) -> ApiRe
     let _lock = context.sessions_lock.lock().await;
     // A deposed leader would find nothing to delete, and report success.
     linearizable_state(&context.store).await?;
-    commit(context, request, plan_write).await
+    commit(&context.committer, request, plan_write).await
 }
 
 fn plan_removal(

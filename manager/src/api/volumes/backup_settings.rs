@@ -38,7 +38,8 @@ pub(in crate::api) async fn enable(context: &Context, request: &ApiRequest) -> A
 
     let state_snapshots = prepare_target(context, &body).await?;
     let status =
-        commit(context, request, |view| plan_enable(view, &body, &state_snapshots)).await?;
+        commit(&context.committer, request, |view| plan_enable(view, &body, &state_snapshots))
+            .await?;
     json(StatusCode::OK, &status)
 }
 
@@ -131,7 +132,7 @@ pub(in crate::api) async fn disable(context: &Context, request: &ApiRequest) -> 
         Ok(plan_settings(view, &BackupSettings { enabled_at: None, ..(**stored).clone() }, changes))
     };
 
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 fn plan_settings(

@@ -45,6 +45,7 @@ pub(in crate::api) fn list_runs(context: &Context, request: &ApiRequest, view: &
     };
     let progress_of = |source| {
         context
+            .status
             .backup_progress
             .of(source)
             .map(|progress| (progress.done_bytes, progress.total_bytes))
@@ -96,7 +97,7 @@ async fn start_run(context: &Context, request: &ApiRequest, kind: BackupRunKind)
         )
     };
 
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 pub(in crate::api) async fn accept(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -128,7 +129,7 @@ pub(in crate::api) async fn accept(context: &Context, request: &ApiRequest) -> A
         )
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
 

@@ -45,7 +45,10 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     }
 
     // The audit log has the request before the node deletes a file.
-    commit(context, request, |view| Ok(plan_audit_record(&view.state, request, &detail))).await?;
+    commit(&context.committer, request, |view| {
+        Ok(plan_audit_record(&view.state, request, &detail))
+    })
+    .await?;
     VolumeStream::open(streams(context)?, ProvenRequest::remove(&proof))
         .await?
         .reader
@@ -68,7 +71,7 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
             ..WritePlan::new(Vec::from_iter(change), empty(StatusCode::NO_CONTENT))
         })
     };
-    commit(context, request, plan).await
+    commit(&context.committer, request, plan).await
 }
 
 fn require_unused(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
@@ -145,7 +148,7 @@ pub(in crate::api) async fn record_import(context: &Context, request: &ApiReques
         })
     };
 
-    commit(context, request, plan).await
+    commit(&context.committer, request, plan).await
 }
 
 pub(in crate::api) fn require_not_moving(state: &State, name: &str) -> Result<(), VolumeError> {

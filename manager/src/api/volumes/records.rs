@@ -46,7 +46,7 @@ pub(in crate::api) fn list_moves(context: &Context, _: &ApiRequest, view: &View)
     let moves = view.state.volumes().moves().filter(|stored| shows_move(view, stored));
     let mut moves: Vec<_> = moves
         .map(|stored| {
-            move_status(&view.state, stored, context.move_progress.copied_bytes(stored.id))
+            move_status(&view.state, stored, context.status.move_progress.copied_bytes(stored.id))
         })
         .collect();
 
@@ -79,7 +79,7 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
         Ok(WritePlan { detail, ..WritePlan::new(changes, response) })
     };
 
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
@@ -125,7 +125,7 @@ pub(in crate::api) async fn cancel(context: &Context, request: &ApiRequest) -> A
         Ok(WritePlan { detail: request.target.clone(), ..WritePlan::new(changes, status) })
     };
 
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 pub(in crate::api) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -137,7 +137,7 @@ pub(in crate::api) async fn forget(context: &Context, request: &ApiRequest) -> A
         })
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -166,7 +166,7 @@ pub(in crate::api) async fn adopt(context: &Context, request: &ApiRequest) -> Ap
         })
     };
 
-    commit(context, request, plan_write).await?;
+    commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
 

@@ -66,7 +66,7 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
         Ok(WritePlan { detail, ..WritePlan::new(started.changes, response) })
     };
 
-    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
 /// Only an admin of the cluster sees a move that is no restore.

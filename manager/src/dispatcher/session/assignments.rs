@@ -4,12 +4,14 @@
 //! An assignment includes the secrets, configs and registry credentials that the node's live tasks
 //! need. They are withdrawn when the last such task ends.
 
-use crate::dispatcher::networks::{
-    self,
-    journal::{Journal, NetworkCursor, NetworkUpdate},
-    proxy_table::PROXY_NETWORK,
+use crate::dispatcher::{
+    networks::{
+        self,
+        journal::{Journal, NetworkCursor, NetworkUpdate},
+        proxy_table::PROXY_NETWORK,
+    },
+    restrictions::task_restriction,
 };
-use crate::dispatcher::restrictions::task_restriction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -461,5 +463,13 @@ fn fallback_addrs(state: &State, except: NodeId) -> Vec<String> {
     addresses.take(FALLBACK_ADDRS_MAX).collect()
 }
 
+/// Returns the first assignment of a session. The tests of admission compare its size with the
+/// budget of a stack.
+pub fn complete_assignment(state: &State, node: NodeId) -> Option<Assignment> {
+    let mut sent = SentAssignments::default();
+    let update = sent.network_update(&mut Journal::new(state.clone()), state, node);
+    sent.assign(state, node, update)
+}
+
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -2,7 +2,7 @@
 //! unreachable.
 
 use crate::{
-    dispatcher::shared::{DispatcherState, LeaderStatus},
+    dispatcher::shared::{DispatcherState, LeaderPresence},
     store::Leadership,
 };
 use std::{sync::Arc, time::Duration};
@@ -55,7 +55,7 @@ pub(crate) async fn send_digests(shared: Arc<DispatcherState>) {
             changed = leadership.changed() => if changed.is_err() { return } else { false },
         };
 
-        if sent || *shared.leader_status.borrow() == LeaderStatus::NoLeader {
+        if sent || *shared.leader_presence.borrow() == LeaderPresence::NoLeader {
             reached_at = Instant::now();
         }
         if !sent {

@@ -66,10 +66,9 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ca::first_node;
     use std::sync::Arc;
     use swarm_state::{Batch, Change, Cluster, Object};
-    use swarm_types::{Actor, Availability, ClusterId, JoinTokens, Swarm, Timestamp};
+    use swarm_types::{Actor, ClusterId, JoinTokens, Swarm, Timestamp};
 
     const M: Role = Role::Manager;
     const W: Role = Role::Worker;
@@ -100,11 +99,10 @@ mod tests {
         let cluster = Cluster::new(api, String::new());
         let mut changes = vec![Change::create(Object::Cluster(Arc::new(cluster)))];
         for (n, desired, role) in nodes {
-            let mut node = first_node(
+            let mut node = swarm_fixtures::manager(
                 id(*n),
                 u64::from(*n),
                 "10.0.0.1:2377",
-                Availability::Active,
                 Timestamp::default(),
             );
             (node.api.spec.role, node.role) = (*desired, *role);

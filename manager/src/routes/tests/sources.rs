@@ -1,7 +1,6 @@
 //! Tests which source serves a name, and what the operator reads about it.
 
 use super::*;
-use crate::controllers::{certificates::Certificates, driver::drive};
 use std::time::UNIX_EPOCH;
 use swarm_pki::ServerCertificate;
 use swarm_types::{
@@ -147,21 +146,6 @@ fn problems_are_reported_only_while_the_proxy_is_on_and_never_with_a_key() {
         check_proxy(&world.state, &list_routes(&world.state, world.now)).is_empty()
             && served_names(&world).is_empty()
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_loop_writes_nothing_while_the_proxy_is_off_or_idle() {
-    for is_enabled in [false, true] {
-        let mut world = World::with_routes("wiki.internal");
-        world.configure(|proxy| proxy.enabled = is_enabled);
-        let (store, _log, _leadership_tx) =
-            crate::store::testing::LocalLog::store(world.state.clone());
-        let running = tokio::spawn(drive(store.clone(), Default::default(), |term| {
-            Certificates::new(term, Arc::new(|_| Box::pin(async {})))
-        }));
-        assert!(tokio::time::timeout(HOUR, running).await.is_err());
-        assert_eq!(store.state().applied() - world.state.applied(), u64::from(is_enabled));
-    }
 }
 
 #[test]

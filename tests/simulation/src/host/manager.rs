@@ -124,12 +124,16 @@ pub(crate) async fn run(setup: ManagerSetup) {
         logs.clone(),
     );
     let webhook = setup.webhook.clone();
-    let context = context.with_alert_sender(Arc::new(move |_, message| {
-        Box::pin(webhook.clone().receive(serde_json::json!(message)))
-    }));
     let docker_api = api::router(context.clone());
     let controllers = controllers::Dependencies {
-        context: context.clone(),
+        node_id: node_id(host_index),
+        status: context.status.clone(),
+        committer: context.committer.clone(),
+        problems: context.problems.clone(),
+        engine: context.local_engine(),
+        alert_sender: Arc::new(move |_, message| {
+            Box::pin(webhook.clone().receive(serde_json::json!(message)))
+        }),
         dispatcher: dispatcher.clone(),
         usage_link: Arc::clone(&leader_client) as Arc<_>,
         copier: Arc::clone(&setup.volumes) as Arc<_>,

@@ -8,7 +8,7 @@ pub(in crate::api) use services::ServiceStep;
 pub(super) use services::fill_ids;
 
 use crate::api::{
-    ApiError, Context,
+    ApiError, Committer,
     commit::{WritePlan, hide_other_stacks},
     status::ApiResult,
 };
@@ -22,7 +22,7 @@ use swarm_types::{Actor, Labels, STACK_LABEL, access::stack_of, validate::NAME_C
 /// [`commit`](crate::api::commit::commit) checks the quota.
 #[derive(Clone)]
 pub(in crate::api) struct Staging<'a> {
-    context: &'a Context,
+    committer: &'a Committer,
     stack: String,
     /// The state that the batch will apply to.
     base: State,
@@ -37,9 +37,9 @@ pub(in crate::api) struct Staging<'a> {
 }
 
 impl<'a> Staging<'a> {
-    pub(in crate::api) fn new(context: &'a Context, view: &View, stack: &str) -> Self {
+    pub(in crate::api) fn new(committer: &'a Committer, view: &View, stack: &str) -> Self {
         Self {
-            context,
+            committer,
             stack: stack.to_owned(),
             base: view.state.clone(),
             view: view.clone(),

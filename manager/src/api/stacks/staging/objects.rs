@@ -41,7 +41,7 @@ impl Staging<'_> {
         }
 
         let network = ValidNetwork::new(spec.clone())?;
-        let plan = plan_write(&network, self.context, &self.view, "")?;
+        let plan = plan_write(&network, self.committer, &self.view, "")?;
         let (id, _) = self.add_plan(plan)?;
 
         let warning =
@@ -67,14 +67,14 @@ impl Staging<'_> {
 
         let Some(stored) = stored.filter(|stored| stored.spec.name == spec.name) else {
             let object = CreatePayload::<K>::new(spec.clone()).into_object()?;
-            let plan = plan_write(&object, self.context, &self.view, "")?;
+            let plan = plan_write(&object, self.committer, &self.view, "")?;
             return Ok((self.add_plan(plan)?, 1));
         };
 
         let admit = |spec| {
             plan_write(
                 &UpdatePayload::<K>::staged(spec, stored.version),
-                self.context,
+                self.committer,
                 &self.view,
                 &stored.id.to_string(),
             )

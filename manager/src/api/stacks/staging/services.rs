@@ -136,7 +136,7 @@ impl Staging<'_> {
         let mut released = BTreeSet::new();
         let plan = loop {
             match plan_stack_service(
-                self.context,
+                self.committer,
                 &self.view,
                 spec.clone(),
                 step.auth.clone(),

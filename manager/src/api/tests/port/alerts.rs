@@ -69,7 +69,7 @@ async fn an_alert_quotes_no_environment() {
     task.status.err = "invalid environment variable: KEY=hunter2".into();
     let changes = vec![Change::update(Object::Task(Arc::new(task)))];
     world.store.propose(Batch { by: Actor::Agent, guards: vec![], changes }).await.unwrap();
-    let (problems, _) = survey_for_alerts(&world.context, &world.store.state());
+    let (problems, _) = survey_for_alerts(&world.context.problems, &world.store.state());
     let cause = &problems.iter().find(|problem| problem.check == "tasks").unwrap().cause;
     assert!(cause.contains("environment variable") && !cause.contains("hunter2"), "{cause}");
 }

@@ -68,7 +68,7 @@ fn failed(error: &str) -> Option<BackupAttempt> {
 }
 
 fn list_alerts(world: &World) -> Vec<String> {
-    let problems = survey_for_alerts(&world.context, &world.store.state())
+    let problems = survey_for_alerts(&world.context.problems, &world.store.state())
         .0
         .into_iter()
         .filter(|it| it.check.starts_with("backup"));
@@ -202,7 +202,7 @@ async fn a_slow_step_is_a_problem_of_its_stack_while_it_lasts() {
     let source = world.store.state().backups().sources_of("shop_data").next().unwrap().0.id;
     let cause = "the dump has made almost no progress for 5m".to_owned();
 
-    world.context.backup_progress.set_slow_backups(vec![swarm_health::SlowBackup {
+    world.context.status.backup_progress.set_slow_backups(vec![swarm_health::SlowBackup {
         source,
         since: crate::now(),
         cause,
@@ -221,7 +221,7 @@ async fn a_slow_step_is_a_problem_of_its_stack_while_it_lasts() {
             .to_string()
             .contains("shop_data")
     );
-    world.context.backup_progress.set_slow_backups(Vec::new());
+    world.context.status.backup_progress.set_slow_backups(Vec::new());
     assert!(list_alerts(&world).is_empty());
 }
 

@@ -9,7 +9,8 @@ pub(super) fn problems(world: &World) -> Vec<String> {
         state: world.store.state(),
         principal: swarm_access::Principal::local(),
     };
-    let problems = ClusterSurvey::new(&view, Vec::new()).list_problems(&world.context, &view);
+    let problems =
+        ClusterSurvey::new(&view, Vec::new()).list_problems(&world.context.problems, &view);
     problems
         .iter()
         .filter(|problem| problem.check == "users")

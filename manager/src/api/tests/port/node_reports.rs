@@ -77,7 +77,9 @@ async fn switch_port(world: &World, is_enabled: bool) {
 async fn usage_and_volumes_exist_only_while_the_port_is_on() {
     let world = World::new();
     let node = Arc::new(FakeNode::default());
-    tokio::spawn(world.context.usage.clone().run(world.store.clone(), Arc::clone(&node) as _));
+    tokio::spawn(
+        world.context.status.usage.clone().run(world.store.clone(), Arc::clone(&node) as _),
+    );
     let get = async |query| world.get(&format!("/swarm/summaries/{query}")).await.1;
     sleep(SEVERAL_STEPS).await;
     assert_eq!(node.requests.load(Relaxed), 0);

@@ -302,8 +302,8 @@ async fn a_follower_lists_the_problems_that_only_the_leader_observes() {
         ..Default::default()
     };
     let context = leader.context.clone();
-    context.autoscaling.replace([(web.id, (web.spec_version, status))].into());
-    context.controller_failures.send_replace(
+    context.status.autoscaling.replace([(web.id, (web.spec_version, status))].into());
+    context.status.controller_failures.send_replace(
         [("planner", (tokio::time::Instant::now(), "the disk is full".to_owned()))].into(),
     );
     tokio::time::advance(Duration::from_secs(31)).await;
@@ -327,8 +327,8 @@ async fn a_follower_lists_the_problems_that_only_the_leader_observes() {
     }));
     assert_eq!(list(&follower).await, of_leader);
 
-    context.autoscaling.replace(Default::default());
-    context.controller_failures.send_replace(Default::default());
+    context.status.autoscaling.replace(Default::default());
+    context.status.controller_failures.send_replace(Default::default());
     tokio::time::advance(Duration::from_secs(3)).await;
     assert!(list(&follower).await.is_empty());
 }
@@ -353,7 +353,7 @@ async fn the_doctor_and_the_overview_list_the_same_problems() {
     let mut paused = (**state.service_named("paused").unwrap()).clone();
     paused.update.get_or_insert_default().state = swarm_types::UpdateState::Paused;
     world.put(Object::Service(Arc::new(paused))).await;
-    world.context.controller_failures.send_replace(
+    world.context.status.controller_failures.send_replace(
         [("planner", (tokio::time::Instant::now(), "the disk is full".to_owned()))].into(),
     );
     tokio::time::advance(Duration::from_secs(31)).await;

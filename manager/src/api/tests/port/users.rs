@@ -61,7 +61,7 @@ async fn a_deployer_restricts_its_stack_with_warnings_and_its_token_is_not_store
             ..ClusterSurvey::new(&view, Vec::new())
         };
         survey
-            .list_problems(&world.context, &view)
+            .list_problems(&world.context.problems, &view)
             .iter()
             .filter(|problem| problem.check == "users")
             .count()

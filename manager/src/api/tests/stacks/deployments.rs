@@ -6,12 +6,8 @@ mod compose_flag;
 mod user_data;
 
 use super::*;
-use crate::{
-    api::advance_stack,
-    controllers::{deployer::Deployer, driver::drive},
-};
+use crate::api::advance_stack;
 use swarm_deploy::LeaderTime;
-use swarm_types::deploy::Outcome;
 
 pub(super) const DEPLOY: &str = "/swarm/stacks/shop/deploy";
 pub(super) const ROLLBACK: &str = "/swarm/stacks/shop/rollback";
@@ -51,7 +47,7 @@ async fn settle(world: &World) -> Value {
     let mut applied = 0;
     while std::mem::replace(&mut applied, world.store.state().applied()) != applied {
         advance_stack(
-            &world.context,
+            &world.context.committer,
             "shop",
             LeaderTime { now: crate::now(), leader_since: crate::now() },
         )
@@ -384,7 +380,7 @@ async fn a_canary_holds_the_deployment_and_a_rollback_starts_none() {
         now: crate::now().after(std::time::Duration::from_secs(3600)),
         leader_since: crate::now(),
     };
-    advance_stack(&world.context, "shop", later).await.unwrap();
+    advance_stack(&world.context.committer, "shop", later).await.unwrap();
     assert_eq!(settle(&world).await["Services"][0]["Phase"], "canary");
     succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
     assert_eq!(live(&world), "web:1/1 key/1");
@@ -402,36 +398,4 @@ async fn a_removal_is_one_write_and_ends_the_deployment() {
     let state = world.store.state();
     assert_eq!((state.applied(), state.stacks().revisions().count()), (applied + 1, 0));
     assert!(state.access().policy("shop").is_some());
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_leader_finishes_a_deployment_and_deletes_a_stack_without_services() {
-    let (world, deployer) = shop().await;
-    let context = world.context.clone();
-    tokio::spawn(drive(world.store.clone(), Default::default(), move |_| {
-        Deployer::new(context.clone())
-    }));
-    let reaches = async |outcome| {
-        let mut states = world.store.watch_state();
-        let reached = states.wait_for(|state| {
-            state.stacks().named("shop").map(|stack| stack.deployment.outcome) == outcome
-        });
-        tokio::time::timeout(std::time::Duration::from_secs(60), reached).await.unwrap().unwrap();
-    };
-    allowed(
-        deployer
-            .post(
-                DEPLOY,
-                &with(
-                    file("AAAA", &[idle("shop_web", "web:1")]),
-                    "/Source/Text",
-                    json!("services:"),
-                ),
-            )
-            .await,
-    );
-    reaches(Some(Outcome::Succeeded)).await;
-    assert_eq!(allowed(deployer.get("/swarm/stacks/shop/source").await)["Text"], "services:");
-    allowed(world.delete("/services/shop_web").await);
-    reaches(None).await;
 }

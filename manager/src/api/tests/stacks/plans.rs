@@ -58,7 +58,9 @@ pub(super) async fn settle(world: &World) {
         );
         let changes = state.tasks().filter_map(report).chain(volumes).collect();
         world.store.propose(Batch { by: Actor::Agent, guards: Vec::new(), changes }).await.unwrap();
-        advance_stack(&world.context, "shop", LeaderTime { now, leader_since }).await.unwrap();
+        advance_stack(&world.context.committer, "shop", LeaderTime { now, leader_since })
+            .await
+            .unwrap();
         if world
             .store
             .state()

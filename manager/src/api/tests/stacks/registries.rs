@@ -204,7 +204,7 @@ async fn a_refused_login_is_a_problem_of_its_stack() {
         error: "expired".into(),
         since: crate::now(),
     };
-    world.context.login_failures.send_replace(vec![
+    world.context.status.login_failures.send_replace(vec![
         failure(LoginOwner::Cluster),
         failure(LoginOwner::Stack("shop".into())),
     ]);

@@ -1,11 +1,10 @@
 //! Tests that incremental network updates give a node the same view as a complete one.
 
 use super::*;
-use crate::ca::first_node;
 use std::sync::Arc;
 use swarm_protocol::{AgentView, Assignment, Generation, NetworkView, PayloadDelta};
 use swarm_state::{Attachment, Batch, Change, Event, Network, Object};
-use swarm_types::{Actor, Availability, ServiceId, SpecId, TaskId, TaskState};
+use swarm_types::{Actor, ServiceId, SpecId, TaskId, TaskState};
 
 const NETWORKS: u8 = 2;
 
@@ -30,13 +29,7 @@ impl World {
         let mut objects = vec![Object::Spec(Arc::new(spec))];
         let at = swarm_types::Timestamp::default();
         objects.extend((0..4).map(|n| {
-            Object::Node(Arc::new(first_node(
-                node(n),
-                n.into(),
-                "10.0.0.1:2377",
-                Availability::Active,
-                at,
-            )))
+            Object::Node(Arc::new(swarm_fixtures::manager(node(n), n.into(), "10.0.0.1:2377", at)))
         }));
         for n in 0..NETWORKS {
             let network = serde_json::json!({
@@ -316,11 +309,10 @@ fn a_cursor_older_than_the_journal_gets_a_complete_update() {
 fn new_sessions_share_the_addresses_of_all_nodes_and_get_the_changes_since() {
     let mut world = World::new();
     let set_address = |world: &mut World, n: u8, host: u8| {
-        let mut changed = first_node(
+        let mut changed = swarm_fixtures::manager(
             node(n),
             n.into(),
             "10.0.0.1:2377",
-            Availability::Active,
             swarm_types::Timestamp::default(),
         );
         changed.api.version = world.state.version(Key::Node(node(n))).unwrap_or_default();

@@ -1,19 +1,12 @@
 //! Tests the secrets and fallback addresses that a node receives.
 
 use super::*;
-use crate::{ca::first_node, dispatcher::networks::journal::EntryEffect, store::Committed};
+use crate::{dispatcher::networks::journal::EntryEffect, store::Committed};
 use swarm_state::{Batch, Change, Object};
 use swarm_types::{
-    Actor, Availability, ContainerSpec, PayloadObject, PayloadSpec, SecretId, SecretReference,
-    SharedSpec, TaskSpec, TaskStatus, Timestamp, Version,
+    Actor, ContainerSpec, PayloadObject, PayloadSpec, SecretId, SecretReference, SharedSpec,
+    TaskSpec, TaskStatus, Timestamp, Version,
 };
-
-/// Returns the first assignment of a session.
-pub(crate) fn complete_assignment(state: &State, node: NodeId) -> Assignment {
-    let mut sent = SentAssignments::default();
-    let update = sent.network_update(&mut Journal::new(state.clone()), state, node);
-    sent.assign(state, node, update).unwrap()
-}
 
 fn node(n: u8) -> NodeId {
     NodeId::from_random([n; 16])
@@ -96,11 +89,10 @@ fn secret_changes(
 fn a_node_has_a_secret_only_while_a_task_needs_it() {
     let mut world = World::default();
     let nodes = [1, 2].map(|n| {
-        Object::Node(Arc::new(first_node(
+        Object::Node(Arc::new(swarm_fixtures::manager(
             node(n),
             n.into(),
             "10.0.0.1:2377",
-            Availability::Active,
             Timestamp::default(),
         )))
     });
@@ -135,13 +127,8 @@ fn a_node_has_a_secret_only_while_a_task_needs_it() {
 fn some_workers_are_listed_as_fallback_addresses() {
     let mut world = World::default();
     let nodes = (1..=20).map(|n| {
-        let mut node = first_node(
-            node(n),
-            n.into(),
-            "10.0.0.1:4242",
-            Availability::Active,
-            Timestamp::default(),
-        );
+        let mut node =
+            swarm_fixtures::manager(node(n), n.into(), "10.0.0.1:4242", Timestamp::default());
         node.api.status.addr = if n == 3 { "fd00::3".to_owned() } else { format!("10.0.0.{n}") };
         if n > 1 {
             node.manager_addr = None;
@@ -237,13 +224,7 @@ fn a_login_reaches_only_the_nodes_with_its_images_and_changes_no_task() {
     service.current.registry_auth =
         Some(Arc::new(RegistryAuth::of_password("r.test", "ci", "token")));
     let nodes = [1, 2].map(|n| {
-        Object::Node(Arc::new(first_node(
-            node(n),
-            n.into(),
-            "10.0.0.1:2377",
-            Availability::Active,
-            now,
-        )))
+        Object::Node(Arc::new(swarm_fixtures::manager(node(n), n.into(), "10.0.0.1:2377", now)))
     });
     world.put(Actor::Operator, nodes.into());
     world.put(

@@ -118,7 +118,7 @@ async fn accepted_specs_stay_within_the_budgets() {
         run_tasks(&mut state, crate::now(), TaskState::Failed);
         run_tasks(&mut state, crate::now().after(Duration::from_secs(60)), TaskState::Running);
 
-        let assignment = complete_assignment(&state, node_id(2));
+        let assignment = complete_assignment(&state, node_id(2)).unwrap();
         let sent_bytes = rmp_serde::to_vec_named(&assignment).unwrap().len() as u64;
         let stored_bytes = state.snapshot_bytes().unwrap();
         let running =

@@ -1,7 +1,7 @@
 //! Loads the manager directories of past releases. No loop runs and no certificate is verified, so
 //! the date has no effect.
 
-use super::{NoOtherManager, World, filter};
+use super::World;
 use crate::{
     disk_space::DiskSpace,
     raft::{TypeConfig, state_machine::StateMachine},
@@ -12,6 +12,7 @@ use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftStateMachine};
 use serde::Deserialize;
 use std::{collections::BTreeMap, io::Read as _, num::NonZeroUsize, path::Path, sync::Arc};
+use swarm_engine_api::with_parameter;
 use swarm_pki::UnlockKey;
 use swarm_raftlog::{Kek, Keys, RaftLog, SnapshotStore};
 use swarm_state::{Object, State};
@@ -28,22 +29,22 @@ async fn golden_manager_directories_show_the_recorded_objects() -> Result<()> {
             state.secret_named("password").unwrap().spec.data,
             b"password\n".to_vec().into()
         );
-        let world = World::with(state, Arc::new(NoOtherManager));
+        let world = World::new(state);
         for kind in ["swarm", "nodes", "services", "tasks", "networks", "secrets", "configs"] {
             let query = if kind == "tasks" {
-                filter(&[("runtime", "container"), ("runtime", "attachment")])
+                with_parameter("", "filters", r#"{"runtime":{"attachment":true,"container":true}}"#)
             } else {
                 String::new()
             };
             // `ManagerStatus` comes from a running Raft member.
             golden.expect_objects(
                 kind,
-                world.get(&format!("/{kind}?{query}")).await.1,
+                world.admin.get(&format!("/{kind}{query}")).await.1,
                 &["ManagerStatus"],
             )?;
         }
         for path in golden.extension_responses()?.keys() {
-            golden.expect_extension_response(path, &world.get(path).await.1)?;
+            golden.expect_extension_response(path, &world.admin.get(path).await.1)?;
         }
     }
     Ok(())
