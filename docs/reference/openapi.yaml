@@ -1,4 +1,4 @@
-# `make reference` generates this file from `manager/src/api/endpoints.rs`.
+# `make reference` generates this file from `manager/api/src/endpoints.rs`.
 openapi: 3.1.0
 info:
   description: |

@@ -57,7 +57,7 @@ pub struct Config {
     pub raft_entries_kept: u64,
     /// Only the program embeds them, so the library and its tests do not depend on them.
     #[arg(skip)]
-    pub web_files: &'static [crate::api::WebFile],
+    pub web_files: &'static [swarm_api::WebFile],
 }
 
 impl Config {

@@ -1,24 +1,20 @@
 //! The manager's private Unix socket, and the routes on it with which the local agent controls the
 //! manager process.
 
-use crate::{
-    api,
-    ca::Authority,
-    call::CallError,
-    dispatcher::Dispatcher,
-    epochs::{self, successor},
-    raft::{RaftNode, membership::MembershipError},
-    store::Leadership,
-};
+use crate::ca::Authority;
 use axum::{Json, Router, extract::State, routing::get, routing::post};
 use http::StatusCode;
 use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
+use swarm_admission::ineffective;
+use swarm_dispatcher::{Dispatcher, epoch_choice};
 use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::{
     ManagerAddresses, ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths,
 };
+use swarm_raft::{MembershipError, RaftNode};
+use swarm_store::{Leadership, call::CallError, epochs};
 use swarm_types::{ClusterId, Finding, NodeId, RemoteManager, limits};
 use tokio::{
     net::UnixListener,
@@ -87,7 +83,7 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
     let state = store.state();
     let peers = store.peers();
     let leadership = store.leadership().borrow().clone();
-    let (nodes, managers, cluster) = api::cluster_info(&state, &peers);
+    let (nodes, managers, cluster) = swarm_api::cluster_info(&state, &peers);
 
     let reachable_managers =
         peers.iter().filter(|peer| peer.voter && peer.reachable != Some(false)).count() as u64;
@@ -110,10 +106,10 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
             .slow_disk_warning()
             .into_iter()
             .chain(raft.restart_warning())
-            .chain(api::swarm_warnings(&state))
+            .chain(ineffective::swarm_warnings(&state))
             .collect(),
-        findings: successor::superseded(&state)
-            .or_else(|| epochs::check_newer_nodes(&state, epochs::unix_time()))
+        findings: epochs::superseded(&state)
+            .or_else(|| epoch_choice::check_newer_nodes(&state, epoch_choice::unix_time()))
             .into_iter()
             .chain(control.older_managers_rx.borrow().clone())
             .chain(control.api_fault_rx.borrow().clone())

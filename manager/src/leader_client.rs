@@ -1,16 +1,6 @@
 //! Routes the requests of the API, the dispatcher and the log broker to the leader or to all
 //! managers. A request to this manager is a direct call. All others use port 2377.
 
-use crate::{
-    api,
-    dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture},
-    logs::NodeNotifier,
-    node_reports::UsageLink,
-    node_streams::StreamLink,
-    peer::Peers,
-    raft::membership::{Membership, MembershipError},
-    store::{Leadership, Store},
-};
 use axum::body::Body;
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use http::Request;
@@ -19,6 +9,8 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
+use swarm_dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture};
+use swarm_nodes::{logs::NodeNotifier, reports::UsageLink, streams::StreamLink};
 use swarm_protocol::{
     DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription,
     LogSubscriptionRelay,
@@ -27,7 +19,9 @@ use swarm_protocol::{
     paths,
     usage::{NodeReport, UsageRequest},
 };
+use swarm_raft::{MembershipError, membership::Membership};
 use swarm_rpc::RpcError;
+use swarm_store::{Leadership, Store, peer::Peers};
 use swarm_types::{NodeDiagnosis, NodeId, RemoteManager, StreamId, SubscriptionId, Timestamp};
 
 /// The time that a former leader has to respond to a forwarded request.
@@ -335,7 +329,7 @@ impl StreamLink for LeaderClient {
             })
         });
 
-        Box::pin(crate::dispatcher::collect_sources(
+        Box::pin(swarm_dispatcher::collect_sources(
             &request.query,
             futures_util::stream::FuturesUnordered::from_iter(searches),
             request.time_limit + IMAGE_RELAY_TIMEOUT,
@@ -347,8 +341,8 @@ impl StreamLink for LeaderClient {
     }
 }
 
-impl api::Forwarder for LeaderClient {
-    fn diagnose(&self, request: DiagnoseRequest) -> api::DiagnosesFuture<'_> {
+impl swarm_api::Forwarder for LeaderClient {
+    fn diagnose(&self, request: DiagnoseRequest) -> swarm_api::DiagnosesFuture<'_> {
         Box::pin(async move {
             let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
             let others = others.map(|other| async move {
@@ -381,11 +375,14 @@ impl api::Forwarder for LeaderClient {
         &'a self,
         to: &'a RemoteManager,
         mut request: Request<Body>,
-    ) -> api::ForwardFuture<'a> {
+    ) -> swarm_api::ForwardFuture<'a> {
         Box::pin(async move {
             let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
-            let failed =
-                |reason: String, sent: bool| api::ForwardError { to: to.clone(), reason, sent };
+            let failed = |reason: String, sent: bool| swarm_api::ForwardError {
+                to: to.clone(),
+                reason,
+                sent,
+            };
             let uri = format!("{}{path}", paths::FORWARD_PREFIX)
                 .parse()
                 .map_err(|e: http::uri::InvalidUri| failed(e.to_string(), false))?;
@@ -416,16 +413,12 @@ impl api::Forwarder for LeaderClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        call::Msgpack,
-        peer::Transport,
-        raft::{RaftNode, Tuning},
-        store::{Peer, testing::LocalLog},
-    };
     use axum::response::IntoResponse;
     use http::Response;
     use std::{collections::BTreeMap, sync::Mutex};
+    use swarm_raft::{RaftNode, Tuning};
     use swarm_raftlog::Keys;
+    use swarm_store::{Peer, call::Msgpack, peer::Transport, testing::LocalLog};
 
     /// Whether each manager knows a leader. Managers without an entry never respond.
     #[derive(Default)]

@@ -16,11 +16,9 @@ use std::{
     io::{self, IsTerminal, Write as _},
     process::ExitCode,
 };
+use swarm_api::WebFile;
 use swarm_logging::RepeatFilter;
-use swarm_manager::{
-    api::WebFile,
-    config::{Config, LogFormat},
-};
+use swarm_manager::config::{Config, LogFormat};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 

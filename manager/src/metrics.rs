@@ -4,24 +4,24 @@
 //! Every manager reports its own Raft member and sessions. Only the leader reports the cluster, so
 //! that sums count nothing twice. A scrape reads the local state and needs no quorum.
 
-use crate::{
-    api::{ClusterSurvey, ProblemSources},
-    blocking,
-    controllers::PlannerMetrics,
-    dispatcher::Dispatcher,
-    node_reports::AutoscaleStatuses,
-    raft::RaftNode,
-    store::{Leadership, Store},
-};
+use crate::controllers::PlannerMetrics;
 use axum::{Router, extract, response::IntoResponse, routing::get};
 use http::{StatusCode, header::CONTENT_TYPE};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_access::{Principal, View};
+use swarm_dispatcher::Dispatcher;
 use swarm_metrics::{Exposition, LabelSet};
+use swarm_monitoring::{
+    AutoscaleStatuses, ClusterSurvey, ProblemSources, backups::metrics::add_backup_metrics,
+    volumes::add_volume_metrics,
+};
+use swarm_nodes::schedule_monitoring::add_schedule_metrics;
 use swarm_planner::{device_statuses, rebalance_status, service_status, waiting_reason};
 use swarm_protocol::paths;
+use swarm_raft::RaftNode;
 use swarm_raftlog::SnapshotError;
 use swarm_state::{Service, State};
+use swarm_store::{Leadership, Store, blocking};
 use swarm_types::{
     NodeState, STACK_LABEL, Timestamp, host_access::HostOption, placement::TaskMoveState,
 };
@@ -108,13 +108,13 @@ impl MetricSources {
         if leadership.is_own() {
             add_cluster(&mut out, &store);
             self.add_problems(&mut out, &store);
-            crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
-            crate::volumes::add_volume_metrics(&mut out, &store.state());
-            crate::volumes::add_backup_metrics(&mut out, &store.state());
+            add_schedule_metrics(&mut out, &store.state());
+            add_volume_metrics(&mut out, &store.state());
+            add_backup_metrics(&mut out, &store.state());
             self.autoscaling.add_metrics(&mut out, &store.state());
             add_host_access(&mut out, &store.state());
             self.add_services(&mut out, &store.state());
-            crate::routes::add_route_metrics(&mut out, &store.state(), crate::now());
+            swarm_routes::add_route_metrics(&mut out, &store.state(), crate::now());
         }
 
         Ok(out.encode())

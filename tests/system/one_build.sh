@@ -54,10 +54,13 @@ expect_part build --bins --package swarm-test-runner
 expect_none 'swarm-types|tokio'
 expect_part build --tests --package swarm-planner
 expect_none 'swarm-manager|swarm-agent|swarm-cli|tokio'
+expect_part build --tests --package swarm-api
+expect_none 'swarm-manager|swarm-raft|openraft'
 
 expect_crates manager/core/planner manager/core/planner
 expect_crates 'agent worker::' agent
-expect_crates 'manager api::' manager
+expect_crates 'manager recovery::' manager
+expect_crates manager/api manager/api
 expect_crates worlds_heal_from_seed tests/simulation
 expect_crates 'agent restarts: a task survives' ''
 expect_crates smoke: ''

@@ -50,8 +50,8 @@ patch_next_release() {
 	edit $messages '^pub enum FromManager {' '& Next { value: u64 },'
 	edit agent/src/session/machine.rs 'let accepted = \[Effect::Accepted([a-z_()]*),' '& Effect::Send(FromAgent::Next { value: 1 }),'
 	edit agent/src/session/machine.rs '^ *FromManager::Assign(.*) =>' 'FromManager::Next { .. } => vec![], &'
-	edit manager/src/dispatcher/session/mod.rs '^ *let mut outbox = Outbox::new' 'let _ = self.send(\&FromManager::Next { value: 1 }).await; &'
-	edit manager/src/dispatcher/session/mod.rs '^ *FromAgent::Heartbeat |' '& FromAgent::Next { .. } |'
+	edit manager/dispatcher/src/session/mod.rs '^ *let mut outbox = Outbox::new' 'let _ = self.send(\&FromManager::Next { value: 1 }).await; &'
+	edit manager/dispatcher/src/session/mod.rs '^ *FromAgent::Heartbeat |' '& FromAgent::Next { .. } |'
 }
 
 # The other build has its own target directory, with copies of the compiled dependencies. The POSIX format keeps exact timestamps.

@@ -1,4 +1,4 @@
-//! The paths that Docker lacks. `make reference` generates this file from `manager/src/api/endpoints.rs`.
+//! The paths that Docker lacks. `make reference` generates this file from `manager/api/src/endpoints.rs`.
 
 use swarm_engine_api::percent_encode;
 

@@ -5,8 +5,8 @@
 //! posts to `/ca/renew`. If the manager refuses, the agent gets an [`RpcError::Status`].
 //!
 //! An agent opens one [`Connection`] per request or stream. A manager shares one per peer
-//! (`manager/src/peer.rs`). This crate never repeats a request. It also has the byte streams that
-//! both programs run over such a connection.
+//! (`manager/store/src/peer.rs`). This crate never repeats a request. It also has the byte streams
+//! that both programs run over such a connection.
 
 mod connection;
 mod error;

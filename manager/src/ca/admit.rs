@@ -4,12 +4,12 @@ use super::{
     Authority, issue_certificate,
     signing::{no_cluster, requested_key},
 };
-use crate::{call::CallError, epochs::successor, store::ProposeError};
 use http::StatusCode;
 use std::{net::IpAddr, sync::Arc, time::SystemTime};
 use swarm_pki::JoinToken;
 use swarm_protocol::{IssueRequest, IssueResponse};
 use swarm_state::{Batch, Change, Node, Object};
+use swarm_store::{ProposeError, call::CallError, epochs};
 use swarm_types::{
     Actor, Availability, Labels, Node as ApiNode, NodeDescription, NodeId, NodeSpec, NodeState,
     NodeStatus, RemoteManager, Role, Timestamp, Version,
@@ -44,8 +44,8 @@ pub async fn admit(
 
     let tokens = cluster.api.join_tokens.as_ref().ok_or(AdmitError::NoCluster)?;
     let role = role_for_token(&request.token, tokens)?;
-    if let Some(finding) = successor::superseded(&state) {
-        return Err(AdmitError::Superseded(successor::describe(&finding)));
+    if let Some(finding) = epochs::superseded(&state) {
+        return Err(AdmitError::Superseded(epochs::describe(&finding)));
     }
     authority.check_clock().await.map_err(AdmitError::Sign)?;
 

@@ -8,16 +8,16 @@ use super::{
     AdmitError, Authority,
     signing::{no_cluster, require_node},
 };
-use crate::{
-    call::{CallError, Msgpack},
-    store::{Leadership, ProposeError, Store},
-};
 use axum::extract::State as AxumState;
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{CertificateRecord, NO_LEADER, paths};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
+use swarm_store::{
+    Leadership, ProposeError, Store,
+    call::{CallError, Msgpack},
+};
 use swarm_types::{Actor, Timestamp};
 
 /// The renewal fails after this many conflicts with other updates of the node or the cluster.
@@ -99,11 +99,7 @@ async fn commit_record(store: &Store, record: &CertificateRecord) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        ca::{renew, rotation::tests as fixtures, sign},
-        peer::{Peers, Transport},
-        store::testing::LocalLog,
-    };
+    use crate::ca::{renew, rotation::tests as fixtures, sign};
     use axum::{Extension, Json, Router, body::Body, routing::post};
     use futures_util::future::BoxFuture;
     use http::{Request, Response};
@@ -113,6 +109,10 @@ mod tests {
     use swarm_planner::remove_node;
     use swarm_protocol::RenewRequest;
     use swarm_rpc::RpcError;
+    use swarm_store::{
+        peer::{Peers, Transport},
+        testing::LocalLog,
+    };
     use swarm_types::{NodeId, RemoteManager, Role};
     use tower::ServiceExt as _;
 

@@ -5,8 +5,8 @@
 //! certificate is useless without it.
 //!
 //! Invariants:
-//! - The operator opens the [`RenewalWindow`](super::RenewalWindow), because only the operator
-//!   knows that the clocks are right and the hosts are still trusted.
+//! - The operator opens the [`RenewalWindow`](swarm_admission::ca::renewal_window::RenewalWindow),
+//!   because only the operator knows that the clocks are right and the hosts are still trusted.
 //! - The state must list the node with that key. A removed node and a replaced key get nothing.
 //! - Without a leader, only the members of the Raft group get certificates. They need them for an
 //!   election.
@@ -16,13 +16,13 @@ use super::{
     routes::renew_response,
     signing::{requested_key, require_node},
 };
-use crate::{call::CallError, store::Leadership};
 use axum::{Json, extract::State as AxumState};
 use http::StatusCode;
 use std::time::SystemTime;
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{RenewExpiredRequest, RenewResponse};
 use swarm_state::{Node, State};
+use swarm_store::{Leadership, call::CallError};
 use swarm_types::NodeId;
 
 const WINDOW_CLOSED: &str = "an expired certificate is renewed only within an hour after \
@@ -110,14 +110,12 @@ impl Authority {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        ca::{renewal_window::WINDOW, rotation::tests as fixtures, sign},
-        peer::Peers,
-        store::testing::LocalLog,
-    };
+    use crate::ca::{rotation::tests as fixtures, sign};
     use std::{sync::Arc, time::Duration};
+    use swarm_admission::ca::renewal_window::WINDOW;
     use swarm_pki::NodeKey;
     use swarm_state::Batch;
+    use swarm_store::{peer::Peers, testing::LocalLog};
     use swarm_types::{Actor, Role};
     use tokio::sync::watch;
 

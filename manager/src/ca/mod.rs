@@ -8,9 +8,6 @@
 mod admit;
 mod certificate_records;
 mod expired;
-pub mod external;
-pub(crate) mod new_root;
-mod renewal_window;
 pub mod rotation;
 mod routes;
 mod signing;
@@ -18,8 +15,6 @@ mod signing;
 pub use admit::{AdmitError, admit, first_node};
 pub use certificate_records::record;
 pub use expired::renew_expired;
-pub use external::ExternalCaClient;
-pub use renewal_window::RenewalWindow;
 pub use routes::{issue, renew, root};
 pub(crate) use signing::issue_with_root_key_first;
 pub use signing::{Authority, issue_certificate, pki_role, sign, validity};

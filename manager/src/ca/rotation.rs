@@ -79,15 +79,14 @@ pub(crate) fn install_root(cluster: &mut Cluster, roots: &RootBundle, key: Strin
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::ca::{
-        external::ExternalCaClient,
-        first_node,
-        new_root::{NewRoot, RotationError, begin, prepare, requested_root},
-        sign,
-    };
+    use crate::ca::{first_node, sign};
     use std::{
         sync::Arc,
         time::{Duration, SystemTime},
+    };
+    use swarm_admission::ca::{
+        external::ExternalCaClient,
+        new_root::{NewRoot, RotationError, begin, prepare, requested_root},
     };
     use swarm_pki::RootCa;
     use swarm_state::{Batch, Change, Object};

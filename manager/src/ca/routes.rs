@@ -5,10 +5,6 @@ use super::{
     certificate_records,
     signing::{Authority, issue_certificate, no_cluster, requested_key, require_node},
 };
-use crate::{
-    call::{CallError, PeerAddr},
-    store::Leadership,
-};
 use axum::{
     Extension, Json, body::Body, extract::State as AxumState, response::IntoResponse,
     response::Response,
@@ -20,6 +16,10 @@ use swarm_protocol::{
     CertificateRecord, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, paths,
 };
 use swarm_state::{Node, State};
+use swarm_store::{
+    Leadership,
+    call::{CallError, PeerAddr},
+};
 use swarm_types::{Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
 
 /// A request holds only a CSR and a token.
@@ -54,7 +54,7 @@ pub async fn renew(
     Extension(peer): Extension<Peer>,
     Json(request): Json<RenewRequest>,
 ) -> Result<Json<RenewResponse>, CallError> {
-    authority.renew(crate::call::caller(&peer)?, &request.csr).await.map(Json)
+    authority.renew(swarm_store::call::caller(&peer)?, &request.csr).await.map(Json)
 }
 
 pub(super) fn renew_response(

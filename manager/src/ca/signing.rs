@@ -1,21 +1,19 @@
 //! Signs node certificates, with the root key in the state or through an external CA.
 
-use super::{
-    external::{self, ExternalCaClient},
-    renewal_window::RenewalWindow,
-};
-use crate::{
-    authorization::state_index, call::CallError, peer::Peers, raft::check_clock_for_signing,
-    store::Store,
-};
 use http::StatusCode;
 use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
+use swarm_admission::ca::{
+    external::{self, ExternalCaClient},
+    renewal_window::RenewalWindow,
+};
 use swarm_pki::{NodeSubject, RootCa, SignError};
 use swarm_protocol::ErrorCode;
+use swarm_raft::check_clock_for_signing;
 use swarm_state::{Cluster, Node, State};
+use swarm_store::{Store, authorization::state_index, call::CallError, peer::Peers};
 use swarm_types::{NodeId, Role, Timestamp};
 
 /// The state shared by the CA's handlers.

@@ -5,12 +5,14 @@
 //! failed write delays no message.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::{
-    alerts::{AlertSender, Notifier, survey_interval},
-    api::{ProblemSources, survey_for_alerts, ui_origin},
-};
 use std::{sync::Arc, time::Duration};
+use swarm_admission::port_addresses::ui_origin;
 use swarm_health::AlertTracker;
+use swarm_monitoring::{
+    ProblemSources,
+    alerts::{AlertSender, Notifier, survey_interval},
+    survey_for_alerts,
+};
 use swarm_state::{AlertLog, Batch, Change, Event, Key, Object};
 use swarm_types::Actor;
 use tokio::time::Instant;

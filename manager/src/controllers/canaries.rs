@@ -1,11 +1,12 @@
 //! Commits the verdicts on automatic canaries. It writes nothing else.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::{node_reports::UsageCache, store::ProposeError};
 use std::time::Duration;
 use swarm_access::user_data::USER_DATA_ADMISSION;
+use swarm_nodes::reports::UsageCache;
 use swarm_planner::CanaryJudge;
 use swarm_state::{Event, Key};
+use swarm_store::ProposeError;
 
 pub(super) struct Canaries {
     judge: CanaryJudge,

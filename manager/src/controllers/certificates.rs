@@ -1,11 +1,9 @@
 //! Obtains the certificates of the routes while the proxy is on.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::routes::{
-    ProxyBarrier, RecordCleaner,
-    issuer::{Issuer, needs_pass},
-};
 use std::{sync::Arc, time::Duration};
+use swarm_acme::{client::ProxyBarrier, dns::records::RecordCleaner};
+use swarm_routes::issuer::{Issuer, needs_pass};
 use swarm_state::{Event, Key};
 
 pub(crate) struct Certificates {

@@ -1,8 +1,8 @@
 //! Continues the deployments of all stacks.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::api::{Committer, advance_stack};
 use std::time::Duration;
+use swarm_admission::{Committer, stacks::step::advance_stack};
 use swarm_deploy::{LeaderTime, orphan_deadline};
 use swarm_state::{Event, Key, Stack, State};
 

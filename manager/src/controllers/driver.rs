@@ -6,10 +6,10 @@
 //! - No controller runs in a cluster that a newer epoch has replaced, because the nodes may run the
 //!   tasks of that epoch.
 
-use crate::api::ControllerFailures;
-use crate::store::{Committed, Leadership, Store};
 use std::{sync::Arc, time::Duration};
+use swarm_monitoring::ControllerFailures;
 use swarm_state::{Cluster, Event};
+use swarm_store::{Committed, Leadership, Store};
 use swarm_types::{Backoff, Timestamp};
 use tokio::{
     sync::broadcast::{
@@ -220,9 +220,9 @@ async fn wait_for_work(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::testing::LocalLog;
     use std::sync::Mutex;
     use swarm_state::{Batch, Change, Key, Object, State, Successor};
+    use swarm_store::testing::LocalLog;
     use swarm_types::{Actor, ClusterId, NodeId, RemoteManager};
     use tokio::sync::watch;
     use tokio::time::sleep;

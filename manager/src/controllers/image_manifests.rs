@@ -8,12 +8,7 @@
 //! of its pull limit.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::{
-    api::{LocalEngine, is_insecure_registry},
-    blocking,
-    registries::{ManifestError, RegistryClient, current_credentials},
-    store::ProposeError,
-};
+use crate::registries::{ManifestError, RegistryClient};
 use futures_util::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -21,7 +16,10 @@ use std::{
     time::Duration,
 };
 use swarm_access::login_for_service;
+use swarm_admission::registries::{LocalEngine, is_insecure_registry};
+use swarm_nodes::registries::current_credentials;
 use swarm_state::{Batch, Change, Event, Key, Object, Service, State, StoredSpec};
+use swarm_store::{ProposeError, blocking};
 use swarm_types::{
     Actor, ImageSharing, RegistryAuth, ServiceId, deploy::BUILT_LABEL, validate::ImageReference,
 };

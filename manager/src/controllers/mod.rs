@@ -8,11 +8,9 @@ pub(crate) mod driver;
 
 pub(crate) mod alerts;
 pub(crate) mod autoscaler;
-mod backup_orders;
 pub(crate) mod backups;
 mod canaries;
 pub(crate) mod certificates;
-mod data_recovery;
 pub(crate) mod deployer;
 mod hints;
 mod image_manifests;
@@ -26,18 +24,21 @@ mod volume_records;
 pub use hints::HintSender;
 pub use planner::PlannerMetrics;
 
-use crate::{
-    alerts::AlertSender,
-    api::{Committer, LeaderStatus, LocalEngine, ProblemSources},
-    dispatcher::Dispatcher,
-    loops::Loops,
-    node_reports::UsageLink,
-    store::Store,
-    volumes::{BackupRunner, VolumeCopier},
-};
+use backups::data_recovery;
 use driver::{Controller, LeaderTerm, drive};
 use futures_util::FutureExt as _;
 use std::sync::Arc;
+use swarm_admission::{Committer, registries::LocalEngine};
+use swarm_dispatcher::Dispatcher;
+use swarm_monitoring::{
+    LeaderStatus, ProblemSources,
+    alerts::{AlertSender, report_missing_leader},
+};
+use swarm_nodes::{
+    reports::UsageLink,
+    streams::{backups::BackupRunner, volumes::orders::VolumeCopier},
+};
+use swarm_store::{Store, loops::Loops};
 use swarm_types::NodeId;
 
 /// What the controllers need besides the store. Each gets only the parts that it uses.
@@ -101,7 +102,7 @@ impl Dependencies {
         let sender = Arc::clone(&self.alert_sender);
         loops.spawn(
             "alert of a missing leader",
-            crate::alerts::report_missing_leader(store.clone(), self.node_id, sender),
+            report_missing_leader(store.clone(), self.node_id, sender),
         );
     }
 }

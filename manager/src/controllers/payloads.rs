@@ -2,10 +2,11 @@
 //! versions.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::{api::payloads::updates::plan_admitted, store::ProposeError};
 use futures_util::{StreamExt as _, stream};
 use std::time::Duration;
+use swarm_admission::payloads::updates::plan_admitted;
 use swarm_state::{Event, Key};
+use swarm_store::ProposeError;
 
 const CONCURRENT_BATCHES_MAX: usize = 32;
 

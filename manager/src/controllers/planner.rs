@@ -1,12 +1,12 @@
 //! Commits the passes of the planner, and keeps its cache current.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::store::{Committed, ProposeError, Store};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_access::user_data::USER_DATA_ADMISSION;
 use swarm_metrics::{Counter, Histogram, duration_histogram};
 use swarm_planner::{Planner, is_restart};
 use swarm_state::{Batch, Event, Object, State};
+use swarm_store::{Committed, ProposeError, Store};
 use swarm_types::{Actor, ServiceId, Timestamp};
 use tokio::{sync::watch, time::Instant};
 
@@ -182,10 +182,8 @@ async fn commit_barrier(store: &Store) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        controllers::driver::drive,
-        store::{Leadership, testing::LocalLog},
-    };
+    use crate::controllers::driver::drive;
+    use swarm_store::{Leadership, testing::LocalLog};
 
     #[tokio::test(start_paused = true)]
     async fn a_leader_that_resumes_its_term_waits_for_its_earlier_plans() {

@@ -2,15 +2,13 @@
 //! in memory, so a check writes nothing.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::{
-    api::{LocalEngine, LoginVerdict, check_login},
-    registries::current_credentials,
-};
 use futures_util::future::join_all;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use swarm_access::login_for_service;
+use swarm_admission::registries::{LocalEngine, LoginVerdict, check_login};
 use swarm_deploy::repository_of;
 use swarm_health::{LoginFailure, LoginOwner};
+use swarm_nodes::registries::current_credentials;
 use swarm_state::{Event, Key, Object, RegistryLogin, Service, State};
 use swarm_types::{RegistryAuth, Timestamp};
 use tokio::{sync::watch, time::Instant};

@@ -1,10 +1,6 @@
 //! Runs the two copy passes of each move or restore, and cleans up after a failed one.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::{
-    store::{ProposeError, Store},
-    volumes::{CopyError, CopyOrder, MoveProgress, RestoreOrder, UndoOrder, VolumeCopier},
-};
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use std::{
     collections::BTreeSet,
@@ -18,11 +14,17 @@ use swarm_access::{
     Denial,
     proofs::{MountProof, MoveProof, RestoreProof},
 };
+use swarm_monitoring::volumes::MoveProgress;
+use swarm_nodes::streams::{
+    backups::RestoreOrder,
+    volumes::orders::{CopyError, CopyOrder, UndoOrder, VolumeCopier},
+};
 use swarm_planner::{
     backups::{ProgressWatch, WorkKind, WorkVerdict},
     end_copy_pass,
 };
 use swarm_state::{Batch, CopyState, Event, Key, RestoreKind, State, VolumeMove, VolumeRestore};
+use swarm_store::{ProposeError, Store};
 use swarm_types::{Actor, VolumeMoveId, volumes::MovePhase};
 use tokio::time::{Instant, sleep};
 

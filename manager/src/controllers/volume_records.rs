@@ -1,17 +1,15 @@
 //! Asks the nodes for the volumes that tasks wait for, and deletes surplus records.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::{
-    store::Store,
-    volumes::{CopyError, VolumeCopier},
-};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_nodes::streams::volumes::orders::{CopyError, VolumeCopier};
 use swarm_planner::{
     awaits_volume_search, prune_volume_records, record_search, release_unused_copies,
     volumes_to_search,
 };
 use swarm_state::{Event, Object};
+use swarm_store::Store;
 use swarm_types::{Actor, NodeId, NodeState};
 use tokio::time::{Instant, sleep, timeout};
 

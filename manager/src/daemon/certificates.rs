@@ -1,8 +1,9 @@
 //! Applies renewed certificates to the server and to the connections to other managers.
 
-use crate::{peer::Peers, server::LiveTls};
+use crate::server::LiveTls;
 use std::{sync::Arc, time::Duration};
 use swarm_pki::{CertStore, LiveIdentity, RootBundle};
+use swarm_store::peer::Peers;
 use tokio::sync::Notify;
 
 /// The fallback poll for renewed certificates. It is far shorter than the time between renewal and

@@ -1,8 +1,8 @@
 //! Loads the certificate of this manager, or creates it with the root CA of a new cluster.
 
-use crate::ca;
 use anyhow::{Context, Result, bail};
 use std::time::{Duration, SystemTime};
+use swarm_admission::ca::external::{self, ExternalCaClient};
 use swarm_pki::{CertStore, NodeKey, NodeSubject, RootBundle, RootCa, StateIndex, StoredIdentity};
 use swarm_protocol::InitFile;
 use swarm_state::State;
@@ -56,9 +56,9 @@ impl Identity {
                 let root = &first.ca_cert;
                 let roots = RootBundle::from_pem(root)
                     .context("could not use the external CA's root certificate")?;
-                let authorities = ca::external::cas_for_root(&ca_config.external_cas, root, root);
+                let authorities = external::cas_for_root(&ca_config.external_cas, root, root);
                 let chain =
-                    ca::ExternalCaClient::default().sign(&authorities, root, &csr, subject).await?;
+                    ExternalCaClient::default().sign(&authorities, root, &csr, subject).await?;
                 (NewRootCa { roots, ca_key: String::new() }, chain)
             }
             None => {

@@ -4,7 +4,6 @@ use super::{identity::Identity, new_cluster::create_cluster};
 use crate::{
     config::Config,
     control::Phase,
-    raft::{Member, RaftNode},
     recovery::{force_new, member::MemberFile, rebuild, restore},
 };
 use anyhow::{Context, Result, bail};
@@ -12,6 +11,7 @@ use std::time::Duration;
 use swarm_protocol::{
     EXIT_NOT_MEMBER, ErrorCode, InitFile, ManagerAddresses, RaftJoinRequest, paths,
 };
+use swarm_raft::{Member, RaftNode};
 use swarm_rpc::RpcError;
 use swarm_types::Role;
 use tokio::sync::watch;
@@ -169,16 +169,16 @@ pub(super) async fn until_removed(raft: &RaftNode) -> Result<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        call::Msgpack,
-        peer::{Peers, Transport},
-        raft::Tuning,
-    };
     use axum::{body::Body, response::IntoResponse};
     use futures_util::future::BoxFuture;
     use http::{Request, Response};
     use std::{io::ErrorKind, sync::Arc};
+    use swarm_raft::Tuning;
     use swarm_raftlog::Keys;
+    use swarm_store::{
+        call::Msgpack,
+        peer::{Peers, Transport},
+    };
     use swarm_types::NodeId;
 
     /// Only the manager at `new:2377` runs. The agent learns of it after the first failed request.

@@ -10,18 +10,11 @@ mod open;
 mod process_lock;
 
 use crate::{
-    alerts::deliver,
-    api,
     config::Config,
     control::{self, Control, Phase},
     controllers::{self, HintSender, PlannerMetrics},
-    disk_space::DiskSpace,
-    dispatcher::Dispatcher,
-    epochs::{EpochAnnouncer, successor},
-    loops::Loops,
-    metrics, node_streams,
-    peer::Peers,
-    raft::{membership::announce, routes::RaftRoutes},
+    epochs::EpochAnnouncer,
+    metrics,
     recovery::{
         autolock::{self, UnlockOutcome},
         force_new, known_managers,
@@ -29,7 +22,6 @@ use crate::{
         rebuild, restore,
     },
     server::{self, Handlers, LiveTls},
-    store::Store,
 };
 use anyhow::{Context, Result, bail};
 use certificates::reload_certificates;
@@ -46,9 +38,14 @@ use std::{
     sync::{Arc, RwLock},
     time::{Duration, SystemTime},
 };
+use swarm_dispatcher::Dispatcher;
+use swarm_monitoring::alerts::deliver;
+use swarm_nodes::streams;
 use swarm_pki::{CertStore, ClockFault, LiveIdentity};
 use swarm_protocol::{InitFile, ManagerAddresses};
+use swarm_raft::{disk_space::DiskSpace, membership::announce, routes::RaftRoutes};
 use swarm_raftlog::Kek;
+use swarm_store::{Store, epochs, loops::Loops, peer::Peers};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::{Notify, watch},
@@ -226,10 +223,10 @@ async fn start(
         context.status.autoscaling.clone(),
         context.problems.clone(),
     ));
-    let local = local.merge(node_streams::private_router(
+    let local = local.merge(streams::private_router(
         handlers.streams.clone(),
         identity.node_id,
-        move |access| api::record_remote_access(&context, access),
+        move |access| swarm_api::record_remote_access(&context, access),
     ));
     let local = local.merge(handlers.api.clone());
     let local = loops.spawn("private socket", control::serve(socket, local));
@@ -343,7 +340,7 @@ async fn wait_for_stop(stop: &Notify) -> Result<()> {
 async fn release_workers(store: Store, dispatcher: Dispatcher) {
     let mut cluster_rx = store.watch_cluster();
     while cluster_rx.changed().await.is_ok() {
-        if let Some(reason) = successor::release_reason(&store.state()) {
+        if let Some(reason) = epochs::release_reason(&store.state()) {
             dispatcher.redirect_agents(&reason);
         }
     }

@@ -1,24 +1,19 @@
 //! Connects the modules that serve requests.
 
-use crate::{
-    api, ca,
-    dispatcher::{Dispatcher, Timing},
-    events::EventLog,
-    leader_client::LeaderClient,
-    logs::Logs,
-    node_streams::NodeStreams,
-    peer::Peers,
-    raft::{RaftNode, membership::Membership, routes::RaftRoutes},
-    server::Handlers,
-};
+use crate::{ca, leader_client::LeaderClient, server::Handlers};
 use std::sync::Arc;
+use swarm_admission::ca::external::ExternalCaClient;
+use swarm_dispatcher::{Dispatcher, Timing};
+use swarm_nodes::{events::EventLog, logs::Logs, streams::NodeStreams};
+use swarm_raft::{RaftNode, membership::Membership, routes::RaftRoutes};
+use swarm_store::peer::Peers;
 use swarm_types::{ClusterId, NodeId};
 
 pub(super) struct Modules {
     pub(super) handlers: Handlers,
     pub(super) leader_client: Arc<LeaderClient>,
     pub(super) events: EventLog,
-    pub(super) context: api::Context,
+    pub(super) context: swarm_api::Context,
 }
 
 impl Modules {
@@ -28,7 +23,7 @@ impl Modules {
         peers: &Arc<Peers>,
         node_id: NodeId,
         cluster_id: ClusterId,
-        web_files: &'static [api::WebFile],
+        web_files: &'static [swarm_api::WebFile],
     ) -> Self {
         let store = raft.store();
         let membership = Membership::new(raft.clone());
@@ -47,7 +42,7 @@ impl Modules {
 
         let events = EventLog::default();
         let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
-        let context = api::Context::new(
+        let context = swarm_api::Context::new(
             store.clone(),
             Arc::clone(&leader_client) as Arc<_>,
             node_id,
@@ -56,7 +51,7 @@ impl Modules {
         );
         let clock = raft.clone();
         let context = context
-            .with_external_ca(ca::ExternalCaClient::new(Arc::clone(peers)))
+            .with_external_ca(ExternalCaClient::new(Arc::clone(peers)))
             .with_clock(move || clock.clock_fault());
 
         let authority = ca::Authority::new(store.clone(), Arc::clone(peers), raft.raft_id);
@@ -70,9 +65,9 @@ impl Modules {
             ca: authority,
             dispatcher,
             logs,
-            port: api::Port::new(context.clone()).with_web_files(web_files),
+            port: swarm_api::Port::new(context.clone()).with_web_files(web_files),
             streams,
-            api: api::router(context.clone()),
+            api: swarm_api::router(context.clone()),
             store,
             cluster_id: cluster_id.to_string(),
             node_id,

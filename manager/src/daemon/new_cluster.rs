@@ -1,17 +1,14 @@
 //! Records the first objects of a new cluster: the cluster, this node and the ingress network.
 
 use super::identity::{Identity, NewRootCa};
-use crate::{
-    ca,
-    config::Config,
-    raft::{Member, RaftNode},
-    store::Leadership,
-};
+use crate::{ca, config::Config};
 use anyhow::{Context, Result};
 use std::{net::SocketAddr, sync::Arc};
 use swarm_pki::{RootBundle, UnlockKey};
 use swarm_protocol::InitFile;
+use swarm_raft::{Member, RaftNode};
 use swarm_state::{Autolock, Batch, Change, Node, Object, State};
+use swarm_store::Leadership;
 use swarm_types::{
     Actor, ClusterId, InitRequest, JoinTokens, NetworkCreate, Swarm, Timestamp, TlsInfo, Version,
     validate::check_network,
@@ -53,7 +50,7 @@ pub(super) async fn create_cluster(
             new_root.ca_key.clone(),
         )
     };
-    crate::api::ensure_user_ca(&mut cluster).context("could not create the CA for users")?;
+    swarm_api::ensure_user_ca(&mut cluster).context("could not create the CA for users")?;
 
     let mut node = first_node(config, init, raft.raft_id);
     node.certificate_until =

@@ -2,13 +2,13 @@
 
 use crate::{
     config::Config,
-    peer::Peers,
-    raft::{Member, OpenError, RaftNode, Tuning, TypeConfig},
     recovery::{force_new, member::MemberFile, rebuild},
 };
 use anyhow::{Result, bail};
 use std::sync::Arc;
+use swarm_raft::{Member, OpenError, RaftNode, Tuning, TypeConfig};
 use swarm_raftlog::{Kek, Keys, KeysError, RaftLog};
+use swarm_store::peer::Peers;
 use swarm_types::NodeId;
 
 type OpenState = (Keys, RaftNode);

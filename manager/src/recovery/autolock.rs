@@ -13,13 +13,14 @@
 //! Autolock does not protect the keys of workers or WireGuard keys. A certificate that was copied
 //! earlier stays valid until it expires or its node is removed.
 
-use crate::{control, raft::RaftNode};
+use crate::control;
 use anyhow::{Context, Result};
 use axum::{Json, Router, extract::State, routing::get, routing::post};
 use http::StatusCode;
 use std::{path::Path, sync::Arc, time::Duration};
 use swarm_pki::{CertStore, StoreError, UnlockKey, WrappingKey};
 use swarm_protocol::{ManagerPhase, ManagerStatus, UnlockRequest, paths};
+use swarm_raft::RaftNode;
 use swarm_raftlog::{Kek, Keys, KeysError};
 use swarm_state::Autolock;
 use swarm_types::Backoff;
@@ -86,7 +87,8 @@ pub(crate) async fn until_unlocked(
             let dir = state_dir.to_owned();
             let candidate = kek.clone();
             let result =
-                crate::blocking::run(move || Keys::open(&dir, Some(&candidate)).map(drop)).await?;
+                swarm_store::blocking::run(move || Keys::open(&dir, Some(&candidate)).map(drop))
+                    .await?;
 
             let is_open = result.is_ok();
             // The key is valid even if the client has disconnected.
@@ -206,7 +208,7 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
         let is_locked = desired.key.is_some();
         let version = desired.version;
         let certs = certs.clone();
-        let written = crate::blocking::run(move || {
+        let written = swarm_store::blocking::run(move || {
             let result = reseal(&mut keys, &desired, &certs, &mut has_new_key);
             (keys, has_new_key, result)
         });

@@ -14,21 +14,19 @@
 //! that, because it is compared before the log index. A state directory that is copied back from an
 //! older copy needs this command for the same reason.
 
-use crate::{
-    epochs::{next_epoch, unix_time},
-    raft::{Member, OpenError, RaftNode, TypeConfig, state_machine::LoadError},
-    recovery::member::MemberFile,
-    store::{Leadership, ProposeError},
-};
+use crate::recovery::member::MemberFile;
 use anyhow::{Context, Result, bail};
 use openraft::{
     Entry, EntryPayload, Membership, RaftLogReader,
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
 use std::{collections::BTreeMap, io, num::NonZeroUsize, path::Path, sync::Arc};
+use swarm_dispatcher::epoch_choice::{next_epoch, unix_time};
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
+use swarm_raft::{Member, OpenError, RaftNode, TypeConfig, state_machine::LoadError};
 use swarm_raftlog::{Keys, LogId, RaftLog, SnapshotStore, Vote, log_id};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
+use swarm_store::{Leadership, ProposeError};
 use swarm_types::{Actor, NodeId, RemoteManager, Role};
 
 /// Each former manager costs a connection attempt every few seconds. The oldest ones beyond this
@@ -74,7 +72,7 @@ pub(crate) async fn newest_snapshot(
 ) -> Result<Option<LogId>, OpenError> {
     let snapshots = SnapshotStore::<TypeConfig>::open(dir, keys, NonZeroUsize::MIN)?;
     let range = log.index_range();
-    let newest = crate::blocking::run(move || snapshots.newest(&range))
+    let newest = swarm_store::blocking::run(move || snapshots.newest(&range))
         .await
         .map_err(|error| OpenError::Raft(error.to_string()))?;
     Ok(newest.map_err(LoadError::from)?.and_then(|stored| stored.meta().last_log_id))
@@ -224,17 +222,15 @@ fn former_managers(state: &State, cluster: &Cluster, own: NodeId) -> Vec<RemoteM
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        ca::first_node,
-        peer::{Peers, Transport},
-        raft::Tuning,
-    };
+    use crate::ca::first_node;
     use axum::body::Body;
     use futures_util::future::BoxFuture;
     use http::{Request, Response};
     use openraft::{SnapshotMeta, StoredMembership};
     use std::fs;
+    use swarm_raft::Tuning;
     use swarm_rpc::RpcError;
+    use swarm_store::peer::{Peers, Transport};
     use swarm_types::{Availability, Timestamp};
 
     struct UnreachablePeers;

@@ -1,7 +1,7 @@
 //! Keeps the addresses of the other managers in `managers.json`, so that a manager with a damaged
 //! log can rejoin. Keeps the epoch of the state in a file for the agent.
 
-use crate::{raft::RaftNode, recovery::member, store::Store};
+use crate::recovery::member;
 use serde::{Deserialize, Serialize};
 use std::{
     io,
@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::EPOCH_FILE;
+use swarm_raft::RaftNode;
+use swarm_store::Store;
 use swarm_types::{NodeId, RemoteManager};
 
 const FILE: &str = "managers.json";

@@ -7,7 +7,6 @@
 
 use crate::{
     config::Config,
-    raft::{OpenError, state_machine::LoadError},
     recovery::{
         known_managers::KnownManagers,
         member::{self, MemberFile, Rebuild, SetAsideTarget},
@@ -17,6 +16,7 @@ use anyhow::{Context, Result, bail};
 use std::{fs, io, path::Path};
 use swarm_pki::CertStore;
 use swarm_protocol::EPOCH_FILE;
+use swarm_raft::{OpenError, state_machine::LoadError};
 use swarm_raftlog::{KeysError, LogError, SnapshotError, set_aside, wipe};
 use swarm_types::NodeId;
 

@@ -9,11 +9,8 @@
 //! admin resumes them.
 
 use crate::{
-    blocking, ca, epochs,
-    peer::{DIAL_TIMEOUT, Peers},
-    raft::{Member, RaftNode, StateSnapshot},
+    ca,
     recovery::{force_new, rehearsal},
-    store::Leadership,
 };
 use anyhow::{Context, Result, bail};
 use axum::body::Body;
@@ -28,11 +25,17 @@ use std::{
     sync::Arc,
     time::Instant,
 };
+use swarm_dispatcher::epoch_choice;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::paths;
+use swarm_raft::{Member, RaftNode, StateSnapshot};
 use swarm_raftlog::{Vote, log_id};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
+use swarm_store::{
+    Leadership, blocking,
+    peer::{DIAL_TIMEOUT, Peers},
+};
 use swarm_types::{
     Actor, NodeId, Role, Timestamp,
     backup::{BackupHeader, ClusterRestore, TRAILER},
@@ -120,7 +123,9 @@ pub(super) fn start_epoch(
     };
     apply(state, |_| vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
     apply(state, swarm_access::plan_suspension)?;
-    apply(state, |state| force_new::plan_new_cluster(state, own, 0, "", epochs::unix_time()))?;
+    apply(state, |state| {
+        force_new::plan_new_cluster(state, own, 0, "", epoch_choice::unix_time())
+    })?;
 
     let Some(ClusterRestore { target, rehearsal, .. }) = request else { return Ok(()) };
     apply(state, |state| swarm_planner::backups::plan_after_restore(state, target, now))?;

@@ -4,7 +4,6 @@
 //! Each manifest must have the digest under which it was requested, so the result does not depend
 //! on the transport.
 
-use crate::outbound_tls::{HttpClient, build_http_client, load_host_roots};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
@@ -12,6 +11,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::Value;
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_store::outbound_tls::{HttpClient, build_http_client, load_host_roots};
 use swarm_types::{Platform, RegistryAuth, validate::ImageReference};
 use tower::BoxError;
 use url::Url;

@@ -1,9 +1,5 @@
-//! Runs the credential helpers of registries, and reads the manifests of images. Reads no state.
-//!
-//! Invariant: the token of a helper never enters the log, so its renewal writes nothing.
+//! Reads the manifests of images from their registries. Reads no state.
 
-mod helpers;
 mod manifests;
 
-pub(crate) use helpers::{CredentialHelpers, current_credentials};
 pub(crate) use manifests::{ManifestError, RegistryClient};

@@ -9,13 +9,6 @@
 //!   anonymous never evicts a handshake.
 //! - One node has at most a quarter of all connections.
 
-use crate::{
-    call::PeerAddr,
-    connection_limits::{
-        Quota, descriptors,
-        host_pool::{HostPool, Lease},
-    },
-};
 use axum::{Router, body::Body};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
@@ -29,6 +22,13 @@ use std::{
 };
 use swarm_pki::Peer;
 use swarm_rpc::{CONNECTION_WINDOW_BYTES, DATA_FRAME_BYTES_MAX, STREAM_WINDOW_BYTES};
+use swarm_store::{
+    call::PeerAddr,
+    connection_limits::{
+        Quota, descriptors,
+        host_pool::{HostPool, Lease},
+    },
+};
 use tokio::{
     net::{TcpListener, TcpStream},
     time::timeout,

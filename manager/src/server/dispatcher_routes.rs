@@ -1,13 +1,10 @@
 //! The dispatcher's handlers on port 2377. [`swarm_protocol::paths`] describes the requests, and
 //! [`crate::server`] authorizes them.
 
-use crate::{
-    call::{CallError, Msgpack, PeerAddr, caller, node_of},
-    dispatcher::Dispatcher,
-};
 use axum::{Extension, body::Body, extract::State, response::Response};
 use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_dispatcher::Dispatcher;
 use swarm_pki::Peer;
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved,
@@ -16,6 +13,7 @@ use swarm_protocol::{
     node_stream::{CallDelivery, StreamCallRelay},
     usage::{NodeReport, UsageRequest},
 };
+use swarm_store::call::{CallError, Msgpack, PeerAddr, caller, node_of};
 use swarm_types::{NodeDiagnosis, NodeId};
 
 /// Bounds the memory of a decoded attach request, which stays queued for the leader even after its

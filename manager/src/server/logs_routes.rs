@@ -1,9 +1,5 @@
 //! The handler on port 2377 to which nodes stream their logs.
 
-use crate::{
-    call::{CallError, caller, node_of},
-    logs::Logs,
-};
 use axum::{
     Extension,
     body::Body,
@@ -12,8 +8,10 @@ use axum::{
 };
 use http::StatusCode;
 use std::time::SystemTime;
+use swarm_nodes::logs::Logs;
 use swarm_pki::Peer;
 use swarm_protocol::LogSubscriptionQuery;
+use swarm_store::call::{CallError, caller, node_of};
 
 /// Responds with 404 if the subscription has ended.
 pub(super) async fn stream_logs(

@@ -13,16 +13,7 @@ mod task_socket_routes;
 
 pub use connections::{LiveTls, serve};
 
-use crate::{
-    authorization, ca,
-    call::{CallError, caller, node_of},
-    dispatcher::Dispatcher,
-    epochs,
-    logs::Logs,
-    node_streams::{NodeStreams, routes as stream_routes},
-    raft::{routes as raft_routes, routes::RaftRoutes},
-    store::Store,
-};
+use crate::{ca, epochs};
 use anyhow::anyhow;
 use axum::{
     Extension, Router,
@@ -34,8 +25,18 @@ use axum::{
 use http::StatusCode;
 use request_limits::{RequestLimits, buffer_body, reserve_until_sent};
 use std::{io::ErrorKind, net::SocketAddr, sync::Arc};
+use swarm_dispatcher::Dispatcher;
+use swarm_nodes::{
+    logs::Logs,
+    streams::{NodeStreams, routes as stream_routes},
+};
 use swarm_pki::{Peer, Permission, PermissionDenied, permits};
 use swarm_protocol::paths;
+use swarm_raft::routes::{self as raft_routes, RaftRoutes};
+use swarm_store::{
+    Store, authorization,
+    call::{CallError, caller, node_of},
+};
 use swarm_types::NodeId;
 use tokio::net::TcpListener;
 use tower::ServiceExt;
@@ -71,7 +72,7 @@ pub struct Handlers {
     /// The Docker API, for requests that other managers forward.
     pub api: Router,
     /// Serves the service accounts.
-    pub port: crate::api::Port,
+    pub port: swarm_api::Port,
     pub store: Store,
     /// The O that a caller's certificate must have.
     pub cluster_id: String,
@@ -277,7 +278,7 @@ pub fn route_permissions(handlers: &Handlers) -> Vec<(&'static str, Permission)>
     routes.chain([(paths::FORWARD_PREFIX, Permission::ManagerOnly)]).collect()
 }
 
-/// Requests must carry the [`Peer`] and [`PeerAddr`](crate::call::PeerAddr) extensions.
+/// Requests must carry the [`Peer`] and [`PeerAddr`](swarm_store::call::PeerAddr) extensions.
 pub fn router(handlers: &Handlers) -> Router {
     let admission = Arc::new(Admission {
         store: handlers.store.clone(),
@@ -318,7 +319,7 @@ async fn forwarded(api: Router, mut request: Request) -> Response {
         }
     }
 
-    request.extensions_mut().insert(crate::api::ForwardedMarker);
+    request.extensions_mut().insert(swarm_api::ForwardedMarker);
     api.oneshot(request).await.into_response()
 }
 

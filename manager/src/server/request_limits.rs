@@ -1,15 +1,15 @@
 //! Limits the memory and the time that requests take until their responses are read. Managers are
 //! trusted with more.
 
-use crate::{
-    call::CallError,
-    connection_limits::{Quota, Reservation, guard_bytes},
-};
 use axum::body::Body;
 use futures_util::StreamExt;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use std::{sync::Arc, time::Duration};
+use swarm_store::{
+    call::CallError,
+    connection_limits::{Quota, Reservation, guard_bytes},
+};
 use swarm_types::limits::NODE_MESSAGE_BYTES_MAX;
 
 /// Bytes of all pending requests of one node. Further requests are rejected.

@@ -1,19 +1,19 @@
 //! Serves the connections that agents lead here from the sockets of their tasks.
 
-use crate::{
-    api::Port,
-    call::{CallError, caller, node_of},
-    node_streams::{byte_stream, chunk_channel},
-    store::Store,
-};
 use axum::{
     Extension,
     body::Body,
     extract::{Query, State},
 };
 use http::StatusCode;
+use swarm_api::Port;
+use swarm_nodes::streams::{byte_stream, chunk_channel};
 use swarm_pki::Peer;
 use swarm_protocol::{Caller, Subject, node_stream::TaskSocketQuery};
+use swarm_store::{
+    Store,
+    call::{CallError, caller, node_of},
+};
 
 /// A node speaks only for its own tasks. The port decides their rights on each request.
 pub(super) async fn serve_task(

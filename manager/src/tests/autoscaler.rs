@@ -1,12 +1,10 @@
 //! Tests the autoscaler's loop beside clients, deployments and quotas.
 
 use super::*;
-use crate::{
-    api::advance_stack,
-    controllers::{autoscaler::AutoscaleController, driver::drive},
-    node_reports::UsageLink,
-};
+use crate::controllers::{autoscaler::AutoscaleController, driver::drive};
+use swarm_admission::stacks::step::advance_stack;
 use swarm_deploy::LeaderTime;
+use swarm_nodes::reports::UsageLink;
 use swarm_planner::{Planner, replicas};
 use swarm_protocol::usage::{NodeReport, RequestRates, UsageReport, UsageRequest};
 use swarm_state::Service;

@@ -2,11 +2,7 @@
 //! the date has no effect.
 
 use super::World;
-use crate::{
-    disk_space::DiskSpace,
-    raft::{TypeConfig, state_machine::StateMachine},
-    recovery::{known_managers::KnownManagers, member::MemberFile},
-};
+use crate::recovery::{known_managers::KnownManagers, member::MemberFile};
 use anyhow::{Context as _, Result, ensure};
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftStateMachine};
@@ -14,6 +10,7 @@ use serde::Deserialize;
 use std::{collections::BTreeMap, io::Read as _, num::NonZeroUsize, path::Path, sync::Arc};
 use swarm_engine_api::with_parameter;
 use swarm_pki::UnlockKey;
+use swarm_raft::{TypeConfig, disk_space::DiskSpace, state_machine::StateMachine};
 use swarm_raftlog::{Kek, Keys, RaftLog, SnapshotStore};
 use swarm_state::{Object, State};
 use swarm_testkit::GoldenSet;

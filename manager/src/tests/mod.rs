@@ -6,12 +6,6 @@ mod certificates;
 mod deployer;
 mod golden;
 
-use crate::{
-    api::{Context, ForwardFuture, Forwarder, router},
-    events::EventLog,
-    logs::{Logs, NodeNotifier},
-    store::{Leadership, Peer, Store, testing::LocalLog},
-};
 use axum::{
     Router,
     body::{Body, to_bytes},
@@ -23,9 +17,15 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
+use swarm_api::{Context, ForwardFuture, Forwarder, router};
+use swarm_nodes::{
+    events::EventLog,
+    logs::{Logs, NodeNotifier},
+};
 use swarm_pki::RootCa;
 use swarm_protocol::{Subject, headers};
 use swarm_state::{Batch, Change, Cluster, Object, State};
+use swarm_store::{Leadership, Peer, Store, testing::LocalLog};
 use swarm_types::{
     Actor, ClusterId, CredentialId, InitRequest, JoinTokens, NodeId, NodeState, RemoteManager,
     Role, STACK_LABEL, SubscriptionId, Swarm, Timestamp, TlsInfo, UserId, Version,

@@ -13,25 +13,23 @@ use std::{
     sync::{Arc, RwLock},
     time::{Duration, SystemTime},
 };
+use swarm_dispatcher::{Dispatcher, Timing};
 use swarm_manager::{
-    api, ca,
-    dispatcher::{Dispatcher, Timing},
+    ca,
     leader_client::LeaderClient,
-    logs::Logs,
-    node_streams::NodeStreams,
-    peer::Peers,
-    raft::{
-        AppendResponse, Entry, Member, Proposal, RaftNode, Tuning, TypeConfig,
-        membership::Membership, routes::RaftRoutes,
-    },
     server::{self, Handlers},
-    store::{Leadership, Store},
 };
+use swarm_nodes::{logs::Logs, streams::NodeStreams};
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Permission, RootCa};
 use swarm_protocol::{AttachRequest, AttachResponse, paths};
+use swarm_raft::{
+    AppendResponse, Entry, Member, Proposal, RaftNode, Tuning, TypeConfig, membership::Membership,
+    routes::RaftRoutes,
+};
 use swarm_raftlog::{Keys, log_id};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object};
+use swarm_store::{Leadership, Store, peer::Peers};
 use swarm_types::{
     Actor, Availability, ClusterId, Config, ConfigId, JoinTokens, NodeId, PayloadSpec, Role, Swarm,
     Timestamp, TlsInfo, Version,
@@ -114,8 +112,8 @@ async fn world() -> World {
         Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, Timing::default());
     leader_client.set_dispatcher(dispatcher.clone());
     let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
-    let events = swarm_manager::events::EventLog::default();
-    let context = api::Context::new(
+    let events = swarm_nodes::events::EventLog::default();
+    let context = swarm_api::Context::new(
         store.clone(),
         Arc::clone(&leader_client) as Arc<_>,
         id(1),
@@ -131,8 +129,8 @@ async fn world() -> World {
             Arc::clone(&leader_client) as Arc<_>,
             events.clone(),
         ),
-        api: api::router(context.clone()),
-        port: api::Port::new(context),
+        api: swarm_api::router(context.clone()),
+        port: swarm_api::Port::new(context),
         logs,
         store,
         cluster_id: cluster_id.to_string(),

@@ -1,5 +1,4 @@
-//! Integration tests of the manager: dispatcher sessions, authorization, and real processes.
+//! Integration tests of the manager: authorization and real processes.
 
 mod authority;
 mod processes;
-mod sessions;

@@ -4,8 +4,8 @@ use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
 };
-use swarm_manager::store::{Log, LogFuture, Peer, ProposeError, ReadError, Store};
 use swarm_state::Batch;
+use swarm_store::{Log, LogFuture, Peer, ProposeError, ReadError, Store};
 use swarm_types::Version;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -15,12 +15,12 @@ use openraft::{Entry, EntryPayload, raft::AppendEntriesRequest, raft::VoteReques
 use serde::Serialize;
 use serde_json::Value;
 use std::{io, time::Duration};
-use swarm_manager::raft::TypeConfig;
 use swarm_pki::{Peer, StateIndex};
 use swarm_protocol::{
     CertificateRecord, ClosedSession, FromAgent, Generation, Hello, LeaderMessage,
     PROTOCOL_VERSION, RaftJoinRequest, StatusReport, encode, paths,
 };
+use swarm_raft::TypeConfig;
 use swarm_raftlog::{Vote, log_id};
 use swarm_types::{NodeDescription, SessionId, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::mpsc;

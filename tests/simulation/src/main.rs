@@ -7,7 +7,7 @@
 //! history is checked for linearizability.
 //!
 //! Each seed runs in a separate process, because hash seeds and global counters affect the result.
-//! `make sim SEED=7` replays a seed, and `SIM_LOG=swarm_manager=debug` enables logging.
+//! `make sim SEED=7` replays a seed, and `SIM_LOG=swarm_raft=debug` enables the log of a crate.
 
 mod bug;
 mod canary;
@@ -91,7 +91,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
             .with(filter)
             .init();
     }
-    swarm_manager::blocking::enable_inline();
+    swarm_store::blocking::enable_inline();
     // tokio would otherwise swallow the panic of a spawned loop.
     std::panic::set_hook(Box::new(move |panic| {
         println!("seed {seed} failed: {panic}\nafter\n  {}", world::last_event());

@@ -11,10 +11,10 @@ use std::{
     sync::{Arc, Mutex},
     time::{Duration, Instant, SystemTime},
 };
-use swarm_manager::peer::Transport;
 use swarm_pki::{ClockFault, Peer};
 use swarm_protocol::paths;
 use swarm_rpc::RpcError;
+use swarm_store::peer::Transport;
 use tokio::sync::{mpsc, oneshot};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);

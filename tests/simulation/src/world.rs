@@ -48,10 +48,10 @@ use std::{
     },
     time::Duration,
 };
-use swarm_manager::store::Leadership;
 use swarm_pki::StateIndex;
 use swarm_protocol::Generation;
 use swarm_state::State;
+use swarm_store::Leadership;
 use swarm_types::{NodeState, RemoteManager, Role, TaskId, TaskState};
 use tokio::sync::watch;
 

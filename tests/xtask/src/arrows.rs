@@ -53,7 +53,7 @@ const RANDOM: &[&str] = &["rand", "rand_core", "getrandom", "fastrand", "uuid"];
 const ONLY: &[(&str, &[&str])] = &[
     ("bollard", &["swarm-agent"]),
     ("dns-update", &["swarm-dns-providers"]),
-    ("openraft", &["swarm-raftlog", "swarm-manager"]),
+    ("openraft", &["swarm-raftlog", "swarm-raft", "swarm-manager"]),
     ("sled", &["swarm-raftlog", "swarm-agent"]),
 ];
 

@@ -47,7 +47,7 @@ const ENGINE_API_PATHS: &[(&str, &str)] = &[
     ("agent/src/executor/docker/logs.rs", "/logs?"),
     ("agent/src/gateway/routes.rs", "/session/**"),
     ("agent/src/images/build/session.rs", "/session"),
-    ("manager/src/api/tests/port/route_table.rs", "/logs"),
+    ("manager/api/src/tests/port/route_table.rs", "/logs"),
 ];
 
 pub(crate) fn check(files: &[RustFile]) -> Vec<String> {

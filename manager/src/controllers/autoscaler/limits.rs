@@ -1,9 +1,9 @@
 //! Reduces an increase to what the stack's policy and the nodes allow. A task that fits nowhere
 //! would fail the next deployment.
 
-use crate::api::stack_policy;
 use std::sync::Arc;
 use swarm_access::{Denial, View};
+use swarm_admission::stack_policy;
 use swarm_planner::{preview_placement, scaled_service};
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{

@@ -4,16 +4,14 @@ mod limits;
 mod sampling;
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::{
-    blocking,
-    node_reports::{AutoscaleStatuses, UsageLink},
-    store::{ProposeError, Store},
-};
 use limits::{Limit, plan_scaling};
 use sampling::collect_sample;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_monitoring::AutoscaleStatuses;
+use swarm_nodes::reports::UsageLink;
 use swarm_planner::{Autoscaler, UsageSample};
 use swarm_state::{Event, Key, Service, State};
+use swarm_store::{ProposeError, Store, blocking};
 use swarm_types::{
     ServiceId, Version,
     autoscale::{AutoscalePolicy, AutoscaleStatus, ScalingDecision},

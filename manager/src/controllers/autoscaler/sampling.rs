@@ -1,10 +1,11 @@
 //! Collects the usage of the autoscaled services from the nodes that run their tasks or their
 //! proxies.
 
-use crate::{node_reports::UsageLink, routes::runs_on};
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use swarm_nodes::reports::UsageLink;
 use swarm_planner::{TaskSample, UsageSample};
 use swarm_protocol::usage::{ClusterSelection, UsageRequest};
+use swarm_routes::runs_on;
 use swarm_state::State;
 use swarm_summary::USAGE_STEP;
 use swarm_types::{

@@ -6,11 +6,12 @@ use http::{Request, StatusCode};
 use openraft::raft::VoteRequest;
 use serde_json::json;
 use std::sync::Arc;
-use swarm_manager::raft::TypeConfig;
-use swarm_manager::{peer::Peers, recovery::member::MemberFile};
+use swarm_manager::recovery::member::MemberFile;
 use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::paths;
+use swarm_raft::TypeConfig;
 use swarm_raftlog::{Vote, log_id};
+use swarm_store::peer::Peers;
 
 /// The exit code of a removed manager.
 const NO_MEMBER: Option<i32> = Some(3);

@@ -3,9 +3,9 @@
 use super::world::{World, certify};
 use serde_json::json;
 use std::sync::Arc;
-use swarm_manager::peer::Peers;
 use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::{AttachRequest, AttachResponse, paths};
+use swarm_store::peer::Peers;
 
 /// The name is stored twice, which would exceed the size of a log entry.
 const NAME_BYTES: usize = 60 << 20;

@@ -14,9 +14,9 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use swarm_manager::peer::Peers;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::{IssueResponse, paths};
+use swarm_store::peer::Peers;
 use swarm_testkit::FaultInjector;
 use swarm_types::NodeId;
 use tempfile::NamedTempFile;

@@ -5,7 +5,10 @@ use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard},
 };
-use swarm_manager::volumes::{BackupFuture, BackupOrder, BackupRunner, CopyError, RepositoryOrder};
+use swarm_nodes::streams::{
+    backups::{BackupFuture, BackupOrder, BackupRunner, RepositoryOrder},
+    volumes::orders::CopyError,
+};
 use swarm_state::{BackupSubject, BackupTables, SavedImage, State};
 use swarm_types::Timestamp;
 use swarm_volumes::backup::{Operation, Report, Snapshot};

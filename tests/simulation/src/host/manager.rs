@@ -14,24 +14,21 @@ use std::{
     sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
+use swarm_dispatcher::{Dispatcher, Timing};
 use swarm_manager::{
-    api, ca,
-    call::PeerAddr,
+    ca,
     controllers::{self, HintSender},
-    dispatcher::{Dispatcher, Timing},
     leader_client::LeaderClient,
-    logs::Logs,
-    loops::Loops,
-    peer::Peers,
-    raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes},
     server::{self, Handlers},
-    store::{Leadership, Store},
 };
+use swarm_nodes::logs::Logs;
 use swarm_pki::{Peer, StateIndex};
 use swarm_protocol::{ErrorCode, RaftJoinRequest, paths};
+use swarm_raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes};
 use swarm_raftlog::{Keys, RaftLog};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object};
+use swarm_store::{Leadership, Store, call::PeerAddr, loops::Loops, peer::Peers};
 use swarm_types::{Actor, Availability, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
 use tokio::sync::watch;
 use tower::ServiceExt;
@@ -116,15 +113,15 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, timing);
     leader_client.set_dispatcher(dispatcher.clone());
     let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
-    let context = api::Context::new(
+    let context = swarm_api::Context::new(
         setup.bug.map_or_else(|| store.clone(), |bug| bug.store(&store)),
         Arc::clone(&leader_client) as Arc<_>,
         node_id(host_index),
-        swarm_manager::events::EventLog::default(),
+        swarm_nodes::events::EventLog::default(),
         logs.clone(),
     );
     let webhook = setup.webhook.clone();
-    let docker_api = api::router(context.clone());
+    let docker_api = swarm_api::router(context.clone());
     let controllers = controllers::Dependencies {
         node_id: node_id(host_index),
         status: context.status.clone(),
@@ -154,13 +151,13 @@ pub(crate) async fn run(setup: ManagerSetup) {
         ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),
         dispatcher,
         logs,
-        streams: swarm_manager::node_streams::NodeStreams::new(
+        streams: swarm_nodes::streams::NodeStreams::new(
             store.clone(),
             Arc::clone(&leader_client) as Arc<_>,
             Default::default(),
         ),
         api: docker_api.clone(),
-        port: api::Port::new(context),
+        port: swarm_api::Port::new(context),
         store: store.clone(),
         cluster_id: cluster_id().to_string(),
         node_id: node_id(host_index),

@@ -10,8 +10,9 @@ use std::{
     sync::{Mutex, MutexGuard, atomic::AtomicU64},
     time::Duration,
 };
-use swarm_manager::volumes::{
-    CopyError, CopyOrder, RestoreOrder, UndoOrder, VolumeCopier, VolumeRestorer,
+use swarm_nodes::streams::{
+    backups::{RestoreOrder, VolumeRestorer},
+    volumes::orders::{CopyError, CopyOrder, UndoOrder, VolumeCopier},
 };
 use swarm_state::{CopyState, State};
 use swarm_types::{NodeId, TaskId, access::MountScope, claims::is_bind_path, volumes::MovePhase};

@@ -9,8 +9,8 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
     sync::{Arc, Mutex},
 };
-use swarm_manager::store::Committed;
 use swarm_state::Event;
+use swarm_store::Committed;
 use tokio::sync::broadcast;
 
 /// The result of a write from the client's point of view.

@@ -6,7 +6,7 @@ use crate::{
     topology::node_id,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_manager::store::Leadership;
+use swarm_store::Leadership;
 use swarm_types::{NodeState, Role, TaskId, TaskState};
 
 impl World {

@@ -8,8 +8,8 @@ use crate::{
     topology::{NODES, addr, host_ip},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_manager::peer::Peers;
 use swarm_protocol::{AttachRequest, AttachResponse, paths};
+use swarm_store::peer::Peers;
 
 const HOUR: i64 = 3600;
 const DOWNTIME_MS_MAX: usize = 5000;

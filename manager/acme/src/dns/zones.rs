@@ -1,0 +1,30 @@
+//! Decides which names the cluster's DNS zones can validate.
+
+use swarm_state::State;
+use swarm_types::DnsZoneSpec;
+
+pub type NamedZone<'a> = (&'a String, &'a DnsZoneSpec);
+
+pub fn list_zones(state: &State) -> impl Iterator<Item = NamedZone<'_>> {
+    state.cluster().into_iter().flat_map(|cluster| &cluster.dns_zones)
+}
+
+/// Returns the names that need a certificate even without a route.
+pub fn list_domains(state: &State) -> impl Iterator<Item = &String> {
+    list_zones(state).flat_map(|(_, spec)| &spec.domains)
+}
+
+/// Returns the longest zone that contains `name`.
+pub(super) fn enclosing_zone<'a>(state: &'a State, name: &str) -> Option<NamedZone<'a>> {
+    let contains = |zone: &str| {
+        name.strip_suffix(zone).is_some_and(|labels| labels.is_empty() || labels.ends_with('.'))
+    };
+    list_zones(state).filter(|(zone, _)| contains(zone)).max_by_key(|(zone, _)| zone.len())
+}
+
+/// An admin must list a name outside of the zones. The owner of any routed name could otherwise
+/// direct writes with a CNAME.
+pub fn validating_zone<'a>(state: &'a State, name: &str) -> Option<NamedZone<'a>> {
+    enclosing_zone(state, name)
+        .or_else(|| list_zones(state).find(|(_, spec)| spec.domains.contains(name)))
+}

@@ -1,0 +1,61 @@
+//! Names what a single creation or update does to local data. The plan of a stack does so for all
+//! its services together.
+
+use swarm_access::View;
+use swarm_deploy::count_tasks;
+use swarm_planner::{
+    PlacementForecast, contested_sticky_data, group_claims, has_anonymous_data, preview_placement,
+};
+use swarm_state::{Batch, Change, State};
+use swarm_types::{Actor, ServiceId, ServiceSpec, claims::DataClaim};
+
+pub(super) fn describe_second_writer(view: &View, spec: &ServiceSpec) -> Option<String> {
+    let writes_local_data =
+        DataClaim::of_spec(spec).any(|claim| claim.has_home() && claim.writes());
+    if !writes_local_data {
+        return None;
+    }
+
+    view.services().into_iter().find_map(|other| {
+        let data = contested_sticky_data(&view.state, spec, other)?;
+        Some(format!("service {} writes {data} too", other.current.spec.name))
+    })
+}
+
+/// Adds one line to `warning` for each consequence of the changes.
+pub(super) fn add_data_warnings(
+    warning: Option<String>,
+    state: &State,
+    id: ServiceId,
+    changes: &[Change],
+) -> Option<String> {
+    let written = changes.iter().filter_map(|change| {
+        if let Change::Put { object, .. } = change { object.as_service() } else { None }
+    });
+    let has_home = written
+        .chain(state.service(id))
+        .any(|service| group_claims(state, service).any(DataClaim::has_home));
+    if !has_home && !state.tasks_of_service(id).any(|task| has_anonymous_data(state, task)) {
+        return warning;
+    }
+
+    let mut after = state.clone();
+    after.apply(
+        state.applied() + 1,
+        vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }],
+    );
+
+    let forecast = describe_forecast(preview_placement(&after, &[id])).map(|(_, line)| line);
+    let lines = Vec::from_iter(warning.into_iter().chain(forecast));
+    if lines.is_empty() { None } else { Some(lines.join("\n")) }
+}
+
+pub fn describe_forecast(forecast: PlacementForecast) -> impl Iterator<Item = (ServiceId, String)> {
+    let failures = forecast.failures.into_iter();
+    failures
+        .map(|failure| {
+            let tasks = count_tasks(failure.tasks as u64);
+            (failure.service, format!("{tasks} would not fit: {}", failure.reason))
+        })
+        .chain(forecast.data_warnings)
+}

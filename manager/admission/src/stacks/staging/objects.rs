@@ -1,0 +1,167 @@
+//! Stages networks, secrets and configs, and the removal of any object.
+
+use super::Staging;
+use crate::{
+    ineffective,
+    networks::ValidNetwork,
+    payload_kind::PayloadKind,
+    payloads::{CreatePayload, UpdatePayload, plan_removal},
+    pipeline::plan_write,
+    status::ApiResult,
+};
+use swarm_access::user_data::attribute_payload_version;
+use swarm_planner::{remove_network, remove_service, stage_payload};
+use swarm_state::Object;
+use swarm_types::{
+    DRIVER_OVERLAY, Network, NetworkCreate, OPTION_ENCRYPTED, Payload, PayloadSpec,
+    PayloadVersionId,
+};
+
+impl Staging<'_> {
+    /// An existing network cannot change, so other settings cause only a warning.
+    pub fn put_network(&mut self, spec: &NetworkCreate) -> ApiResult<()> {
+        self.ensure_network(spec).map_err(|error| self.name_object("network", &spec.name, error))
+    }
+
+    fn ensure_network(&mut self, spec: &NetworkCreate) -> ApiResult<()> {
+        let name = &spec.name;
+        let stored = self.state().network_named(name);
+        self.check_owner(&spec.labels, stored.map(|stored| &stored.spec.labels))?;
+
+        if let Some(stored) = stored.filter(|stored| stored.spec.name == *name) {
+            if !has_settings(&stored.to_api(), spec) {
+                self.warnings.push(format!(
+                    "Ignoring the changed settings of network {name}: remove the stack to create \
+                     it again"
+                ));
+            }
+            return Ok(());
+        }
+
+        let network = ValidNetwork::new(spec.clone())?;
+        let plan = plan_write(&network, self.committer, &self.view, "")?;
+        let (id, _) = self.add_plan(plan)?;
+
+        let warning =
+            self.state().network(id).map(|network| ineffective::network_warning(&network.spec));
+        self.warnings.extend(
+            warning.filter(|text| !text.is_empty()).map(|text| format!("network {name}: {text}")),
+        );
+        Ok(())
+    }
+
+    /// Returns the version that has the data. Changed data becomes a version that is not current
+    /// yet, and no data selects the current one.
+    pub fn put_payload<K: PayloadKind>(&mut self, spec: &PayloadSpec) -> ApiResult<(K, u64)> {
+        self.ensure_payload(spec).map_err(|error| self.name_object(K::NOUN, &spec.name, error))
+    }
+
+    fn ensure_payload<K: PayloadKind>(&mut self, spec: &PayloadSpec) -> ApiResult<(K, u64)> {
+        let stored = K::named(self.state(), &spec.name).cloned();
+        self.check_owner(&spec.labels, stored.as_ref().map(|stored| &stored.spec.labels))?;
+
+        let Some(stored) = stored.filter(|stored| stored.spec.name == spec.name) else {
+            let object = CreatePayload::<K>::new(spec.clone()).into_object()?;
+            let plan = plan_write(&object, self.committer, &self.view, "")?;
+            return Ok((self.add_plan(plan)?, 1));
+        };
+
+        let admit = |spec| {
+            plan_write(
+                &UpdatePayload::<K>::staged(spec, stored.version),
+                self.committer,
+                &self.view,
+                &stored.id.to_string(),
+            )
+        };
+        // The plan is discarded, because it would make the new data current at once.
+        admit(spec.clone())?;
+
+        // The labels apply at once, so they must also suit the data that is still current.
+        if spec.labels != stored.spec.labels {
+            self.add_plan(admit(PayloadSpec { data: Payload::default(), ..spec.clone() })?)?;
+        }
+        if spec.templating != stored.spec.templating {
+            self.warnings.push(format!(
+                "Ignoring the changed template driver of {} {}: give it a new name",
+                K::NOUN,
+                spec.name
+            ));
+        }
+
+        let data = if spec.data.is_empty() { &stored.spec.data } else { &spec.data };
+        let (version, mut changes) = stage_payload(self.state(), stored.id.into(), data);
+        if !spec.data.is_empty() {
+            let id = PayloadVersionId { payload: stored.id.into(), number: version };
+            attribute_payload_version(
+                self.state(),
+                self.view.principal.limited_author(),
+                id,
+                &mut changes,
+            );
+        }
+
+        self.add(Vec::new(), changes)?;
+        Ok((stored.id, version))
+    }
+
+    /// Removes a service, a network, a secret or a config. One that is in use stays, and the batch
+    /// remains valid.
+    pub fn remove(&mut self, object: &Object) -> ApiResult<()> {
+        let (kind, name, result) = match object {
+            Object::Service(service) => {
+                let changes = self
+                    .state()
+                    .service(service.id)
+                    .map(|staged| remove_service(staged))
+                    .unwrap_or_default();
+                ("service", &service.current.spec.name, self.add(Vec::new(), changes))
+            }
+            Object::Network(network) => {
+                let removal =
+                    remove_network(self.state(), network, crate::now()).map_err(Into::into);
+                (
+                    "network",
+                    &network.spec.name,
+                    removal.and_then(|(guards, changes)| self.add(guards, changes)),
+                )
+            }
+            Object::Secret(secret) => (
+                "secret",
+                &secret.spec.name,
+                plan_removal(&self.view, secret).and_then(|plan| self.add_plan(plan)),
+            ),
+            Object::Config(config) => (
+                "config",
+                &config.spec.name,
+                plan_removal(&self.view, config).and_then(|plan| self.add_plan(plan)),
+            ),
+            _ => return Ok(()),
+        };
+
+        result.map_err(|error| self.name_object(kind, name, error))
+    }
+}
+
+/// Allows for the options and subnets that the managers add.
+fn has_settings(stored: &Network, desired: &NetworkCreate) -> bool {
+    let driver = if desired.driver.is_empty() { DRIVER_OVERLAY } else { &desired.driver };
+    let mut subnets = desired.ipam.iter().flat_map(|ipam| &ipam.config);
+
+    let has_subnets = subnets
+        .all(|desired| stored.ipam.config.iter().any(|stored| stored.subnet == desired.subnet));
+    let has_options =
+        desired.options.iter().all(|(name, value)| stored.options.get(name) == Some(value));
+    let has_same_encryption = stored.options.contains_key(OPTION_ENCRYPTED)
+        == desired.options.contains_key(OPTION_ENCRYPTED);
+    let wants_ipv6 = desired.enable_ipv6 == Some(true);
+
+    stored.driver == driver
+        && stored.labels == desired.labels
+        && stored.internal == desired.internal
+        && stored.attachable == desired.attachable
+        && stored.enable_ipv6 == wants_ipv6
+        && has_same_encryption
+        && has_options
+        && has_subnets
+}

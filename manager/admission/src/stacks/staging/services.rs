@@ -1,0 +1,277 @@
+//! Stages the services of a stack.
+//!
+//! A published port has one holder, so the service that loses it is staged first. If its own step
+//! comes later, it loses only the port now. A route may have two claimants for a while, and the
+//! older service serves it.
+
+use super::Staging;
+use crate::{
+    ApiError,
+    payload_kind::PayloadKind,
+    resolve::ResolveError,
+    services::{StackStep, host_access::describe_new_access, plan_stack_service, service_spec},
+    status::ApiResult,
+};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_access::{View, user_data::describe_takeover};
+use swarm_planner::{canonical_spec, update_service};
+use swarm_state::{Change, Object, RevisionService, Service, StoredSpec};
+use swarm_types::{
+    ConfigId, ContainerSpec, PortConfig, RegistryAuth, SecretId, ServiceId, ServiceSpec,
+    bound_ports::BoundPort,
+    deploy::PayloadVersions,
+    validate::{ImageReference, PortHolder, check_ports_free},
+};
+
+pub struct ServiceStep<'a> {
+    /// Refers to networks, secrets and configs by name.
+    pub spec: &'a ServiceSpec,
+    /// `None` keeps the stored credentials.
+    pub auth: Option<Arc<RegistryAuth>>,
+    /// The revision to which a rollback returns. It starts no canary.
+    pub restored: Option<&'a RevisionService>,
+}
+
+impl Staging<'_> {
+    /// Stages the due services of an accepted deployment. Returns the id of each, and whether its
+    /// spec was written.
+    ///
+    /// A secret or config without an entry in `versions` gets the version that a single update
+    /// would get.
+    pub(in crate::stacks) fn put_services(
+        &mut self,
+        steps: &[ServiceStep<'_>],
+        versions: &PayloadVersions,
+    ) -> ApiResult<Vec<(ServiceId, bool)>> {
+        let others = self.services_beside(steps);
+        self.put_each_service(steps, versions, &others).into_iter().collect()
+    }
+
+    /// Returns the services of the stack that no step names.
+    pub fn services_beside(&self, steps: &[ServiceStep<'_>]) -> BTreeSet<ServiceId> {
+        let names: BTreeSet<_> = steps.iter().map(|step| &step.spec.name).collect();
+        let services = self
+            .state()
+            .stack_objects(&self.stack)
+            .filter_map(|object| object.as_service().cloned());
+        services
+            .filter(|service| !names.contains(&service.current.spec.name))
+            .map(|service| service.id)
+            .collect()
+    }
+
+    /// Returns a result for each step. The `yielding` services give up the ports and routes that a
+    /// step claims.
+    pub fn put_each_service(
+        &mut self,
+        steps: &[ServiceStep<'_>],
+        versions: &PayloadVersions,
+        yielding: &BTreeSet<ServiceId>,
+    ) -> Vec<ApiResult<(ServiceId, bool)>> {
+        let mut results: Vec<_> =
+            steps.iter().map(|step| self.put_service(step, versions, yielding)).collect();
+        let mut written: Vec<_> = results
+            .iter()
+            .flatten()
+            .filter(|(_, is_written)| *is_written)
+            .map(|(id, _)| *id)
+            .collect();
+
+        // A written service may have released the port that an earlier step lacked.
+        let mut holders = written.clone();
+        while let Some(holder) = holders.pop() {
+            for (step, result) in steps.iter().zip(&mut results) {
+                if matches!(result, Err(ApiError::PortInUse(conflict)) if conflict.id == holder) {
+                    *result = self.put_service(step, versions, yielding);
+                    if let Ok((id, true)) = *result {
+                        holders.push(id);
+                        written.push(id);
+                    }
+                }
+            }
+        }
+
+        let mut route_errors =
+            crate::routes::check_staged_services(&self.view, &self.base, &written, yielding);
+        let finish = |(step, result): (&ServiceStep<'_>, ApiResult<(ServiceId, bool)>)| {
+            let result = result.and_then(|staged| match route_errors.remove(&staged.0) {
+                Some(errors) => Err(ApiError::Routes(errors)),
+                None => Ok(staged),
+            });
+            result.map_err(|error| {
+                self.name_object("service", &step.spec.name, explain_missing_network(error))
+            })
+        };
+        steps.iter().zip(results).map(finish).collect()
+    }
+
+    fn put_service(
+        &mut self,
+        step: &ServiceStep<'_>,
+        versions: &PayloadVersions,
+        yielding: &BTreeSet<ServiceId>,
+    ) -> ApiResult<(ServiceId, bool)> {
+        let stored = self.state().service_named(&step.spec.name).cloned();
+        self.check_owner(
+            &step.spec.labels,
+            stored.as_ref().map(|stored| &stored.current.spec.labels),
+        )?;
+
+        let spec = complete(&self.view, step.spec, stored.as_deref())?;
+        let kind = match step.restored {
+            Some(old) => {
+                StackStep::Restore(old.payload_versions.clone(), old.limited_author.clone())
+            }
+            None => StackStep::Deploy(versions.clone()),
+        };
+
+        let mut released = BTreeSet::new();
+        let plan = loop {
+            match plan_stack_service(
+                self.committer,
+                &self.view,
+                spec.clone(),
+                step.auth.clone(),
+                kind.clone(),
+            ) {
+                // Each holder gets one attempt to release its ports, so the loop ends.
+                Err(ApiError::PortInUse(conflict))
+                    if yielding.contains(&conflict.id) && released.insert(conflict.id) =>
+                {
+                    self.release_ports(conflict.id, &spec)?;
+                }
+                result => break result?,
+            }
+        };
+
+        let access =
+            describe_new_access(stored.as_ref().map(|stored| &*stored.current.spec), &spec);
+        self.warnings.extend(access.map(|text| format!("service {}: {text}", spec.name)));
+
+        let planned = plan.changes.iter().find_map(|change| {
+            if let Change::Put { object, .. } = change { object.as_service() } else { None }
+        });
+        if let Some(stored) = &stored
+            && let Some(planned) = planned
+            && planned.current.limited_author.is_none()
+        {
+            let takeover = describe_takeover(&self.view, &stored.current, &planned.current.spec);
+            self.warnings.extend(takeover.map(|text| format!("service {}: {text}", spec.name)));
+        }
+
+        match (stored, planned) {
+            (Some(mut stored), Some(planned))
+                if is_equivalent(&stored.current, &planned.current) =>
+            {
+                let id = stored.id;
+                // Many registries issue a new token at each login. It must neither run a job again
+                // nor replace the previous spec.
+                if stored.current.registry_auth != planned.current.registry_auth {
+                    Arc::make_mut(&mut stored)
+                        .current
+                        .registry_auth
+                        .clone_from(&planned.current.registry_auth);
+                    self.add(Vec::new(), vec![Change::update(Object::Service(stored))])?;
+                }
+                Ok((id, false))
+            }
+            _ => {
+                let (id, _) = self.add_plan(plan)?;
+                Ok((id, true))
+            }
+        }
+    }
+
+    fn release_ports(&mut self, id: ServiceId, claimant: &ServiceSpec) -> ApiResult<()> {
+        // An update would run a job again, so a job keeps its ports.
+        let Some(holder) = self.state().service(id).filter(|holder| holder.job.is_none()) else {
+            return Ok(());
+        };
+
+        let mut spec = ServiceSpec::clone(&holder.current.spec);
+        let claimed = Vec::from_iter(claimant.claimed_ports());
+        let is_free = |port: &PortConfig| {
+            let held = PortHolder { id, name: "", ports: [std::slice::from_ref(port), &[]] };
+            check_ports_free(&claimed, std::iter::once(held)).is_ok()
+        };
+
+        spec.endpoint_spec.get_or_insert_default().ports.retain(is_free);
+        let kept =
+            BoundPort::of(&spec.labels).into_iter().filter(|port| is_free(&port.to_host_port()));
+        BoundPort::write_label(kept, &mut spec.labels);
+
+        let changes = update_service(holder, spec, crate::now(), &mut rand::random::<[u8; 16]>);
+        self.add(Vec::new(), changes)
+    }
+}
+
+fn is_equivalent(old: &StoredSpec, new: &StoredSpec) -> bool {
+    old.payload_versions == new.payload_versions
+        && (old.spec == new.spec || canonical_spec(&old.spec) == canonical_spec(&new.spec))
+}
+
+/// Adds what the docker CLI adds to the service of a stack file before it sends it.
+fn complete(view: &View, spec: &ServiceSpec, stored: Option<&Service>) -> ApiResult<ServiceSpec> {
+    let mut spec = service_spec::complete(spec.clone());
+    if let Some(stored) = stored {
+        spec.task_template.force_update = stored.current.spec.task_template.force_update;
+    }
+
+    let Some(container) = &mut spec.task_template.container_spec else { return Ok(spec) };
+    if let Some(image) = ImageReference::parse(&container.image)
+        .ok()
+        .filter(|image| image.tag.is_none() && image.digest.is_none())
+    {
+        container.image = image.with_default_tag().familiar();
+    }
+
+    fill_ids(
+        container,
+        |name| find_payload::<SecretId>(view, name),
+        |name| find_payload::<ConfigId>(view, name),
+    )?;
+    Ok(spec)
+}
+
+/// Gives each reference to a secret or config the id for its name.
+pub fn fill_ids(
+    container: &mut ContainerSpec,
+    secret_id: impl Fn(&str) -> ApiResult<String>,
+    config_id: impl Fn(&str) -> ApiResult<String>,
+) -> ApiResult<()> {
+    for secret in &mut container.secrets {
+        secret.secret_id = secret_id(&secret.secret_name)?;
+    }
+
+    for config in &mut container.configs {
+        config.config_id = config_id(&config.config_name)?;
+        let credentials = container
+            .privileges
+            .as_mut()
+            .and_then(|privileges| privileges.credential_spec.as_mut());
+        if let Some(credentials) = credentials
+            && config.runtime.is_some()
+        {
+            credentials.config.clone_from(&config.config_id);
+        }
+    }
+    Ok(())
+}
+
+fn find_payload<K: PayloadKind>(view: &View, name: &str) -> ApiResult<String> {
+    let found =
+        K::named(&view.state, name).filter(|object| view.shows_payload(K::GRANT, &object.spec));
+    found
+        .map(|object| object.id.to_string())
+        .ok_or_else(|| ApiError::PayloadsMissing { kind: K::NOUN, names: vec![name.to_owned()] })
+}
+
+fn explain_missing_network(error: ApiError) -> ApiError {
+    let ApiError::Resolve(ResolveError::NotFound { kind: "network", input }) = &error else {
+        return error;
+    };
+    ApiError::invalid_stack(format!(
+        "network {input:?} is declared as external, but could not be found. You need to create a \
+         swarm-scoped network before the stack is deployed"
+    ))
+}

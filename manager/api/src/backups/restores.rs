@@ -1,0 +1,200 @@
+//! Starts the restore of a volume. A deployer restores the volumes of its stacks, on the nodes that
+//! have them.
+
+use crate::Context;
+use http::StatusCode;
+use swarm_access::{
+    ClientGroup, Denial, View,
+    proofs::{RestoreProof, check_restored_name, requester_of},
+};
+use swarm_admission::{
+    ApiError,
+    commit::{WritePlan, commit},
+    request::ApiRequest,
+    resolve,
+    status::{ApiResult, json},
+};
+use swarm_planner::{
+    RestoreRequest, StartedRestore, VolumeError, move_status, start_restore, volume_uses,
+};
+use swarm_state::{BackupSource, RestoreKind, State, VolumeMove};
+use swarm_types::{Timestamp, claims::is_bind_path, volumes::StartedVolumeMove};
+use swarm_volumes::{check_name, replaced_volume_name};
+
+pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult {
+    let volume = request.target.as_str();
+    let optional = |name| Some(request.query.get(name)).filter(|value| !value.is_empty());
+    let at = optional("at")
+        .map(Timestamp::parse)
+        .transpose()
+        .map_err(|_| ApiError::VolumeParameter("at"))?;
+    let beside = optional("as");
+    if let Some(name) = beside {
+        check_name(name)?;
+    }
+
+    let plan_write = |view: &View| {
+        let state = &view.state;
+        let sees_backup =
+            state.backups().sources_of(volume).any(|(source, _)| shows_source(view, source));
+        if !sees_backup {
+            return Err(VolumeError::NoBackup(volume.to_owned()).into());
+        }
+        require_own_name(view, volume, beside.unwrap_or(volume))?;
+
+        let target =
+            optional("node").map(|node| resolve::node(view, node)).transpose()?.map(|node| &**node);
+        let requester = requester_of(&view.principal);
+        let restore = RestoreRequest {
+            volume,
+            from: request.query.get("from"),
+            target,
+            at,
+            beside,
+            requester: Some(&requester),
+        };
+        let started = start_restore(state, restore, crate::now(), &mut rand::random::<[u8; 16]>)?;
+        require_rights(view, &started)?;
+
+        let response = describe_start(view, &started);
+        let status = &response.status;
+        let taken_at = status.restore.map(|restore| restore.taken_at).unwrap_or_default();
+        let detail = format!(
+            "{} on {} from the backup of {volume} at {taken_at}",
+            status.volumes.join(", "),
+            status.target
+        );
+        Ok(WritePlan { detail, ..WritePlan::new(started.changes, response) })
+    };
+
+    json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
+}
+
+/// Only an admin of the cluster sees a move that is no restore.
+pub(crate) fn shows_move(view: &View, moving: &VolumeMove) -> bool {
+    if view.principal.is_cluster_admin() {
+        return true;
+    }
+
+    let sources = restored_sources(&view.state, moving);
+    !sources.is_empty() && sources.iter().all(|source| shows_source(view, source))
+}
+
+fn shows_source(view: &View, source: &BackupSource) -> bool {
+    if view.principal.is_cluster_admin() {
+        return true;
+    }
+
+    // Data without a stack belongs to the admins of the cluster.
+    source.stack().is_some() && view.principal.rights.covers(source.stack())
+}
+
+fn restored_sources<'a>(state: &'a State, moving: &VolumeMove) -> Vec<&'a BackupSource> {
+    let snapshots = moving.restore.iter().flat_map(|restore| restore.snapshots.values());
+    snapshots
+        .filter_map(|snapshot| {
+            state.backups().sources().find(|source| source.repository == snapshot.repository)
+        })
+        .map(|source| &**source)
+        .collect()
+}
+
+/// Runs before the plan, whose errors would tell a deployer which names of other stacks exist.
+/// `written` gets the files of `volume`.
+fn require_own_name(view: &View, volume: &str, written: &str) -> Result<(), Denial> {
+    if view.principal.is_cluster_admin() {
+        return Ok(());
+    }
+
+    let sources =
+        view.state.backups().sources_of(volume).filter(|(source, _)| shows_source(view, source));
+    let verdicts = sources
+        .map(|(_, location)| check_restored_name(&view.state, &location.stack, volume, written));
+    // It is enough that the stack of one visible backup may use the name.
+    verdicts.reduce(Result::or).unwrap_or(Ok(()))
+}
+
+fn require_rights(
+    view: &View,
+    StartedRestore { volume_move: moving, home, .. }: &StartedRestore,
+) -> Result<(), Denial> {
+    let state = &view.state;
+    if view.principal.is_cluster_admin() {
+        return Ok(());
+    }
+
+    // The leader proves each pass again. This only refuses early.
+    for volume in &moving.volumes {
+        RestoreProof::new(state, moving, volume)?;
+    }
+
+    let refuse = |action: &str| Denial(format!("only an admin of the cluster may {action}"));
+    if moving.target != *home {
+        return Err(refuse("restore a volume on another node"));
+    }
+
+    // All clients share the limit of moves.
+    let has_active_restore = state
+        .volumes()
+        .active_moves()
+        .any(|other| shows_move(view, other) || has_same_group(state, moving, other));
+    if has_active_restore {
+        return Err(refuse("start a restore while another one runs"));
+    }
+
+    Ok(())
+}
+
+/// A deployer of the cluster can create many stacks, each with a service account that sees only its
+/// own restores.
+fn has_same_group(state: &State, moving: &VolumeMove, other: &VolumeMove) -> bool {
+    let group_of =
+        |source: &BackupSource| ClientGroup::of_stack(state, source.stack().unwrap_or_default());
+    let own_groups = Vec::from_iter(restored_sources(state, moving).into_iter().map(group_of));
+    restored_sources(state, other).into_iter().any(|source| own_groups.contains(&group_of(source)))
+}
+
+fn describe_start(
+    view: &View,
+    StartedRestore { volume_move: moving, without_backup, .. }: &StartedRestore,
+) -> StartedVolumeMove {
+    let state = &view.state;
+    let status = move_status(state, moving, 0);
+    let mut uses = volume_uses(state, view.services().into_iter().map(|service| &**service), None);
+    uses.retain(|used| moving.volumes.contains(&used.volume) && used.node == status.source);
+
+    let mut warnings = Vec::from_iter(
+        without_backup
+            .iter()
+            .map(|name| format!("the tasks also use {name}, which has no such backup")),
+    );
+
+    for source in restored_sources(state, moving) {
+        let Some(snapshot) = source.shrunk_from() else { continue };
+        let before = snapshot.time;
+        if status.restore.is_some_and(|restore| restore.taken_at > before) {
+            warnings.push(format!(
+                "{} had lost much of its data before this backup: `--at {before}` takes the last \
+                 one before that",
+                source.name()
+            ));
+        }
+    }
+
+    let replaces_files =
+        moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);
+    for name in &moving.volumes {
+        let record = state.volumes().named(name);
+        let has_copy = record.is_some_and(|record| record.copies.contains_key(&moving.target));
+        let may_have_files = moving.source == moving.target || is_bind_path(name) || has_copy;
+        if replaces_files && may_have_files {
+            let replaced = replaced_volume_name(name, moving.attempt);
+            warnings.push(format!(
+                "if {name} has files on {}, the restore keeps them in {replaced}",
+                status.target
+            ));
+        }
+    }
+
+    StartedVolumeMove { status, uses, warnings }
+}

@@ -1,0 +1,82 @@
+//! Serves `swarm doctor`. Unlike the web UI and the metrics, it waits for the checks of the nodes.
+
+use crate::Context;
+use http::StatusCode;
+use std::collections::BTreeMap;
+use swarm_access::View;
+use swarm_admission::{
+    commit::require_cluster,
+    status::{ApiResult, json},
+};
+use swarm_health::check_missing_backups;
+use swarm_monitoring::ClusterSurvey;
+use swarm_protocol::DiagnoseRequest;
+use swarm_state::Node;
+use swarm_types::{Finding, NodeState, Severity};
+
+pub(crate) fn read_leader_faults(context: &Context, view: &View) -> ApiResult {
+    json(StatusCode::OK, &context.status.observe_faults(&view.state))
+}
+
+/// Responds with the problems, and with the checks that have passed.
+pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let survey = ClusterSurvey::new(view, context.store.peers());
+
+    let responses =
+        context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
+    let mut responses: BTreeMap<_, _> =
+        responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
+
+    let mut findings = Vec::new();
+    for node in view.state.nodes() {
+        let id = Some(node.id());
+        let reported = responses.remove(&id).filter(|reported| !reported.is_empty());
+        let of_node = reported.unwrap_or_else(|| Vec::from_iter(describe_silent_node(node)));
+        findings.extend(
+            of_node.into_iter().map(|finding| finding.on_node(id, &node.api.description.hostname)),
+        );
+    }
+
+    let problems = survey.evaluate(&context.problems, view, &mut findings);
+    findings.retain(|finding| finding.severity == Severity::Ok);
+    if problems.iter().all(|problem| problem.check != Finding::TASKS) {
+        findings.push(Finding::ok(Finding::TASKS, "no service has a fault"));
+    }
+    findings.extend(check_missing_backups(&view.state));
+
+    for problem in problems {
+        let hostname = problem
+            .node
+            .and_then(|id| view.state.node(id))
+            .map(|node| node.api.description.hostname.clone());
+        findings.extend(
+            problem
+                .into_findings()
+                .into_iter()
+                .map(|line| Finding { hostname: hostname.clone().unwrap_or_default(), ..line }),
+        );
+    }
+
+    json(StatusCode::OK, &findings)
+}
+
+/// The state explains a node that is down.
+fn describe_silent_node(node: &Node) -> Option<Finding> {
+    let advice = format!(
+        "Run `swarm doctor` on that host, or `swarm node rm {}` if the host is gone",
+        node.id()
+    );
+    match node.api.status.state {
+        NodeState::Ready => Some(Finding::error(
+            "node",
+            "the node sent no results",
+            "Run `swarm doctor --local` on that host",
+        )),
+        NodeState::Unknown => {
+            Some(Finding::warning("node", "the node has joined and never connected", advice))
+        }
+        NodeState::Disconnected => Some(Finding::error("node", "the node is disconnected", advice)),
+        NodeState::Down => None,
+    }
+}

@@ -1,0 +1,141 @@
+//! Holds the dependencies that all API handlers share.
+
+use crate::{node_access::NodeAccess, summarizer::Summarizer};
+use axum::body::Body;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use std::sync::Arc;
+use swarm_admission::{
+    Committer,
+    audit::RefusalLimiter,
+    ca::{external::ExternalCaClient, renewal_window::RenewalWindow},
+    registries::LocalEngine,
+};
+use swarm_monitoring::{LeaderStatus, ProblemSources};
+use swarm_nodes::{events::EventLog, logs::Logs, reports::FindingsCache, streams::NodeStreams};
+use swarm_pki::ClockFault;
+use swarm_protocol::DiagnoseRequest;
+use swarm_store::Store;
+use swarm_types::{NodeDiagnosis, NodeId, RemoteManager};
+use tokio::sync::Mutex;
+
+/// A request extension: another manager forwarded this request, so it is not forwarded again.
+#[derive(Debug, Clone, Copy)]
+pub struct ForwardedMarker;
+
+pub type ForwardFuture<'a> = BoxFuture<'a, Result<Response<Body>, ForwardError>>;
+
+pub type DiagnosesFuture<'a> = BoxFuture<'a, Vec<NodeDiagnosis>>;
+
+/// Sends requests to other managers.
+pub trait Forwarder: Send + Sync {
+    /// Returns the response unchanged, including error statuses.
+    fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a>;
+
+    /// Collects the nodes' diagnoses from the sessions on every manager.
+    fn diagnose(&self, _request: DiagnoseRequest) -> DiagnosesFuture<'_> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("manager {} at {} did not respond: {reason}", to.node_id, to.addr)]
+pub struct ForwardError {
+    pub to: RemoteManager,
+    pub reason: String,
+    /// Whether the request may have arrived. If so, a write must not be retried.
+    pub sent: bool,
+}
+
+/// The controllers share the public fields.
+#[derive(Clone)]
+pub struct Context {
+    pub committer: Committer,
+    pub status: LeaderStatus,
+    pub problems: ProblemSources,
+    pub(crate) store: Store,
+    pub(crate) forward: Arc<dyn Forwarder>,
+    pub(crate) node_id: NodeId,
+    /// Serializes the writes of browser sessions, and of the settings that end them all.
+    pub(crate) sessions_lock: Arc<Mutex<()>>,
+    pub(crate) summarizer: Arc<Summarizer>,
+    pub(crate) events: EventLog,
+    pub(crate) logs: Logs,
+    pub(crate) node_access: Option<NodeAccess>,
+    pub(crate) refusals: Arc<RefusalLimiter>,
+    pub(crate) external: ExternalCaClient,
+    pub(crate) renewal_window: RenewalWindow,
+    pub(crate) clock_fault: Arc<dyn Fn() -> Option<ClockFault> + Send + Sync>,
+}
+
+impl Context {
+    #[must_use]
+    pub fn new(
+        store: Store,
+        forward: Arc<dyn Forwarder>,
+        node_id: NodeId,
+        events: EventLog,
+        logs: Logs,
+    ) -> Self {
+        let status = LeaderStatus::default();
+        let nodes = Arc::clone(&forward);
+        let findings = FindingsCache::new(
+            store.clone(),
+            Box::new(move || Box::pin(run_checks(Arc::clone(&nodes)))),
+        );
+
+        Self {
+            committer: Committer::new(store.clone()),
+            problems: ProblemSources::new(store.clone(), status.clone(), findings),
+            status,
+            store,
+            forward,
+            node_id,
+            sessions_lock: Arc::default(),
+            summarizer: Arc::default(),
+            events,
+            logs,
+            node_access: None,
+            refusals: Arc::default(),
+            external: ExternalCaClient::default(),
+            renewal_window: RenewalWindow::default(),
+            clock_fault: Arc::new(|| None),
+        }
+    }
+
+    /// Sets the clock check. Without a leader, clients receive its finding instead of the "no
+    /// leader" error.
+    #[must_use]
+    pub fn with_clock(
+        self,
+        clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static,
+    ) -> Self {
+        Self { clock_fault: Arc::new(clock_fault), ..self }
+    }
+
+    /// Lets the API reach the containers of tasks and the volumes of nodes.
+    #[must_use]
+    pub fn with_node_streams(self, streams: NodeStreams) -> Self {
+        Self { node_access: Some(NodeAccess::new(streams)), ..self }
+    }
+
+    #[must_use]
+    pub fn with_external_ca(self, external: ExternalCaClient) -> Self {
+        Self { external, ..self }
+    }
+
+    #[must_use]
+    pub fn with_renewal_window(self, renewal_window: RenewalWindow) -> Self {
+        Self { renewal_window, ..self }
+    }
+
+    #[must_use]
+    pub fn local_engine(&self) -> LocalEngine {
+        let streams = self.node_access.as_ref().map(|access| access.streams.clone());
+        LocalEngine::new(streams, self.node_id)
+    }
+}
+
+async fn run_checks(nodes: Arc<dyn Forwarder>) -> Vec<NodeDiagnosis> {
+    nodes.diagnose(DiagnoseRequest { network: None, run_checks: true }).await
+}

@@ -1,0 +1,74 @@
+//! Handles the history of a service.
+
+use super::respond_to_update;
+use crate::Context;
+use http::StatusCode;
+use std::sync::Arc;
+use swarm_access::View;
+use swarm_admission::{
+    commit::{commit, require_cluster},
+    request::{ApiRequest, parse_number},
+    resolve, routes,
+    services::{StackStep, check_version, plan_stack_service},
+    status::{ApiResult, json},
+};
+use swarm_deploy::{diff_service_revisions, repository_of, restored_spec};
+use swarm_planner::{service_revisions, set_registry_auth, start_rollback};
+use swarm_state::{Change, Object};
+
+pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let revisions = service_revisions(&view.state, resolve::service(view, &request.target)?);
+    json(StatusCode::OK, &Vec::from_iter(revisions.into_iter().map(|revision| revision.api)))
+}
+
+pub(crate) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let service = resolve::service(view, &request.target)?;
+    let from = parse_number(request, "from")?;
+    let to = parse_number(request, "to")?;
+
+    json(StatusCode::OK, &diff_service_revisions(view, service, from, to)?)
+}
+
+/// The old spec passes admission again, because its dependencies or its grants may have been
+/// removed.
+pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResult {
+    let number = parse_number(request, "to")?;
+    let version = parse_number(request, "version")?.map(|index| swarm_types::Version { index });
+
+    let plan_write = |view: &View| {
+        let service = resolve::service(view, &request.target)?;
+        check_version(service, version)?;
+
+        let old = restored_spec(&view.state, service, number)?;
+        let mut plan = plan_stack_service(
+            &context.committer,
+            view,
+            (*old.spec).clone(),
+            None,
+            StackStep::Restore(old.payload_versions, old.limited_author),
+        )?;
+
+        // The current credentials are newer, but they are only meant for their own repository.
+        if repository_of(&old.spec) != repository_of(&service.current.spec) {
+            set_registry_auth(&mut plan.changes, old.registry_auth);
+        }
+
+        for change in &mut plan.changes {
+            if let Change::Put { object: Object::Service(restored), .. } = change {
+                routes::check_service(view, &restored.current.spec, Some(service))?;
+                start_rollback(
+                    Arc::make_mut(restored),
+                    "manually requested rollback",
+                    crate::now(),
+                );
+            }
+        }
+
+        Ok(plan)
+    };
+
+    let _lock = context.committer.ports_lock.lock().await;
+    respond_to_update(context, request, commit(&context.committer, request, plan_write).await?)
+}

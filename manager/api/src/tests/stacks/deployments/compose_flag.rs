@@ -1,0 +1,90 @@
+//! Tests that a stack remembers `--compose`.
+
+use super::*;
+use crate::tests::stacks::plans::request_of;
+
+fn with_flag(name: &str) -> Value {
+    let service = with(idle(name, "web:1"), "/Spec/Labels/swarm.compose", json!("true"));
+    with(service, "/Spec/Labels/swarm.min-release", json!("0.2"))
+}
+
+#[tokio::test]
+async fn only_a_deployment_or_a_rollback_changes_the_mode() {
+    let (world, deployer) = shop().await;
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    let is_compose = async || allowed(deployer.get("/swarm/stacks/shop").await)["Compose"] == true;
+    succeed(
+        &world,
+        &deployer,
+        DEPLOY,
+        &file("AAAA", &[with_flag("shop_web"), with_flag("shop_old")]),
+    )
+    .await;
+    assert!(is_compose().await);
+
+    succeed(
+        &world,
+        &deployer,
+        DEPLOY,
+        &with(file("AAAA", &[idle("shop_web", "web:1")]), "/Prune", json!(false)),
+    )
+    .await;
+    assert!(!is_compose().await);
+    assert!(
+        allowed(deployer.get("/swarm/stacks/shop/diff").await)
+            .to_string()
+            .contains("swarm.compose")
+    );
+    succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
+    assert!(is_compose().await);
+
+    // `docker stack deploy` replaces the labels.
+    for name in ["shop_web", "shop_old"] {
+        let response = allowed(
+            deployer
+                .update(name, "", |spec| with(spec, "/Labels", json!({STACK_LABEL: "shop"})))
+                .await,
+        );
+        assert!(
+            response["Warnings"].to_string().contains("was deployed with --compose"),
+            "{response}"
+        );
+    }
+    assert!(is_compose().await);
+}
+
+#[tokio::test]
+async fn the_editor_follows_the_mode_and_bypasses_no_grant() {
+    const FILE: &str = "services: {web: {image: web, environment: ['A=${PW:-changeme}', 'B={{.Message}}', 'C={{.Service.Name}}']}}";
+    let (world, deployer) = shop().await;
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[with_flag("shop_web")])).await;
+    let convert = async |files: Value| {
+        allowed(
+            deployer
+                .post("/swarm/stacks/shop/convert", &json!({"Text": FILE, "Files": files}))
+                .await,
+        )
+    };
+    assert!(convert(json!({})).await["Diagnostics"].to_string().contains("get their defaults: PW"));
+    let converted = convert(json!({".env": "UFc9c2VjcmV0"})).await;
+    assert_eq!(converted["Diagnostics"], json!([]));
+    allowed(deployer.post(DEPLOY, &json!({"Stack": converted["Stack"]})).await);
+    let container = swarm_admission::services::templates::expand_sample(
+        &stored(&world, "shop_web").current.spec,
+    )
+    .unwrap();
+    assert_eq!(container.env, ["A=secret", "B={{.Message}}", "C=shop_web"]);
+
+    for (key, grant) in [
+        ("volumes: ['/srv/a:/a']", "--bind /srv/a"),
+        ("ports: ['127.0.0.1:81:80']", "--host-port 81"),
+        ("network_mode: host", "--network host"),
+    ] {
+        let mut request =
+            request_of(&deployer, &format!("services: {{b: {{image: web, {key}}}}}")).await;
+        // The nodes of this test cannot search for data.
+        request["Stack"]["Project"] = Value::Null;
+        denied(deployer.post(DEPLOY, &request).await, grant);
+    }
+}

@@ -1,0 +1,7 @@
+//! Serves the requests that reach the volumes on the nodes. All but the lists need an admin of the
+//! cluster.
+
+pub(crate) mod copies;
+pub(crate) mod list;
+pub(crate) mod records;
+pub(crate) mod survey;

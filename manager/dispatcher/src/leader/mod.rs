@@ -1,0 +1,431 @@
+//! Runs the leader's side of the dispatcher: tracks node liveness, and commits the agents' reports
+//! to the replicated state.
+
+pub(crate) mod attachments;
+mod copies;
+mod host_probe;
+mod liveness;
+mod node_claims;
+mod node_writes;
+mod statuses;
+
+use crate::{LeaderLink, now};
+use host_probe::find_dead_hosts;
+use liveness::{Liveness, LivenessChange};
+use node_writes::{NodeUpdate, NodeWrites};
+use statuses::{StatusRequest, commit_statuses};
+use std::{sync::Arc, time::Duration};
+use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
+use swarm_state::{Key, Node, Object, State};
+use swarm_store::{Leadership, Store, loops::Loops};
+use swarm_types::{NodeId, NodeState, Timestamp, limits::truncate_status_text};
+use tokio::{
+    sync::{broadcast, mpsc, oneshot},
+    time::Instant,
+};
+
+/// A full queue makes the senders wait.
+const MESSAGES_WAITING_MAX: usize = 4096;
+/// The longest time between two liveness checks.
+const TICK_MAX: Duration = Duration::from_secs(1);
+/// A tick that is this late means that the process was paused and could not read heartbeats.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
+/// After a restore, nodes have this much more time to connect. The operator may have to point each
+/// of them to the new manager.
+const RESTORE_GRACE: Duration = Duration::from_secs(120);
+/// A node that knows a newer state keeps running its tasks, so it stays up for this long after each
+/// refused session. Its agent dials all lost managers between two attempts.
+const REFUSAL_GRACE: Duration = Duration::from_secs(120);
+/// After a manager has moved, no node goes down for this long. Its agents must notice their dead
+/// connections, and may dial old addresses.
+const MOVE_GRACE: Duration = Duration::from_secs(30);
+/// Docker's default period of heartbeats.
+const PERIOD_DEFAULT: Duration = Duration::from_secs(5);
+/// Above this many nodes the period is stretched in proportion, so that heartbeats stay a small
+/// load.
+const NODES_WITHOUT_STRETCH: usize = 2000;
+
+/// Derives the heartbeat interval and the timeouts from the cluster spec.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Timing {
+    /// Replaces the spec's period; for tests.
+    pub period: Option<Duration>,
+}
+
+impl Timing {
+    fn period(&self, state: &State) -> Duration {
+        let spec = state.cluster().map_or(0, |c| c.api.spec.dispatcher.heartbeat_period);
+        let configured = u64::try_from(spec)
+            .ok()
+            .filter(|p| *p > 0)
+            .map_or(PERIOD_DEFAULT, Duration::from_nanos);
+
+        let stretch =
+            u32::try_from(state.node_count() / NODES_WITHOUT_STRETCH).unwrap_or(u32::MAX).max(1);
+        self.period.unwrap_or(configured) * stretch
+    }
+
+    /// Agents send two heartbeats per period, so that a single lost heartbeat is harmless.
+    #[must_use]
+    pub fn heartbeat_interval(&self, state: &State) -> Duration {
+        self.period(state) / 2
+    }
+
+    /// How long a node may be silent before it is down: two periods, or four heartbeats.
+    #[must_use]
+    pub fn grace(&self, state: &State) -> Duration {
+        self.period(state) * 2
+    }
+
+    /// How long a session may be silent before it counts as broken. The rest of
+    /// [`grace`](Self::grace) is left for reconnecting.
+    #[must_use]
+    pub fn session_timeout(&self, state: &State) -> Duration {
+        let grace = self.grace(state);
+        grace - Liveness::broken_grace(grace)
+    }
+}
+
+struct LeaderRequest {
+    message: LeaderMessage,
+    response_tx: oneshot::Sender<LeaderResponse>,
+}
+
+/// Sends messages to the leader's loop.
+#[derive(Clone)]
+pub(crate) struct LeaderHandle {
+    requests: mpsc::Sender<LeaderRequest>,
+}
+
+impl LeaderHandle {
+    pub(crate) fn start(
+        loops: &Loops,
+        store: Store,
+        timing: Timing,
+        link: Arc<dyn LeaderLink>,
+    ) -> Self {
+        let (requests, queue) = mpsc::channel(MESSAGES_WAITING_MAX);
+        let (statuses, status_queue) = mpsc::channel(MESSAGES_WAITING_MAX);
+        loops.spawn("node liveness", run(store.clone(), timing, link, queue, statuses));
+        loops.spawn("task statuses", commit_statuses(store, status_queue));
+        Self { requests }
+    }
+
+    pub(crate) async fn handle(&self, message: LeaderMessage) -> LeaderResponse {
+        let (response_tx, response_rx) = oneshot::channel();
+        if self.requests.send(LeaderRequest { message, response_tx }).await.is_err() {
+            return LeaderResponse::Failed("the dispatcher stopped".into());
+        }
+
+        // The loop drops pending requests when it loses leadership.
+        response_rx.await.unwrap_or(LeaderResponse::NotLeader)
+    }
+}
+
+async fn run(
+    store: Store,
+    timing: Timing,
+    link: Arc<dyn LeaderLink>,
+    mut queue: mpsc::Receiver<LeaderRequest>,
+    statuses: mpsc::Sender<StatusRequest>,
+) {
+    let mut leadership = store.leadership();
+    loop {
+        let current: Leadership = leadership.borrow_and_update().clone();
+        if !current.is_own() {
+            tokio::select! {
+                changed = leadership.changed() => if changed.is_err() { return },
+                request = queue.recv() => match request {
+                    // A sender that gave up retries anyway.
+                    Some(request) => drop(request.response_tx.send(LeaderResponse::NotLeader)),
+                    None => return,
+                },
+            }
+            continue;
+        }
+
+        let mut changes = store.subscribe_without_payloads();
+        let mut term = LeaderTerm::new(&store, timing, &link, statuses.clone());
+        // Each term starts with fresh liveness, because agents may have reported to another leader
+        // in between.
+        while *leadership.borrow_and_update() == current {
+            term.writes.start(&store, &term.liveness);
+            let pause = term.time_to_next_tick();
+            tokio::select! {
+                changed = leadership.changed() => if changed.is_err() { return },
+                request = queue.recv() => match request {
+                    Some(request) => term.handle(request),
+                    None => return,
+                },
+                committed = changes.recv() => match committed {
+                    Ok(committed) if !committed.replaced => term.apply_events(&committed.events),
+                    Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => term.resync_nodes(),
+                    Err(broadcast::error::RecvError::Closed) => return,
+                },
+                stored = term.writes.commit_finished() => if !stored { term.requeue_liveness() },
+                Some(node) = term.dead_hosts.recv() => term.handle_dead_host(node),
+                () = tokio::time::sleep(pause) => {}
+            }
+
+            term.tick();
+        }
+    }
+}
+
+/// A manager that advertises a host name changes only its data path address.
+fn has_moved(old: &Node, new: &Node) -> bool {
+    let is_manager = old.manager_addr.is_some() && new.manager_addr.is_some();
+    let has_new_manager_addr = old.manager_addr != new.manager_addr;
+    let has_new_data_path = old.data_path_addr.is_some_and(|ip| Some(ip) != new.data_path_addr);
+
+    is_manager && (has_new_manager_addr || has_new_data_path)
+}
+
+/// Starts at the wall-clock time and ignores later steps of the host's clock.
+struct MonotonicClock {
+    base: Timestamp,
+    started: Instant,
+}
+
+impl MonotonicClock {
+    fn start() -> Self {
+        Self { base: now(), started: Instant::now() }
+    }
+
+    fn now(&self) -> Timestamp {
+        self.base.after(self.started.elapsed())
+    }
+}
+
+struct LeaderTerm {
+    store: Store,
+    timing: Timing,
+    clock: MonotonicClock,
+    started_at: Timestamp,
+    ticked_at: Timestamp,
+    /// No deadline expires before this time.
+    expiry_resumes_at: Timestamp,
+    liveness: Liveness,
+    dead_hosts: mpsc::Receiver<NodeId>,
+    writes: NodeWrites,
+    copy_reports_tx: copies::CopyReportSender,
+    statuses: mpsc::Sender<StatusRequest>,
+}
+
+impl LeaderTerm {
+    fn new(
+        store: &Store,
+        timing: Timing,
+        link: &Arc<dyn LeaderLink>,
+        statuses: mpsc::Sender<StatusRequest>,
+    ) -> Self {
+        let state = store.state();
+        let clock = MonotonicClock::start();
+
+        let nodes = state.nodes().map(|n| (n.id(), n.api.status.state == NodeState::Down));
+        let restored_at =
+            state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
+        let extension = restored_at
+            .map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
+        let mut liveness =
+            Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
+
+        let started_at = clock.now();
+        for node in state.nodes().filter(|node| node.epoch_claim.is_some()) {
+            liveness.extend_deadline(node.id(), started_at.after(REFUSAL_GRACE));
+        }
+
+        let dead_hosts = find_dead_hosts(store, link);
+        let writes = NodeWrites::default();
+        Self {
+            store: store.clone(),
+            timing,
+            started_at,
+            ticked_at: started_at,
+            expiry_resumes_at: started_at,
+            clock,
+            liveness,
+            dead_hosts,
+            writes,
+            copy_reports_tx: copies::commit_copy_reports(store.clone()),
+            statuses,
+        }
+    }
+
+    fn grace(&self) -> Duration {
+        self.timing.grace(&self.store.state())
+    }
+
+    fn resync_nodes(&mut self) {
+        let state = self.store.state();
+        self.liveness.retain(|id| state.node(id).is_some());
+        for node in state.nodes() {
+            self.liveness.added(node.id(), self.timing.grace(&state), self.clock.now());
+        }
+    }
+
+    fn apply_events(&mut self, events: &[swarm_state::Event]) {
+        for event in events {
+            if let Key::Node(id) = event.key {
+                match (&event.old, &event.new) {
+                    (None, Some(_)) => self.liveness.added(id, self.grace(), self.clock.now()),
+                    (_, None) => self.liveness.removed(id),
+                    (Some(Object::Node(old)), Some(Object::Node(new))) if has_moved(old, new) => {
+                        self.expiry_resumes_at = self.clock.now().after(MOVE_GRACE)
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    fn time_to_next_tick(&self) -> Duration {
+        self.liveness.next_deadline().map_or(TICK_MAX, |due| {
+            due.max(self.expiry_resumes_at).since(self.clock.now()).min(TICK_MAX)
+        })
+    }
+
+    fn tick(&mut self) {
+        let now = self.clock.now();
+        let gap = now.since(self.ticked_at);
+        self.ticked_at = now;
+
+        if gap > TICK_MAX + PAUSE_THRESHOLD {
+            tracing::warn!(?gap, "this manager was paused; extending the heartbeat deadlines");
+            self.liveness.extend_deadlines(gap);
+        }
+
+        if now >= self.expiry_resumes_at {
+            let changes = self.liveness.tick(self.grace(), now);
+            self.record(changes);
+        }
+    }
+
+    fn record(&mut self, changes: Vec<LivenessChange>) {
+        for change in changes {
+            tracing::info!(?change, "node changed");
+            match change {
+                LivenessChange::Down(id, reason) => {
+                    self.writes.queue_liveness(id, NodeUpdate::Down(reason))
+                }
+                LivenessChange::Ready(id) => self.writes.queue_liveness(id, NodeUpdate::Ready),
+            }
+        }
+    }
+
+    /// Shortens the deadline of a dead manager's node. A live agent reconnects to another manager
+    /// within that time.
+    fn handle_dead_host(&mut self, node: NodeId) {
+        tracing::info!(%node, "the host of another manager does not respond");
+        let silence = self.timing.session_timeout(&self.store.state());
+        self.liveness.shorten_deadline(node, self.started_at.after(silence));
+    }
+
+    /// After a failed write, queues an update for each node whose stored state differs from its
+    /// liveness.
+    fn requeue_liveness(&mut self) {
+        let state = self.store.state();
+        for node in state.nodes() {
+            let recorded = node.api.status.state;
+            match self.liveness.is_down(node.id()) {
+                Some(true) if recorded != NodeState::Down => self
+                    .writes
+                    .queue_liveness(node.id(), NodeUpdate::Down(liveness::HEARTBEAT_FAILURE)),
+                Some(false) if recorded != NodeState::Ready => {
+                    self.writes.queue_liveness(node.id(), NodeUpdate::Ready)
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn handle(&mut self, LeaderRequest { message, response_tx }: LeaderRequest) {
+        let grace = self.grace();
+        let at = self.clock.now();
+
+        match message {
+            LeaderMessage::Register {
+                node_id,
+                session_id,
+                description,
+                addr,
+                data_path_addr,
+                tunnel,
+            } => {
+                if self.store.state().node(node_id).is_none() {
+                    return drop(response_tx.send(LeaderResponse::Refused(CloseReason::Removed)));
+                }
+
+                self.liveness.registered(node_id, session_id, grace, at);
+                self.writes.queue_request(
+                    node_id,
+                    NodeUpdate::Register { description, addr, data_path_addr, tunnel },
+                    response_tx,
+                );
+            }
+            LeaderMessage::Description { node_id, description } => self.writes.queue_request(
+                node_id,
+                NodeUpdate::Description(description),
+                response_tx,
+            ),
+            LeaderMessage::Problems { node_id, epoch_claim: Some(claim), .. } => {
+                self.liveness.extend_deadline(node_id, at.after(REFUSAL_GRACE));
+                self.writes.queue_request(node_id, NodeUpdate::Refused(claim), response_tx);
+            }
+            LeaderMessage::Problems { node_id, problems, epoch_claim: None } => {
+                let mut text = problems.join("; ");
+                truncate_status_text(&mut text);
+                self.writes.queue_request(node_id, NodeUpdate::Problems(text), response_tx);
+            }
+            LeaderMessage::Statuses { node_id, reports } => {
+                let request = StatusRequest { node_id, reports, response_tx };
+                if let Err(
+                    mpsc::error::TrySendError::Full(request)
+                    | mpsc::error::TrySendError::Closed(request),
+                ) = self.statuses.try_send(request)
+                {
+                    let response =
+                        LeaderResponse::Failed("too many task statuses are queued".into());
+                    drop(request.response_tx.send(response));
+                }
+            }
+            LeaderMessage::Copies { node_id, reports } => {
+                drop(self.copy_reports_tx.try_send((node_id, reports)));
+                drop(response_tx.send(LeaderResponse::Done));
+            }
+            LeaderMessage::Digest { connected, closed } => {
+                let changes = self.liveness.digest(&connected, grace, at);
+                self.record(changes);
+                for ended in closed {
+                    self.liveness.closed(
+                        ended.node_id,
+                        ended.session_id,
+                        ended.announced,
+                        grace,
+                        at,
+                    );
+                }
+                drop(response_tx.send(LeaderResponse::Done));
+            }
+            LeaderMessage::Attach { node_id, request } => {
+                attachments::attach(self.store.clone(), node_id, request, response_tx)
+            }
+            LeaderMessage::Detach { node_id, request } => {
+                attachments::detach(self.store.clone(), node_id, request, response_tx)
+            }
+            LeaderMessage::ConnectedNodes(nodes) => {
+                let state = self.store.state();
+                let connected =
+                    nodes.into_iter().filter(|id| self.liveness.is_down(*id) == Some(false));
+                let names = connected
+                    .filter_map(|id| Some((id, state.node(id)?.api.description.hostname.clone())));
+                drop(response_tx.send(LeaderResponse::ConnectedNodes(names.collect())));
+            }
+            LeaderMessage::NodeLeft { node_id } => {
+                let changes = self.liveness.left(node_id, grace, at);
+                self.record(changes);
+                drop(response_tx.send(LeaderResponse::Done));
+            }
+        }
+    }
+}

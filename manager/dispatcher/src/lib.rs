@@ -1,0 +1,321 @@
+//! Manages the sessions of agents: sends assignments, receives status reports, and detects dead
+//! nodes.
+//!
+//! For example, the planner places `web.1` on node `n2`. The [`Dispatcher`] that has the session of
+//! `n2` sends the task with its secrets and networks. The agent reports `running`, and the leader
+//! commits that.
+//!
+//! Every manager serves sessions from its own applied state, and only the leader writes. A follower
+//! forwards reports and a digest of its sessions to the leader. Sessions therefore survive a leader
+//! change.
+//!
+//! Invariants:
+//! - A session acts only for the node in its certificate.
+//! - No content of the state ends a session, because the node would be down and its tasks would
+//!   start elsewhere.
+//! - Heartbeats and sessions are not replicated. Only the resulting node states enter the log.
+//! - A manager that has applied less than the agent knows catches up before it sends an assignment.
+//! - A new leader gives every node time to reconnect before it marks the node as down.
+//! - A worker receives only the names and the layers of its own images, and its claims displace no
+//!   other node's (`leader/node_claims.rs`), because a worker may be compromised.
+
+mod claim_table;
+mod diagnostics;
+mod draining;
+pub mod epoch_choice;
+mod image_search;
+mod leader;
+mod leader_link;
+mod leader_probe;
+mod networks;
+mod responses;
+mod restrictions;
+mod session;
+mod shared;
+mod usage_reports;
+
+#[cfg(test)]
+mod tests;
+
+pub use image_search::collect_sources;
+pub use leader::Timing;
+pub use leader_link::{LeaderLink, LinkError, LinkFuture};
+pub use session::assignments::complete_assignment;
+
+use axum::{body::Body, response::Response};
+use networks::journal;
+use session::digests::send_digests;
+use session::{outbox, wake_ups};
+use shared::{DispatcherState, LeaderPresence};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+};
+use swarm_pki::NodeIdentity;
+use swarm_protocol::{
+    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved,
+    FindNetworkRequest, FindNetworkResponse, FromManager, LeaderMessage, LeaderResponse,
+    LogSubscription,
+    images::{ImageSearch, ImageSearchRequest},
+    node_stream::{CallDelivery, StreamCall},
+    usage::{NodeReport, UsageRequest},
+};
+use swarm_store::{Leadership, Store, connection_limits::Quota, loops::Loops, now};
+use swarm_types::{NodeDiagnosis, NodeId, error_chain::chain};
+use tokio::{
+    sync::{Notify, Semaphore, watch},
+    time::Instant,
+};
+
+/// A handle to the dispatcher. Cheap to clone.
+#[derive(Clone)]
+pub struct Dispatcher {
+    shared: Arc<DispatcherState>,
+}
+
+impl Dispatcher {
+    #[must_use]
+    pub fn start(store: Store, link: Arc<dyn LeaderLink>, timing: Timing) -> Self {
+        let loops = Loops::default();
+        let leader = leader::LeaderHandle::start(&loops, store.clone(), timing, Arc::clone(&link));
+
+        // Subscribing before reading the state ensures that no entry is missed.
+        let changes = store.subscribe();
+        let journal = journal::Journal::new(store.state());
+
+        let shared = DispatcherState {
+            store,
+            link,
+            timing,
+            sessions: Mutex::default(),
+            opening: Quota::new(session::OPENING_MAX),
+            unread: Quota::new(session::UNREAD_BYTES_MAX),
+            outbox_permits: Semaphore::new(outbox::MESSAGES_IN_FLIGHT_MAX),
+            journal: Mutex::new(journal),
+            progress: watch::Sender::new(()),
+            data_path_changed: Notify::new(),
+            drains: draining::PendingDrains::default(),
+            diagnoses: responses::PendingRequests::default(),
+            image_searches: responses::PendingRequests::default(),
+            closed: Mutex::default(),
+            digest_now: Notify::new(),
+            leader,
+            leader_presence: watch::Sender::new(LeaderPresence::Unknown { since: Instant::now() }),
+            loops: loops.clone(),
+            stopping: watch::Sender::new(false),
+        };
+        let shared = Arc::new(shared);
+
+        loops.spawn("session wake-ups", wake_ups::wake_sessions(Arc::clone(&shared), changes));
+        loops.spawn("data path addresses", wake_ups::announce_data_paths(Arc::clone(&shared)));
+        loops.spawn("session digests", send_digests(Arc::clone(&shared)));
+        loops.spawn("leader probe", leader_probe::watch(Arc::clone(&shared)));
+
+        Self { shared }
+    }
+
+    /// Waits until one of the dispatcher's loops has ended, and returns its name. The loops end
+    /// only when Raft stops.
+    pub async fn ended(&self) -> &'static str {
+        self.shared.loops.ended().await
+    }
+
+    /// Opens a session. The request body carries the agent's frames, and the response body carries
+    /// the manager's.
+    pub async fn session(&self, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
+        session::open(Arc::clone(&self.shared), peer, from, body)
+    }
+
+    /// Whether this manager knows a leader.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        *self.shared.store.leadership().borrow() != Leadership::None
+    }
+
+    pub fn session_count(&self) -> usize {
+        self.shared.sessions.lock().expect("the lock is not poisoned").len()
+    }
+
+    /// Handles a message for the leader, from this manager or another one.
+    pub async fn handle_leader_message(
+        &self,
+        from: NodeId,
+        message: LeaderMessage,
+    ) -> LeaderResponse {
+        tracing::trace!(%from, ?message, "message for the leader");
+        self.shared.leader.handle(message).await
+    }
+
+    /// Waits until the nodes with sessions on this manager have confirmed the removal, or the drain
+    /// times out.
+    pub async fn wait_for_drain(&self, removal: &EndpointsRemoved) {
+        // The requesting manager has the same timeout.
+        let _ = tokio::time::timeout(
+            draining::DRAIN_TIMEOUT,
+            draining::wait_for_local_drain(&self.shared, removal),
+        )
+        .await;
+    }
+
+    /// Waits until the proxies of all connected nodes serve the state at this log index, for a few
+    /// seconds at most.
+    pub async fn wait_for_proxies(self, index: u64) {
+        let change =
+            EndpointsRemoved { networks: [*networks::proxy_table::PROXY_NETWORK].into(), index };
+        if !draining::wait_until_applied(&self.shared, change).await {
+            tracing::warn!(index, "not every proxy has confirmed a change in time");
+        }
+    }
+
+    /// Resolves the name or id of an attachable network.
+    pub async fn find_network(&self, request: &FindNetworkRequest) -> FindNetworkResponse {
+        leader::attachments::find(&self.shared.store, request).await
+    }
+
+    /// Collects network diagnoses from the nodes with sessions on this manager. Omits nodes that do
+    /// not respond in time.
+    pub async fn diagnose(&self, request: DiagnoseRequest) -> Vec<NodeDiagnosis> {
+        diagnostics::diagnose_local(&self.shared, request).await
+    }
+
+    /// Returns the host names of those `nodes` that have a session. The stored state of a node can
+    /// lag behind by more than a minute.
+    pub async fn connected_nodes(
+        &self,
+        mut nodes: BTreeSet<NodeId>,
+    ) -> Result<BTreeMap<NodeId, String>, LinkError> {
+        // Invented ids must not take memory in the leader's queue.
+        let state = self.shared.store.state();
+        nodes.retain(|id| state.node(*id).is_some());
+
+        match self.shared.link.send(LeaderMessage::ConnectedNodes(nodes)).await? {
+            LeaderResponse::ConnectedNodes(names) => Ok(names),
+            LeaderResponse::NotLeader => Err(LinkError::NoLeader),
+            other => Err(LinkError::Failed(format!("{other:?}"))),
+        }
+    }
+
+    /// Asks the leader to attach a standalone container to a network.
+    pub async fn attach(&self, node_id: NodeId, request: AttachRequest) -> AttachResponse {
+        match self.shared.link.send(LeaderMessage::Attach { node_id, request }).await {
+            Ok(LeaderResponse::Attached(response)) => *response,
+            Ok(other) => AttachResponse::Unavailable(format!(
+                "the leader did not handle the request: {other:?}"
+            )),
+            Err(error) => AttachResponse::Unavailable(error.to_string()),
+        }
+    }
+
+    /// Asks the leader to remove attachments of standalone containers.
+    pub async fn detach(&self, node_id: NodeId, request: DetachRequest) -> Result<(), LinkError> {
+        match self.shared.link.send(LeaderMessage::Detach { node_id, request }).await? {
+            LeaderResponse::Done => Ok(()),
+            LeaderResponse::NotLeader => Err(LinkError::NoLeader),
+            other => Err(LinkError::Failed(format!("{other:?}"))),
+        }
+    }
+
+    /// Requests that `nodes` connect to a manager and send logs. Returns the nodes without a
+    /// session here. Delivery is not guaranteed.
+    #[must_use]
+    pub fn request_logs(&self, nodes: &[NodeId], subscription: &LogSubscription) -> Vec<NodeId> {
+        let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
+        let mut elsewhere = nodes.to_vec();
+        elsewhere.retain(|node| match sessions.get(node) {
+            Some(entry) => {
+                // An agent without log support could not decode the message.
+                if entry.services.has_logs {
+                    // A full queue means a slow agent. The caller retries.
+                    let _ = entry
+                        .calls_tx
+                        .try_send(Box::new(FromManager::ReadLogs(subscription.clone())));
+                }
+                false
+            }
+            None => true,
+        });
+        elsewhere
+    }
+
+    /// Requests that `node` connects to a manager and serves a stream, if its session is on this
+    /// manager.
+    #[must_use]
+    pub fn request_stream(&self, node: NodeId, call: StreamCall) -> CallDelivery {
+        let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
+        let Some(session) = sessions.get(&node) else { return CallDelivery::NoSession };
+
+        let services = session.services;
+        let is_allowed = if call.image.is_some() {
+            services.has_images.then_some(true)
+        } else {
+            services.remote_access
+        };
+        match is_allowed {
+            None => CallDelivery::Unsupported,
+            Some(false) => CallDelivery::Forbidden,
+            Some(true) => {
+                // A full queue means a slow agent. The caller retries.
+                let _ = session.calls_tx.try_send(Box::new(FromManager::OpenStream(call)));
+                CallDelivery::Sent
+            }
+        }
+    }
+
+    /// Finds the image on the nodes with sessions on this manager. Omits nodes that do not respond
+    /// in time.
+    pub async fn find_image(&self, request: &ImageSearchRequest) -> ImageSearch {
+        image_search::search_sessions(&self.shared, request).await
+    }
+
+    /// Requests a usage report from each node with a session on this manager.
+    pub fn request_usage(&self) {
+        for session in self.shared.sessions.lock().expect("the lock is not poisoned").values_mut() {
+            // A full queue means a slow agent, which then misses one sample.
+            let _ = session.calls_tx.try_send(Box::new(session.usage.request()));
+        }
+    }
+
+    pub fn usage_reports(&self, request: &UsageRequest) -> Vec<NodeReport> {
+        let mut sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
+        if let Some(selection) = &request.selection {
+            for (node, session) in sessions.iter_mut() {
+                // The requests to a slow agent must not fill the queue that logs and streams share.
+                if session.calls_tx.capacity() > session.calls_tx.max_capacity() / 2
+                    && let Some(call) = session.usage.request_selection(selection.of_node(*node))
+                {
+                    let _ = session.calls_tx.try_send(Box::new(call));
+                }
+            }
+        }
+
+        usage_reports::collect_reports(
+            sessions.iter().map(|(node, session)| (*node, &session.usage)),
+            request,
+        )
+    }
+
+    pub fn clear_usage(&self) {
+        for session in self.shared.sessions.lock().expect("the lock is not poisoned").values_mut() {
+            session.usage = usage_reports::SessionUsage::default();
+        }
+    }
+
+    /// Reports that a node left the swarm. If that fails, the leader notices the missing session.
+    pub async fn node_left(&self, node_id: NodeId) {
+        if let Err(error) = self.shared.link.send(LeaderMessage::NodeLeft { node_id }).await {
+            tracing::debug!(%node_id, %error, "could not notify the leader that a node left");
+        }
+    }
+
+    /// Redirects all agents to other managers and rejects new sessions.
+    pub fn stop(&self) {
+        self.shared.stopping.send_replace(true);
+        self.shared.redirect_agents("this manager stops");
+    }
+
+    /// Closes all sessions. Their nodes have the full grace period to open new ones.
+    pub fn redirect_agents(&self, reason: &str) {
+        self.shared.redirect_agents(reason);
+    }
+}

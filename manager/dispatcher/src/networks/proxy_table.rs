@@ -1,0 +1,217 @@
+//! Keeps the routes, tasks and certificates of the reverse proxies current, one committed entry at
+//! a time.
+//!
+//! The maps are persistent, so a session finds its difference in the time of the changes.
+
+use imbl::OrdMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::{Arc, LazyLock},
+};
+use swarm_planner::{canary_share, canary_tasks};
+use swarm_protocol::proxy::{ProxyConfig, Readiness, RoutedCanary, RoutedTask, patch_map};
+use swarm_routes::{
+    affects_certificates, changes_restriction, compile_routes, has_routed_canary,
+    pending_challenges, runs_on, served_certificates, web_ui,
+};
+use swarm_routing::{ManagerPorts, Route};
+use swarm_state::{Attachment, Event, Key, Object, State, Task};
+use swarm_types::{NetworkId, NodeId, OPTION_ENCRYPTED, ServiceId, TaskId, TaskState};
+
+/// Stands for the table in the sets of networks that wake sessions and delay shutdowns. Every node
+/// has it while the proxy is on.
+pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> =
+    LazyLock::new(|| NetworkId::from_random(*b"the proxy table."));
+
+/// Empty while the proxy is off. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ProxyTable {
+    config: ProxyConfig,
+    routes: Arc<[Route]>,
+    web_ui: Option<Arc<(String, ManagerPorts)>>,
+    /// The routed ports of each service.
+    ports: Arc<BTreeMap<ServiceId, BTreeSet<u16>>>,
+}
+
+impl ProxyTable {
+    /// Returns the table after the entry with these events, or `None` if it is unchanged. An empty
+    /// table needs no events.
+    pub(super) fn after(&self, state: &State, events: &[Event]) -> Option<Self> {
+        let Some(spec) = state.proxy() else {
+            let was_enabled = self.config.spec.enabled;
+            return if was_enabled { Some(Self::default()) } else { None };
+        };
+
+        let mut table = self.clone();
+        table.web_ui = web_ui(state).map(Arc::new);
+        let changes_routes = table.web_ui != self.web_ui
+            || *self.config.spec != *spec
+            || events.iter().any(|event| changes_template(event) || changes_restriction(event));
+        if changes_routes {
+            table.config.spec = Arc::new(spec.clone());
+            table.update_routes(state);
+        }
+
+        if changes_routes || events.iter().any(affects_certificates) {
+            assign_map(
+                &mut table.config.certificates,
+                served_certificates(state, &table.routes, crate::now()),
+            );
+            assign_map(&mut table.config.challenges, pending_challenges(state));
+        }
+
+        for event in events {
+            if let Key::Task(id) = event.key {
+                table.update_task(state, id);
+            }
+        }
+
+        let mut services: BTreeSet<_> = events.iter().filter_map(affected_canary).collect();
+        // The proxy was off until now, so the table knows no canary yet.
+        if !self.config.spec.enabled {
+            services.extend(state.services().map(|service| service.id));
+        }
+        services.into_iter().for_each(|id| table.update_canary(state, id));
+
+        let is_changed =
+            changes_routes || table.config.changes_since(&self.config) != Default::default();
+        is_changed.then_some(table)
+    }
+
+    /// A node without a proxy receives only its own tasks, and so no keys and no password hashes.
+    pub(super) fn config_of(&self, state: &State, node: NodeId) -> ProxyConfig {
+        if !self.config.spec.enabled
+            || state.node(node).is_some_and(|node| runs_on(&self.config.spec, node))
+        {
+            return self.config.clone();
+        }
+
+        let own = state
+            .tasks_of_node(node)
+            .filter_map(|task| Some((task.id, Arc::clone(self.config.tasks.get(&task.id)?))));
+        ProxyConfig { tasks: own.collect(), ..ProxyConfig::default() }
+    }
+
+    fn update_routes(&mut self, state: &State) {
+        self.routes = compile_routes(state).routes.into();
+        assign_map(
+            &mut self.config.routes,
+            self.routes.iter().map(|route| (route.name.clone(), Arc::new(route.clone()))).collect(),
+        );
+
+        let mut ports = BTreeMap::<ServiceId, BTreeSet<u16>>::new();
+        for backend in self.routes.iter().flat_map(Route::all_backends) {
+            ports.entry(backend.service).or_default().insert(backend.port);
+        }
+        let changed: BTreeSet<ServiceId> = ports
+            .keys()
+            .chain(self.ports.keys())
+            .filter(|id| ports.get(id) != self.ports.get(id))
+            .copied()
+            .collect();
+        self.ports = Arc::new(ports);
+
+        for task in changed.into_iter().flat_map(|service| state.tasks_of_service(service)) {
+            self.update_task(state, task.id);
+        }
+    }
+
+    fn update_task(&mut self, state: &State, id: TaskId) {
+        let routed = state.task(id).and_then(|task| self.routed_task(state, task)).map(Arc::new);
+        if self.config.tasks.get(&id) != routed.as_ref() {
+            patch_map(&mut self.config.tasks, [(id, routed)]);
+        }
+    }
+
+    fn update_canary(&mut self, state: &State, id: ServiceId) {
+        let routed = state
+            .service(id)
+            .filter(|service| has_routed_canary(state, service))
+            .and_then(|service| {
+                let tasks = canary_tasks(state, service).map(|task| task.id).collect();
+                Some(Arc::new(RoutedCanary {
+                    started: service.canary?.started,
+                    share_percent: canary_share(service)?,
+                    tasks,
+                }))
+            });
+
+        if self.config.canaries.get(&id) != routed.as_ref() {
+            patch_map(&mut self.config.canaries, [(id, routed)]);
+        }
+    }
+
+    /// Uses the task's first encrypted network, or else its first overlay network.
+    fn routed_task(&self, state: &State, task: &Task) -> Option<RoutedTask> {
+        let service = task.service_id?;
+        let ports = self.ports.get(&service)?;
+        let node = task.node_id?;
+        if !super::is_endpoint(task) {
+            return None;
+        }
+
+        let readiness = if task.is_in_service() {
+            Readiness::InService
+        } else if (task.by_update || task.drain_deadline.is_some())
+            && task.desired_state <= TaskState::Running
+        {
+            Readiness::Expected
+        } else {
+            Readiness::OutOfService
+        };
+
+        let through = |Attachment { network, addresses }: &Attachment| {
+            let IpAddr::V4(address) = addresses.first()?.addr() else { return None };
+            let is_encrypted = state
+                .network(*network)?
+                .spec
+                .driver_configuration
+                .options
+                .contains_key(OPTION_ENCRYPTED);
+            Some(RoutedTask {
+                service,
+                node,
+                network: *network,
+                address,
+                is_encrypted,
+                ports: ports.clone(),
+                readiness,
+            })
+        };
+
+        task.attachments.iter().filter_map(through).min_by_key(|routed| !routed.is_encrypted)
+    }
+}
+
+fn affected_canary(event: &Event) -> Option<ServiceId> {
+    match event.new.as_ref().or(event.old.as_ref())? {
+        Object::Service(service) => Some(service.id),
+        Object::Task(task) if task.canary => task.service_id,
+        _ => None,
+    }
+}
+
+/// The template has the name, the labels, the networks and the ports of a service, which is all
+/// that routes depend on.
+fn changes_template(event: &Event) -> bool {
+    let template = |object: &Option<Object>| Some(object.as_ref()?.as_service()?.current.template);
+    template(&event.old) != template(&event.new)
+}
+
+/// Gives `map` the entries of `desired`, and leaves the equal ones shared with its clones.
+fn assign_map<V: Clone + PartialEq>(map: &mut OrdMap<String, V>, desired: BTreeMap<String, V>) {
+    let mut delta: Vec<_> = map
+        .keys()
+        .filter(|key| !desired.contains_key(*key))
+        .map(|key| (key.clone(), None))
+        .collect();
+    delta.extend(
+        desired
+            .into_iter()
+            .filter(|(key, value)| map.get(key) != Some(value))
+            .map(|(key, value)| (key, Some(value))),
+    );
+
+    patch_map(map, delta);
+}

@@ -1,0 +1,265 @@
+//! A dispatcher over a log without Raft, and fake agents that connect to it.
+
+use crate::{Dispatcher, LeaderLink, LinkError, LinkFuture, Timing};
+use axum::body::{Body, Bytes};
+use futures_util::StreamExt;
+use std::{
+    convert::Infallible,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::{Duration, SystemTime},
+};
+use swarm_pki::{NodeIdentity, StateIndex};
+use swarm_protocol::{
+    EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello,
+    LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, encode,
+};
+use swarm_state::{Batch, Change, Cluster, Object, State, Task};
+use swarm_store::{Leadership, Store, testing::LocalLog};
+use swarm_types::{
+    Actor, ClusterId, NodeDescription, NodeId, NodeState, SpecId, Swarm, TaskId, TaskState,
+    TaskStatus, Timestamp, TlsInfo,
+};
+use tokio::sync::{mpsc, watch};
+
+/// Messages to the leader come back to the same dispatcher.
+#[derive(Default)]
+pub(crate) struct LoopbackLink {
+    dispatcher: OnceLock<Dispatcher>,
+    /// Whether a quorum reports that there is no leader.
+    is_leaderless: AtomicBool,
+    /// The number of drain requests to other managers.
+    pub(crate) drain_requests: AtomicUsize,
+    /// Status reports wait while a test holds the lock for writing.
+    pub(crate) report_gate: tokio::sync::RwLock<()>,
+    pub(crate) report_count: AtomicUsize,
+}
+
+impl LoopbackLink {
+    pub(crate) fn set_leaderless(&self, is_leaderless: bool) {
+        self.is_leaderless.store(is_leaderless, Ordering::Relaxed);
+    }
+}
+
+impl LeaderLink for LoopbackLink {
+    fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
+        Box::pin(async move {
+            if matches!(message, LeaderMessage::Statuses { .. }) {
+                self.report_count.fetch_add(1, Ordering::Relaxed);
+                drop(self.report_gate.read().await);
+            }
+            let dispatcher = self.dispatcher.get().expect("set before any session");
+            Ok(dispatcher.handle_leader_message(node(100), message).await)
+        })
+    }
+
+    fn accepts_connections<'a>(&'a self, _addr: &'a str) -> LinkFuture<'a, bool> {
+        Box::pin(async { true })
+    }
+
+    fn is_leaderless(&self) -> LinkFuture<'_, bool> {
+        Box::pin(async { self.is_leaderless.load(Ordering::Relaxed) })
+    }
+
+    fn wait_for_remote_drain<'a>(&'a self, _removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
+        self.drain_requests.fetch_add(1, Ordering::Relaxed);
+        Box::pin(std::future::ready(()))
+    }
+}
+
+pub(crate) struct World {
+    pub(crate) store: Store,
+    pub(crate) log: Arc<LocalLog>,
+    pub(crate) link: Arc<LoopbackLink>,
+    pub(crate) dispatcher: Dispatcher,
+    pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) certificate_validity: Duration,
+    pub(crate) certified_epoch: u64,
+    pub(crate) accepts_large_frames: bool,
+}
+
+pub(crate) fn node(n: u8) -> NodeId {
+    NodeId::from_random([n; 16])
+}
+
+fn spec_id() -> SpecId {
+    SpecId::from_random([1; 16])
+}
+
+pub(crate) fn at() -> Timestamp {
+    Timestamp::from_nanos(1)
+}
+
+pub(crate) async fn put(store: &Store, by: Actor, objects: Vec<Object>) {
+    let changes = objects.into_iter().map(Change::update).collect();
+    store.propose(Batch { by, guards: vec![], changes }).await.expect("stored");
+}
+
+pub(crate) fn stored_node(id: NodeId) -> Object {
+    Object::Node(Arc::new(swarm_fixtures::node(id, "", NodeState::Unknown, at())))
+}
+
+pub(crate) fn task(n: u8, on: NodeId) -> Task {
+    let status = TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() };
+    Task {
+        node_id: Some(on),
+        status,
+        ..swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(), at())
+    }
+}
+
+pub(crate) async fn world() -> World {
+    let (store, log, leadership) = LocalLog::store(State::default());
+    let swarm = Swarm {
+        tls_info: TlsInfo { trust_root: "ROOT".into(), ..TlsInfo::default() },
+        ..swarm_fixtures::swarm(ClusterId::from_random([7; 16]), at())
+    };
+    let cluster = Cluster::new(swarm, String::new());
+    let spec = swarm_fixtures::spec(spec_id());
+    let objects = vec![
+        Object::Cluster(Arc::new(cluster)),
+        stored_node(node(1)),
+        stored_node(node(2)),
+        Object::Spec(Arc::new(spec)),
+    ];
+    put(&store, Actor::Operator, objects).await;
+    let link = Arc::new(LoopbackLink::default());
+    let timing = Timing { period: Some(Duration::from_millis(400)) };
+    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing);
+    assert!(link.dispatcher.set(dispatcher.clone()).is_ok());
+    World {
+        store,
+        log,
+        link,
+        dispatcher,
+        leadership,
+        certificate_validity: Duration::from_secs(3600),
+        certified_epoch: 0,
+        accepts_large_frames: true,
+    }
+}
+
+pub(crate) struct Agent {
+    pub(crate) frames: Option<mpsc::Sender<Result<Bytes, Infallible>>>,
+    pub(crate) responses: axum::body::BodyDataStream,
+    decoder: FrameDecoder,
+}
+
+impl Agent {
+    pub(crate) async fn connect(
+        world: &World,
+        certificate: NodeId,
+        hello: NodeId,
+        index: u64,
+    ) -> Self {
+        Self::with_generation(world, certificate, hello, Generation::of(index)).await
+    }
+
+    pub(crate) async fn with_generation(
+        world: &World,
+        certificate: NodeId,
+        hello: NodeId,
+        generation: Generation,
+    ) -> Self {
+        Self::open(world, certificate, hello, generation, "h1").await
+    }
+
+    /// A new node with this host name.
+    pub(crate) async fn named(world: &World, node: NodeId, hostname: &str) -> Self {
+        Self::open(world, node, node, Generation::default(), hostname).await
+    }
+
+    async fn open(
+        world: &World,
+        certificate: NodeId,
+        hello: NodeId,
+        generation: Generation,
+        hostname: &str,
+    ) -> Self {
+        let now = SystemTime::now();
+        let identity = NodeIdentity {
+            node_id: certificate.to_string(),
+            role: swarm_pki::Role::Worker,
+            cluster_id: String::new(),
+            not_before: now,
+            not_after: now + world.certificate_validity,
+            issuer: Vec::new(),
+            issued_from: Some(StateIndex { epoch: world.certified_epoch, index: 0 }),
+        };
+        let (frames, receiver) = mpsc::channel(16);
+        let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(receiver));
+        let response = world
+            .dispatcher
+            .session(identity, "127.0.0.1:1".parse().expect("an address"), body)
+            .await;
+        let decoder = if world.accepts_large_frames {
+            FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX)
+        } else {
+            FrameDecoder::default()
+        };
+        let agent = Self {
+            frames: Some(frames),
+            responses: response.into_body().into_data_stream(),
+            decoder,
+        };
+        let description =
+            NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
+        let hello = Hello {
+            protocol: PROTOCOL_VERSION,
+            node_id: hello,
+            description,
+            generation,
+            data_path_addr: None,
+            tunnel: None,
+            has_logs: true,
+            remote_access: None,
+            has_images: false,
+            accepts_large_frames: world.accepts_large_frames,
+        };
+        agent.send(FromAgent::Hello(Box::new(hello))).await;
+        agent
+    }
+
+    pub(crate) async fn send(&self, message: FromAgent) {
+        let frame = encode(&message).expect("a frame");
+        self.frames.as_ref().expect("open").send(Ok(frame)).await.expect("the session reads");
+    }
+
+    pub(crate) async fn receive(&mut self) -> FromManager {
+        let next = async {
+            loop {
+                if let Some(message) = self.decoder.next_value().expect("a message") {
+                    return message;
+                }
+                let bytes =
+                    self.responses.next().await.expect("the session stays open").expect("bytes");
+                self.decoder.extend(&bytes);
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(10), next).await.expect("a message in time")
+    }
+
+    /// Skips messages until the next assignment.
+    pub(crate) async fn receive_assignment(&mut self) -> swarm_protocol::Assignment {
+        loop {
+            if let FromManager::Assign(assign) = self.receive().await {
+                return *assign;
+            }
+        }
+    }
+}
+
+pub(crate) async fn until_state(store: &Store, what: impl Fn(&State) -> bool) {
+    let mut watch = store.watch_state();
+    let wait = watch.wait_for(|s| what(s));
+    tokio::time::timeout(Duration::from_secs(10), wait)
+        .await
+        .expect("in time")
+        .expect("the store lives");
+}
+
+pub(crate) fn node_state(state: &State, id: NodeId) -> NodeState {
+    state.node(id).expect("the node").api.status.state
+}

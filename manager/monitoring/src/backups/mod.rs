@@ -1,0 +1,4 @@
+//! Reports the progress and the metrics of backups.
+
+pub mod metrics;
+pub mod progress;

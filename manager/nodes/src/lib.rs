@@ -1,0 +1,19 @@
+//! Reaches the nodes for everything that is not in the replicated state: streams, logs and reports.
+//!
+//! For example, `swarm volume export db` needs the files on one node. [`streams`] asks that node to
+//! connect to this manager, whichever manager has its session, and hands the connection to the API.
+//! Backups and images take the same way. [`logs`] collects the output of tasks, and [`reports`] the
+//! usage and the findings. [`events`] keeps the events of the cluster, which include each remote
+//! access.
+//!
+//! The crate reaches the sessions only through traits, which the daemon implements.
+
+pub mod events;
+pub mod logs;
+pub mod registries;
+pub mod reports;
+pub mod schedule_monitoring;
+pub mod streams;
+
+use swarm_store::now;
+use swarm_types::error_chain::chain;

@@ -1,0 +1,17 @@
+//! Saves and restores the data of the nodes. `manager/src/controllers/backups` gives the orders.
+//!
+//! `orders.rs` and `restorer.rs` declare what the leader asks for, so that the simulation can
+//! replace the nodes. `runner.rs` carries it out over volume streams, and `images/` saves the
+//! images that no registry has.
+
+pub(super) mod images;
+mod orders;
+mod restorer;
+mod runner;
+mod transfer;
+
+pub use orders::{
+    BackupFuture, BackupOrder, BackupRunner, DataOrder, RepositoryOrder, ShareBudget,
+    write_state_backup,
+};
+pub use restorer::{RestoreOrder, VolumeRestorer};

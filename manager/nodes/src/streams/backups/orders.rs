@@ -1,0 +1,148 @@
+//! Declares what the leader asks of the nodes and of the target for a backup.
+
+use crate::streams::volumes::orders::CopyError;
+use futures_util::future::BoxFuture;
+use std::{
+    io::{self, Write},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+use swarm_access::proofs::{DumpProof, FreezeProof, MountProof, Reading};
+use swarm_planner::backups::SpareShare;
+use swarm_state::{SavedImage, State};
+use swarm_types::{
+    NodeId, Timestamp,
+    backup::{BackupHeader, FORMAT, TRAILER, VERSION},
+};
+use swarm_volumes::backup::{GrowthLimit, Operation, Progress, Report, Repository, Snapshot};
+use tokio::sync::watch;
+
+/// The repository of one source, and the receiver of the progress.
+#[derive(Debug, Clone)]
+pub struct RepositoryOrder {
+    pub repository: Repository,
+    pub progress_tx: Arc<watch::Sender<Progress>>,
+}
+
+/// The data that one node freezes together.
+#[derive(Debug, Clone)]
+pub struct BackupOrder {
+    pub node: NodeId,
+    pub hostname: String,
+    /// The time of all snapshots.
+    pub time: Timestamp,
+    /// `None` if all data has a dump command.
+    pub freeze: Option<FreezeProof>,
+    pub data: Vec<DataOrder>,
+}
+
+#[derive(Debug, Clone)]
+pub struct DataOrder {
+    /// The name of a volume, or the path of a bind.
+    pub name: String,
+    pub proof: MountProof<Reading>,
+    pub dump: Option<DumpProof>,
+    pub destination: RepositoryOrder,
+    /// All data of one stack in the order has the same budget. `None` for a stack without a limit.
+    pub budget: Option<Arc<ShareBudget>>,
+}
+
+/// What the backups of one order may still add for one stack. They run one after the other.
+#[derive(Debug)]
+pub struct ShareBudget {
+    spare: SpareShare,
+    added_bytes: AtomicU64,
+}
+
+impl ShareBudget {
+    pub fn new(spare: SpareShare) -> Self {
+        Self { spare, added_bytes: AtomicU64::new(0) }
+    }
+
+    /// Returns the limit for the next backup.
+    #[must_use]
+    pub fn limit(&self) -> GrowthLimit {
+        GrowthLimit {
+            bytes: self.spare.bytes.saturating_sub(self.added_bytes.load(Relaxed)),
+            refusal: self.spare.refusal.clone(),
+        }
+    }
+
+    pub fn charge(&self, snapshot: &Snapshot) {
+        self.added_bytes.fetch_add(snapshot.added_bytes, Relaxed);
+    }
+}
+
+pub type BackupFuture<'a, T> = BoxFuture<'a, Result<T, CopyError>>;
+
+/// Every call may be dropped or repeated, which ends its work on the node. A returned snapshot is
+/// complete in the target.
+pub trait BackupRunner: Send + Sync {
+    /// Returns one snapshot for each of `order.data`, in that order.
+    fn save_data<'a>(&'a self, order: &'a BackupOrder) -> BackupFuture<'a, Vec<Snapshot>>;
+
+    fn save_images<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        time: Timestamp,
+    ) -> BackupFuture<'a, (Snapshot, Vec<SavedImage>)>;
+
+    /// Saves the output of [`write_state_backup`].
+    fn save_state<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        state: State,
+        time: Timestamp,
+    ) -> BackupFuture<'a, Snapshot>;
+
+    /// Runs an operation without a transfer.
+    fn maintain<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        operation: Operation,
+    ) -> BackupFuture<'a, Report>;
+
+    /// Returns the time of the snapshot that `swarm restore` would take. An interrupted step may
+    /// have left that one without a record.
+    fn find_latest_time<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+    ) -> BackupFuture<'a, Option<Timestamp>> {
+        Box::pin(async move {
+            match self.maintain(order, Operation::List).await {
+                // A missing or damaged repository still gets its backup. The prune after it reports
+                // the listing's error.
+                Err(CopyError::Refused(_)) => Ok(None),
+                listing => Ok(listing?.snapshots.iter().map(|snapshot| snapshot.time).max()),
+            }
+        })
+    }
+}
+
+/// Writes the stream that [`swarm_types::backup`] describes. It blocks, and makes many small
+/// writes.
+pub fn write_state_backup(state: &State, time: Timestamp, out: &mut impl Write) -> io::Result<()> {
+    let cluster = state.cluster().ok_or_else(|| io::Error::other("the state has no cluster"))?;
+    let header = BackupHeader {
+        format: FORMAT,
+        version: VERSION.to_owned(),
+        created_at: time,
+        cluster_id: cluster.id(),
+        index: state.applied(),
+        nodes: state.node_count(),
+        services: state.services().count(),
+        tasks: state.task_count(),
+        networks: state.live_networks().count(),
+        secrets: state.secrets().count(),
+        configs: state.configs().count(),
+    };
+
+    writeln!(out, "{}", serde_json::to_string(&header)?)?;
+    state.write_to(out).map_err(|error| match error {
+        swarm_state::snapshot::SnapshotError::Io(error) => error,
+        other => io::Error::other(other),
+    })?;
+    out.write_all(TRAILER)
+}

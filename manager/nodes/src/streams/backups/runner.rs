@@ -1,0 +1,208 @@
+//! Runs the backups and the restores that the controllers order.
+
+use super::transfer::{run_process, serve_transfer, wait_for_transfer};
+use crate::streams::{
+    NodeStreams,
+    backups::{
+        BackupFuture, BackupOrder, BackupRunner, DataOrder, RepositoryOrder, RestoreOrder,
+        VolumeRestorer, write_state_backup,
+    },
+    volumes::{ProvenRequest, STALL_TIMEOUT, VolumeStream, confirm_volumes},
+};
+use futures_util::TryFutureExt as _;
+use std::{
+    io::{BufWriter, Write as _},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use swarm_state::{SavedImage, State};
+use swarm_types::{Labels, Timestamp};
+use swarm_volumes::{
+    CHUNK_BYTES, VolumeError,
+    backup::{Access, BackupProcess, Operation, Report, Repository, Snapshot, Transfer},
+};
+use tokio::time::timeout;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+/// An agent of 0.2.0 sends no heartbeat while a dump command is silent, and waits 50 minutes for
+/// it.
+const DUMP_TIMEOUT: Duration = Duration::from_secs(3600);
+/// A node reads the description of a snapshot, and then its data.
+const TRANSFERS_PER_RESTORE: usize = 2;
+
+impl BackupRunner for NodeStreams {
+    fn save_data<'a>(&'a self, order: &'a BackupOrder) -> BackupFuture<'a, Vec<Snapshot>> {
+        Box::pin(async move {
+            let frozen = Vec::from_iter(order.data.iter().filter(|data| data.dump.is_none()));
+            let mut snapshots = match &order.freeze {
+                Some(freeze) => {
+                    let mounts = Vec::from_iter(frozen.iter().map(|data| &data.proof));
+                    save_from_node(self, order, ProvenRequest::back_up(freeze, &mounts), &frozen)
+                        .await?
+                }
+                None => Vec::new(),
+            };
+
+            for (index, data) in order.data.iter().enumerate() {
+                let Some(dump) = &data.dump else { continue };
+                confirm_volumes(self, dump.entry()).await?;
+
+                let request = ProvenRequest::dump(dump, &data.proof);
+                let snapshot = save_from_node(self, order, request, &[data]).await?.remove(0);
+                snapshots.insert(index, snapshot);
+            }
+
+            Ok(snapshots)
+        })
+    }
+
+    fn save_images<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        time: Timestamp,
+    ) -> BackupFuture<'a, (Snapshot, Vec<SavedImage>)> {
+        Box::pin(async move {
+            let done_bytes = AtomicU64::new(0);
+            let report = || {
+                order
+                    .progress_tx
+                    .send_modify(|progress| progress.done_bytes = done_bytes.load(Relaxed))
+            };
+
+            let backup = self.back_up_images(order.repository.clone(), time, &done_bytes);
+            Ok(report_during(backup, report).await?)
+        })
+    }
+
+    fn save_state<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        state: State,
+        time: Timestamp,
+    ) -> BackupFuture<'a, Snapshot> {
+        let transfer = Transfer::SaveStream { name: "state".to_owned(), labels: Labels::new() };
+        let operation = Operation::Local(
+            Access::Append { time, hostname: String::new(), limit: None },
+            transfer,
+        );
+        let write_state = move |process: &mut BackupProcess| {
+            let mut output = BufWriter::with_capacity(CHUNK_BYTES, process);
+            write_state_backup(&state, time, &mut output).and_then(|()| output.flush())
+        };
+
+        Box::pin(async move {
+            Ok(run_process(self, order, operation, None, write_state).await?.into_snapshot()?)
+        })
+    }
+
+    fn maintain<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        operation: Operation,
+    ) -> BackupFuture<'a, Report> {
+        Box::pin(run_process(self, order, operation, None, |_| Ok(())).err_into())
+    }
+}
+
+async fn save_from_node(
+    streams: &NodeStreams,
+    order: &BackupOrder,
+    request: ProvenRequest,
+    data: &[&DataOrder],
+) -> Result<Vec<Snapshot>, VolumeError> {
+    let silence_max = if request.is_dump() { DUMP_TIMEOUT } else { STALL_TIMEOUT };
+    let mut stream = VolumeStream::open(streams, request).await?;
+
+    let mut snapshots = Vec::new();
+    for data in data {
+        if !wait_for_transfer(&mut stream.reader, silence_max).await? {
+            return Err(VolumeError::unexpected_message());
+        }
+
+        let limit = data.budget.as_ref().map(|budget| budget.limit());
+        let access = Access::Append { time: order.time, hostname: order.hostname.clone(), limit };
+        let snapshot = serve_transfer(streams, &mut stream, &data.destination, access).await?;
+
+        if let Some(budget) = &data.budget {
+            budget.charge(&snapshot);
+        }
+        snapshots.push(snapshot);
+    }
+
+    stream.reader.wait_for_success().await.map(|()| snapshots)
+}
+
+impl VolumeRestorer for NodeStreams {
+    fn stage_snapshot<'a>(
+        &'a self,
+        order: &'a RestoreOrder,
+        copied_bytes: &'a AtomicU64,
+    ) -> BackupFuture<'a, ()> {
+        Box::pin(restore_on_node(self, order, false, copied_bytes).err_into())
+    }
+
+    fn install_snapshot<'a>(&'a self, order: &'a RestoreOrder) -> BackupFuture<'a, ()> {
+        Box::pin(async move { Ok(restore_on_node(self, order, true, &AtomicU64::new(0)).await?) })
+    }
+}
+
+/// The node asks for the snapshot only if it has not staged it.
+async fn restore_on_node(
+    streams: &NodeStreams,
+    order: &RestoreOrder,
+    is_final: bool,
+    copied_bytes: &AtomicU64,
+) -> Result<(), VolumeError> {
+    let mut stream = VolumeStream::open(streams, ProvenRequest::restore(order, is_final)).await?;
+    let earlier_bytes = copied_bytes.load(Relaxed);
+
+    for _ in 0..TRANSFERS_PER_RESTORE {
+        if !wait_for_transfer(&mut stream.reader, STALL_TIMEOUT).await? {
+            return Ok(());
+        }
+
+        let source = RepositoryOrder {
+            repository: find_repository(&streams.store.state(), order)?,
+            progress_tx: Arc::default(),
+        };
+        let access = Access::Read { snapshot: order.snapshot.clone() };
+        let transfer = serve_transfer(streams, &mut stream, &source, access);
+        let report = || {
+            let done_bytes = source.progress_tx.borrow().done_bytes.min(order.bytes);
+            copied_bytes.store(earlier_bytes + done_bytes, Relaxed);
+        };
+        report_during(transfer, report)
+            .await
+            .inspect_err(|_| copied_bytes.store(earlier_bytes, Relaxed))?;
+    }
+
+    copied_bytes.store(earlier_bytes + order.bytes, Relaxed);
+    stream.reader.wait_for_success().await
+}
+
+fn find_repository(state: &State, order: &RestoreOrder) -> Result<Repository, VolumeError> {
+    let settings = state
+        .backups()
+        .settings()
+        .ok_or_else(|| VolumeError::Refused("backups are not enabled".to_owned()))?;
+    Ok(Repository {
+        target: settings.target.clone(),
+        key: settings.key.clone(),
+        path: order.repository.clone(),
+        is_read_only: true,
+    })
+}
+
+async fn report_during<T>(work: impl Future<Output = T>, report: impl Fn()) -> T {
+    let mut work = pin!(work);
+    loop {
+        match timeout(PROGRESS_INTERVAL, &mut work).await {
+            Ok(outcome) => return outcome,
+            Err(_) => report(),
+        }
+    }
+}

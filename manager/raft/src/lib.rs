@@ -1,0 +1,70 @@
+//! Replicates the cluster state with openraft, over the encrypted log and HTTP/2 between managers.
+//!
+//! For example, the API proposes a new service through the store of a [`RaftNode`]. The leader
+//! appends the batch to its log, and sends it to the other two managers. Once two of the three have
+//! synced it, each applies it, and the proposal returns.
+//!
+//! Invariants:
+//! - All proposals go through one [`replication::proposer`], which packs queued batches into one
+//!   log entry.
+//! - The state lives in memory. A restart restores it from the newest snapshot and the log.
+//! - A snapshot is sent as a stream of objects, so neither side holds it twice.
+//! - The leader sends entries while its own disk writes them, so a restarted leader never continues
+//!   its term.
+//! - The messages have the encoding of openraft 0.9, which release 0.1.0 uses.
+//! - Raft ids are never reused. A node gets a new one each time it becomes a manager.
+//! - A member is its Raft id and its certificate, so its address may change at any time.
+
+pub mod disk_space;
+mod election;
+mod leadership;
+mod log_store;
+pub mod membership;
+pub mod node;
+pub mod replication;
+pub mod routes;
+mod single_flight;
+mod snapshot;
+mod startup;
+pub mod state_machine;
+mod store_backend;
+mod tuning;
+mod vote_requests;
+
+pub use election::clock_check::check_clock_for_signing;
+pub use membership::MembershipError;
+pub use node::{OpenError, RaftNode};
+pub use replication::{network::AppendResponse, proposal::Proposal};
+pub use tuning::{QUORUM_TIMEOUT, Tuning};
+
+use openraft::type_config::alias;
+pub use swarm_protocol::raft::Member;
+use swarm_state::{Conflict, State};
+use swarm_store::now;
+use swarm_types::{Version, error_chain::chain};
+
+/// One result per batch of a [`Proposal`]; empty for entries without batches.
+pub type Outcome = Vec<Result<Version, Conflict>>;
+
+/// openraft's snapshot data: a complete state.
+#[derive(Debug, Clone)]
+pub struct StateSnapshot(pub State);
+
+openraft::declare_raft_types!(
+    /// The type parameters of openraft.
+    pub TypeConfig:
+        D = Proposal,
+        R = Outcome,
+        NodeId = u64,
+        Node = Member,
+);
+
+pub type Raft = openraft::Raft<TypeConfig, state_machine::StateMachine>;
+pub type Entry = alias::DefaultEntryOf<TypeConfig>;
+type Metrics = openraft::RaftMetrics<TypeConfig>;
+type Snapshot = alias::SnapshotOf<TypeConfig, StateSnapshot>;
+type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+
+#[cfg(test)]
+mod tests;

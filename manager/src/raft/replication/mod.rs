@@ -1,7 +1,0 @@
-//! Carries batches into the log and to the followers.
-
-pub(super) mod message_check;
-pub mod network;
-mod pipeline;
-pub mod proposal;
-pub mod proposer;

@@ -1,7 +1,0 @@
-//! Answers the challenge DNS-01. `zones` decides without I/O, `lookup` reads DNS, and `records` owns
-//! each record. The crate `swarm-dns-providers` writes them.
-
-pub(super) mod zones;
-
-mod lookup;
-pub(super) mod records;

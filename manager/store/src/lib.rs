@@ -1,0 +1,34 @@
+//! The interface to consensus, and what else all crates of the manager share.
+//!
+//! For example, a handler reads [`Store::state`], builds a batch that scales `web` to three
+//! replicas, and passes it to [`Store::propose`]. The call returns once a majority of the managers
+//! has stored the batch, and each subscriber receives it as [`Committed`]. `manager/raft`
+//! implements the [`Log`] behind it, and [`testing::LocalLog`] replaces that in tests.
+//!
+//! The other modules reach the other managers ([`peer`]), read and limit the requests of a port
+//! ([`call`], [`authorization`], [`connection_limits`]), and run work ([`loops`], [`blocking`]).
+//!
+//! Invariant: the crate knows the state, and neither openraft nor the planner.
+
+pub mod authorization;
+pub mod blocking;
+pub mod body_writer;
+pub mod call;
+pub mod connection_limits;
+pub mod epochs;
+pub mod loops;
+pub mod outbound_tls;
+pub mod peer;
+mod store;
+pub mod version_gate;
+
+/// The wall-clock time.
+#[must_use]
+pub fn now() -> swarm_types::Timestamp {
+    swarm_types::Timestamp::from_system(std::time::SystemTime::now())
+}
+
+pub use store::{
+    BatchTooLarge, CONFLICT_RETRIES_MAX, Committed, EncodedBatch, Leadership, Log, LogFuture, Peer,
+    ProposeError, Publisher, READ_TIMEOUT, ReadError, Store, testing,
+};
