@@ -11,6 +11,7 @@ use crate::{
     settings::directory_url,
     writes::commit_certificate,
 };
+use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -41,32 +42,37 @@ pub fn checked_result(certificate: &Certificate, directory: &str) -> Option<Time
 }
 
 /// Returns the delay until the next check.
-pub async fn run_check(client: &AcmeClient, certificate: &Certificate) -> Duration {
-    let name = &certificate.name;
-    let directory = directory_url(&client.spec);
+pub fn run_check<'a>(
+    client: &'a AcmeClient,
+    certificate: &'a Certificate,
+) -> BoxFuture<'a, Duration> {
+    Box::pin(async move {
+        let name = &certificate.name;
+        let directory = directory_url(&client.spec);
 
-    let (result, interval_max) =
-        match (failure_at(certificate, directory), issued_by(certificate, directory)) {
-            (Some(failure), _) => (
-                check_dns(client, name).await.map(|()| crate::now().since(failure.at) / 10),
-                DNS_INTERVAL_MAX,
-            ),
-            (None, Some(acme)) => (
-                check_renewal(client, name, acme).await,
-                ARI_INTERVAL_MAX.min(lifetime(&acme.keyed) / 20),
-            ),
-            (None, None) => return ARI_INTERVAL_MAX,
-        };
+        let (result, interval_max) =
+            match (failure_at(certificate, directory), issued_by(certificate, directory)) {
+                (Some(failure), _) => (
+                    check_dns(client, name).await.map(|()| crate::now().since(failure.at) / 10),
+                    DNS_INTERVAL_MAX,
+                ),
+                (None, Some(acme)) => (
+                    check_renewal(client, name, acme).await,
+                    ARI_INTERVAL_MAX.min(lifetime(&acme.keyed) / 20),
+                ),
+                (None, None) => return ARI_INTERVAL_MAX,
+            };
 
-    let interval = result.unwrap_or_else(|error| {
-        tracing::warn!(
-            name,
-            error = crate::chain(&error),
-            "could not update the time of the next order; the previous time stays"
-        );
-        HOUR
-    });
-    interval.min(interval_max).max(INTERVAL_MIN)
+        let interval = result.unwrap_or_else(|error| {
+            tracing::warn!(
+                name,
+                error = crate::chain(&error),
+                "could not update the time of the next order; the previous time stays"
+            );
+            HOUR
+        });
+        interval.min(interval_max).max(INTERVAL_MIN)
+    })
 }
 
 async fn check_dns(client: &AcmeClient, name: &str) -> Result<(), AcmeError> {

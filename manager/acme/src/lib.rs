@@ -13,9 +13,9 @@ pub mod settings;
 
 pub mod checks;
 pub mod client;
+pub mod dns;
 mod https;
 pub mod order;
-pub mod dns;
 pub mod writes;
 
 use swarm_store::now;

@@ -13,6 +13,7 @@ use crate::{
     },
     writes::{commit_certificate, to_stored},
 };
+use futures_util::future::BoxFuture;
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order,
     OrderStatus, RetryPolicy,
@@ -32,74 +33,78 @@ const POLLING: RetryPolicy =
 const MESSAGE_CHARS_MAX: usize = 500;
 
 /// Runs the order of `name`, and stores the certificate or the failure.
-pub async fn run_order(
-    client: &AcmeClient,
-    name: &str,
+pub fn run_order<'a>(
+    client: &'a AcmeClient,
+    name: &'a str,
     spec_version: Version,
-) -> Result<(), ProposeError> {
-    let Some(certificate) = client.store.state().certificate_named(name).cloned() else {
-        return Ok(());
-    };
-    let Some(stored) = &certificate.order else { return Ok(()) };
-    tracing::info!(
-        name,
-        directory = stored.directory,
-        continues = stored.url,
-        "ordering a certificate"
-    );
+) -> BoxFuture<'a, Result<(), ProposeError>> {
+    Box::pin(async move {
+        let Some(certificate) = client.store.state().certificate_named(name).cloned() else {
+            return Ok(());
+        };
+        let Some(stored) = &certificate.order else { return Ok(()) };
+        tracing::info!(
+            name,
+            directory = stored.directory,
+            continues = stored.url,
+            "ordering a certificate"
+        );
 
-    let retry_after_tx = watch::Sender::default();
-    let account = client.open_account(retry_after_tx.clone()).await;
-    let is_sent = account.is_ok();
-    let has_zone = validating_zone(&client.store.state(), name).is_some();
-    let preferred = choose_challenge(&certificate, has_zone);
-    let timeout = if preferred == ChallengeKind::Dns01 {
-        ORDER_TIMEOUT + PROPAGATION_TIMEOUT
-    } else {
-        ORDER_TIMEOUT
-    };
-
-    let attempt = async {
-        OrderAttempt { client, account: account?, certificate: &certificate, stored, preferred }
-            .obtain()
-            .await
-    };
-    let error =
-        match tokio::time::timeout(timeout, attempt).await.unwrap_or(Err(AcmeError::Timeout)) {
-            Ok(keyed) => {
-                tracing::info!(name, expires_at = %keyed.expires_at, "obtained a certificate");
-                return commit_certificate(&client.store, name, |certificate| {
-                    record_success(certificate, keyed.clone())
-                })
-                .await;
-            }
-            Err(AcmeError::Store(error) | AcmeError::Record(RecordError::Store(error))) => {
-                return Err(error);
-            }
-            Err(error) => error,
+        let retry_after_tx = watch::Sender::default();
+        let account = client.open_account(retry_after_tx.clone()).await;
+        let is_sent = account.is_ok();
+        let has_zone = validating_zone(&client.store.state(), name).is_some();
+        let preferred = choose_challenge(&certificate, has_zone);
+        let timeout = if preferred == ChallengeKind::Dns01 {
+            ORDER_TIMEOUT + PROPAGATION_TIMEOUT
+        } else {
+            ORDER_TIMEOUT
         };
 
-    // The next attempt then registers the account again.
-    if error.is_problem("accountDoesNotExist") {
-        client.commit_registration(None).await?;
-    }
-    let kind = if is_sent { classify(&error, name, preferred).await } else { FailureKind::Unsent };
-    let message: String = crate::chain(&error)
-        .replace(char::is_control, " ")
-        .chars()
-        .take(MESSAGE_CHARS_MAX)
-        .collect();
-    tracing::warn!(
-        name,
-        error = message,
-        "could not obtain a certificate; `swarm route ls` shows the next attempt"
-    );
+        let attempt = async {
+            OrderAttempt { client, account: account?, certificate: &certificate, stored, preferred }
+                .obtain()
+                .await
+        };
+        let error =
+            match tokio::time::timeout(timeout, attempt).await.unwrap_or(Err(AcmeError::Timeout)) {
+                Ok(keyed) => {
+                    tracing::info!(name, expires_at = %keyed.expires_at, "obtained a certificate");
+                    return commit_certificate(&client.store, name, |certificate| {
+                        record_success(certificate, keyed.clone())
+                    })
+                    .await;
+                }
+                Err(AcmeError::Store(error) | AcmeError::Record(RecordError::Store(error))) => {
+                    return Err(error);
+                }
+                Err(error) => error,
+            };
 
-    let failure = OrderFailure { kind, message, retry_after: *retry_after_tx.borrow(), has_zone };
-    commit_certificate(&client.store, name, |certificate| {
-        record_failure(certificate, failure.clone(), spec_version, crate::now())
+        // The next attempt then registers the account again.
+        if error.is_problem("accountDoesNotExist") {
+            client.commit_registration(None).await?;
+        }
+        let kind =
+            if is_sent { classify(&error, name, preferred).await } else { FailureKind::Unsent };
+        let message: String = crate::chain(&error)
+            .replace(char::is_control, " ")
+            .chars()
+            .take(MESSAGE_CHARS_MAX)
+            .collect();
+        tracing::warn!(
+            name,
+            error = message,
+            "could not obtain a certificate; `swarm route ls` shows the next attempt"
+        );
+
+        let failure =
+            OrderFailure { kind, message, retry_after: *retry_after_tx.borrow(), has_zone };
+        commit_certificate(&client.store, name, |certificate| {
+            record_failure(certificate, failure.clone(), spec_version, crate::now())
+        })
+        .await
     })
-    .await
 }
 
 async fn classify(error: &AcmeError, name: &str, challenge: ChallengeKind) -> FailureKind {

@@ -43,6 +43,7 @@ pub use leader_link::{LeaderLink, LinkError, LinkFuture};
 pub use session::assignments::complete_assignment;
 
 use axum::{body::Body, response::Response};
+use futures_util::future::BoxFuture;
 use networks::journal;
 use session::digests::send_digests;
 use session::{outbox, wake_ups};
@@ -123,8 +124,13 @@ impl Dispatcher {
 
     /// Opens a session. The request body carries the agent's frames, and the response body carries
     /// the manager's.
-    pub async fn session(&self, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
-        session::open(Arc::clone(&self.shared), peer, from, body)
+    pub fn session(
+        &self,
+        peer: NodeIdentity,
+        from: SocketAddr,
+        body: Body,
+    ) -> BoxFuture<'_, Response> {
+        Box::pin(async move { session::open(Arc::clone(&self.shared), peer, from, body) })
     }
 
     /// Whether this manager knows a leader.

@@ -226,7 +226,7 @@ async fn start(
     let local = local.merge(streams::private_router(
         handlers.streams.clone(),
         identity.node_id,
-        move |access| swarm_api::record_remote_access(&context, access),
+        Arc::new(move |access| swarm_api::record_remote_access(&context, access)),
     ));
     let local = local.merge(handlers.api.clone());
     let local = loops.spawn("private socket", control::serve(socket, local));

@@ -13,6 +13,7 @@ use crate::{
     request::ApiRequest,
     status::ApiResult,
 };
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use swarm_access::{Principal, View};
 use swarm_deploy::{
@@ -31,36 +32,41 @@ pub enum StepError {
     Propose(ProposeError),
 }
 
-pub async fn advance_stack(
-    committer: &Committer,
-    name: &str,
+pub fn advance_stack<'a>(
+    committer: &'a Committer,
+    name: &'a str,
     time: LeaderTime,
-) -> Result<(), StepError> {
-    let view = View { state: committer.store.state(), principal: Principal::local() };
-    let state = &view.state;
-    let Some(stack) = state.stacks().named(name) else { return Ok(()) };
+) -> BoxFuture<'a, Result<(), StepError>> {
+    Box::pin(async move {
+        let view = View { state: committer.store.state(), principal: Principal::local() };
+        let state = &view.state;
+        let Some(stack) = state.stacks().named(name) else { return Ok(()) };
 
-    if orphan_deadline(state, stack).is_some_and(|deadline| deadline <= time.now) {
-        return commit_progress(committer, WritePlan::new(delete_stack(state, stack), ())).await;
-    }
+        if orphan_deadline(state, stack).is_some_and(|deadline| deadline <= time.now) {
+            return commit_progress(committer, WritePlan::new(delete_stack(state, stack), ()))
+                .await;
+        }
 
-    let mut writer = ProgressWriter(Staging::new(committer, &view, name));
-    let refusal = match advance_deployment(&mut writer, name, time) {
-        Ok(()) => return commit_progress(committer, writer.0.finish(())).await,
-        Err(ProgressError::Staging(error)) => error,
-        Err(ProgressError::NeedsAuthor) => match commit_as_author(committer, stack, time).await {
-            Ok(()) => return Ok(()),
-            Err(error) if is_transient(&error) => return Err(StepError::Commit(error)),
-            Err(error) => error,
-        },
-    };
+        let mut writer = ProgressWriter(Staging::new(committer, &view, name));
+        let refusal = match advance_deployment(&mut writer, name, time) {
+            Ok(()) => return commit_progress(committer, writer.0.finish(())).await,
+            Err(ProgressError::Staging(error)) => error,
+            Err(ProgressError::NeedsAuthor) => match commit_as_author(committer, stack, time).await
+            {
+                Ok(()) => return Ok(()),
+                Err(error) if is_transient(&error) => return Err(StepError::Commit(error)),
+                Err(error) => error,
+            },
+        };
 
-    // The rounds before the refusal may have changed the stack, for example into a rollback.
-    let mut failed = Stack::clone(writer.0.state().stacks().named(name).unwrap_or(stack));
-    let mut changes = fail_deployment(writer.0.state(), &mut failed, refusal.to_string(), time.now);
-    changes.push(Change::update(Object::Stack(Arc::new(failed))));
-    writer.0.add(Vec::new(), changes).map_err(StepError::Commit)?;
-    commit_progress(committer, writer.0.finish(())).await
+        // The rounds before the refusal may have changed the stack, for example into a rollback.
+        let mut failed = Stack::clone(writer.0.state().stacks().named(name).unwrap_or(stack));
+        let mut changes =
+            fail_deployment(writer.0.state(), &mut failed, refusal.to_string(), time.now);
+        changes.push(Change::update(Object::Stack(Arc::new(failed))));
+        writer.0.add(Vec::new(), changes).map_err(StepError::Commit)?;
+        commit_progress(committer, writer.0.finish(())).await
+    })
 }
 
 async fn commit_progress(

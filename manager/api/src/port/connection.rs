@@ -29,11 +29,7 @@ use swarm_admission::{ApiError, status::ApiResult};
 use swarm_protocol::{Caller, Subject};
 use swarm_rpc::node_stream::ByteStream;
 use swarm_store::connection_limits::host_pool::Lease;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::SetOnce,
-    time::timeout,
-};
+use tokio::{sync::SetOnce, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 /// A connection closes if none of its requests has had a valid credential by then.
@@ -51,15 +47,21 @@ const HTTP2_WINDOW_BYTES: u32 = 256 << 10;
 impl Port {
     /// Serves a stream whose client is known to be `subject`, also while the port is off. Returns
     /// when the connection and its upgrade have ended. Dropping the future ends both.
-    pub async fn serve_stream(
+    pub fn serve_stream(
         &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        stream: Box<dyn ByteStream>,
         subject: Subject,
         caller: Caller,
-    ) {
-        Connection::new(self.clone(), Peer::Verified(subject), caller, CancellationToken::new())
-            .serve(Box::new(stream), None)
-            .await;
+    ) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let connection = Connection::new(
+                self.clone(),
+                Peer::Verified(subject),
+                caller,
+                CancellationToken::new(),
+            );
+            connection.serve(Box::new(stream), None).await;
+        })
     }
 }
 

@@ -4,6 +4,7 @@
 use super::{Port, authentication::Peer, connection::Connection, limits::source_of};
 use crate::users::credentials::{LOOPBACK_NAMES, Proof, user_ca};
 use anyhow::Context as _;
+use futures_util::future::BoxFuture;
 use rustls::{ServerConfig, server::Acceptor};
 use socket2::{SockRef, TcpKeepalive};
 use std::{
@@ -44,33 +45,36 @@ const KEEPALIVE: TcpKeepalive =
 impl Port {
     /// Follows the settings of the cluster until the store stops. `fault_tx` says why the port is
     /// not open.
-    pub async fn listen(
+    pub fn listen(
         self,
         addresses_rx: watch::Receiver<ManagerAddresses>,
         fault_tx: watch::Sender<Option<Finding>>,
-    ) {
-        let mut cluster_rx = self.context.store.watch_cluster();
-        let desired = || self.context.store.state().api_port().map(|api| api.port);
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut cluster_rx = self.context.store.watch_cluster();
+            let desired = || self.context.store.state().api_port().map(|api| api.port);
 
-        loop {
-            let number = desired();
-            let serve = async {
-                let Some(number) = number else { return std::future::pending().await };
-                self.accept(bind_with_retries(number, &fault_tx).await, addresses_rx.clone()).await
-            };
-            let change = async {
-                while desired() == number {
-                    cluster_rx.changed().await.ok()?;
+            loop {
+                let number = desired();
+                let serve = async {
+                    let Some(number) = number else { return std::future::pending().await };
+                    self.accept(bind_with_retries(number, &fault_tx).await, addresses_rx.clone())
+                        .await
+                };
+                let change = async {
+                    while desired() == number {
+                        cluster_rx.changed().await.ok()?;
+                    }
+                    Some(())
+                };
+
+                tokio::select! {
+                    never = serve => match never {},
+                    change = change => if change.is_none() { return },
                 }
-                Some(())
-            };
-
-            tokio::select! {
-                never = serve => match never {},
-                change = change => if change.is_none() { return },
+                fault_tx.send_replace(None);
             }
-            fault_tx.send_replace(None);
-        }
+        })
     }
 
     /// Dropping the future closes the port and stops its connections.

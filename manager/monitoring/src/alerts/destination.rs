@@ -1,6 +1,7 @@
 //! Reads the URL of a channel, and sends a message in the form that its receiver takes.
 
 use super::{http_sender::HttpTarget, mail_sender::MailTarget};
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use std::time::Duration;
 use swarm_health::{Message, cut_text};
@@ -67,23 +68,29 @@ enum Target {
 }
 
 /// Returns the reason of a failure as one line for the operator.
-pub async fn deliver(channel: &AlertChannel, message: &Message) -> Result<(), String> {
-    let destination = Destination::parse(&channel.url, channel.api.kind == ChannelKind::Heartbeat)
-        .map_err(|error| error.to_string())?;
+pub fn deliver<'a>(
+    channel: &'a AlertChannel,
+    message: &'a Message,
+) -> BoxFuture<'a, Result<(), String>> {
+    Box::pin(async move {
+        let destination =
+            Destination::parse(&channel.url, channel.api.kind == ChannelKind::Heartbeat)
+                .map_err(|error| error.to_string())?;
 
-    let result = match tokio::time::timeout(DELIVERY_TIMEOUT, destination.send(message)).await {
-        Ok(result) => result.map_err(|error| crate::chain(&*error)),
-        Err(_) => Err(format!("no response within {} s", DELIVERY_TIMEOUT.as_secs())),
-    };
+        let result = match tokio::time::timeout(DELIVERY_TIMEOUT, destination.send(message)).await {
+            Ok(result) => result.map_err(|error| crate::chain(&*error)),
+            Err(_) => Err(format!("no response within {} s", DELIVERY_TIMEOUT.as_secs())),
+        };
 
-    let describe = |reason: String| {
-        format!(
-            "the delivery to {} failed: {}",
-            destination.host,
-            reason.replace(char::is_control, " ")
-        )
-    };
-    result.map_err(|reason| cut_text(&describe(reason), ERROR_BYTES_MAX))
+        let describe = |reason: String| {
+            format!(
+                "the delivery to {} failed: {}",
+                destination.host,
+                reason.replace(char::is_control, " ")
+            )
+        };
+        result.map_err(|reason| cut_text(&describe(reason), ERROR_BYTES_MAX))
+    })
 }
 
 impl Destination {

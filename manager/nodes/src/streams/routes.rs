@@ -36,7 +36,7 @@ use swarm_types::{NodeId, RegistryAuth, standalone::ContainerPlacement};
 pub fn private_router(
     streams: NodeStreams,
     node_id: NodeId,
-    audit: impl Fn(&AccessRecord) + Clone + Send + Sync + 'static,
+    audit: Arc<dyn Fn(&AccessRecord) + Send + Sync>,
 ) -> Router {
     let record = move |streams, record: Json<AccessRecord>| {
         audit(&record);

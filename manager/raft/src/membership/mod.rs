@@ -13,6 +13,7 @@ mod roles;
 use crate::{
     Member, RaftNode, TypeConfig, replication::network::status_path, tuning::CATCH_UP_LAG_MAX,
 };
+use futures_util::future::BoxFuture;
 use openraft::{
     ChangeMembers, ServerState,
     async_runtime::WatchReceiver,
@@ -300,23 +301,25 @@ impl Membership {
 
     /// Reconciles the Raft membership with the nodes and their desired roles while this member
     /// leads. Runs until Raft stops.
-    pub async fn run_reconciler(self) {
-        let mut leadership = self.store.leadership();
-        loop {
-            if leadership.wait_for(Leadership::is_own).await.is_err() {
-                return;
-            }
+    pub fn run_reconciler(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut leadership = self.store.leadership();
+            loop {
+                if leadership.wait_for(Leadership::is_own).await.is_err() {
+                    return;
+                }
 
-            // Subscribing first ensures that no change is missed.
-            let mut events = self.store.subscribe_without_payloads();
-            let pause = if self.reconcile().await { RECONCILE_INTERVAL } else { RETRY_DELAY };
+                // Subscribing first ensures that no change is missed.
+                let mut events = self.store.subscribe_without_payloads();
+                let pause = if self.reconcile().await { RECONCILE_INTERVAL } else { RETRY_DELAY };
 
-            // Both are cancel-safe. A role change does not shorten the delay after a failure.
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = role_changed(&mut events), if pause == RECONCILE_INTERVAL => {}
+                // Both are cancel-safe. A role change does not shorten the delay after a failure.
+                tokio::select! {
+                    () = tokio::time::sleep(pause) => {}
+                    () = role_changed(&mut events), if pause == RECONCILE_INTERVAL => {}
+                }
             }
-        }
+        })
     }
 
     /// Executes [`roles::plan`], and returns whether all steps succeeded.

@@ -90,8 +90,9 @@ async fn send_in_memory(
     let (mut client, server) = tokio::io::duplex(512);
     let port = port.clone();
     let subject = Subject::User(issued.user.id, issued.user.credentials[0].id);
-    let serving =
-        tokio::spawn(async move { port.serve_stream(server, subject, Caller::new("test")).await });
+    let serving = tokio::spawn(async move {
+        port.serve_stream(Box::new(server), subject, Caller::new("test")).await
+    });
     client.write_all(text.as_bytes()).await.unwrap();
     (client, AbortOnDropHandle::new(serving))
 }
