@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::source::workspace_root;
+use crate::source::{RustFile, workspace_root};
 
 const SHARED: &str = "crates";
 /// The crates in these folders may use every crate.
@@ -32,13 +32,27 @@ const PURE: &[&str] = &[
 /// Pairs of crates that the folders would allow, but where the first must not reach the second, not
 /// even through other crates.
 const UNREACHABLE: &[(&str, &str)] = &[
-    // An edit of a decision does not compile consensus again.
+    // An edit of a decision does not compile consensus or the ACME client again.
     ("swarm-raftlog", "swarm-planner"),
+    ("swarm-raft", "swarm-planner"),
+    ("swarm-store", "swarm-planner"),
+    ("swarm-acme", "swarm-planner"),
+    // These know consensus only as the `Store`, so their tests build without it.
+    ("swarm-api", "openraft"),
+    ("swarm-dispatcher", "openraft"),
+    ("swarm-nodes", "openraft"),
     // Only the program `swarm-backup` links the code of repositories.
     ("swarm-agent", "swarm-backup"),
     ("swarm-manager", "swarm-backup"),
     // The crate can be published alone.
     ("swarm-template", "swarm-types"),
+];
+
+/// Folders, each with a crate that it must not name although its own crate depends on that one.
+const UNNAMED: &[(&str, &str)] = &[
+    // What a controller shares with a handler belongs in `manager/admission` or
+    // `manager/monitoring`.
+    ("manager/src/controllers/", "swarm_api"),
 ];
 
 /// A pure crate must not depend on these, even transitively.
@@ -53,6 +67,7 @@ const RANDOM: &[&str] = &["rand", "rand_core", "getrandom", "fastrand", "uuid"];
 const ONLY: &[(&str, &[&str])] = &[
     ("bollard", &["swarm-agent"]),
     ("dns-update", &["swarm-dns-providers"]),
+    ("instant-acme", &["swarm-acme"]),
     ("openraft", &["swarm-raftlog", "swarm-raft", "swarm-manager"]),
     ("sled", &["swarm-raftlog", "swarm-agent"]),
 ];
@@ -72,6 +87,18 @@ pub(crate) fn check() -> Result<Vec<String>> {
         find_clocks(&workspace_root()?.join(folder).join("src"), &mut violations)?;
     }
     Ok(violations)
+}
+
+pub(crate) fn check_imports(files: &[RustFile]) -> Vec<String> {
+    let mut violations = Vec::new();
+    for (folder, name) in UNNAMED {
+        for file in files.iter().filter(|file| file.path.starts_with(folder)) {
+            if file.tokens.iter().any(|token| token == name) {
+                violations.push(format!("{} must not use {name}", file.path));
+            }
+        }
+    }
+    violations
 }
 
 fn read_graph() -> Result<Graph> {
@@ -277,6 +304,16 @@ mod tests {
             check_chain(&["cli/", "dns-update"]),
             ["swarm-cli must not use dns-update: only swarm-dns-providers may"]
         );
+    }
+
+    #[test]
+    fn a_controller_must_not_import_the_api() {
+        let files = ["manager/src/controllers/new.rs", "manager/src/daemon/mod.rs"]
+            .map(|path| RustFile::parse(path, "use swarm_api::Context;").unwrap());
+
+        let violations = check_imports(&files);
+
+        assert_eq!(violations, ["manager/src/controllers/new.rs must not use swarm_api"]);
     }
 
     #[test]

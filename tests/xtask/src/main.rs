@@ -16,7 +16,8 @@ mod tidy;
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 7] = ["arrows", "tidy", "cycles", "protocol", "formats", "pins", "profile"];
+const CHECKS: [&str; 8] =
+    ["arrows", "imports", "tidy", "cycles", "protocol", "formats", "pins", "profile"];
 
 fn main() -> Result<()> {
     match std::env::args().nth(1) {
@@ -35,6 +36,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
     for name in names {
         violations.extend(match *name {
             "arrows" => arrows::check()?,
+            "imports" => arrows::check_imports(&files),
             "tidy" => tidy::check()?,
             "cycles" => cycles::check(&modules),
             "protocol" => protocol::check(&files),
@@ -52,6 +54,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
 mod tests {
     #[test]
     fn the_sources_pass_all_checks() {
-        super::run_checks(&["tidy", "cycles", "protocol", "formats", "pins", "profile"]).unwrap();
+        super::run_checks(&["imports", "tidy", "cycles", "protocol", "formats", "pins", "profile"])
+            .unwrap();
     }
 }
