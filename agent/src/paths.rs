@@ -10,9 +10,19 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
 };
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_pki::CertStore;
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
+
+declare_record! {
+    /// The file is empty. The manager only checks whether it exists.
+    const NEW_CLUSTER_MARKER: Record<Vec<u8>> = Record {
+        format: Format::bytes(),
+        mode: FileMode::Umask,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Harmless,
+    };
+}
 
 #[derive(Debug, Clone)]
 pub(crate) struct Paths {
@@ -65,12 +75,7 @@ impl Paths {
 
     /// Makes the manager force a new cluster at its next start. The manager must be stopped.
     pub(crate) fn mark_new_cluster(&self) -> io::Result<()> {
-        replace_file(
-            &self.manager.path().join(FORCE_NEW_CLUSTER_MARKER),
-            &[],
-            FileMode::Umask,
-            Durability::Synced,
-        )
+        NEW_CLUSTER_MARKER.save(&self.manager.path().join(FORCE_NEW_CLUSTER_MARKER), &Vec::new())
     }
 
     /// See [`ManagerDir::discard`].

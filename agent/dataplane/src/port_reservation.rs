@@ -19,7 +19,7 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn6, bind, setsockopt, socket, sockopt,
 };
 use serde::{Deserialize, Serialize};
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 
 use crate::desired::{Family, Mesh, Protocol};
 use crate::devices::routes::unspecified;
@@ -27,6 +27,19 @@ use crate::names::Prefix;
 use crate::report::Report;
 
 type PortKey = (Family, Protocol, u16);
+
+declare_record! {
+    /// A lost update matters only if another process binds that port at the next boot before the
+    /// agent does.
+    const OWNED_PORTS: Record<Vec<(PortKey, PortScope)>> = Record {
+        format: Format::json(),
+        mode: FileMode::Umask,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::DiscardAndWarn(
+            "could not read the list of this node's published ports",
+        ),
+    };
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct PortReservations {
@@ -65,19 +78,7 @@ pub(crate) struct OpenPorts {
 impl PortReservations {
     /// Adopts the ports of the previous agent. An unreadable file counts as empty.
     pub(crate) fn with_record(path: PathBuf) -> Self {
-        let read = || -> io::Result<Vec<(PortKey, PortScope)>> {
-            Ok(serde_json::from_slice(&fs::read(&path)?)?)
-        };
-        let owned = BTreeMap::from_iter(read().unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(
-                    %error,
-                    path = %path.display(),
-                    "could not read the list of this node's published ports"
-                );
-            }
-            Vec::new()
-        }));
+        let owned = BTreeMap::from_iter(OWNED_PORTS.load_or_discard(&path).unwrap_or_default());
 
         Self { reservations: BTreeMap::new(), record: Some((path, owned.clone())), owned }
     }
@@ -154,8 +155,6 @@ impl PortReservations {
         self.save()
     }
 
-    /// Omits fsync. A lost update matters only if another process binds that port at the next boot
-    /// before the agent does.
     fn save(&mut self) -> Result<(), String> {
         let Some((path, saved)) = self.record.as_mut() else { return Ok(()) };
         if *saved == self.owned {
@@ -163,8 +162,7 @@ impl PortReservations {
         }
 
         let write = || {
-            let json = serde_json::to_vec(&Vec::from_iter(&self.owned))?;
-            replace_file(path, &json, FileMode::Umask, Durability::Unsynced)?;
+            OWNED_PORTS.save(path, &Vec::from_iter(self.owned.clone()))?;
             if self.owned.is_empty() { fs::remove_file(&*path) } else { Ok(()) }
         };
         write().map_err(|error: io::Error| {

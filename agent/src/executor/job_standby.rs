@@ -14,14 +14,14 @@ use super::{
 use crate::blocking::run_blocking;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{self, Write as _},
     os::{fd::AsFd as _, unix::fs::MetadataExt as _},
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
 };
-use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_types::TaskId;
 use tokio::{
     io::AsyncWriteExt as _,
@@ -39,6 +39,16 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// In this time the engine finishes a start that the agent has requested, or answers again.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 
+declare_record! {
+    /// One container id per line, which the standby appends. A torn line matches no id.
+    const COMPLETED_JOBS: Record<Vec<u8>> = Record {
+        format: Format::bytes(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Harmless,
+    };
+}
+
 #[derive(Clone)]
 pub(crate) struct JobJournal {
     path: PathBuf,
@@ -55,7 +65,8 @@ impl JobJournal {
     }
 
     pub(crate) async fn has_completed(&self, id: &ContainerId) -> Result<bool, ExecutorError> {
-        let bytes = ignore_not_found(tokio::fs::read(&self.path).await).map_err(|error| {
+        let path = self.path.clone();
+        let bytes = run_blocking(move || COMPLETED_JOBS.load(&path)).await.map_err(|error| {
             ExecutorError::Transient {
                 what: format!("could not read {}", self.path.display()),
                 source: Some(error.into()),
@@ -67,11 +78,11 @@ impl JobJournal {
 
     /// Replaces the file, which ends an earlier standby. Blocks.
     fn take_over(&self) -> io::Result<File> {
-        let bytes = ignore_not_found(fs::read(&self.path))?.unwrap_or_default();
+        let bytes = COMPLETED_JOBS.load(&self.path)?.unwrap_or_default();
         let entries = Vec::from_iter(bytes.split_inclusive(|byte| *byte == b'\n'));
         let kept = entries[entries.len().saturating_sub(ENTRIES_MAX)..].concat();
 
-        replace_file(&self.path, &kept, FileMode::Private, Durability::Synced)?;
+        COMPLETED_JOBS.save(&self.path, &kept)?;
         File::options().append(true).open(&self.path)
     }
 }

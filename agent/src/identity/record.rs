@@ -5,15 +5,25 @@
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
 };
-use swarm_files::{Durability, FileMode, ignore_not_found, replace_file, sync_dir};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record, sync_dir};
 use swarm_protocol::Generation;
 use swarm_types::{ClusterId, NodeId, RemoteManager};
 
 pub(crate) const RECORD_FILE: &str = "node.json";
+
+declare_record! {
+    /// Without the file, the agent would delete the state of a member.
+    const NODE: Record<NodeRecord> = Record {
+        format: Format::pretty_json(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -140,7 +150,7 @@ pub enum RecordError {
     Damaged {
         path: PathBuf,
         #[source]
-        source: serde_json::Error,
+        source: io::Error,
     },
 }
 
@@ -160,18 +170,14 @@ impl RecordFile {
 
     /// Returns `None` if the host is not in a swarm.
     pub fn load(&self) -> Result<Option<NodeRecord>, RecordError> {
-        let read = ignore_not_found(fs::read(&self.path))
-            .map_err(|source| self.io_error("read", source))?;
-        let Some(text) = read else { return Ok(None) };
-
-        let damaged = |source| RecordError::Damaged { path: self.path.clone(), source };
-        serde_json::from_slice(&text).map(Some).map_err(damaged)
+        NODE.load(&self.path).map_err(|source| match source.kind() {
+            io::ErrorKind::InvalidData => RecordError::Damaged { path: self.path.clone(), source },
+            _ => self.io_error("read", source),
+        })
     }
 
     pub fn save(&self, record: &NodeRecord) -> Result<(), RecordError> {
-        let text = serde_json::to_vec_pretty(record).expect("a record is plain JSON");
-        replace_file(&self.path, &text, FileMode::Private, Durability::Synced)
-            .map_err(|source| self.io_error("write", source))
+        NODE.save(&self.path, record).map_err(|source| self.io_error("write", source))
     }
 
     pub fn remove(&self) -> Result<(), RecordError> {
@@ -292,7 +298,7 @@ mod tests {
         let saved = record(Phase::Active, Some(3));
         file.save(&saved).expect("saves");
         assert_eq!(file.load().expect("loads"), Some(saved));
-        fs::write(dir.path().join(RECORD_FILE), "{").expect("writes");
+        std::fs::write(dir.path().join(RECORD_FILE), "{").expect("writes");
         assert!(matches!(file.load(), Err(RecordError::Damaged { .. })));
         file.remove().expect("removes");
         file.remove().expect("removes nothing");

@@ -6,8 +6,8 @@
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
 use super::{engine::EngineImage, spool::blocking};
-use std::{collections::BTreeSet, fs, io, path::PathBuf};
-use swarm_files::{Durability, FileMode, replace_file};
+use std::{collections::BTreeSet, io, path::PathBuf};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::images::ImageName;
 use tokio::sync::Mutex;
 
@@ -16,6 +16,15 @@ const RECORDS_MAX: usize = 5000;
 
 /// The engine's id of an image, and the name under which the agent got it.
 pub(super) type FetchRecord = (String, ImageName);
+
+declare_record! {
+    const FETCHED_IMAGES: Record<Vec<FetchRecord>> = Record {
+        format: Format::json(),
+        mode: FileMode::Umask,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::DiscardAndWarn("could not read the list of fetched images"),
+    };
+}
 
 pub(super) struct FetchedImages {
     path: PathBuf,
@@ -26,18 +35,7 @@ pub(super) struct FetchedImages {
 impl FetchedImages {
     /// Starts empty if the file is missing or damaged. Blocks.
     pub(super) fn load(path: PathBuf) -> Self {
-        let stored = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        let records = stored.unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(
-                    %error,
-                    path = %path.display(),
-                    "could not read the list of fetched images"
-                );
-            }
-            Vec::new()
-        });
-
+        let records = FETCHED_IMAGES.load_or_discard(&path).unwrap_or_default();
         Self { path, records: Mutex::new(records) }
     }
 
@@ -54,9 +52,9 @@ impl FetchedImages {
             return Ok(());
         }
 
-        let content = serde_json::to_vec(&*records)?;
+        let content = FETCHED_IMAGES.encode(&records)?;
         let path = self.path.clone();
-        blocking(move || replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)).await
+        blocking(move || content.save(&path)).await
     }
 
     pub(super) async fn add(&self, record: FetchRecord) -> io::Result<()> {

@@ -19,8 +19,8 @@ use crate::chain;
 use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
-use std::{collections::BTreeMap, fs, io, path::PathBuf, sync::Mutex, time::Duration};
-use swarm_files::{Durability, FileMode, replace_file};
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Mutex, time::Duration};
+use swarm_files::{Durability, EncodedRecord, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::images::ImageName;
 use swarm_types::Timestamp;
 use tokio::io::AsyncBufReadExt as _;
@@ -29,6 +29,15 @@ use tokio_util::io::StreamReader;
 /// The oldest is forgotten first.
 const TAGS_MAX: usize = 1000;
 const RECONNECT_DELAY: Duration = Duration::from_secs(2);
+
+declare_record! {
+    const TAG_TIMES: Record<BTreeMap<ImageName, (Timestamp, String)>> = Record {
+        format: Format::json(),
+        mode: FileMode::Umask,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::DiscardAndWarn("could not read the times of the image tags"),
+    };
+}
 
 pub(super) struct TagTimes {
     path: PathBuf,
@@ -41,18 +50,7 @@ pub(super) struct TagTimes {
 impl TagTimes {
     /// Starts empty if the file is missing or damaged. Blocks.
     pub(super) fn load(path: PathBuf) -> Self {
-        let stored = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        let tags = stored.unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(
-                    %error,
-                    path = %path.display(),
-                    "could not read the times of the image tags"
-                );
-            }
-            BTreeMap::new()
-        });
-
+        let tags = TAG_TIMES.load_or_discard(&path).unwrap_or_default();
         Self { path, save_lock: tokio::sync::Mutex::default(), tags: Mutex::new(tags) }
     }
 
@@ -76,7 +74,7 @@ impl TagTimes {
 
     /// Returns the new content of the file, unless the event is known or is for the agent's copy of
     /// a tag.
-    fn record(&self, event: &Value) -> Option<Vec<u8>> {
+    fn record(&self, event: &Value) -> Option<EncodedRecord> {
         let tag = event["Actor"]["Attributes"]["name"].as_str()?;
         let name = match ImageName::from_agent_tag(tag) {
             Some(name) if name.digest().is_some() => name,
@@ -89,7 +87,7 @@ impl TagTimes {
         self.insert(name, time, id)
     }
 
-    fn insert(&self, name: ImageName, time: Timestamp, id: &str) -> Option<Vec<u8>> {
+    fn insert(&self, name: ImageName, time: Timestamp, id: &str) -> Option<EncodedRecord> {
         let mut tags = self.tags.lock().expect("the lock is not poisoned");
         if tags.get(&name).is_some_and(|(known, _)| *known >= time) {
             return None;
@@ -101,7 +99,7 @@ impl TagTimes {
             tags.retain(|_, (time, _)| Some(*time) != oldest);
         }
 
-        Some(serde_json::to_vec(&*tags).expect("the keys are texts"))
+        Some(TAG_TIMES.encode(&tags).expect("the keys are texts"))
     }
 
     /// Records a pin that has no tag of the agent.
@@ -133,14 +131,11 @@ impl TagTimes {
         Ok(())
     }
 
-    async fn save(&self, content: Option<Vec<u8>>) -> io::Result<()> {
+    async fn save(&self, content: Option<EncodedRecord>) -> io::Result<()> {
         let Some(content) = content else { return Ok(()) };
 
         let path = self.path.clone();
-        tokio::task::spawn_blocking(move || {
-            replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)
-        })
-        .await?
+        tokio::task::spawn_blocking(move || content.save(&path)).await?
     }
 
     /// Runs forever.

@@ -18,7 +18,10 @@ use std::{
     sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
-use swarm_files::{Durability, FileMode, ignore_not_found, remove_if_exists, replace_file};
+use swarm_files::{
+    Durability, FileMode, Format, OnDamage, damaged, declare_record, ignore_not_found,
+    remove_if_exists,
+};
 use swarm_protocol::{
     LogOptions,
     logs::{KeptLog, KeptLogSelector},
@@ -30,6 +33,16 @@ pub(crate) const KEPT_BYTES_PER_LOG: u64 = 4 << 20;
 /// The fastest level, because a removal waits for it.
 const COMPRESSION_LEVEL: i32 = 1;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
+
+declare_record! {
+    /// A file may have megabytes, so the readers decode only its first line or stream the rest.
+    const KEPT_LOG: Record<KeptLogFile> = Record {
+        format: Format::custom(KeptLogFile::encode, KeptLogFile::decode),
+        mode: FileMode::Private,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::Discard,
+    };
+}
 
 pub(crate) struct EndedTask {
     pub(crate) log: KeptLog,
@@ -62,7 +75,7 @@ impl LogArchive {
             }
 
             let compressed = encoder.finish()?;
-            archive.edit(|headers| archive.write(task, &compressed, headers))
+            archive.edit(|headers| archive.write(task, compressed, headers))
         })
         .await
     }
@@ -151,7 +164,7 @@ impl LogArchive {
     fn write(
         &self,
         task: EndedTask,
-        compressed: &[u8],
+        compressed: Vec<u8>,
         headers: &mut Vec<KeptLogHeader>,
     ) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
@@ -172,19 +185,33 @@ impl LogArchive {
             file_bytes: 0,
         };
         header.is_repetition = is_repetition(&header, headers);
-        let content = [&serde_json::to_vec(&header)?[..], b"\n", compressed].concat();
-        header.file_bytes = content.len() as u64;
 
-        replace_file(
-            &self.path(header.log.task),
-            &content,
-            FileMode::Private,
-            Durability::Unsynced,
-        )?;
+        let content = KEPT_LOG.encode(&KeptLogFile { header: header.clone(), compressed })?;
+        header.file_bytes = content.as_bytes().len() as u64;
+        content.save(&self.path(header.log.task))?;
 
         headers.retain(|old| old.log.task != header.log.task);
         headers.insert(headers.partition_point(|old| old.ended_at <= ended_at), header);
         Ok(())
+    }
+}
+
+struct KeptLogFile {
+    header: KeptLogHeader,
+    compressed: Vec<u8>,
+}
+
+impl KeptLogFile {
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        Ok([&serde_json::to_vec(&self.header)?[..], b"\n", &self.compressed].concat())
+    }
+
+    fn decode(mut bytes: &[u8]) -> io::Result<Self> {
+        let mut line = Vec::new();
+        bytes.read_until(b'\n', &mut line)?;
+
+        let header = serde_json::from_slice(&line).map_err(damaged)?;
+        Ok(Self { header, compressed: bytes.to_vec() })
     }
 }
 
@@ -194,8 +221,8 @@ fn load_headers(dir: &Path) -> io::Result<Vec<KeptLogHeader>> {
     for entry in ignore_not_found(fs::read_dir(dir))?.into_iter().flatten() {
         let entry = entry?;
         let (line, _) = read_first_line(&entry.path())?;
-        match serde_json::from_slice::<KeptLogHeader>(&line) {
-            Ok(header) if entry.file_name() == header.log.task.as_str() => {
+        match KEPT_LOG.decode(&entry.path(), &line)? {
+            Some(KeptLogFile { header, .. }) if entry.file_name() == header.log.task.as_str() => {
                 headers.push(KeptLogHeader { file_bytes: entry.metadata()?.len(), ..header });
             }
             _ => remove_if_exists(&entry.path())?,

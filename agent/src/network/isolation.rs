@@ -28,7 +28,7 @@ use std::{
     time::Duration,
 };
 use swarm_dataplane::{BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig};
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::{NetworkTable, restriction::Restriction};
 use swarm_types::{TaskId, access::GrantKind};
 use tokio::{
@@ -41,6 +41,17 @@ const FILE: &str = "restricted-tasks.json";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time the task's status shows the reason, and the worker tries again.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+declare_record! {
+    /// Only a power cut damages the file, and no container survives that. A damaged file still
+    /// makes the loop remove the rules and the file.
+    const RESTRICTED_TASKS: Record<BTreeMap<TaskId, RestrictedTask>> = Record {
+        format: Format::json(),
+        mode: FileMode::Umask,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::Assume(BTreeMap::new),
+    };
+}
 
 pub trait TaskNamespaces: Send + Sync {
     /// Returns the network namespace of the task's container, if it runs and has its own. Waits for
@@ -190,10 +201,11 @@ impl IsolationLoop {
         starts: TaskStarts,
     ) -> (Self, TaskIsolation) {
         let path = state_dir.join(FILE);
-        let saved = std::fs::read(&path).ok();
-        // Only a power cut damages the file, and no container survives that.
-        let tasks =
-            saved.as_ref().and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default();
+        let stored = RESTRICTED_TASKS.load_or_discard(&path);
+        let saved = stored.as_ref().map(|tasks| {
+            RESTRICTED_TASKS.encode(tasks).expect("the tasks are plain JSON").as_bytes().to_vec()
+        });
+        let tasks = stored.unwrap_or_default();
 
         let (status_tx, status_rx) = watch::channel(IsolationStatus::default());
         let starts_rx = starts.0.subscribe();
@@ -342,15 +354,13 @@ impl IsolationLoop {
     }
 
     async fn save(&mut self) -> std::io::Result<()> {
-        let content = serde_json::to_vec(&self.tasks)?;
-        if *self.saved.get_or_insert_default() == content {
+        let content = RESTRICTED_TASKS.encode(&self.tasks)?;
+        if *self.saved.get_or_insert_default() == content.as_bytes() {
             return Ok(());
         }
 
         let path = self.path.clone();
-        let write = move || {
-            replace_file(&path, &content, FileMode::Umask, Durability::Unsynced).map(|()| content)
-        };
+        let write = move || content.save(&path).map(|()| content.as_bytes().to_vec());
         self.saved = Some(run_blocking(write).await?);
         Ok(())
     }

@@ -4,16 +4,26 @@
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
 use std::{
-    fs::{self, DirBuilder},
+    fs::DirBuilder,
     io::{self, ErrorKind},
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 use swarm_dataplane::PrivateKey;
-use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, damaged, declare_record};
 
 pub(crate) const FILE: &str = "tunnel.key";
 const KEY_BYTES: usize = 32;
+
+declare_record! {
+    /// The other nodes know the public key, so only [`KeyFile::ensure`] replaces a damaged file.
+    const TUNNEL_KEY: Record<PrivateKey> = Record {
+        format: Format::custom(encode_key, decode_key),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+}
 
 /// The key file in the state directory, with mode 0600.
 #[derive(Debug, Clone)]
@@ -33,19 +43,12 @@ impl KeyFile {
     }
 
     pub(crate) fn load(&self) -> io::Result<Option<PrivateKey>> {
-        let Some(bytes) = ignore_not_found(fs::read(&self.path))?.map(zeroize::Zeroizing::new)
-        else {
-            return Ok(None);
-        };
-
-        let key = <[u8; KEY_BYTES]>::try_from(bytes.as_slice());
-        let key = key.map_err(|_| {
-            io::Error::new(
-                ErrorKind::InvalidData,
-                format!("{} is not a valid key", self.path.display()),
-            )
-        })?;
-        Ok(Some(PrivateKey::from_bytes(key)))
+        TUNNEL_KEY.load(&self.path).map_err(|error| match error.kind() {
+            ErrorKind::InvalidData => {
+                damaged(format!("{} is not a valid key", self.path.display()))
+            }
+            _ => error,
+        })
     }
 
     /// Loads the key, or generates one and writes it durably. An invalid file is replaced; the next
@@ -62,20 +65,23 @@ impl KeyFile {
 
         let key = PrivateKey::random();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        replace_file(
-            &self.path,
-            &*zeroize::Zeroizing::new(key.to_bytes()),
-            FileMode::Private,
-            Durability::Synced,
-        )?;
+        TUNNEL_KEY.save(&self.path, &key)?;
         Ok(key)
     }
+}
+
+fn encode_key(key: &PrivateKey) -> io::Result<Vec<u8>> {
+    Ok(zeroize::Zeroizing::new(key.to_bytes()).to_vec())
+}
+
+fn decode_key(bytes: &[u8]) -> io::Result<PrivateKey> {
+    <[u8; KEY_BYTES]>::try_from(bytes).map(PrivateKey::from_bytes).map_err(damaged)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt as _;
+    use std::{fs, os::unix::fs::PermissionsExt as _};
 
     #[test]
     fn the_key_is_generated_once_with_mode_0600() {

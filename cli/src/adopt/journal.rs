@@ -15,13 +15,23 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use swarm_adopt::transfer::{ServiceRecord, Side};
 use swarm_files::beneath::{Directory, LinkPolicy};
-use swarm_files::{Durability, FileMode, ignore_not_found, remove_file, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record, remove_file};
 use swarm_types::{Availability, NodeId, ServiceId};
 
 /// Lies outside the agent's directory, because the journal is older than our cluster and outlives
 /// it.
 const DEFAULT_DIRECTORY: &str = "/var/lib/swarm-adopt";
 const FILE_NAME: &str = "journal.json";
+
+declare_record! {
+    /// Only the journal knows which swarm runs a group.
+    const JOURNAL: Record<Adoption> = Record {
+        format: Format::pretty_json(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+}
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -149,9 +159,7 @@ impl Journal {
     /// Applies `change`, and returns when it is on the disk.
     pub(super) fn commit(&mut self, change: impl FnOnce(&mut Adoption)) -> CliResult {
         change(&mut self.adoption);
-        let text = serde_json::to_vec_pretty(&self.adoption).expect("the journal is plain JSON");
-        replace_file(&self.path, &text, FileMode::Private, Durability::Synced)
-            .map_err(|error| describe(&self.path, error))
+        JOURNAL.save(&self.path, &self.adoption).map_err(|error| describe(&self.path, error))
     }
 
     pub(super) fn delete(&mut self) -> CliResult {
@@ -167,10 +175,7 @@ fn directory() -> PathBuf {
 }
 
 fn read(path: &Path) -> CliResult<Adoption> {
-    match ignore_not_found(std::fs::read(path)).map_err(|error| describe(path, error))? {
-        Some(text) => serde_json::from_slice(&text).map_err(|error| describe(path, error)),
-        None => Ok(Adoption::default()),
-    }
+    JOURNAL.load(path).map(Option::unwrap_or_default).map_err(|error| describe(path, error))
 }
 
 fn describe(path: &Path, error: impl std::fmt::Display) -> CliError {

@@ -1,16 +1,19 @@
 //! Works on files. All functions block on the disk.
 //!
-//! For example, [`replace_file`] writes the new content of `node.json` to `.node.json.new`, and
-//! renames that file. A reader finds the old or the new content, and never a part.
+//! For example, [`Record::save`] writes the new content of `node.json` to `.node.json.new`, and
+//! renames that file. A reader finds the old or the new content, and never a part. Each small
+//! state file is such a [`Record`], and [`declare_record!`] adds one.
 //!
 //! [`beneath`] works below descriptors, and serves every place that another party can write. The
 //! functions here take paths, so they suit only a private directory such as the state directory.
-//! They replace files atomically.
 //!
 //! The temporary file has a fixed name ([`temp_path`]). With random names each crash would leave
 //! another file, which may hold a key that the operator has since encrypted or deleted.
 
 pub mod beneath;
+mod record;
+
+pub use record::{EncodedRecord, Format, OnDamage, Record, damaged};
 
 use std::{
     ffi::OsString,
@@ -46,7 +49,7 @@ pub enum Durability {
 /// # Errors
 /// After an error the file has the old or the new content. The temporary file is removed, so it
 /// does not occupy a full disk.
-pub fn replace_file(
+fn replace_file(
     path: &Path,
     content: &[u8],
     mode: FileMode,
@@ -79,7 +82,7 @@ pub fn replace_file(
     if durability == Durability::Synced { sync_dir(directory_of(path)) } else { Ok(()) }
 }
 
-/// Removes the temporary file of an interrupted [`replace_file`], if there is one.
+/// Removes the temporary file of an interrupted [`Record::save`], if there is one.
 pub fn remove_temp_file(path: &Path) -> io::Result<()> {
     remove_if_exists(&temp_path(path))
 }
@@ -101,7 +104,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Returns where [`replace_file`] prepares the content of `path`: `.NAME.new` in the same
+/// Returns where [`Record::save`] prepares the content of `path`: `.NAME.new` in the same
 /// directory.
 #[must_use]
 pub fn temp_path(path: &Path) -> PathBuf {

@@ -7,7 +7,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
+use swarm_files::{
+    Durability, FileMode, Format, OnDamage, Record, declare_record, ignore_not_found,
+};
 use zeroize::Zeroizing;
 
 use crate::credentials::{Credentials, CredentialsError};
@@ -35,6 +37,25 @@ const KEY_HEADERS: [&str; 2] = ["-----BEGIN PRIVATE KEY-----", key_wrapping::BEG
 /// A read is retried if it overlaps a replacement. A replacement takes milliseconds and happens
 /// once in weeks, so even a second overlap is unlikely.
 const READ_ATTEMPTS_MAX: usize = 5;
+
+declare_record! {
+    /// The roots, and the chain of the node. [`CertStore::load`] also fails on invalid PEM.
+    const CERTIFICATES: Record<Zeroizing<String>> = Record {
+        format: Format::text(),
+        mode: FileMode::Public,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+
+    /// The key, and the staged pair. Only [`CertStore::load`] can unseal the key and compare it
+    /// with the chain.
+    const PRIVATE_KEY: Record<Zeroizing<String>> = Record {
+        format: Format::text(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -152,7 +173,7 @@ impl CertStore {
 
     pub fn load_roots(&self) -> Result<Option<RootBundle>, StoreError> {
         let path = self.path(ROOTS);
-        let Some(pem) = read(&path)? else {
+        let Some(pem) = read(&CERTIFICATES, &path)? else {
             return Ok(None);
         };
         RootBundle::from_pem(&pem).map(Some).map_err(|source| StoreError::Roots { path, source })
@@ -161,7 +182,7 @@ impl CertStore {
     /// Replaces the root bundle atomically.
     pub fn save_roots(&self, roots: &RootBundle) -> Result<(), StoreError> {
         self.ensure_dir()?;
-        write_atomically(&self.path(ROOTS), roots.pem(), FileMode::Public)
+        write(&CERTIFICATES, &self.path(ROOTS), roots.pem())
     }
 
     /// Replaces certificate and key atomically. A joining node saves the roots first, because the
@@ -203,13 +224,13 @@ impl CertStore {
             SaveStep::Stage => {
                 let key = self.key_for_disk(credentials)?;
                 let both = Zeroizing::new([chain, "\n", key.as_str()].concat());
-                write_atomically(&self.path(STAGED), &both, FileMode::Private)
+                write(&PRIVATE_KEY, &self.path(STAGED), &both)
             }
             SaveStep::InstallKey => {
                 let key = self.key_for_disk(credentials)?;
-                write_atomically(&self.path(KEY), &key, FileMode::Private)
+                write(&PRIVATE_KEY, &self.path(KEY), &key)
             }
-            SaveStep::InstallCert => write_atomically(&self.path(CERT), chain, FileMode::Public),
+            SaveStep::InstallCert => write(&CERTIFICATES, &self.path(CERT), chain),
             SaveStep::Unstage => {
                 let path = self.path(STAGED);
                 fs::remove_file(&path).map_err(io_error("remove", &path))?;
@@ -220,7 +241,7 @@ impl CertStore {
 
     fn read_staged(&self) -> Result<Option<Credentials>, StoreError> {
         let path = self.path(STAGED);
-        let Some(both) = read(&path)? else {
+        let Some(both) = read(&PRIVATE_KEY, &path)? else {
             return Ok(None);
         };
 
@@ -236,7 +257,7 @@ impl CertStore {
         let cert_path = self.path(CERT);
         let key_path = self.path(KEY);
 
-        match (read(&cert_path)?, read(&key_path)?) {
+        match (read(&CERTIFICATES, &cert_path)?, read(&PRIVATE_KEY, &key_path)?) {
             (None, None) => Ok(None),
             (Some(chain), Some(key)) => {
                 let key = self.unseal_key(&key, &key_path)?;
@@ -297,13 +318,15 @@ fn parse_pair(
 }
 
 /// The file's text; `None` if there is no such file.
-fn read(path: &Path) -> Result<Option<Zeroizing<String>>, StoreError> {
-    ignore_not_found(fs::read_to_string(path).map(Zeroizing::new)).map_err(io_error("read", path))
+fn read(
+    record: &Record<Zeroizing<String>>,
+    path: &Path,
+) -> Result<Option<Zeroizing<String>>, StoreError> {
+    record.load(path).map_err(io_error("read", path))
 }
 
-fn write_atomically(path: &Path, content: &str, mode: FileMode) -> Result<(), StoreError> {
-    replace_file(path, content.as_bytes(), mode, Durability::Synced)
-        .map_err(io_error("write", path))
+fn write(record: &Record<Zeroizing<String>>, path: &Path, text: &str) -> Result<(), StoreError> {
+    record.save(path, &Zeroizing::new(text.to_owned())).map_err(io_error("write", path))
 }
 
 fn sync_dir(dir: &Path) -> Result<(), StoreError> {

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
+use swarm_files::ignore_not_found;
 
 /// Subdirectories of the state directory.
 pub(crate) const LOG_DIR: &str = "log";
@@ -81,11 +81,6 @@ pub(crate) fn create_private(path: &Path) -> Result<File, FileError> {
         .mode(PRIVATE_FILE_MODE)
         .open(path)
         .map_err(failed("create", path))
-}
-
-/// Replaces a file atomically: after a crash it holds either the old or the new bytes.
-pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    replace_file(path, bytes, FileMode::Private, Durability::Synced).map_err(failed("write", path))
 }
 
 /// Fails unless `bytes` more fit on the disk. Writes and removes a probe file, because `statvfs`

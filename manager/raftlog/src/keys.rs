@@ -2,12 +2,14 @@
 //! on.
 
 use std::fmt;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use swarm_files::{Durability, FileMode, Format, OnDamage, damaged, declare_record};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use crate::files::{self, FileError};
@@ -15,6 +17,16 @@ use crate::seal::{Label, RecordKind, Sealer};
 
 pub(crate) const FILE_NAME: &str = "dek.json";
 const FILE_VERSION: u32 = 1;
+
+declare_record! {
+    /// A new key could not decrypt the log.
+    const DATA_KEYS: Record<KeyFile> = Record {
+        format: Format::custom(encode_file, decode_file),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+}
 
 /// Key-encryption key: locks the data key while autolock is on. Wiped from memory when dropped.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
@@ -188,10 +200,7 @@ impl Keys {
             None => BASE64.encode(&deks[..]),
         };
         let file = KeyFile { version: FILE_VERSION, sealed: kek.is_some(), dek, kek_version };
-        let bytes = Zeroizing::new(
-            serde_json::to_vec_pretty(&file).expect("a struct of plain fields becomes JSON"),
-        );
-        files::replace_private(&self.path, &bytes)?;
+        DATA_KEYS.save(&self.path, &file).map_err(files::failed("write", &self.path))?;
 
         // The new key is used only after it is durable, so that a crash cannot lose it.
         if let Some(key) = &added_key {
@@ -251,19 +260,34 @@ pub(crate) fn is_malformed(dir: &Path) -> Result<bool, KeysError> {
 }
 
 fn read_file(path: &Path) -> Result<Option<KeyFile>, KeysError> {
-    let bytes =
-        swarm_files::ignore_not_found(std::fs::read(path)).map_err(files::failed("read", path))?;
-    let Some(bytes) = bytes.map(Zeroizing::new) else { return Ok(None) };
+    DATA_KEYS.load(path).map_err(|error| match error.downcast::<NewerVersion>() {
+        Ok(NewerVersion(version)) => KeysError::NewerFormat { path: path.to_path_buf(), version },
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            KeysError::Malformed { path: path.to_path_buf() }
+        }
+        Err(error) => files::failed("read", path)(error).into(),
+    })
+}
 
-    let malformed = || KeysError::Malformed { path: path.to_path_buf() };
+#[derive(Debug, thiserror::Error)]
+#[error("the file has format {0}")]
+struct NewerVersion(u32);
+
+fn encode_file(file: &KeyFile) -> io::Result<Vec<u8>> {
+    Ok(serde_json::to_vec_pretty(file)?)
+}
+
+fn decode_file(bytes: &[u8]) -> io::Result<KeyFile> {
     // The parser's message could quote the key, so it is not passed on.
-    let KeyFileVersion { version } = serde_json::from_slice(&bytes).map_err(|_| malformed())?;
+    let malformed = || damaged("the file is malformed");
+
+    let KeyFileVersion { version } = serde_json::from_slice(bytes).map_err(|_| malformed())?;
     if version > FILE_VERSION {
-        return Err(KeysError::NewerFormat { path: path.to_path_buf(), version });
+        return Err(io::Error::new(ErrorKind::Unsupported, NewerVersion(version)));
     }
 
-    let file: KeyFile = serde_json::from_slice(&bytes).map_err(|_| malformed())?;
-    if file.version == FILE_VERSION { Ok(Some(file)) } else { Err(malformed()) }
+    let file: KeyFile = serde_json::from_slice(bytes).map_err(|_| malformed())?;
+    if file.version == FILE_VERSION { Ok(file) } else { Err(malformed()) }
 }
 
 fn unlock(path: &Path, file: &KeyFile, kek: Option<&Kek>) -> Result<Zeroizing<Vec<u8>>, KeysError> {

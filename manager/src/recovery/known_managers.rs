@@ -1,13 +1,13 @@
 //! Keeps the addresses of the other managers in `managers.json`, so that a manager with a damaged
 //! log can rejoin. Keeps the epoch of the state in a file for the agent.
 
-use crate::recovery::member;
 use serde::{Deserialize, Serialize};
 use std::{
-    io,
+    fs, io,
     path::{Path, PathBuf},
     time::Duration,
 };
+use swarm_files::{Durability, FileMode, Format, OnDamage, Record, declare_record};
 use swarm_protocol::EPOCH_FILE;
 use swarm_raft::RaftNode;
 use swarm_store::Store;
@@ -16,6 +16,24 @@ use swarm_types::{NodeId, RemoteManager};
 const FILE: &str = "managers.json";
 /// The delay after a failed write, for example on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+declare_record! {
+    /// The list is only a hint.
+    pub(super) const KNOWN_MANAGERS: Record<KnownManagers> = Record {
+        format: Format::json(),
+        mode: FileMode::Umask,
+        durability: Durability::Synced,
+        on_damage: OnDamage::DiscardAndWarn("the list of managers is malformed"),
+    };
+
+    /// The manager writes a damaged file again. Until then the agent assumes the first epoch.
+    const EPOCH: Record<u64> = Record {
+        format: Format::json(),
+        mode: FileMode::Umask,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Discard,
+    };
+}
 
 /// The content of the file, which exists once this manager has finished joining.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,19 +44,8 @@ pub struct KnownManagers {
 }
 
 impl KnownManagers {
-    /// Reads the file. It is only a hint, so a malformed file counts as missing.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
-        match member::load(&dir.join(FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::warn!(
-                    path = %dir.join(FILE).display(),
-                    %error,
-                    "the list of managers is malformed"
-                );
-                Ok(None)
-            }
-            read => read,
-        }
+        KNOWN_MANAGERS.load(&dir.join(FILE))
     }
 
     /// Removes the file, if it exists.
@@ -71,7 +78,7 @@ pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
 
         let mut failed = false;
         if let Some(current) = current.filter(|current| written.as_ref() != Some(current)) {
-            match save(&dir, FILE, current.clone()).await {
+            match save(&KNOWN_MANAGERS, &dir, FILE, &current).await {
                 Ok(()) => written = Some(current),
                 Err(error) => {
                     tracing::warn!(%error, "could not save the list of managers");
@@ -92,15 +99,14 @@ pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
 /// although a restart replays older ones.
 pub(crate) async fn save_epoch(dir: PathBuf, store: Store) {
     let mut cluster_rx = store.watch_cluster();
-    // An unreadable file is replaced.
-    let mut written: Option<u64> = member::load(&dir.join(EPOCH_FILE)).unwrap_or_default();
+    let mut written = EPOCH.load_or_discard(&dir.join(EPOCH_FILE));
 
     while let Ok(Some(epoch)) = cluster_rx
         .wait_for(|c| c.as_ref().map(|c| c.epoch) > written)
         .await
         .map(|c| c.as_ref().map(|c| c.epoch))
     {
-        match save(&dir, EPOCH_FILE, epoch).await {
+        match save(&EPOCH, &dir, EPOCH_FILE, &epoch).await {
             Ok(()) => written = Some(epoch),
             Err(error) => {
                 tracing::warn!(%error, "could not save the epoch of the state");
@@ -110,13 +116,10 @@ pub(crate) async fn save_epoch(dir: PathBuf, store: Store) {
     }
 }
 
-async fn save(
-    dir: &Path,
-    name: &'static str,
-    value: impl Serialize + Send + 'static,
-) -> io::Result<()> {
+async fn save<T>(record: &Record<T>, dir: &Path, name: &'static str, value: &T) -> io::Result<()> {
+    let content = record.encode(value)?;
     let dir = dir.to_owned();
-    tokio::task::spawn_blocking(move || member::save(&dir, name, &value))
-        .await
-        .map_err(io::Error::other)?
+
+    let write = move || fs::create_dir_all(&dir).and_then(|()| content.save(&dir.join(name)));
+    tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
 }

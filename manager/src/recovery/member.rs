@@ -3,12 +3,9 @@
 //! The file is replaced atomically. An unfinished cluster creation restarts from scratch. An
 //! unfinished join or rebuild is retried under the same id.
 
-use serde::{
-    Deserialize, Serialize,
-    de::{DeserializeOwned, IgnoredAny},
-};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use std::{fs, io, path::Path};
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, damaged, declare_record};
 
 /// The file name in the state directory.
 pub const FILE: &str = "member.json";
@@ -20,16 +17,22 @@ pub const FILE: &str = "member.json";
 /// or snapshot header from damage. Format 2 keeps large log entries outside sled.
 const DIRECTORY_FORMAT: u32 = 2;
 
+declare_record! {
+    /// The log and the vote belong to the Raft id in this file.
+    const MEMBER: Record<WithFormat<MemberFile>> = Record {
+        format: Format::custom(encode_file, decode_file),
+        mode: FileMode::Umask,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+}
+
 #[derive(Serialize, Deserialize)]
 struct WithFormat<T> {
     /// Absent in format 1.
     format: Option<u32>,
     #[serde(flatten)]
     fields: T,
-}
-
-fn stored_format(dir: &Path) -> io::Result<u32> {
-    Ok(load::<WithFormat<IgnoredAny>>(&dir.join(FILE))?.and_then(|file| file.format).unwrap_or(1))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,43 +78,41 @@ impl MemberFile {
     /// Returns `None` before the first start, and [`io::ErrorKind::InvalidData`] for a malformed
     /// file. Returns [`io::ErrorKind::Unsupported`] for a directory of a newer format.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
-        let format = stored_format(dir)?;
-        if format > DIRECTORY_FORMAT {
-            let message = format!(
-                "a newer release wrote this state in format {format}: install that release again"
-            );
-            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
-        }
-
-        load(&dir.join(FILE))
+        Ok(MEMBER.load(&dir.join(FILE))?.map(|file| file.fields))
     }
 
     /// Replaces the file durably.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
-        save(dir, FILE, &WithFormat { format: Some(DIRECTORY_FORMAT), fields: self })
+        let file = WithFormat { format: Some(DIRECTORY_FORMAT), fields: self.clone() };
+
+        fs::create_dir_all(dir)?;
+        MEMBER.save(&dir.join(FILE), &file)
     }
 
     /// Saves the file if an earlier release wrote it. Must precede any other write to the
     /// directory.
     pub fn raise_format(&self, dir: &Path) -> io::Result<()> {
-        if stored_format(dir)? < DIRECTORY_FORMAT { self.save(dir) } else { Ok(()) }
+        let stored_format = MEMBER.load(&dir.join(FILE))?.and_then(|file| file.format).unwrap_or(1);
+        if stored_format < DIRECTORY_FORMAT { self.save(dir) } else { Ok(()) }
     }
 }
 
-/// Reads a JSON file. Returns `None` if it is missing, and [`io::ErrorKind::InvalidData`] if it is
-/// malformed.
-pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    match fs::read(path) {
-        Ok(bytes) => serde_json::from_slice(&bytes)
-            .map(Some)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+fn encode_file(file: &WithFormat<MemberFile>) -> io::Result<Vec<u8>> {
+    Ok(serde_json::to_vec(file)?)
 }
 
-/// Replaces a JSON file durably, in one rename.
-pub(crate) fn save<T: Serialize>(dir: &Path, name: &str, value: &T) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
-    replace_file(&dir.join(name), &serde_json::to_vec(value)?, FileMode::Umask, Durability::Synced)
+fn decode_file(bytes: &[u8]) -> io::Result<WithFormat<MemberFile>> {
+    // The fields of a newer format must not count as damage.
+    let header: WithFormat<IgnoredAny> = serde_json::from_slice(bytes).map_err(damaged)?;
+    if let Some(format) = header.format
+        && format > DIRECTORY_FORMAT
+    {
+        let message = format!(
+            "a newer release wrote this state in format {format}: install that release again"
+        );
+        return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+    }
+
+    let fields = serde_json::from_slice(bytes).map_err(damaged)?;
+    Ok(WithFormat { format: header.format, fields })
 }

@@ -10,14 +10,15 @@ mod modules;
 mod pins;
 mod profile;
 mod protocol;
+mod records;
 mod source;
 mod tidy;
 
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 8] =
-    ["arrows", "imports", "tidy", "cycles", "protocol", "formats", "pins", "profile"];
+const CHECKS: [&str; 9] =
+    ["arrows", "imports", "tidy", "cycles", "protocol", "formats", "pins", "profile", "records"];
 
 fn main() -> Result<()> {
     match std::env::args().nth(1) {
@@ -43,6 +44,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
             "formats" => formats::check(&files)?,
             "pins" => pins::check()?,
             "profile" => profile::check(&files)?,
+            "records" => records::check(&files),
             _ => bail!("usage: xtask [{} | list-formats]", CHECKS.join(" | ")),
         });
     }
@@ -54,7 +56,9 @@ fn run_checks(names: &[&str]) -> Result<()> {
 mod tests {
     #[test]
     fn the_sources_pass_all_checks() {
-        super::run_checks(&["imports", "tidy", "cycles", "protocol", "formats", "pins", "profile"])
-            .unwrap();
+        super::run_checks(&[
+            "imports", "tidy", "cycles", "protocol", "formats", "pins", "profile", "records",
+        ])
+        .unwrap();
     }
 }

@@ -22,14 +22,13 @@ mod router_config;
 mod sysctls;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nix::net::if_::if_nametoindex;
 use serde::{Deserialize, Serialize};
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 
 use crate::desired::Family;
 use crate::devices::kernel::Kernel;
@@ -71,6 +70,16 @@ struct HostFiles {
     record: PathBuf,
 }
 
+declare_record! {
+    /// Without the file, the chain tells the next agent that it is the owner.
+    const CLAIMS: Record<Claims> = Record {
+        format: Format::json(),
+        mode: FileMode::Public,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::Discard,
+    };
+}
+
 type Claims = BTreeMap<Family, Claim>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,10 +116,7 @@ impl HostForwarding {
             root: root.to_owned(),
             record: root.join(format!("run/{prefix}.forwarding")),
         };
-        let record = fs::read(&files.record)
-            .ok()
-            .and_then(|bytes| serde_json::from_slice::<Claims>(&bytes).ok());
-        if let Some(claims) = record {
+        if let Some(claims) = CLAIMS.load_or_discard(&files.record) {
             return Ok(Self { files: Some(files), claims: Arc::new(Mutex::new(claims)) });
         }
 
@@ -256,8 +262,7 @@ impl HostForwarding {
         claims.insert(family, claim);
 
         let Some(HostFiles { record: path, .. }) = &self.files else { return };
-        let record = serde_json::to_vec(claims).expect("the claims serialize to JSON");
-        if let Err(error) = replace_file(path, &record, FileMode::Public, Durability::Unsynced) {
+        if let Err(error) = CLAIMS.save(path, claims) {
             tracing::warn!(
                 %error,
                 path = %path.display(),

@@ -5,11 +5,10 @@
 //! containers instead. It records the bridges in `/run`, so the record survives a restart of the
 //! agent and no reboot. The functions run in the host namespace.
 
-use std::fs;
 use std::path::PathBuf;
 
 use nix::net::if_::if_nametoindex;
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 
 use crate::desired::Family;
 use crate::devices::kernel::Kernel;
@@ -22,9 +21,19 @@ use crate::program;
 
 const CHAIN: &str = "chain lost_masquerade";
 
+declare_record! {
+    /// The bridges that the engine has masqueraded, one per line.
+    const BRIDGES: Record<String> = Record {
+        format: Format::text(),
+        mode: FileMode::Public,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::Discard,
+    };
+}
+
 /// Returns the chain for the IPv4 table of `isolation`. It is empty while the engine has its rules.
 pub(super) fn plan_chain(prefix: Prefix) -> Result<String, Error> {
-    let recorded = fs::read_to_string(record_path(prefix)).unwrap_or_default();
+    let recorded = BRIDGES.load_or_discard(&record_path(prefix)).unwrap_or_default();
     // iptables cannot read a table of that name from the operator's `nftables.conf`.
     let listing = firewall::list(Family::V4, "nat").ok().flatten().unwrap_or_default();
 
@@ -73,9 +82,7 @@ fn record_bridges(prefix: Prefix, listing: &str, recorded: &str) {
         return;
     }
 
-    let path = record_path(prefix);
-    let written = replace_file(&path, bridges.as_bytes(), FileMode::Public, Durability::Unsynced);
-    if let Err(error) = written {
+    if let Err(error) = BRIDGES.save(&record_path(prefix), &bridges) {
         tracing::warn!(
             %error,
             "could not record the engine's bridges; a flush of the firewall would cut them off"

@@ -9,14 +9,14 @@
 
 use crate::network::{link_repair::LinkSpec, options::AttachRequest};
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    fs, io,
+    io,
     net::{Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_types::{NetworkId, TaskId};
 
 /// dockerd keeps this many past events. The gateway shows dockerd's own id for a network that was
@@ -71,7 +71,6 @@ pub(in crate::network) struct PendingDetach {
     pub(in crate::network) may_have_applied: bool,
 }
 
-/// Must survive a reboot. It changes rarely and is written with fsync.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct NetworksFile {
     /// Maps dockerd's network ids to cluster networks.
@@ -82,8 +81,6 @@ struct NetworksFile {
     removed: VecDeque<(String, NetworkId)>,
 }
 
-/// Changes at each container start and is written without fsync. It is a separate file so that a
-/// power failure cannot corrupt the networks.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct EndpointsFile {
     /// Keyed by dockerd's endpoint id.
@@ -94,6 +91,27 @@ struct EndpointsFile {
 }
 
 pub(in crate::network) const STATE_FILE: &str = "network-driver.json";
+const DAMAGE_WARNING: &str =
+    "could not read the network driver's state; starting with an empty one";
+
+declare_record! {
+    /// Must survive a reboot, and changes rarely.
+    const NETWORKS: Record<NetworksFile> = Record {
+        format: Format::json(),
+        mode: FileMode::Umask,
+        durability: Durability::Synced,
+        on_damage: OnDamage::DiscardAndWarn(DAMAGE_WARNING),
+    };
+
+    /// Changes at each container start. It is a separate file so that a power failure cannot
+    /// corrupt the networks.
+    const ENDPOINTS: Record<EndpointsFile> = Record {
+        format: Format::json(),
+        mode: FileMode::Umask,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::DiscardAndWarn(DAMAGE_WARNING),
+    };
+}
 
 #[derive(Debug)]
 pub(in crate::network) struct DriverState {
@@ -106,7 +124,11 @@ impl DriverState {
     /// Loads both files. An unreadable file counts as empty; the garbage collector restores the
     /// networks from dockerd.
     pub(in crate::network) fn open(path: &Path) -> Self {
-        Self { path: path.to_owned(), durable: read(path), volatile: read(&endpoints_path(path)) }
+        Self {
+            path: path.to_owned(),
+            durable: NETWORKS.load_or_discard(path).unwrap_or_default(),
+            volatile: ENDPOINTS.load_or_discard(&endpoints_path(path)).unwrap_or_default(),
+        }
     }
 
     pub(in crate::network) fn network(&self, id: &str) -> Option<NetworkId> {
@@ -132,7 +154,7 @@ impl DriverState {
             return Ok(());
         }
 
-        let saved = save(&self.path, &self.durable, Durability::Synced);
+        let saved = NETWORKS.save(&self.path, &self.durable);
         if saved.is_err() {
             // Roll back, so that a retry writes the file again.
             match before {
@@ -150,7 +172,7 @@ impl DriverState {
             self.durable.removed.pop_front();
         }
         self.durable.removed.push_back(entry);
-        save(&self.path, &self.durable, Durability::Synced)
+        NETWORKS.save(&self.path, &self.durable)
     }
 
     pub(in crate::network) fn present_or_removed_network(&self, id: &str) -> Option<NetworkId> {
@@ -310,7 +332,7 @@ impl DriverState {
     }
 
     fn save(&self) -> io::Result<()> {
-        save(&endpoints_path(&self.path), &self.volatile, Durability::Unsynced)
+        ENDPOINTS.save(&endpoints_path(&self.path), &self.volatile)
     }
 }
 
@@ -318,30 +340,10 @@ fn endpoints_path(path: &Path) -> PathBuf {
     path.with_extension("endpoints.json")
 }
 
-fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
-    let content = match fs::read(path) {
-        Ok(bytes) => serde_json::from_slice(&bytes).map_err(io::Error::other),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
-        Err(error) => Err(error),
-    };
-
-    content.unwrap_or_else(|error| {
-        tracing::warn!(
-            %error,
-            path = %path.display(),
-            "could not read the network driver's state; starting with an empty one"
-        );
-        T::default()
-    })
-}
-
-fn save(path: &Path, content: &impl Serialize, durability: Durability) -> io::Result<()> {
-    replace_file(path, &serde_json::to_vec(content)?, FileMode::Umask, durability)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     fn endpoint(last: u8) -> Endpoint {
         Endpoint {

@@ -214,8 +214,8 @@ impl Directory {
         Ok(rustix::fs::openat(self, check_name(name.as_ref())?, flags, to_mode(mode))?.into())
     }
 
-    /// Creates or replaces a private file atomically and durably, as [`crate::replace_file`] does.
-    /// Calls for one name must not overlap.
+    /// Creates or replaces a private file atomically and durably. Calls for one name must not
+    /// overlap. A state file uses [`crate::Record::save_in`] instead.
     pub fn replace_file(&self, name: impl AsRef<OsStr>, content: &[u8]) -> io::Result<()> {
         let name = check_name(name.as_ref())?;
         let temp_name = crate::temp_name(name.as_ref());

@@ -181,9 +181,15 @@ fn a_mixed_pair_without_a_staged_one_is_refused() {
 
 #[test]
 fn missing_and_damaged_files_are_named() {
-    for (name, content) in
-        [(ROOTS, None), (CERT, None), (KEY, None), (KEY, Some("x")), (CERT, Some("x"))]
-    {
+    for (name, content) in [
+        (ROOTS, None),
+        (CERT, None),
+        (KEY, None),
+        (KEY, Some("x")),
+        (CERT, Some("x")),
+        (ROOTS, Some("x")),
+        (STAGED, Some("x")),
+    ] {
         let (world, _) = World::member();
         match content {
             None => fs::remove_file(world.store.path(name)).unwrap(),

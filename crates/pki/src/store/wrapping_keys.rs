@@ -1,11 +1,12 @@
 //! Keeps the wrapping keys in a tmpfs, and seals and unseals the node key with them.
 
-use super::{CertStore, FileMode, KEY, STAGED, StoreError, io_error, read};
+use super::{CertStore, KEY, PRIVATE_KEY, STAGED, StoreError, io_error, read, write};
 use crate::credentials::Credentials;
 use crate::identity::Role;
 use crate::store::key_wrapping::{self, KeyRing, WrappingKey};
 use crate::tmpfs;
 use std::path::{Path, PathBuf};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use zeroize::Zeroizing;
 
 /// The tmpfs within the state directory. It is mounted when the first wrapping key is added.
@@ -13,6 +14,16 @@ const DIR: &str = "certificates.open";
 const FILE: &str = "seals";
 /// Beyond this limit, the oldest wrapping keys are dropped.
 const WRAPPING_KEYS_MAX: usize = 8;
+
+declare_record! {
+    /// Only bytes that are no text fail. `read_key_ring` takes a malformed text as empty.
+    const KEY_RING: Record<Zeroizing<String>> = Record {
+        format: Format::text(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+}
 
 impl CertStore {
     /// Shares wrapping keys with this host's processes until the next reboot. If `is_sealing`,
@@ -54,9 +65,9 @@ impl CertStore {
     /// Returns the name of the wrapping key that sealed the stored key, or `None` if that key is
     /// absent or unsealed.
     pub fn sealed_with(&self) -> Result<Option<String>, StoreError> {
-        let text = match read(&self.path(STAGED))? {
+        let text = match read(&PRIVATE_KEY, &self.path(STAGED))? {
             Some(staged) => Some(staged),
-            None => read(&self.path(KEY))?,
+            None => read(&PRIVATE_KEY, &self.path(KEY))?,
         };
         Ok(text.and_then(|text| key_wrapping::wrapping_key_name(&text).map(str::to_owned)))
     }
@@ -109,15 +120,11 @@ impl CertStore {
 
     /// Treats a malformed file as empty. The manager rewrites it.
     fn read_key_ring(&self) -> Result<KeyRing, StoreError> {
-        let text = read(&self.key_ring_dir().join(FILE))?;
+        let text = read(&KEY_RING, &self.key_ring_dir().join(FILE))?;
         Ok(text.and_then(|text| KeyRing::parse(&text)).unwrap_or_default())
     }
 
     fn write_key_ring(&self, wrapping_keys: &KeyRing) -> Result<(), StoreError> {
-        super::write_atomically(
-            &self.key_ring_dir().join(FILE),
-            &wrapping_keys.text(),
-            FileMode::Private,
-        )
+        write(&KEY_RING, &self.key_ring_dir().join(FILE), &wrapping_keys.text())
     }
 }

@@ -6,12 +6,10 @@
 
 use std::{ffi::OsStr, io, path::Path};
 use swarm_files::{
+    Record,
     beneath::{Directory, LinkPolicy},
     ignore_not_found,
 };
-
-/// Far more than a marker, a receipt or the record of a restore needs.
-const RECORD_BYTES_MAX: u64 = 16 << 20;
 
 /// Opens the directory with the files of a volume.
 pub(super) fn open_data(mountpoint: &Path) -> io::Result<Directory> {
@@ -26,20 +24,19 @@ pub(super) fn open_parent(mountpoint: &Path) -> io::Result<(Directory, &OsStr)> 
 }
 
 /// Reads a file beside the data. Returns `None` if the file or the volume is missing.
-pub(super) fn read_beside(mountpoint: &Path, name: &str) -> io::Result<Option<Vec<u8>>> {
+pub(super) fn read_beside<T>(
+    record: &Record<T>,
+    mountpoint: &Path,
+    name: &str,
+) -> io::Result<Option<T>> {
     if mountpoint.file_name().is_none() {
         return Ok(None);
     }
 
     match ignore_not_found(open_parent(mountpoint))? {
-        Some((parent, _)) => read_record(&parent, name),
+        Some((parent, _)) => record.load_in(&parent, name),
         None => Ok(None),
     }
-}
-
-/// Returns `None` if the file is missing.
-pub(super) fn read_record(directory: &Directory, name: &str) -> io::Result<Option<Vec<u8>>> {
-    ignore_not_found(directory.read_file(name, RECORD_BYTES_MAX))
 }
 
 /// Keeps the kind, by which a caller recognizes a missing directory.

@@ -9,9 +9,19 @@ use super::{
 use crate::error::Result;
 use serde::{Deserialize, Serialize};
 use std::{io, path::Path, sync::Mutex};
-use swarm_files::ignore_not_found;
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record, ignore_not_found};
 
 const FILE_NAME: &str = "swarm-copy";
+
+declare_record! {
+    /// A damaged marker still identifies its volume.
+    const COPY_MARKER: Record<CopyMarker> = Record {
+        format: Format::message_pack(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Assume(CopyMarker::default),
+    };
+}
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyMarker {
@@ -24,10 +34,9 @@ impl CopyMarker {
         // An import and the agent's check may write the same marker.
         static WRITE_LOCK: Mutex<()> = Mutex::new(());
         let _writing = WRITE_LOCK.lock().expect("the lock is not poisoned");
-        let bytes = rmp_serde::to_vec_named(&self).expect("a marker is plain data");
 
         let (parent, _) = open_parent(mountpoint)?;
-        parent.replace_file(FILE_NAME, &bytes)?;
+        COPY_MARKER.save_in(&parent, FILE_NAME, &self)?;
 
         // The engine does not sync the name of a new volume.
         let (volumes, _) = open_parent(mountpoint.parent().unwrap_or(mountpoint))?;
@@ -66,17 +75,14 @@ pub struct VolumeDirectory {
 }
 
 impl VolumeDirectory {
-    /// Returns `None` if this process cannot see the engine's directory. A damaged marker still
-    /// identifies its volume.
+    /// Returns `None` if this process cannot see the engine's directory.
     pub fn read(mountpoint: &Path) -> Result<Option<Self>> {
         if open_parent(mountpoint).and_then(|(parent, _)| parent.open_handle()).is_err() {
             return Ok(None);
         }
 
-        let bytes = read_beside(mountpoint, FILE_NAME)?;
-        let noted = bytes.map(|bytes| {
-            rmp_serde::from_slice::<CopyMarker>(&bytes).unwrap_or_default().superseded_at_ms
-        });
+        let noted =
+            read_beside(&COPY_MARKER, mountpoint, FILE_NAME)?.map(|marker| marker.superseded_at_ms);
         let marker = noted
             .max(last_sent_attempt(mountpoint)?)
             .map(|superseded_at_ms| CopyMarker { superseded_at_ms });

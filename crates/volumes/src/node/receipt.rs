@@ -8,9 +8,19 @@ use super::{
 use crate::{error::Result, tree::Fingerprint};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
-use swarm_files::ignore_not_found;
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record, ignore_not_found};
 
 const FILE_NAME: &str = "swarm-move";
+
+declare_record! {
+    /// A damaged receipt counts as none, which protects the volume.
+    const RECEIPT: Record<Receipt> = Record {
+        format: Format::message_pack(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Discard,
+    };
+}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Receipt {
@@ -41,16 +51,13 @@ pub fn last_sent_attempt(mountpoint: &Path) -> Result<Option<u64>> {
 }
 
 impl Receipt {
-    /// A damaged receipt counts as none, which protects the volume.
     pub(super) fn read(volume: &EngineVolume) -> Result<Option<Self>> {
-        let bytes = read_beside(&volume.mountpoint, FILE_NAME)?;
-        Ok(bytes.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()))
+        Ok(read_beside(&RECEIPT, &volume.mountpoint, FILE_NAME)?)
     }
 
     pub(super) fn write(&self, volume: &EngineVolume) -> std::io::Result<()> {
-        let bytes = rmp_serde::to_vec_named(self).expect("a receipt is plain data");
         let (parent, _) = open_parent(&volume.mountpoint)?;
-        parent.replace_file(FILE_NAME, &bytes)
+        RECEIPT.save_in(&parent, FILE_NAME, self)
     }
 
     pub(super) fn remove(volume: &EngineVolume) -> Result {

@@ -11,11 +11,12 @@
 //! besides. The mark of a vote is synced together with what is written after the vote.
 
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 
 use crate::LogError;
 use crate::backend::{MetaKey, StoredRecord};
@@ -29,6 +30,17 @@ const SLOT_DISTANCE: u64 = 4096;
 /// Sequence number, last entry (presence, index, fingerprint) and versions. The checksum follows.
 const BODY_BYTES: usize = 8 + 1 + 8 + 16 + 8 * META_COUNT;
 const SLOT_BYTES: usize = BODY_BYTES + 16;
+
+declare_record! {
+    /// The mark with its sequence number. The record creates and reads the file, and
+    /// [`MarkFile::write`] then changes it in place.
+    const NEWEST_MARK: Record<(u64, Mark)> = Record {
+        format: Format::custom(encode_first_slot, decode_newest_slot),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Fail,
+    };
+}
 
 /// Distinguishes records of the same index by their last bytes, which are the authentication tag.
 pub(super) type Fingerprint = [u8; 16];
@@ -76,7 +88,9 @@ impl MarkFile {
         match File::options().read(true).write(true).open(path) {
             Ok(file) => MarkFile::read(file, path),
             Err(error) if error.kind() == ErrorKind::NotFound && !database_exists => {
-                files::replace_private(path, &encode(0, &Mark::default()))?;
+                NEWEST_MARK
+                    .save(path, &(0, Mark::default()))
+                    .map_err(files::failed("write", path))?;
                 let file = File::options().read(true).write(true).open(path);
                 MarkFile::read(file.map_err(files::failed("open", path))?, path)
             }
@@ -88,18 +102,15 @@ impl MarkFile {
     }
 
     fn read(file: File, path: &Path) -> Result<MarkFile, LogError> {
-        let mut newest: Option<(u64, Mark)> = None;
-        for slot in 0..SLOTS {
-            let mut bytes = [0; SLOT_BYTES];
-            match file.read_exact_at(&mut bytes, slot * SLOT_DISTANCE) {
-                Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => continue,
-                Err(error) => return Err(files::failed("read", path)(error).into()),
+        let (sequence, written) = match NEWEST_MARK.load(path) {
+            Ok(Some(newest)) => newest,
+            Ok(None) => return Err(damaged(path, "the file is missing")),
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                return Err(damaged(path, &error.to_string()));
             }
-            newest = newest.into_iter().chain(decode(&bytes)).max_by_key(|(sequence, _)| *sequence);
-        }
+            Err(error) => return Err(files::failed("read", path)(error).into()),
+        };
 
-        let (sequence, written) = newest.ok_or_else(|| damaged(path, "no slot is intact"))?;
         // The previous process may have left its last mark in the page cache.
         Ok(MarkFile { file, path: path.to_path_buf(), sequence, written, synced: false })
     }
@@ -128,6 +139,18 @@ impl MarkFile {
         }
         Ok(())
     }
+}
+
+fn encode_first_slot((sequence, mark): &(u64, Mark)) -> io::Result<Vec<u8>> {
+    Ok(encode(*sequence, mark).to_vec())
+}
+
+fn decode_newest_slot(bytes: &[u8]) -> io::Result<(u64, Mark)> {
+    let blocks = bytes.chunks(SLOT_DISTANCE as usize).take(SLOTS as usize);
+    let intact = blocks.filter_map(|block| decode(block.first_chunk()?));
+    intact
+        .max_by_key(|(sequence, _)| *sequence)
+        .ok_or_else(|| swarm_files::damaged("no slot is intact"))
 }
 
 fn encode(sequence: u64, mark: &Mark) -> [u8; SLOT_BYTES] {

@@ -1,7 +1,7 @@
 //! Tests rebuilds that are interrupted at each step.
 
 use super::*;
-use crate::config::LogFormat;
+use crate::{config::LogFormat, recovery::known_managers::KNOWN_MANAGERS};
 use std::path::PathBuf;
 use swarm_types::RemoteManager;
 
@@ -44,7 +44,9 @@ fn member(dir: &Path, others: &[&str]) -> MemberFile {
 fn known(dir: &Path, others: &[&str]) {
     let others =
         others.iter().map(|addr| RemoteManager { node_id: id(9), addr: (*addr).into() }).collect();
-    member::save(&dir.join("manager"), "managers.json", &KnownManagers { node_id: id(1), others })
+    fs::create_dir_all(dir.join("manager")).expect("a directory");
+    KNOWN_MANAGERS
+        .save(&dir.join("manager/managers.json"), &KnownManagers { node_id: id(1), others })
         .expect("writes");
 }
 

@@ -17,6 +17,7 @@ use super::{
     restricted::networks::{HOST_NETWORK, hostname_scope},
 };
 use crate::{
+    blocking::run_blocking,
     executor::{Attachment, ContainerConfig, ExecutorError, ExecutorFuture},
     network::{
         EngineNetworks, OPTION_NETWORK, ObservedNetwork, ObservedNetworks, RESOLV_CONF,
@@ -40,7 +41,7 @@ use std::{
     sync::Mutex,
     time::Duration,
 };
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::NodeNetwork;
 use swarm_types::{NetworkId, SCOPE_SWARM, TaskId};
 
@@ -53,6 +54,17 @@ const LABEL: &str = "com.docker.swarm.network";
 /// Marks a further engine network of a cluster network, which only the restricted stack in its
 /// value uses.
 const LABEL_STACK: &str = "com.docker.swarm.network.stack";
+
+declare_record! {
+    /// The `resolv.conf` of containers. Each creation compares it, and writes it again if it
+    /// differs.
+    const RESOLVER_FILE: Record<String> = Record {
+        format: Format::text(),
+        mode: FileMode::Public,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::Discard,
+    };
+}
 
 impl DockerExecutor {
     /// Creates the engine networks and the `resolv.conf` that a container needs.
@@ -115,7 +127,10 @@ impl DockerExecutor {
         let mut hasher = DefaultHasher::new();
         content.hash(&mut hasher);
         let path = self.resolver_dir.join(format!("{:016x}-{}", hasher.finish(), content.len()));
-        if tokio::fs::read_to_string(&path).await.is_ok_and(|present| present == content) {
+
+        let source = path.clone();
+        let present = run_blocking(move || RESOLVER_FILE.load_or_discard(&source)).await;
+        if present.as_deref() == Some(content) {
             return Ok(path);
         }
 
@@ -127,7 +142,7 @@ impl DockerExecutor {
             static WRITE_LOCK: Mutex<()> = Mutex::new(());
             let _writing = WRITE_LOCK.lock().expect("the lock is not poisoned");
             std::fs::create_dir_all(dir)?;
-            replace_file(&target, content.as_bytes(), FileMode::Public, Durability::Unsynced)
+            RESOLVER_FILE.save(&target, &content)
         });
 
         let failed = |source| ExecutorError::Transient {

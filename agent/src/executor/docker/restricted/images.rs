@@ -26,7 +26,7 @@ use http::{Request, header};
 use http_body_util::Empty;
 use serde::{Deserialize, Serialize};
 use std::{path::PathBuf, time::Duration};
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::{
     headers::REGISTRY_AUTH,
     images::{FindImageRequest, ImageName, SearchKind},
@@ -41,6 +41,16 @@ const TIMEOUT_WITHOUT_IMAGE: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The oldest confirmation is dropped, and its image then needs the registry again.
 const CONFIRMATIONS_MAX: usize = 1024;
+
+declare_record! {
+    /// Without the file, each image needs its registry again.
+    const CONFIRMATIONS: Record<Vec<Confirmation>> = Record {
+        format: Format::json(),
+        mode: FileMode::Private,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::Discard,
+    };
+}
 
 /// The images that registries have given to restricted stacks on this node.
 #[derive(Default)]
@@ -58,12 +68,8 @@ struct Confirmation {
 }
 
 impl ConfirmedImages {
-    /// The file is a cache, so an unreadable one counts as empty.
     pub(crate) fn load(path: PathBuf) -> Self {
-        let entries = std::fs::read(&path)
-            .ok()
-            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-            .unwrap_or_default();
+        let entries = CONFIRMATIONS.load_or_discard(&path).unwrap_or_default();
         Self { path: Some(path), entries: Mutex::new(entries) }
     }
 
@@ -89,9 +95,8 @@ impl ConfirmedImages {
         entries.push(new);
 
         let Some(path) = self.path.clone() else { return };
-        let content = serde_json::to_vec(&*entries).expect("the entries are plain JSON");
-        let save = move || replace_file(&path, &content, FileMode::Private, Durability::Unsynced);
-        if let Err(error) = run_blocking(save).await {
+        let content = CONFIRMATIONS.encode(&entries).expect("the entries are plain JSON");
+        if let Err(error) = run_blocking(move || content.save(&path)).await {
             tracing::warn!(
                 %error,
                 "could not save the confirmed images; after a restart of the agent they need their \

@@ -1,8 +1,7 @@
 //! Freezes containers, and records which ones are or were frozen.
 //!
 //! A process holds the locks of the containers that it freezes. So an open record with a container
-//! whose lock is free belongs to a process that has died. The file is not synced, because a power
-//! cut also ends the freeze.
+//! whose lock is free belongs to a process that has died.
 
 #![expect(clippy::disallowed_methods, reason = "the journal is in the state directory")]
 
@@ -10,16 +9,26 @@ use super::{cgroup::CgroupFreezer, container_locks::ContainerLocks};
 use crate::error::Result;
 use serde::{Deserialize, Serialize};
 use std::{
-    fs::{self, File},
+    fs::File,
     ops::Range,
     path::{Path, PathBuf},
     time::SystemTime,
 };
-use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
+use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 
 /// Older records are dropped once they have ended. A record matters only for the next few health
 /// checks.
 const RECORDS_MAX: usize = 256;
+
+declare_record! {
+    /// Only a power cut damages the file, and it also ends each freeze.
+    const FREEZES: Record<Vec<FreezeRecord>> = Record {
+        format: Format::message_pack(),
+        mode: FileMode::Private,
+        durability: Durability::Unsynced,
+        on_damage: OnDamage::Discard,
+    };
+}
 
 #[derive(Serialize, Deserialize)]
 struct FreezeRecord {
@@ -100,7 +109,10 @@ impl FreezeJournal {
             has_changed = true;
         }
 
-        if has_changed { self.write(&records) } else { Ok(()) }
+        if has_changed {
+            FREEZES.save(&self.0, &records)?;
+        }
+        Ok(())
     }
 
     fn add_record(&self, freezers: &[CgroupFreezer]) -> Result {
@@ -114,7 +126,7 @@ impl FreezeJournal {
             began_at: SystemTime::now(),
             ended_at: None,
         });
-        self.write(&records)
+        Ok(FREEZES.save(&self.0, &records)?)
     }
 
     /// The lock is held only for one change. A process of 0.2.0 holds it for its whole freeze, and
@@ -129,16 +141,8 @@ impl FreezeJournal {
         Ok(File::options().append(true).create(true).open(self.0.with_extension(extension))?)
     }
 
-    fn write(&self, records: &[FreezeRecord]) -> Result {
-        let bytes = rmp_serde::to_vec_named(records).map_err(std::io::Error::other)?;
-        Ok(replace_file(&self.0, &bytes, FileMode::Private, Durability::Unsynced)?)
-    }
-
-    /// Only a power cut damages the file.
     fn read(&self) -> Result<Vec<FreezeRecord>> {
-        Ok(ignore_not_found(fs::read(&self.0))?
-            .and_then(|bytes| rmp_serde::from_slice(&bytes).ok())
-            .unwrap_or_default())
+        Ok(FREEZES.load(&self.0)?.unwrap_or_default())
     }
 }
 

@@ -9,7 +9,6 @@ use crate::{
     error::{Result, refused},
     messages::{Labels, RestoreRequest},
     node::{
-        directories::read_record,
         engine::{Engine, EngineVolume, find_plain, require_stopped_users},
         exchange,
         identity::CopyMarker,
@@ -20,11 +19,23 @@ use crate::{
     tree::Fingerprint,
 };
 use serde::{Deserialize, Serialize};
-use swarm_files::{beneath::Directory, ignore_not_found};
+use swarm_files::{
+    Durability, FileMode, Format, OnDamage, beneath::Directory, declare_record, ignore_not_found,
+};
 use swarm_types::claims::is_bind_path;
 
 /// Takes the place of the source node in a receipt.
 const ORIGIN: &str = "backup";
+
+declare_record! {
+    /// Without the file, the node downloads the snapshot again.
+    const STAGED_SNAPSHOT: Record<StagedSnapshot> = Record {
+        format: Format::message_pack(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Discard,
+    };
+}
 
 /// Proves that the tree beside it is complete and synced.
 #[derive(Serialize, Deserialize)]
@@ -139,9 +150,7 @@ fn ensure_staged(
 ) -> Result<StagedSnapshot> {
     const RECORD_NAME: &str = "snapshot";
 
-    let staged = read_record(&staging.root, RECORD_NAME)?
-        .and_then(|bytes| rmp_serde::from_slice::<StagedSnapshot>(&bytes).ok());
-    if let Some(staged) = staged
+    if let Some(staged) = STAGED_SNAPSHOT.load_in(&staging.root, RECORD_NAME)?
         && let Some(tree) = ignore_not_found(staging.root.child(TREE_NAME))?
         && Fingerprint::of(&tree)? == staged.fingerprint
     {
@@ -153,10 +162,7 @@ fn ensure_staged(
 
     let staged =
         StagedSnapshot { labels, fingerprint: Fingerprint::of(&staging.root.child(TREE_NAME)?)? };
-    staging.root.replace_file(
-        RECORD_NAME,
-        &rmp_serde::to_vec_named(&staged).expect("a record is plain data"),
-    )?;
+    STAGED_SNAPSHOT.save_in(&staging.root, RECORD_NAME, &staged)?;
     Ok(staged)
 }
 

@@ -20,7 +20,6 @@ use crate::{
     error::{Result, VolumeError, refused},
     messages::RestoreRequest,
     node::{
-        directories::read_record,
         engine::{ContainerState, Engine},
         exchange::replaced_volume_name,
         staging::TREE_NAME,
@@ -34,8 +33,9 @@ use std::{
     path::Path,
 };
 use swarm_files::{
+    Durability, FileMode, Format, OnDamage,
     beneath::{Directory, FileId, Inode, LinkPolicy},
-    ignore_not_found,
+    declare_record, ignore_not_found,
 };
 
 /// The complete files.
@@ -44,6 +44,16 @@ const RECORD_NAME: &str = "record";
 /// All that a staging directory may have, in the order of their removal. The second is left by a
 /// crash while the record is written.
 const STAGING_ENTRIES: [&str; 4] = [RECORD_NAME, ".record.new", STAGED_NAME, TREE_NAME];
+
+declare_record! {
+    /// Without the file, the node downloads the snapshot again.
+    const STAGED_PATH: Record<PathRecord> = Record {
+        format: Format::message_pack(),
+        mode: FileMode::Private,
+        durability: Durability::Synced,
+        on_damage: OnDamage::Discard,
+    };
+}
 
 #[derive(Serialize, Deserialize)]
 struct PathRecord {
@@ -348,10 +358,7 @@ impl PathStaging {
             inode: Some(staged.metadata.ino()),
             version: PathVersion::of(staged)?,
         };
-        staging.replace_file(
-            RECORD_NAME,
-            &rmp_serde::to_vec_named(&record).expect("a record is plain data"),
-        )?;
+        STAGED_PATH.save_in(staging, RECORD_NAME, &record)?;
         Ok(record)
     }
 
@@ -360,7 +367,7 @@ impl PathStaging {
     }
 
     fn read_record(&self) -> Result<Option<PathRecord>> {
-        Ok(read_record(&self.0, RECORD_NAME)?.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()))
+        Ok(STAGED_PATH.load_in(&self.0, RECORD_NAME)?)
     }
 
     fn clear(&self) -> Result {
