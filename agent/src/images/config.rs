@@ -77,7 +77,7 @@ pub(super) fn digest_of(bytes: &[u8]) -> String {
 }
 
 pub(super) fn format_digest(digest: Digest) -> String {
-    digest.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+    format!("sha256:{}", hex::encode(digest))
 }
 
 pub(super) fn hex_of(digest: &str) -> &str {

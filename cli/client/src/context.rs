@@ -94,5 +94,5 @@ pub fn context_metadata_path(config_dir: &Path, name: &str) -> PathBuf {
 }
 
 fn context_dir(name: &str) -> String {
-    Sha256::digest(name.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(name.as_bytes()))
 }

@@ -106,7 +106,7 @@ impl fmt::Debug for NodeKey {
 }
 
 pub(crate) fn key_digest(public_key: &[u8]) -> String {
-    Sha256::digest(public_key).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(public_key))
 }
 
 /// Parses the first private key in `text`: PKCS#8, SEC1 (`BEGIN EC PRIVATE KEY`) or PKCS#1

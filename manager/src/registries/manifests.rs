@@ -155,10 +155,7 @@ impl RegistryClient {
     async fn read_manifest(&mut self, expected: &str) -> Result<Value, ManifestError> {
         let body = body_of(self.request_with_login(Method::GET, expected).await?)?;
 
-        let hex = digest(&SHA256, &body)
-            .as_ref()
-            .iter()
-            .fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+        let hex = hex::encode(digest(&SHA256, &body));
         if expected != format!("sha256:{hex}") {
             return Err(ManifestError::Digest(expected.to_owned()));
         }
@@ -311,10 +308,7 @@ mod tests {
     use serde_json::json;
 
     fn digest_of(text: &str) -> String {
-        digest(&SHA256, text.as_bytes())
-            .as_ref()
-            .iter()
-            .fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+        format!("sha256:{}", hex::encode(digest(&SHA256, text.as_bytes())))
     }
 
     #[tokio::test]

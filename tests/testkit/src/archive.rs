@@ -47,7 +47,7 @@ pub(crate) struct Image {
 
 /// Builds an archive of images that share one layer.
 pub(crate) fn write_archive(layer: &[u8], images: &[Image]) -> Result<Vec<u8>> {
-    let digest = hex(&Sha256::digest(layer));
+    let digest = hex::encode(Sha256::digest(layer));
     let layer_path = format!("{digest}/layer.tar");
     let mut archive = Layer::new();
     archive.file(&layer_path, 0o644, layer)?;
@@ -63,7 +63,7 @@ pub(crate) fn write_archive(layer: &[u8], images: &[Image]) -> Result<Vec<u8>> {
             "history": [{"created": "2024-01-01T00:00:00Z", "created_by": "swarm-testkit"}],
         })
         .to_string();
-        let path = format!("{}.json", hex(&Sha256::digest(&config)));
+        let path = format!("{}.json", hex::encode(Sha256::digest(&config)));
         archive.file(&path, 0o644, config.as_bytes())?;
         manifest.push(json!({
             "Config": path,
@@ -93,8 +93,4 @@ fn architecture() -> &'static str {
         "aarch64" => "arm64",
         other => other,
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -8,16 +8,14 @@ const ENGINE_ID_CHARS: usize = 64;
 /// Appends the node to the id of an exec, so that every manager can route it without a table. Some
 /// clients accept only hexadecimal ids.
 pub(super) fn remote_exec_id(id: &str, node: NodeId) -> String {
-    node.as_str().bytes().fold(id.to_owned(), |id, byte| format!("{id}{byte:02x}"))
+    format!("{id}{}", hex::encode(node.as_str()))
 }
 
 /// Reverses [`remote_exec_id`]. Returns `None` for the id of a local exec.
 pub(super) fn split_remote_exec_id(id: &str) -> Option<(&str, NodeId)> {
     let (id, node) = id.split_at_checked(ENGINE_ID_CHARS)?;
-    let node = (0..node.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(node.get(at..at + 2)?, 16).ok().map(char::from));
-    Some((id, NodeId::parse(&node.collect::<Option<String>>()?).ok()?))
+    let node = String::from_utf8(hex::decode(node).ok()?).ok()?;
+    Some((id, NodeId::parse(&node).ok()?))
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ pub fn digest_spec(spec: &Value, anonymous_mounts: &[Mount]) -> String {
 #[must_use]
 pub fn digest(mut value: Value) -> String {
     value.sort_all_objects();
-    Sha256::digest(value.to_string()).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(value.to_string()))
 }
 
 fn list<'a>(spec: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {

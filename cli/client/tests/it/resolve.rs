@@ -101,7 +101,7 @@ fn endpoint_sources_follow_docker_precedence() {
 }
 
 fn write_context(dir: &Path, name: &str, meta: &str) -> std::path::PathBuf {
-    let id: String = Sha256::digest(name).iter().map(|b| format!("{b:02x}")).collect();
+    let id = hex::encode(Sha256::digest(name));
     let context_dir = dir.join("contexts/meta").join(&id);
     fs::create_dir_all(&context_dir).unwrap();
     fs::write(context_dir.join("meta.json"), meta).unwrap();

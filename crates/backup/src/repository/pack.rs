@@ -179,11 +179,7 @@ impl PackBuilder {
 
         // `Id` reveals its bytes only as text.
         let digits = blob.id.to_hex();
-        self.header.extend(
-            (0..64).step_by(2).map(|at| {
-                u8::from_str_radix(&digits[at..at + 2], 16).expect("an ID is hexadecimal")
-            }),
-        );
+        self.header.extend(hex::decode(digits.as_str()).expect("an ID is hexadecimal"));
     }
 
     pub(crate) fn add_plain(&mut self, cipher: &Cipher, kind: BlobType, plain: &[u8]) -> Id {

@@ -33,7 +33,7 @@ impl WrappingKey {
     pub fn name(&self) -> String {
         let digest =
             Sha256::new_with_prefix(b"swarm node key seal").chain_update(&self.0[..]).finalize();
-        digest[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&digest[..8])
     }
 
     pub(crate) fn seal(&self, key: &str) -> Result<String, RandomError> {

@@ -135,7 +135,7 @@ impl fmt::Debug for BackupTarget {
 impl BackupKey {
     #[must_use]
     pub fn from_random(bytes: [u8; 32]) -> Self {
-        Self(bytes.map(|byte| format!("{byte:02x}")).concat())
+        Self(hex::encode(bytes))
     }
 
     /// Ignores surrounding white space, as restic does in a password file.

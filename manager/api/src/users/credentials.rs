@@ -100,7 +100,7 @@ impl SessionProof {
 }
 
 pub(crate) fn new_secret<const BYTES: usize>() -> Result<String, IssueError> {
-    Ok(random_bytes::<BYTES>()?.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(random_bytes::<BYTES>()?))
 }
 
 /// Has either a token, or a certificate and its key.

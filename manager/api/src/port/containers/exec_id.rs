@@ -23,17 +23,14 @@ impl<'a> ExecId<'a> {
         let tag =
             hmac::sign(&key, format!("exec {engine_id} {task} {}", subject.to_header()).as_bytes());
 
-        let bytes = tag.as_ref()[..TAG_BYTES].iter().chain(task.as_str().as_bytes());
-        bytes.fold((*engine_id).to_owned(), |id, byte| format!("{id}{byte:02x}"))
+        let tag = hex::encode(&tag.as_ref()[..TAG_BYTES]);
+        format!("{engine_id}{tag}{}", hex::encode(task.as_str()))
     }
 
     pub(super) fn verify(text: &'a str, secret: &str, subject: Subject) -> Option<Self> {
-        let task_offsets = (ENGINE_ID_CHARS + 2 * TAG_BYTES..text.len()).step_by(2);
-        let task: Option<String> = task_offsets
-            .map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok().map(char::from))
-            .collect();
-        let id =
-            Self { engine_id: text.get(..ENGINE_ID_CHARS)?, task: TaskId::parse(&task?).ok()? };
+        let task_digits = text.get(ENGINE_ID_CHARS + 2 * TAG_BYTES..)?;
+        let task = String::from_utf8(hex::decode(task_digits).ok()?).ok()?;
+        let id = Self { engine_id: text.get(..ENGINE_ID_CHARS)?, task: TaskId::parse(&task).ok()? };
 
         let expected = id.sign(secret, subject);
         let is_authentic = bool::from(expected.as_bytes().ct_eq(text.as_bytes()));

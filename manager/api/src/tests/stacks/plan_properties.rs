@@ -78,7 +78,7 @@ fn secret_traces() -> Vec<String> {
             .map(|kind| digest::digest(kind, value.as_bytes()));
         for bytes in digests.iter().map(AsRef::as_ref).chain([value.as_bytes()]) {
             traces.push(STANDARD_NO_PAD.encode(&bytes[..9]));
-            traces.push(bytes[..6].iter().map(|byte| format!("{byte:02x}")).collect());
+            traces.push(hex::encode(&bytes[..6]));
         }
         traces.push((*value).to_owned());
     }

@@ -144,7 +144,7 @@ pub(super) fn digest_of(text: &str) -> String {
 }
 
 fn format_digest(digest: Digest) -> String {
-    digest.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+    format!("sha256:{}", hex::encode(digest))
 }
 
 fn blob_path(diff_id: &str) -> String {
