@@ -1,7 +1,7 @@
 //! `audit`: prints the audit log, the oldest record first.
 
 use crate::cli::{Cli, decode};
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use crate::query::Filters;
@@ -36,7 +36,7 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "string")]
     since: Option<String>,
     /// Keep printing new records
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     follow: Option<bool>,
     #[arg(long, value_name = "string", help = FORMAT_HELP)]
     format: Option<String>,

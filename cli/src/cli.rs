@@ -1,6 +1,6 @@
 //! State that all commands share: the API client and the user's configuration.
 
-use crate::command_line::{csv, values};
+use crate::command_line::{BooleanFlag as _, csv};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, unless_stdout_closed, warn};
 use crate::suggestion::did_you_mean;
@@ -33,7 +33,7 @@ pub(crate) struct GlobalFlags {
     #[arg(short = 'l', long, value_name = "string")]
     log_level: Option<String>,
     /// Use TLS; implied by --tlsverify
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     tls: Option<bool>,
     /// Trust certs signed only by this CA (default "~/.docker/ca.pem")
     #[arg(long = "tlscacert", value_name = "string")]
@@ -45,7 +45,7 @@ pub(crate) struct GlobalFlags {
     #[arg(long = "tlskey", value_name = "string")]
     tls_key: Option<PathBuf>,
     /// Use TLS and verify the remote
-    #[arg(long = "tlsverify", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long = "tlsverify", boolean_flag())]
     tls_verify: Option<bool>,
 }
 

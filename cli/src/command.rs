@@ -5,7 +5,7 @@ use crate::alert::{self, AlertCommand};
 use crate::audit::{self, AuditArgs};
 use crate::backup::{self, BackupArgs};
 use crate::cli::{Cli, GlobalFlags};
-use crate::command_line::{self, Invocation, PositionalArgs};
+use crate::command_line::{self, BooleanFlag as _, Invocation, PositionalArgs};
 use crate::doctor::{self, DoctorArgs};
 use crate::error::{CliError, CliResult};
 use crate::host::{self, HostCommand};
@@ -32,7 +32,7 @@ struct CommandLine {
     #[command(flatten)]
     globals: GlobalFlags,
     /// Print version information and quit
-    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = command_line::values::boolean)]
+    #[arg(short = 'v', long, boolean_flag())]
     version: Option<bool>,
     #[command(subcommand)]
     command: RootCommand,

@@ -2,7 +2,7 @@
 
 use crate::cli::{Api, Cli};
 use crate::color;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print_line, print_raw, stdout_has_colors, warn};
 use crate::wording::reword_error;
@@ -22,13 +22,13 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(clap::Args, Debug)]
 pub(crate) struct DoctorArgs {
     /// Also show the checks that passed
-    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'a', long, boolean_flag())]
     all: Option<bool>,
     /// Format output: 'text' (default) or 'json' (one finding per line)
     #[arg(long, value_name = "string")]
     format: Option<String>,
     /// Check only this host and its paths to the other nodes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     local: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

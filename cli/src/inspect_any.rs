@@ -1,7 +1,7 @@
 //! `inspect`: finds objects of any type by name or id.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::query::escape;
 use crate::render::inspect::{InspectFormat, InspectOutput};
@@ -29,7 +29,7 @@ pub(crate) struct InspectArgs {
     #[arg(short = 'f', long, value_name = "string", help = INSPECT_FORMAT_HELP)]
     format: Option<String>,
     /// Display total file sizes if the type is container
-    #[arg(short = 's', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 's', long, boolean_flag())]
     size: Option<bool>,
     /// Only inspect objects of the given type
     #[arg(long = "type", value_name = "string")]

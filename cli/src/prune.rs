@@ -1,7 +1,7 @@
 //! The flags, the confirmation and the requests that the `prune` commands share.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::prompt::confirm;
@@ -13,7 +13,7 @@ use swarm_types::ApiVersion;
 #[derive(clap::Args, Debug)]
 pub(crate) struct PruneFlags {
     /// Do not prompt for confirmation
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     force: Option<bool>,
     /// Provide filter values (e.g. "label=key=value")
     #[arg(long, value_name = "filter", value_parser = check_filter)]

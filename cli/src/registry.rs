@@ -1,7 +1,7 @@
 //! The `registry` commands manage the logins with which the cluster pulls images.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::output::print_line;
 use crate::prompt::read_hidden_line;
@@ -42,7 +42,7 @@ pub(crate) struct LoginArgs {
     #[arg(long, value_name = "string")]
     helper: Option<String>,
     /// Take the password from stdin
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     password_stdin: Option<bool>,
     /// Username
     #[arg(short = 'u', long, value_name = "string")]

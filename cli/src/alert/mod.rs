@@ -3,7 +3,7 @@
 mod show;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, PositionalArgs, values};
+use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs, values};
 use crate::error::CliResult;
 use crate::output::print_line;
 use crate::prompt::read_hidden_line;
@@ -47,7 +47,7 @@ pub(crate) struct AddArgs {
     after: Option<Nanos>,
     /// Call the URL regularly and send it no alerts, so that an outside watcher notices a dead
     /// cluster
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     heartbeat: Option<bool>,
     /// Send only the problems of these stacks
     #[arg(long, value_name = "strings", value_delimiter = ',')]

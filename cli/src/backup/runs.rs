@@ -3,7 +3,7 @@
 
 use super::list::format_size;
 use crate::cli::Cli;
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
@@ -20,10 +20,10 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
 #[derive(clap::Args, Debug)]
 pub(super) struct RunArgs {
     /// Exit immediately instead of waiting for the run to end
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     /// Suppress progress output
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     quiet: Option<bool>,
     /// Select only the data of this stack
     #[arg(long, value_name = "string")]

@@ -3,7 +3,7 @@
 use super::key_file::{ensure_key_file, read_key};
 use super::target::resolve_target;
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation, values};
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use crate::times::to_seconds_text;
@@ -14,7 +14,7 @@ use swarm_types::backup_status::{BackupEnableRequest, BackupListing, BackupSetti
 #[derive(clap::Args, Debug)]
 pub(super) struct EnableArgs {
     /// Accept a target that lacks the earlier backups; the swarm then no longer lists them
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     force: Option<bool>,
     /// Snapshots to keep of each volume (default "last=7,daily=7,weekly=4,monthly=6")
     #[arg(long, value_name = "string")]

@@ -1,12 +1,14 @@
 //! Adapts clap to the conventions of the docker CLI: where flags end, how errors are worded, and
 //! how help is laid out.
 
+mod boolean_flag;
 pub(crate) mod csv;
 mod help;
 mod locate;
 mod usage;
 pub(crate) mod values;
 
+pub(crate) use boolean_flag::BooleanFlag;
 pub(crate) use help::render as render_help;
 pub(crate) use locate::{is_group, locate, stop_flags_at_first_argument};
 pub(crate) use usage::{Invocation, translate_error, usage_line};

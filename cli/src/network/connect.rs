@@ -2,7 +2,7 @@
 //! host.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation, values};
 use crate::error::CliResult;
 use crate::query::escape;
 use serde_json::{Map, Value, json};
@@ -37,7 +37,7 @@ pub(crate) struct ConnectArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct DisconnectArgs {
     /// Force the container to disconnect from a network
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     force: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

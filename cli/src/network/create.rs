@@ -1,7 +1,7 @@
 //! `network create`: builds the request from the flags and prints the new network's id.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::service::flags::parse::{env as parse_env, pairs};
@@ -21,25 +21,25 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "list", value_parser = parse_env)]
     label: Vec<String>,
     /// Restrict external access to the network
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     internal: Option<bool>,
     /// Enable or disable IPv4 address assignment
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     ipv4: Option<bool>,
     /// Enable or disable IPv6 address assignment
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     ipv6: Option<bool>,
     /// Enable manual container attachment
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     attachable: Option<bool>,
     /// Create swarm routing-mesh network
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     ingress: Option<bool>,
     /// Control the network's scope
     #[arg(long, value_name = "string")]
     scope: Option<String>,
     /// Create a configuration only network
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     config_only: Option<bool>,
     /// The network from which to copy the configuration
     #[arg(long, value_name = "string")]

@@ -1,7 +1,7 @@
 //! `network ls`: lists networks by name.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::query::Filters;
 use crate::render::list::{ListFlags, print_rows};
@@ -23,7 +23,7 @@ pub(crate) struct LsArgs {
     #[command(flatten)]
     list: ListFlags,
     /// Do not truncate the output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     no_trunc: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

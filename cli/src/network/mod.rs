@@ -8,8 +8,7 @@ mod ls;
 mod remove;
 
 use crate::cli::Cli;
-use crate::command_line::Invocation;
-use crate::command_line::values;
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::prune::PruneFlags;
 use crate::query::escape;
@@ -55,7 +54,7 @@ pub(crate) struct InspectArgs {
     #[arg(short = 'f', long, value_name = "string", help = INSPECT_FORMAT_HELP)]
     format: Option<String>,
     /// Verbose output for diagnostics
-    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'v', long, boolean_flag())]
     verbose: Option<bool>,
     #[arg(hide = true)]
     networks: Vec<String>,

@@ -1,7 +1,7 @@
 //! `network rm` and `network prune`.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::prompt::confirm;
@@ -16,7 +16,7 @@ const INGRESS_WARNING: &str = "WARNING! Without the routing-mesh network no serv
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Do not error if the network does not exist
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     force: Option<bool>,
     #[arg(hide = true)]
     networks: Vec<String>,

@@ -3,7 +3,7 @@
 
 use super::update::{read_node, write_node};
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::query::Filters;
@@ -24,7 +24,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(clap::Args, Debug)]
 pub(crate) struct DrainArgs {
     /// First move the local volumes of the node's tasks to other nodes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     move_volumes: Option<bool>,
     #[arg(hide = true)]
     nodes: Vec<String>,

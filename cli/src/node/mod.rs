@@ -8,7 +8,7 @@ mod role;
 pub(crate) mod update;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, PositionalArgs, values};
+use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};
 use crate::error::{CliError, CliResult};
 use crate::output::print;
 use crate::query::{Filters, escape};
@@ -53,7 +53,7 @@ pub(crate) enum NodeCommand {
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Force remove a node from the swarm
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     force: Option<bool>,
     #[arg(hide = true)]
     nodes: Vec<String>,

@@ -1,7 +1,7 @@
 //! `node rebalance`: shows the moves that the leader has planned, and follows them.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::render::list::print_rows;
@@ -26,13 +26,13 @@ const FOLLOW_HINT: &str = "The managers continue the rebalance; `swarm node reba
 #[derive(clap::Args, Debug)]
 pub(crate) struct RebalanceArgs {
     /// Cancel the moves that have not begun
-    #[arg(long, conflicts_with = "dry_run", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, conflicts_with = "dry_run", boolean_flag())]
     cancel: Option<bool>,
     /// Exit immediately instead of waiting for the moves
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     /// Show the moves and change nothing
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     dry_run: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

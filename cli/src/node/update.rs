@@ -1,7 +1,7 @@
 //! `node update`: changes the availability, role and labels of a node.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::query::escape;
@@ -25,7 +25,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "list")]
     label_rm: Vec<String>,
     /// Wait until the tasks of a drained node run elsewhere
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     wait: Option<bool>,
     #[arg(hide = true)]
     nodes: Vec<String>,

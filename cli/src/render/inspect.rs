@@ -1,6 +1,7 @@
 //! Output of the `inspect` commands: the daemon's JSON or a rendered template.
 
 use crate::cli::Cli;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::print;
 use swarm_template::{MissingKey, ObjectKind, Template, client_functions, json};
@@ -10,7 +11,7 @@ pub(crate) struct InspectFlags {
     #[arg(short = 'f', long, value_name = "string", help = crate::render::list::INSPECT_FORMAT_HELP)]
     pub(crate) format: Option<String>,
     /// Print the information in a human friendly format
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) pretty: Option<bool>,
 }
 

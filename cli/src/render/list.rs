@@ -1,5 +1,6 @@
 //! Flags, format selection and cell formatting that the list commands share.
 
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_table};
 use swarm_template::{Formats, Header, Row, render_rows};
@@ -7,7 +8,7 @@ use swarm_template::{Formats, Header, Row, render_rows};
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct ListFlags {
     /// Only display IDs
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     pub(crate) quiet: Option<bool>,
     #[arg(long, value_name = "string", help = FORMAT_HELP)]
     pub(crate) format: Option<String>,

@@ -1,6 +1,7 @@
 //! The task table that `node ps`, `service ps` and `stack ps` print.
 
 use crate::cli::Cli;
+use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
 use crate::output::warn;
 use crate::query::escape;
@@ -16,13 +17,13 @@ use swarm_types::{Node, Service, Task, TaskId, Timestamp};
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct TaskFlags {
     /// Only display task IDs
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     pub(crate) quiet: Option<bool>,
     /// Do not truncate output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) no_trunc: Option<bool>,
     /// Do not map IDs to Names
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
+    #[arg(long, boolean_flag())]
     no_resolve: Option<bool>,
     /// Pretty-print tasks using a Go template
     #[arg(long, value_name = "string")]

@@ -1,7 +1,7 @@
 //! The `route zone` commands manage the DNS zones in which the leader answers ACME challenges.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::output::print_line;
 use crate::render::list::{ListFormatArgs, choose_format, print_rows};
@@ -52,7 +52,7 @@ pub(crate) struct SetArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct RemoveArgs {
     /// Remove the zone even if the record of a challenge may remain in it
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     force: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

@@ -4,7 +4,7 @@ use super::containers::{CONCURRENT_TASKS_MAX, TaskContainer, find_all, find_one}
 use super::flags::parse;
 use super::logs::stream::{Frame, FrameDecoder};
 use crate::cli::Cli;
-use crate::command_line::values::boolean;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::write_bytes;
 use crate::query::escape;
@@ -21,7 +21,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 #[derive(clap::Args, Debug)]
 pub(crate) struct ExecFlags {
     /// Run the command in all running tasks, and prefix each line with its task
-    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(short = 'a', long, boolean_flag())]
     all: Option<bool>,
     /// Set environment variables
     #[arg(short = 'e', long, value_name = "list", value_parser = parse::env)]

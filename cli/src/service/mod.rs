@@ -25,7 +25,7 @@ mod top;
 pub(crate) mod update;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, PositionalArgs, values};
+use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};
 use crate::error::CliResult;
 use crate::query::escape;
 use crate::render::inspect::InspectArgs;
@@ -141,7 +141,7 @@ pub(crate) struct TopArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct CpArgs {
     /// Copy to all running tasks
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     all: Option<bool>,
     #[arg(hide = true)]
     paths: Vec<String>,

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     cli::Cli,
-    command_line::{Invocation, PositionalArgs, values::boolean},
+    command_line::{BooleanFlag as _, Invocation, PositionalArgs},
     error::{CliError, CliResult},
     output::{print_line, warn},
     query::escape,
@@ -36,7 +36,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 #[derive(clap::Args, Debug)]
 pub(crate) struct RunArgs {
     /// Exit immediately instead of waiting for the end of the run
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     #[arg(hide = true)]
     services: Vec<String>,

@@ -3,7 +3,7 @@
 
 use super::containers::{CONCURRENT_TASKS_MAX, TaskContainer, find_all};
 use crate::cli::Cli;
-use crate::command_line::values::boolean;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_raw, terminal_width, warn};
 use crate::render::list::{FORMAT_HELP, choose_format, print_rows};
@@ -39,7 +39,7 @@ pub(crate) struct StatsFlags {
     #[arg(long, value_name = "string", help = FORMAT_HELP)]
     format: Option<String>,
     /// Print one table and exit
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(long, boolean_flag())]
     no_stream: Option<bool>,
 }
 

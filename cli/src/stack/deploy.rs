@@ -4,7 +4,7 @@ use super::request::RequestFlags;
 use super::saved_plan::SavedPlan;
 use super::{endpoint, wait};
 use crate::cli::Cli;
-use crate::command_line::values;
+use crate::command_line::{BooleanFlag as _, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::service::flags::parse;
@@ -46,10 +46,10 @@ pub(crate) struct RollbackArgs {
 #[derive(clap::Args, Debug)]
 struct StackWaitFlags {
     /// Exit immediately instead of waiting for the stack services to converge
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     /// Suppress progress output
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     quiet: Option<bool>,
 }
 

@@ -1,7 +1,7 @@
 //! Loads the compose files that the command line names.
 
 use crate::cli::Cli;
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
 use crate::query::Filters;
@@ -27,7 +27,7 @@ const PROFILES: &str = "COMPOSE_PROFILES";
 #[derive(clap::Args, Debug)]
 pub(super) struct FileFlags {
     /// Find and read the files as Docker Compose does; a deployed stack remembers it
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     compose: Option<bool>,
     /// Path to a Compose file, or "-" to read from stdin
     #[arg(short = 'c', long, value_name = "strings", value_delimiter = ',')]

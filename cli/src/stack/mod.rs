@@ -22,7 +22,7 @@ mod wait;
 pub(crate) use files::load_options;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, PositionalArgs, values};
+use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
 use crate::query::{Filters, with_stack_filter};
@@ -124,7 +124,7 @@ pub(crate) struct ConfigArgs {
     #[command(flatten)]
     files: FileFlags,
     /// Skip interpolation and output only merged config
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     skip_interpolation: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -133,7 +133,7 @@ pub(crate) struct ConfigArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
     /// Also show the stacks that have grants or a quota, but no service
-    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'a', long, boolean_flag())]
     all: Option<bool>,
     #[arg(long, value_name = "string", help = crate::render::list::FORMAT_HELP)]
     format: Option<String>,
@@ -144,7 +144,7 @@ pub(crate) struct LsArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Do not wait for stack removal (default true)
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     #[arg(hide = true)]
     stacks: Vec<String>,

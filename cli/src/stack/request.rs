@@ -4,7 +4,7 @@ use super::build;
 use super::files::FileFlags;
 use super::images::{self, Credentials, ResolveImage};
 use crate::cli::Cli;
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
 use std::collections::BTreeMap;
 use swarm_compose::SecretSource;
@@ -15,17 +15,17 @@ pub(super) struct RequestFlags {
     #[command(flatten)]
     files: FileFlags,
     /// Build the services with a build section on the manager
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     build: Option<bool>,
     /// Prune services that are no longer referenced
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     prune: Option<bool>,
     /// Query the registry to resolve image digest and supported platforms ("always", "changed",
     /// "never") (default "always")
     #[arg(long, value_name = "string", value_parser = images::resolve_mode)]
     resolve_image: Option<ResolveImage>,
     /// Send registry authentication details to Swarm agents
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     with_registry_auth: Option<bool>,
 }
 

@@ -3,7 +3,7 @@
 
 use super::{external_ca::external_ca, stored_spec::stored_spec};
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, print_raw, terminal_width};
 use crate::service::flags::parse::duration;
@@ -28,19 +28,19 @@ pub(crate) struct CaArgs {
     #[arg(long, value_name = "duration", value_parser = duration)]
     cert_expiry: Option<Nanos>,
     /// Exit immediately instead of waiting for the root rotation to converge
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     /// Specifications of one or more certificate signing endpoints
     #[arg(long, value_name = "external-ca", value_parser = external_ca)]
     external_ca: Vec<ExternalCa>,
     /// Suppress progress output
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     quiet: Option<bool>,
     /// Let the nodes renew certificates that expired while they were switched off, for one hour
     #[arg(long, conflicts_with_all = ["ca_cert", "ca_key", "cert_expiry", "external_ca", "rotate"])]
     renew_expired: bool,
     /// Rotate the swarm CA - if no certificate or key are provided, new ones will be generated
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     rotate: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

@@ -1,7 +1,7 @@
 //! Flags that `init`, `join` and `update` share.
 
 use super::proxy_flags::ProxyFlags;
-use crate::command_line::values;
+use crate::command_line::{BooleanFlag as _, values};
 use crate::service::flags::parse::duration;
 use swarm_types::{Availability, ExternalCa, ImageSharing, Nanos, SwarmSpec};
 
@@ -9,7 +9,7 @@ use swarm_types::{Availability, ExternalCa, ImageSharing, Nanos, SwarmSpec};
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct SpecFlags {
     /// Enable manager autolocking (requiring an unlock key to start a stopped manager)
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) autolock: Option<bool>,
     /// Task history retention limit (default 5)
     #[arg(long, value_name = "int", value_parser = values::int)]

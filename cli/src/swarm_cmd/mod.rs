@@ -17,7 +17,7 @@ pub(crate) use reconnect::{ReconnectArgs, reconnect};
 pub(crate) use restore::{RestoreArgs, restore};
 
 use crate::cli::Cli;
-use crate::command_line::values;
+use crate::command_line::{BooleanFlag as _, values};
 use crate::command_line::{Invocation, PositionalArgs};
 use crate::doctor::warn_of_setup_problems;
 use crate::error::{CliError, CliResult};
@@ -77,7 +77,7 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "uint32", value_parser = values::uint32)]
     default_addr_pool_mask_length: Option<u32>,
     /// Force create a new cluster from current state
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     force_new_cluster: Option<bool>,
     #[command(flatten)]
     spec: SpecFlags,
@@ -99,10 +99,10 @@ pub(crate) struct JoinArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct JoinTokenArgs {
     /// Rotate join token
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     rotate: Option<bool>,
     /// Only display token
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     quiet: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -111,7 +111,7 @@ pub(crate) struct JoinTokenArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct LeaveArgs {
     /// Force this node to leave the swarm, ignoring warnings
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     force: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

@@ -2,7 +2,7 @@
 
 use super::stored_spec::stored_spec;
 use crate::cli::Cli;
-use crate::command_line::{Invocation, PositionalArgs, values};
+use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line};
 use crate::prompt::read_hidden_line;
@@ -13,10 +13,10 @@ use swarm_types::{LocalNodeState, Swarm};
 #[derive(clap::Args, Debug)]
 pub(crate) struct UnlockKeyArgs {
     /// Rotate unlock key
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     rotate: Option<bool>,
     /// Only display token
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     quiet: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

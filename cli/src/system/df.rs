@@ -1,7 +1,7 @@
 //! `system df`: shows the disk usage of this host's engine.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::render::list::{FORMAT_HELP, choose_format, print_rows};
 use serde_json::Value;
@@ -23,7 +23,7 @@ pub(crate) struct DfArgs {
     #[arg(long, value_name = "string", help = FORMAT_HELP)]
     format: Option<String>,
     /// Show each image, container, volume and build cache entry
-    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'v', long, boolean_flag())]
     verbose: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

@@ -2,7 +2,7 @@
 //! unused networks of the cluster.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::prune::{PruneFlags, PruneTarget, print_reclaimed, prune_objects};
 use crate::query::Filters;
@@ -10,10 +10,10 @@ use crate::query::Filters;
 #[derive(clap::Args, Debug)]
 pub(crate) struct PruneArgs {
     /// Remove all unused images, not just dangling ones
-    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'a', long, boolean_flag())]
     all: Option<bool>,
     /// Prune anonymous volumes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     volumes: Option<bool>,
     #[command(flatten)]
     flags: PruneFlags,

@@ -2,7 +2,7 @@
 
 use super::context_file::ContextFile;
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_to_stderr, warn};
 use crate::times::to_seconds_text;
@@ -18,7 +18,7 @@ pub(super) struct CredentialFlags {
     #[arg(short = 'o', long, value_name = "string")]
     output: Option<String>,
     /// Print a token instead of issuing a certificate; the file of --output then holds no secret
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     token: Option<bool>,
     /// Validity period of the credential (s|m|h|d) (default 90d)
     #[arg(long, value_name = "duration", value_parser = parse_expiry)]

@@ -6,7 +6,7 @@ mod show;
 pub(crate) mod ui;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, PositionalArgs, values};
+use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
 use crate::render::inspect::{InspectArgs, print_objects};
@@ -66,13 +66,13 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "strings", value_delimiter = ',')]
     stack: Vec<String>,
     /// Apply the role to the whole cluster; such an admin is root on every host
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     cluster: Option<bool>,
     /// What the user may read beyond the role ("env", "configs", "logs")
     #[arg(long, value_name = "strings", value_delimiter = ',', value_parser = parse_right)]
     allow: Vec<Right>,
     /// Restrict a stack even if its running services lack grants
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     force: Option<bool>,
     #[command(flatten)]
     credential: CredentialFlags,
@@ -83,7 +83,7 @@ pub(crate) struct CreateArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
     /// Only display names
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     quiet: Option<bool>,
     #[arg(long, value_name = "string", help = FORMAT_HELP)]
     format: Option<String>,
@@ -94,7 +94,7 @@ pub(crate) struct LsArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct RotateArgs {
     /// Leave the earlier credentials valid until they expire
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     keep: Option<bool>,
     #[command(flatten)]
     credential: CredentialFlags,
@@ -107,7 +107,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "string", value_parser = parse_role, help = ROLE_HELP)]
     role: Option<UserRole>,
     /// Apply the role to the whole cluster; such an admin is root on every host
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     cluster: Option<bool>,
     /// Add stacks that the role applies to
     #[arg(long, value_name = "strings", value_delimiter = ',')]
@@ -122,7 +122,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "strings", value_delimiter = ',', value_parser = parse_right)]
     allow_rm: Vec<Right>,
     /// Restrict a stack even if its running services lack grants
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     force: Option<bool>,
     #[arg(hide = true)]
     users: Vec<String>,

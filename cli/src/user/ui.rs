@@ -2,7 +2,7 @@
 //! can open it.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::output::{print_line, print_to_stderr};
 use crate::query::Filters;
@@ -18,7 +18,7 @@ pub(crate) struct UiArgs {
     #[arg(long, value_name = "string", value_parser = parse_user)]
     user: Option<String>,
     /// Log all browsers of the user out, and revoke its unused links
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     logout: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

@@ -1,7 +1,7 @@
 //! `volume ls`. A manager lists the volumes of all nodes, and any other host its own.
 
 use crate::cli::Cli;
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
 use crate::query::Filters;
@@ -28,7 +28,7 @@ pub(crate) struct LsArgs {
     #[command(flatten)]
     flags: ListFlags,
     /// List only the volumes of this host
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     local: Option<bool>,
 }
 

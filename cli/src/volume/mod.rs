@@ -7,7 +7,7 @@ mod records;
 mod restore;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::output::print_line;
 use crate::prune::{PruneFlags, PruneTarget, print_reclaimed, prune_objects};
@@ -56,7 +56,7 @@ pub(crate) enum VolumeCommand {
     #[command(override_usage = "[OPTIONS]")]
     Prune {
         /// Remove all unused volumes, not just anonymous ones
-        #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+        #[arg(short = 'a', long, boolean_flag())]
         all: Option<bool>,
         #[command(flatten)]
         flags: PruneFlags,
@@ -65,7 +65,7 @@ pub(crate) enum VolumeCommand {
     #[command(override_usage = "[OPTIONS] VOLUME [VOLUME...]", alias = "remove")]
     Rm {
         /// Do not error if the volume does not exist
-        #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+        #[arg(short = 'f', long, boolean_flag())]
         force: Option<bool>,
         /// Remove the volume from this node and from the records of the cluster
         #[arg(long, value_name = "string")]

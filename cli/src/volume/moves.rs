@@ -1,7 +1,7 @@
 //! `volume move`: starts or cancels a move, and follows it until its tasks run.
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::query::escape;
@@ -22,10 +22,10 @@ pub(crate) struct MoveArgs {
     #[arg(long, value_name = "node")]
     from: Option<String>,
     /// Cancel the move of the volume; its tasks continue on the source
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     cancel: Option<bool>,
     /// Exit immediately instead of waiting for the move to end
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     #[arg(hide = true)]
     names: Vec<String>,

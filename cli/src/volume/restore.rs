@@ -2,7 +2,7 @@
 
 use super::moves::{wait_for_end, wait_for_tasks};
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::query::escape;
@@ -30,10 +30,10 @@ pub(crate) struct RestoreArgs {
     #[arg(long = "as", value_name = "name")]
     beside: Option<String>,
     /// Cancel the restore of the volume
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     cancel: Option<bool>,
     /// Exit immediately instead of waiting for the restore to end
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     #[arg(hide = true)]
     names: Vec<String>,

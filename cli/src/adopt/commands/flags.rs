@@ -1,7 +1,7 @@
 //! Defines the flags that several commands of `adopt` share.
 
 use crate::adopt::{cluster::ClusterFlags, hosts::SshFlags, inventory::ChoiceFlags};
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
 use crate::prompt::confirm;
 use crate::service::flags::parse;
@@ -25,7 +25,7 @@ pub(super) struct PlanFlags {
 #[derive(clap::Args, Debug)]
 pub(super) struct MoveFlags {
     /// Do not ask for confirmation
-    #[arg(short = 'y', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'y', long, boolean_flag())]
     yes: Option<bool>,
     /// Move a group of services back if it is not healthy after this time (default 5m)
     #[arg(long, value_name = "duration", value_parser = parse::seconds)]

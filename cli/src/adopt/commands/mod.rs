@@ -9,7 +9,7 @@ use super::hosts::{SshFlags, SwarmHosts};
 use super::journal::{Journal, Phase};
 use super::{claim, finish};
 use crate::cli::{Api, Cli};
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::doctor;
 use crate::error::CliResult;
 use flags::{MoveFlags, NOT_CONFIRMED, PlanFlags};
@@ -43,7 +43,7 @@ struct FinishArgs {
     #[command(flatten)]
     ssh: SshFlags,
     /// Do not ask for confirmation
-    #[arg(short = 'y', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'y', long, boolean_flag())]
     yes: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,

@@ -6,7 +6,7 @@ use crate::adopt::hosts::{SshFlags, SwarmHosts};
 use crate::adopt::journal::{GroupState, Journal, Phase};
 use crate::adopt::transfer::{Mover, Orchestrator, SignalGuard, announce, recover};
 use crate::adopt::{claim, cluster, helpers};
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use futures_util::future::try_join_all;
@@ -24,7 +24,7 @@ pub(super) struct UndoArgs {
     #[command(flatten)]
     moves: MoveFlags,
     /// Give up what was created or changed in Swarm since the adoption, except the data in volumes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     discard_changes: Option<bool>,
     #[arg(hide = true)]
     pub(super) args: Vec<String>,

@@ -1,6 +1,6 @@
 //! The flags of `host add`.
 
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use std::path::PathBuf;
 use swarm_hosts::{Destination, SSH_LABEL, collect_all};
@@ -19,7 +19,7 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "string", value_parser = parse_context_name)]
     pub(super) context_name: Option<String>,
     /// Check the hosts and print the plan, but change nothing
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(super) dry_run: Option<bool>,
     /// Encrypt the traffic between the hosts of a new swarm ("on", "off") (default "on")
     #[arg(long, value_name = "string", value_parser = crate::swarm_cmd::on_or_off)]
@@ -28,7 +28,7 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "list", value_parser = parse_label)]
     pub(super) label: Vec<(String, String)>,
     /// Do not join the swarm of the current context
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(super) new: Option<bool>,
     /// A .deb, .rpm or .tar.gz, or their folder (default: the programs beside this one)
     #[arg(long, value_name = "path")]
@@ -37,7 +37,7 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "string", value_parser = parse_role)]
     pub(super) role: Option<Role>,
     /// Do not test the ports between the hosts
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(super) skip_port_check: Option<bool>,
     #[arg(hide = true)]
     pub(super) hosts: Vec<String>,

@@ -1,6 +1,6 @@
 //! The flags that several maintenance commands share.
 
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::service::flags::parse;
 use std::time::Duration;
 use swarm_hosts::maintenance::DrainPolicy;
@@ -11,7 +11,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 #[derive(clap::Args, Debug)]
 pub(super) struct RunFlags {
     /// Check the hosts and print the plan, but change nothing
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(super) dry_run: Option<bool>,
     /// Stop if a host or its tasks need longer for one step (default 15m)
     #[arg(long, value_name = "duration", value_parser = parse::seconds)]
@@ -27,13 +27,13 @@ impl RunFlags {
 #[derive(clap::Args, Debug)]
 pub(super) struct DrainFlags {
     /// First move the local volumes of the host's tasks to other nodes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     move_volumes: Option<bool>,
     /// Accept that tasks lose the data that they have on the host
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     leave_data: Option<bool>,
     /// Accept the downtime that the checks report
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     allow_downtime: Option<bool>,
 }
 

@@ -12,7 +12,7 @@ use super::flags::{DrainFlags, RunFlags};
 use super::login::{log_in, log_in_all};
 use super::programs::{BOOT_ID_FILE, Programs};
 use crate::cli::Cli;
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::wait::{require, wait_for};
@@ -35,7 +35,7 @@ const LOGIN_INTERVAL: Duration = Duration::from_secs(7);
 #[derive(clap::Args, Debug)]
 pub(crate) struct RebootArgs {
     /// Reboot all hosts
-    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'a', long, boolean_flag())]
     all: Option<bool>,
     #[command(flatten)]
     drain: DrainFlags,

@@ -9,7 +9,7 @@ use super::drain::{check_drain, drain, prepare_drain, wait_for_replacements};
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{connect_all, is_member, log_in, read_info};
 use crate::cli::{Api, Cli};
-use crate::command_line::{Invocation, values};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::host::context::repoint_context;
 use crate::output::{print_line, warn};
@@ -28,7 +28,7 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Remove the node even if its host or its agent does not respond
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     force: Option<bool>,
     #[command(flatten)]
     drain: DrainFlags,

@@ -9,7 +9,7 @@ use super::flags::RunFlags;
 use super::login::log_in_all;
 use super::programs::{Programs, UnitState};
 use crate::cli::Cli;
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use crate::wait::{require, wait_for};
@@ -27,7 +27,7 @@ pub(crate) struct UpgradeArgs {
     #[arg(long, value_name = "path")]
     package: Option<PathBuf>,
     /// Accept a package that is older than the version on a host
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     allow_downgrade: Option<bool>,
     #[command(flatten)]
     run: RunFlags,

@@ -20,7 +20,7 @@ mod tests;
 
 use crate::{
     cli::Cli,
-    command_line::{Invocation, values},
+    command_line::{BooleanFlag as _, Invocation},
     error::CliResult,
     output::print_line,
     prompt::confirm,
@@ -66,13 +66,13 @@ const OMITTED_SECTIONS: [(&str, &str); 11] = [
 #[derive(clap::Args, Debug)]
 pub(crate) struct ImportArgs {
     /// Print the plan, but change nothing
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     dry_run: Option<bool>,
     /// Service of the stack file that runs Traefik (default: the one with the image "traefik")
     #[arg(long, value_name = "string")]
     service: Option<String>,
     /// Do not prompt for confirmation
-    #[arg(short = 'y', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'y', long, boolean_flag())]
     yes: Option<bool>,
     /// DNS zone for the DNS challenge (default: the registered domain of each name)
     #[arg(long, value_name = "list")]

@@ -1,7 +1,7 @@
 //! The flags of autoscaling, and its section of `inspect --pretty`.
 
 use super::label::merge_label;
-use crate::{cli::Cli, command_line::values, error::CliResult, render::list::ago};
+use crate::{cli::Cli, command_line::BooleanFlag as _, error::CliResult, render::list::ago};
 use swarm_client::paths;
 use swarm_types::{
     Labels, Service, Timestamp,
@@ -15,7 +15,7 @@ pub(super) struct AutoscaleFlags {
     #[arg(long, value_name = "options")]
     autoscale: Option<String>,
     /// Freeze the replicas of an autoscaled service
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     autoscale_paused: Option<bool>,
 }
 

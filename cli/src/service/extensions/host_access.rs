@@ -2,7 +2,7 @@
 //! value, and an empty one removes it.
 
 use super::label::merge_label;
-use crate::command_line::values;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::service::environment::open_error;
 use swarm_files::beneath::read_input;
@@ -27,7 +27,7 @@ pub(super) struct HostAccessFlags {
     #[arg(long, value_name = "string")]
     pid: Option<String>,
     /// Give the tasks all capabilities and devices of their hosts
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     privileged: Option<bool>,
     /// OCI runtime of the containers
     #[arg(long, value_name = "string")]

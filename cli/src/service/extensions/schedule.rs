@@ -2,7 +2,7 @@
 
 use super::label::merge_label;
 use crate::cli::Cli;
-use crate::command_line::values::boolean;
+use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
 use crate::times::to_seconds_text;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(crate) struct ScheduleFlags {
     #[arg(long, value_name = "duration")]
     catch_up: Option<String>,
     /// Suspend the schedule in the spec
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(long, boolean_flag())]
     suspended: Option<bool>,
 }
 

@@ -2,6 +2,7 @@
 
 use super::label::merge_label;
 use crate::cli::Cli;
+use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
 use swarm_client::paths;
 use swarm_types::volumes::{STICKY_LABEL, VolumeUse, sticky_label};
@@ -10,7 +11,7 @@ use swarm_types::{Service, ServiceSpec, claims::DataClaim};
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(super) struct VolumeFlags {
     /// Keep each task on the node that has its local volumes; "" restores the default of the swarm
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, true_without_value())]
     sticky_volumes: Option<String>,
 }
 

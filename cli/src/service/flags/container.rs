@@ -1,6 +1,9 @@
 //! Container and health check flags that `service create` and `service update` share.
 
-use crate::command_line::values::{self, ShellWords};
+use crate::command_line::{
+    BooleanFlag as _,
+    values::{self, ShellWords},
+};
 use crate::service::flags::credential::{CredentialFlag, credential_spec};
 use crate::service::flags::parse;
 use swarm_types::Nanos;
@@ -26,13 +29,13 @@ pub(crate) struct ContainerFlags {
     #[arg(long, value_name = "list")]
     pub(crate) cap_drop: Vec<String>,
     /// Use an init inside each service container to forward signals and reap processes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) init: Option<bool>,
     /// Allocate a pseudo-TTY
-    #[arg(short = 't', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 't', long, boolean_flag())]
     pub(crate) tty: Option<bool>,
     /// Mount the container's root filesystem as read only
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) read_only: Option<bool>,
     /// Signal to stop the container
     #[arg(long, value_name = "string")]
@@ -79,6 +82,6 @@ pub(crate) struct HealthFlags {
     #[arg(long, value_name = "duration", value_parser = parse::positive_duration)]
     pub(crate) health_start_interval: Option<Nanos>,
     /// Disable any container-specified HEALTHCHECK
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) no_healthcheck: Option<bool>,
 }

@@ -1,6 +1,6 @@
 //! Resource, restart, replica and wait flags that the `service` commands share.
 
-use crate::command_line::values;
+use crate::command_line::{BooleanFlag as _, values};
 use crate::service::flags::parse;
 use swarm_types::{EndpointMode, Nanos, RestartCondition};
 
@@ -67,10 +67,10 @@ pub(crate) struct ServiceFlags {
     #[arg(long, value_name = "string")]
     pub(crate) pin: Option<String>,
     /// Do not query the registry to resolve image digest and supported platforms
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) no_resolve_image: Option<bool>,
     /// Send registry authentication details to swarm agents
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) with_registry_auth: Option<bool>,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
@@ -81,13 +81,13 @@ pub(crate) struct WaitFlags {
     #[command(flatten)]
     pub(crate) detach: DetachFlag,
     /// Suppress progress output
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'q', long, boolean_flag())]
     pub(crate) quiet: Option<bool>,
 }
 
 #[derive(clap::Args, Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct DetachFlag {
     /// Exit immediately instead of waiting for the service to converge
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(short = 'd', long, boolean_flag())]
     pub(crate) detach: Option<bool>,
 }

@@ -4,7 +4,10 @@ use super::{
     ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackPolicyFlags, ServiceFlags,
     UpdatePolicyFlags,
 };
-use crate::command_line::values::{self, ShellWords};
+use crate::command_line::{
+    BooleanFlag as _,
+    values::{self, ShellWords},
+};
 use crate::service::flags::file::{self, FileFlag};
 use crate::service::flags::generic_resource;
 use crate::service::flags::parse;
@@ -21,10 +24,10 @@ pub(crate) struct UpdateFlags {
     #[arg(long, value_name = "command", value_parser = values::shell_words)]
     pub(crate) args: Option<ShellWords>,
     /// Force update even if no changes require it
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) force: Option<bool>,
     /// Rollback to previous specification
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    #[arg(long, boolean_flag())]
     pub(crate) rollback: Option<bool>,
     /// Add or update a service label
     #[arg(long, value_name = "list", value_parser = parse::label)]

@@ -4,7 +4,7 @@ mod prefix;
 pub(crate) mod stream;
 
 use crate::cli::Cli;
-use crate::command_line::values::boolean;
+use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::{unless_stdout_closed, write_bytes};
 use crate::query::{Filters, escape};
@@ -18,28 +18,28 @@ use swarm_types::{Service, Task, TaskSpec, Timestamp};
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct LogsFlags {
     /// Include the logs of removed tasks and services (default true for a stack)
-    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(short = 'a', long, boolean_flag())]
     all: Option<bool>,
     /// Show extra details provided to logs
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(long, boolean_flag())]
     details: Option<bool>,
     /// Follow log output
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(short = 'f', long, boolean_flag())]
     follow: Option<bool>,
     /// Show only the lines that match a regular expression
     #[arg(long, value_name = "string")]
     grep: Option<String>,
     /// Do not map IDs to Names in output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(long, boolean_flag())]
     no_resolve: Option<bool>,
     /// Do not include task IDs in output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(long, boolean_flag())]
     no_task_ids: Option<bool>,
     /// Do not truncate output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(long, boolean_flag())]
     no_trunc: Option<bool>,
     /// Do not neatly format logs
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(long, boolean_flag())]
     raw: Option<bool>,
     /// Show logs since timestamp (e.g. "2013-01-02T13:37:00Z") or relative (e.g. "42m" for 42
     /// minutes)
@@ -49,7 +49,7 @@ pub(crate) struct LogsFlags {
     #[arg(short = 'n', long, value_name = "string")]
     tail: Option<String>,
     /// Show timestamps
-    #[arg(short = 't', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    #[arg(short = 't', long, boolean_flag())]
     timestamps: Option<bool>,
     /// Show logs until timestamp (e.g. "2013-01-02T13:37:00Z") or relative (e.g. "42m" for 42
     /// minutes)
