@@ -208,6 +208,7 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
     }
 }
 
+// COMPAT_0_1: Later managers apply or refuse the flag.
 /// An older manager ignores `--encrypt` and applies the other flags. Call this last, so that the
 /// operator still gets a new unlock key.
 async fn confirm_encryption(flags: &SpecFlags, cli: &Cli) -> CliResult {
@@ -355,7 +356,7 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     let body = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&body)).await?;
 
-    // An older leader accepts the update and drops the entry points.
+    // COMPAT_0_1: An older leader accepts the update and drops the entry points.
     let has_entry_points = |spec: &swarm_types::SwarmSpec| {
         spec.proxy.as_ref().is_some_and(|proxy| proxy.entry_points.is_some())
     };

@@ -8,6 +8,8 @@
 use crate::{middleware::Middleware, route::Route};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+// COMPAT_0_1: Only 0.1 needs this encoding. Release 0.2 also sends it, so the decoding must stay
+// for one more release.
 const NEEDS_UPGRADE: &str = "the node's release has no TLS to tasks";
 
 /// The values that the encoding has taken out of the fields of 0.1.

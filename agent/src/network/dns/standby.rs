@@ -80,7 +80,7 @@ pub fn run_dns_standby(state_dir: &Path) -> io::Result<()> {
         let mut checks = 0;
         while checks < CHECKS_BEFORE_EXIT {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            // An agent of 0.1 knows no marker, and needs the ports for itself.
+            // COMPAT_0_1: An agent of 0.1 knows no marker, and needs the ports for itself.
             let has_older_agent =
                 is_locked(&state_dir.join(AGENT_LOCK)) && !is_locked(&state_dir.join(MARKER));
             let is_dismissed = has_older_agent || marker.metadata()?.nlink() == 0;

@@ -39,6 +39,7 @@ pub(super) async fn check_drain(
     let warnings = match warnings {
         Some(warnings) => warnings,
         None => {
+            // COMPAT_0_1: Later managers always send the warnings.
             let problem = "a manager of 0.1 does not check bind mounts and anonymous volumes; \
                 upgrade it, or use --leave-data";
             require(policy.leave_data || rows.iter().all(|row| row.detail.is_empty()), problem)?;

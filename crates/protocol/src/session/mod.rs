@@ -20,9 +20,11 @@ use swarm_types::{
 /// Increases by at most one per release. Optional fields and messages that the receiver may skip
 /// need no new version.
 pub const PROTOCOL_VERSION: u32 = 2;
+// COMPAT_0_1: Only 0.1 speaks protocol 1.
 /// An earlier agent ignores [`DataPathNode::encrypts_all`](crate::DataPathNode::encrypts_all), and
 /// would send plain text.
 pub const ENCRYPTION_PROTOCOL_MIN: u32 = 2;
+// COMPAT_0_1: Only 0.1 speaks protocol 1.
 /// An earlier agent ignores the label `swarm.publish`, and would start a task without these ports.
 pub const BOUND_PORTS_PROTOCOL_MIN: u32 = 2;
 /// Keeps a [`FromAgent::Copies`] below 1 MiB. The other reports follow when these are stored.
@@ -147,6 +149,7 @@ pub struct Hello {
     /// stream calls for images.
     #[serde(default)]
     pub has_images: bool,
+    // COMPAT_0_1: Later agents always set it. A manager of 0.2 still reads it.
     /// Whether the agent accepts frames up to
     /// [`LARGE_FRAME_BYTES_MAX`](crate::LARGE_FRAME_BYTES_MAX).
     #[serde(default)]

@@ -12,5 +12,6 @@ pub const MIN_RELEASE_LABEL: &str = "swarm.min-release";
 /// keep data in place and ports closed.
 pub fn add_compose_labels(labels: &mut Labels) {
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
+    // COMPAT_0_1: Later leaders know the labels of a Compose project.
     labels.entry(MIN_RELEASE_LABEL.to_owned()).or_insert_with(|| Release::V0_2.to_string());
 }

@@ -279,6 +279,7 @@ pub struct EngineDescription {
     /// has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
+    // COMPAT_0_1: It is false for each later agent.
     /// The agent is of release 0.1, and ignores the newer labels. The manager of its session sets
     /// this. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -51,6 +51,7 @@ fn find_obstacle(node: &Node, findings: &[Finding]) -> Option<String> {
     } else if of_check(Finding::WIREGUARD_PATH).next().is_none() {
         "it could not test its paths. Run `swarm doctor --local` on that host"
     } else if of_check(Finding::WIREGUARD).next().is_none() {
+        // COMPAT_0_1: Later agents always report this check.
         "it runs release 0.1. Upgrade it"
     } else if node.tunnel.is_none() {
         "it has no WireGuard key. Read the log of its agent"

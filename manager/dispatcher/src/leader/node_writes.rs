@@ -58,7 +58,7 @@ impl NodeUpdate {
                 set_state(node, NodeState::Ready, "", at);
             }
             Self::Description(description) => {
-                // Only the hello of a session tells the release of the agent.
+                // COMPAT_0_1: Only the hello of a session tells the release of the agent.
                 let is_outdated = node.api.description.engine.outdated_agent;
                 set_description(node, description);
                 node.api.description.engine.outdated_agent = is_outdated;

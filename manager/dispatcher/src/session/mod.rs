@@ -174,6 +174,7 @@ impl Session {
             return end;
         }
         self.delivered = hello.generation;
+        // COMPAT_0_1: Later agents always accept large frames.
         self.frame_bytes_max =
             if hello.accepts_large_frames { LARGE_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
 
@@ -241,6 +242,7 @@ impl Session {
             return refused("the node id in the hello does not match the certificate".into());
         }
         check_description(&hello.description)?;
+        // COMPAT_0_1: The scheduler gives an agent of 0.1 no port with an address.
         hello.description.engine.outdated_agent =
             hello.protocol < swarm_protocol::BOUND_PORTS_PROTOCOL_MIN;
 
@@ -289,6 +291,7 @@ impl Session {
         if state.node(hello.node_id).is_none() {
             return Err(SessionEnd::Close(CloseReason::Removed));
         }
+        // COMPAT_0_1: An agent of 0.1 would send plain text.
         if state.encrypts_data_path() && hello.protocol < swarm_protocol::ENCRYPTION_PROTOCOL_MIN {
             return refused(
                 "this swarm encrypts its data path, which needs release 0.2 or later: \
@@ -312,6 +315,7 @@ impl Session {
 
         let message = LeaderMessage::Problems {
             node_id,
+            // COMPAT_0_1: Later leaders read only the claim.
             problems: vec![reason.clone()],
             epoch_claim: Some(claim),
         };

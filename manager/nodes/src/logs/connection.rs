@@ -21,6 +21,7 @@ type CommandSender = mpsc::Sender<Result<Bytes, Infallible>>;
 
 pub(super) struct IncomingConnection {
     pub(super) node: NodeId,
+    // COMPAT_0_1: It is true for each later agent.
     pub(super) can_search: bool,
     /// The connection closes when the node's certificate expires.
     pub(super) valid_for: Duration,

@@ -376,6 +376,7 @@ impl Subscription {
         }
     }
 
+    // COMPAT_0_1: Later agents can always search.
     /// Reports what an agent of 0.1 cannot do. Returns whether the subscription may use the
     /// connection.
     async fn check_version(
