@@ -2,7 +2,7 @@
 //! survive encoding and decoding.
 #![cfg_attr(not(test), no_main)]
 
-use swarm_volumes::Message;
+use swarm_protocol::volumes::Message;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     if let Ok(message) = Message::decode(input) {

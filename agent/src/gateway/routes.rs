@@ -135,7 +135,7 @@ const ROUTES: &[Route] = &[
     route("POST", "/build/prune", NODE, Engine),
     route("POST", "/build/prune", CLUSTER, Merge(MergedRequest::Prune)),
     // Volumes.
-    route("POST", swarm_volumes::STREAM_PATH, NODE, VolumeStream),
+    route("POST", swarm_protocol::volumes::STREAM_PATH, NODE, VolumeStream),
     route("GET", "/volumes", HOST_NODE, Engine),
     route("GET", "/volumes", CLUSTER, Merge(MergedRequest::Volumes)),
     route("GET", "/volumes/{name}", HOST_NODE, Engine),

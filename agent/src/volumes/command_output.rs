@@ -20,7 +20,7 @@ use std::{
     io::{self, Read},
     time::Duration,
 };
-use swarm_volumes::VolumeError;
+use swarm_protocol::volumes::VolumeError;
 use tokio::{io::AsyncWriteExt as _, runtime::Handle, time::timeout};
 use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 

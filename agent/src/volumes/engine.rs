@@ -12,13 +12,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::{io::Read, os::unix::process::CommandExt as _, path::PathBuf, process::Command};
 use swarm_engine_api::percent_encode;
+use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
+    Labels,
     claims::is_bind_path,
     deploy::{ComposeMount, SurveyRequest},
 };
-use swarm_volumes::{
-    Container, ContainerMounts, ContainerState, Engine, EngineVolume, Labels, VolumeError,
-};
+use swarm_volumes::{Container, ContainerMounts, ContainerState, Engine, EngineVolume};
 use tokio::runtime::Handle;
 
 /// The subcommand that makes the frozen copies of a backup.

@@ -16,7 +16,8 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_volumes::{FreezeJournal, NodeVolumes, VolumeError};
+use swarm_protocol::volumes::VolumeError;
+use swarm_volumes::{FreezeJournal, NodeVolumes};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::io::SyncIoBridge;
 

@@ -1,7 +1,7 @@
 //! Builds the errors of this program. They travel to a daemon, so their causes are text.
 
 use std::fmt::Display;
-use swarm_volumes::VolumeError;
+use swarm_protocol::volumes::VolumeError;
 
 pub(crate) type Result<T = ()> = std::result::Result<T, VolumeError>;
 

@@ -30,6 +30,7 @@ pub mod raft;
 pub mod restriction;
 pub mod session;
 pub mod usage;
+pub mod volumes;
 
 pub use ca::*;
 pub use caller::{Caller, Subject};

@@ -5,8 +5,8 @@
 //! files to a staging volume on n2 while the task runs. The task then stops, a final pass sends
 //! what has changed, and n2 gives the files the name `db`. The old copy stays on n1.
 //!
-//! A manager opens a stream to the agent and sends one [`Request`]. For a move it relays the
-//! messages between two such streams.
+//! A manager opens a stream to the agent and sends one request of [`swarm_protocol::volumes`]. For
+//! a move it relays the messages between two such streams.
 //!
 //! Invariants:
 //! - All file work goes through `swarm_files::beneath`, because a container, another node or the
@@ -25,8 +25,8 @@
     allow(clippy::disallowed_methods, reason = "tests work in their own directories")
 )]
 
+mod channel;
 mod error;
-mod messages;
 mod tree;
 
 mod archive;
@@ -39,15 +39,10 @@ mod node;
 mod tests;
 
 pub use archive::read_archive;
-pub use error::VolumeError;
 pub use frozen::{FrozenContents, FrozenCopy, FrozenEntries, FrozenEntry, FrozenFiles};
-pub use messages::{
-    CHUNK_BYTES, DumpRequest, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request,
-    RestoreRequest, STREAM_PATH, check_name,
-};
+pub use node::last_exchange_attempt;
 pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
     import_staging_name, last_sent_attempt, measure_volume, unfinished_import,
 };
 pub use node::{ContainerMounts, ContainerState, FreezeJournal, had_driver_options, run_freezer};
-pub use node::{last_exchange_attempt, replaced_volume_name, replaced_volume_origin};

@@ -326,7 +326,7 @@ convert_errors! {
     RunError { RunError::NoSchedule(_) => BAD_REQUEST } => CONFLICT;
     UserError { UserError::Exists(_) => CONFLICT } => BAD_REQUEST;
     VolumeError { VolumeError::Unknown(_) | VolumeError::NoBackup(_) => NOT_FOUND } => BAD_REQUEST;
-    swarm_volumes::VolumeError { swarm_volumes::VolumeError::Refused(_) => CONFLICT } => Plain(StatusCode::SERVICE_UNAVAILABLE);
+    swarm_protocol::volumes::VolumeError { swarm_protocol::volumes::VolumeError::Refused(_) => CONFLICT } => Plain(StatusCode::SERVICE_UNAVAILABLE);
     InvalidSwarmSpec { InvalidSwarmSpec::Name => BAD_REQUEST } => Rpc(InvalidArgument);
     RotationError { RotationError::Protocol(_) => BAD_REQUEST, RotationError::CurrentRoot(_) => Rpc(Internal) } => Rpc(InvalidArgument);
     RevisionError {
@@ -464,7 +464,7 @@ impl From<EntryError> for ApiError {
     fn from(error: EntryError) -> Self {
         match error {
             EntryError::Open(error) => error.into(),
-            EntryError::Volumes(swarm_volumes::VolumeError::Refused(reason)) => {
+            EntryError::Volumes(swarm_protocol::volumes::VolumeError::Refused(reason)) => {
                 Denial(reason).into()
             }
             EntryError::Volumes(error) => error.into(),

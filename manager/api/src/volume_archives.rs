@@ -33,9 +33,11 @@ use swarm_engine_api::Query;
 use swarm_nodes::streams::volumes::{
     MessageWriter, ProvenRequest, STALL_TIMEOUT, VolumeStream, name_filters,
 };
-use swarm_protocol::{Caller, Subject, headers};
-use swarm_types::{NodeId, access::AuditRecord, claims::CopyCondition};
-use swarm_volumes::{CHUNK_BYTES, Labels, Message, VolumeError, check_name};
+use swarm_protocol::{
+    Caller, Subject, headers,
+    volumes::{CHUNK_BYTES, Message, VolumeError, check_name},
+};
+use swarm_types::{Labels, NodeId, access::AuditRecord, claims::CopyCondition};
 use tokio::time::timeout;
 
 pub(crate) const EXPORT_PATH: &str = "/swarm/volumes/{id}/export";

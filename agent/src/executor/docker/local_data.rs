@@ -24,13 +24,12 @@ use swarm_files::{
     beneath::{Inode, LinkPolicy},
     ignore_not_found,
 };
+use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Driver, Mount, MountType, VolumeOptions,
     claims::{Storage, is_bind_path},
 };
-use swarm_volumes::{
-    CopyMarker, VolumeDirectory, VolumeError, import_staging_name, unfinished_import,
-};
+use swarm_volumes::{CopyMarker, VolumeDirectory, import_staging_name, unfinished_import};
 use tokio::{sync::watch, time::timeout};
 
 /// A path that takes longer is probably on a network mount that hangs. Its thread stays until the

@@ -28,8 +28,9 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use swarm_protocol::volumes::replaced_volume_origin;
 use swarm_types::ApiVersion;
-use swarm_volumes::{LABEL_DESTINATION, measure_volume, replaced_volume_origin};
+use swarm_volumes::{LABEL_DESTINATION, measure_volume};
 use tokio::{
     sync::{Mutex, watch},
     time::timeout,

@@ -17,7 +17,7 @@ use std::{
     collections::{HashSet, VecDeque},
     sync::Arc,
 };
-use swarm_volumes::VolumeError;
+use swarm_protocol::volumes::VolumeError;
 
 /// What the listings of a snapshot need.
 #[derive(Default)]

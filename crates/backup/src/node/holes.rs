@@ -13,8 +13,9 @@ use crate::{
 };
 use rustic_core::{DataId, repofile::BlobType};
 use std::{collections::BTreeMap, num::NonZeroU32, ops::Range};
+use swarm_protocol::volumes::VolumeError;
 use swarm_volumes::{
-    FrozenCopy, VolumeError,
+    FrozenCopy,
     backup::{data_between, whole_blocks},
 };
 

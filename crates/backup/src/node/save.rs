@@ -19,8 +19,10 @@ use rustic_core::{
     repofile::{Chunker, Metadata, Node, NodeType},
 };
 use std::{ffi::OsStr, io::Read, os::unix::ffi::OsStrExt as _, path::Path, sync::Arc};
+use swarm_protocol::volumes::VolumeError;
+use swarm_types::Labels;
 use swarm_volumes::{
-    FrozenCopy, FrozenEntry, Labels, VolumeError,
+    FrozenCopy, FrozenEntry,
     backup::{Progress, Snapshot},
 };
 

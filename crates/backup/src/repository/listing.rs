@@ -18,8 +18,8 @@ use std::{
     io::{BufReader, Read},
     os::unix::ffi::OsStrExt as _,
 };
+use swarm_protocol::volumes::VolumeError;
 use swarm_types::read_limit::ReadLimit;
-use swarm_volumes::VolumeError;
 
 /// Limits the text of a node without its chunks. The extended attributes of a volume's file take at
 /// most 1.4 MB of it.

@@ -7,7 +7,7 @@ use crate::error::{Result, refused};
 use jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _, path::Path};
-use swarm_volumes::backup::{Attributes, Entry, Kind};
+use swarm_protocol::volumes::{Attributes, Entry, Kind};
 
 /// The directory in a snapshot that stands for the volume. The snapshot's own root has no owner and
 /// no mode.

@@ -7,7 +7,7 @@ use aws_lc_rs::digest;
 use rustic_core::{Id, repofile::BlobType};
 use serde::{Deserialize, Serialize};
 use std::{io::Read, num::NonZeroU32, ops::Range};
-use swarm_volumes::VolumeError;
+use swarm_protocol::volumes::VolumeError;
 
 /// A backup holds about six packs in memory.
 pub(crate) const PACK_BYTES: u32 = 8 << 20;

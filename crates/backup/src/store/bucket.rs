@@ -11,8 +11,8 @@ use object_store::{
     path::Path,
 };
 use std::{cell::Cell, io, iter::successors, ops::Range, time::Duration};
+use swarm_protocol::volumes::VolumeError;
 use swarm_types::backup::BackupTarget;
-use swarm_volumes::VolumeError;
 use tokio::runtime::{Builder, Runtime};
 
 /// A pack takes this long at 300 kbit/s.

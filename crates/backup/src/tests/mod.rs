@@ -23,11 +23,11 @@ use std::{
     path::{Path, PathBuf},
 };
 use swarm_types::{
-    Timestamp,
+    Labels, Timestamp,
     backup::{BackupKey, BackupTarget},
 };
 use swarm_volumes::{
-    FrozenFiles, Labels,
+    FrozenFiles,
     backup::{Access, Job, Operation, Report, Repository, STATE_REPOSITORY, Snapshot, Transfer},
 };
 

@@ -4,12 +4,10 @@
 //! writes `user:NAME:rw-:ID` and commas.
 
 use super::pax::Records;
-use crate::{
-    error::{Result, refused},
-    tree::Attributes,
-};
+use crate::error::{Result, refused};
 use serde_bytes::ByteBuf;
 use std::collections::BTreeMap;
+use swarm_protocol::volumes::Attributes;
 
 pub(super) const ACCESS_KEY: &str = "SCHILY.acl.access";
 pub(super) const DEFAULT_KEY: &str = "SCHILY.acl.default";

@@ -3,8 +3,7 @@
 use super::{BLOCK_BYTES, padding_after, pax, sparse::FileLayout};
 use crate::{
     error::{Result, refused},
-    messages::CHUNK_BYTES,
-    tree::{Entry, Inode, Kind, read_padded, walk},
+    tree::{Inode, describe_file, read_padded, walk},
 };
 use std::{
     collections::HashMap,
@@ -13,6 +12,7 @@ use std::{
     os::unix::fs::MetadataExt as _,
 };
 use swarm_files::beneath::Directory;
+use swarm_protocol::volumes::{CHUNK_BYTES, Entry, Kind};
 use tar::{EntryType, Header};
 
 /// The memory for the paths of files with several links. The export fails beyond it.
@@ -58,7 +58,7 @@ fn write_entry(
     inode: &Inode,
     original: Option<&Vec<u8>>,
 ) -> Result {
-    let Entry { kind, attributes, .. } = Entry::read(path, inode)?;
+    let Entry { kind, attributes, .. } = describe_file(path, inode)?;
     let (entry_type, link) = match &kind {
         Kind::File if original.is_some() => (EntryType::Link, original),
         Kind::File => (EntryType::Regular, None),

@@ -8,9 +8,8 @@ use super::{
     sparse::{self, FileLayout},
 };
 use crate::{
-    error::{Result, VolumeError, refused},
-    messages::CHUNK_BYTES,
-    tree::{Attributes, Entry, Kind, TreeBuilder, require_space},
+    error::{Result, refused},
+    tree::{TreeBuilder, require_space},
 };
 use std::{
     fs::File,
@@ -18,6 +17,7 @@ use std::{
     mem::take,
     os::unix::fs::FileExt as _,
 };
+use swarm_protocol::volumes::{Attributes, CHUNK_BYTES, Entry, Kind, VolumeError};
 use swarm_types::read_limit::TAR_HEADER_BYTES_MAX;
 use tar::{EntryType, Header};
 

@@ -12,11 +12,9 @@ mod sparse;
 pub(crate) use export::write_archive;
 pub use import::read_archive;
 
-use crate::{
-    error::VolumeError,
-    messages::{Channel, Message},
-};
+use crate::channel::Channel;
 use std::io::{self, Cursor, Read, Write};
+use swarm_protocol::volumes::{Message, VolumeError};
 
 const BLOCK_BYTES: usize = 512;
 

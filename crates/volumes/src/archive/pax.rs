@@ -1,8 +1,8 @@
 //! The records of an extended header: `LENGTH KEY=VALUE\n`, where the length counts the whole
 //! record.
 
-use crate::tree::Time;
 use std::{collections::BTreeMap, str::FromStr};
+use swarm_protocol::volumes::Time;
 
 pub(super) const XATTR_PREFIX: &str = "SCHILY.xattr.";
 /// bsdtar repeats each attribute under this prefix.

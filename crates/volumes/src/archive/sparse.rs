@@ -6,10 +6,11 @@
 
 use super::{BLOCK_BYTES, padding_after, pax};
 use crate::{
-    error::{Result, VolumeError, refused},
+    error::{Result, refused},
     tree::{data_between, find_holes},
 };
 use std::{fs::File, io::Read, ops::Range};
+use swarm_protocol::volumes::VolumeError;
 
 pub(super) const NAME_KEY: &str = "GNU.sparse.name";
 const SIZE_KEY: &str = "GNU.sparse.realsize";

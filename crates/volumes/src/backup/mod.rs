@@ -8,9 +8,7 @@ mod frames;
 mod job;
 mod process;
 
-pub use crate::tree::{
-    Attributes, Entry, Kind, TreeBuilder, data_between, require_space, whole_blocks,
-};
+pub use crate::tree::{TreeBuilder, data_between, require_space, whole_blocks};
 pub use frames::{read_frame, write_frame};
 pub use job::{
     Access, Event, GrowthLimit, Job, LATEST_SNAPSHOT, Operation, Progress, Report, Repository,

@@ -8,7 +8,7 @@ use super::{
     frames::{read_frame, write_frame},
     job::{Event, Job, Progress, Report},
 };
-use crate::error::{Result, VolumeError, refused};
+use crate::error::{Result, refused};
 use serde_bytes::Bytes;
 use std::{
     io::{self, Write},
@@ -17,6 +17,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
+use swarm_protocol::volumes::VolumeError;
 
 /// Bounds the memory for one message of a stream.
 const INPUT_BYTES_MAX: usize = 1 << 20;

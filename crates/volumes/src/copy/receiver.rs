@@ -2,19 +2,21 @@
 
 use super::{SMALL_FILE_BYTES_MAX, WINDOW_BLOCKS, staged_file::StagedFile, stamp};
 use crate::{
-    error::{Result, VolumeError, refused},
-    messages::{Channel, CopyMessage, FileVersion, StagedState},
-    tree::{Entry, Kind, TreeBuilder, digest, read_padded, require_space, short_hex},
+    channel::Channel,
+    error::{Result, refused},
+    tree::{TreeBuilder, digest, read_padded, require_space, short_hex},
 };
 use rustix::fs::FallocateFlags;
 use std::{
     collections::HashSet,
     ffi::OsStr,
     fs::File,
+    io,
     os::unix::{ffi::OsStrExt as _, fs::FileExt as _},
     path::{Path, PathBuf},
 };
 use swarm_files::{beneath::Directory, ignore_not_found};
+use swarm_protocol::volumes::{CopyMessage, Entry, FileVersion, Kind, StagedState, VolumeError};
 
 const CONTENTS_NAME: &str = "contents";
 const STAMPS_NAME: &str = "stamps";
@@ -180,7 +182,8 @@ impl FileStore {
                         FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
                         hole.start,
                         hole.end - hole.start,
-                    )?;
+                    )
+                    .map_err(io::Error::from)?;
                 }
                 CopyMessage::EndOfFile { is_stamp_reliable } => {
                     staged.file.set_len(version.bytes)?;

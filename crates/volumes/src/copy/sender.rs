@@ -2,12 +2,15 @@
 
 use super::{SMALL_FILE_BYTES_MAX, WINDOW_BLOCKS, stamp};
 use crate::{
-    error::{Result, VolumeError},
-    messages::{CHUNK_BYTES, Channel, CopyMessage, FileVersion, Pass, StagedState},
-    tree::{Digest, Entry, Fingerprint, Inode, digest, next_extent, read_padded, walk},
+    channel::Channel,
+    error::Result,
+    tree::{Fingerprint, Inode, describe_file, digest, next_extent, read_padded, walk},
 };
 use std::{fs::File, mem::take, ops::Range, time::SystemTime};
 use swarm_files::beneath::Directory;
+use swarm_protocol::volumes::{
+    CHUNK_BYTES, CopyMessage, Digest, Entry, FileVersion, Pass, StagedState, VolumeError,
+};
 
 /// A batch costs one round trip, and holds a descriptor for each file.
 const BATCH_ENTRIES_MAX: usize = 128;
@@ -36,7 +39,7 @@ pub(crate) fn send_files(
 
     walk(root, &mut |path, inode| {
         fingerprint.add(path, inode);
-        let entry = Entry::read(path, inode).map_err(|error| error.at(path))?;
+        let entry = describe_file(path, inode).map_err(|error| error.at(path))?;
 
         let mut version = None;
         if inode.metadata.is_file() {

@@ -5,15 +5,15 @@
 //! its length tells a pass after a crash where to continue.
 
 use crate::{
-    error::{Result, VolumeError},
-    messages::CHUNK_BYTES,
-    tree::{Digest, digest, read_padded, require_space},
+    error::Result,
+    tree::{digest, read_padded, require_space},
 };
 use std::{
     fs::File,
     io::{self, Read as _, Seek as _, SeekFrom},
     ops::Range,
 };
+use swarm_protocol::volumes::{CHUNK_BYTES, Digest, VolumeError};
 
 pub(super) struct StagedFile {
     pub(super) file: File,

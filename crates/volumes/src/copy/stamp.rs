@@ -3,7 +3,7 @@
 //! The change time alone does not. A write sets it before the data arrives, a store to a mapped
 //! page that is already dirty does not set it, and two writes within one tick get the same time.
 
-use crate::{messages::FileVersion, tree::digest};
+use crate::tree::digest;
 use std::{
     fs::{File, Metadata},
     io,
@@ -11,6 +11,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 use swarm_files::beneath::read_input_text;
+use swarm_protocol::volumes::FileVersion;
 
 /// The coarsest of the file systems below stores whole seconds.
 const SETTLE_SECONDS: i64 = 2;

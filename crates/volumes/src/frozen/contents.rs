@@ -2,11 +2,11 @@
 
 use crate::{
     error::Result,
-    messages::CHUNK_BYTES,
     tree::{next_extent, require_space},
 };
 use serde::{Deserialize, Serialize};
 use std::{fs::File, io, ops::Range, os::unix::fs::FileExt as _};
+use swarm_protocol::volumes::CHUNK_BYTES;
 
 /// A smaller file gets no reflink and no hole. A larger one starts at a multiple of this, which
 /// suits every block size.

@@ -2,7 +2,7 @@
 //! with the tree.
 
 use super::contents::Allocation;
-use crate::{error::Result, tree::Entry};
+use crate::error::Result;
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{File, Metadata},
@@ -11,6 +11,7 @@ use std::{
     path::Path,
 };
 use swarm_files::beneath::{EntryStatus, open_input};
+use swarm_protocol::volumes::Entry;
 
 /// Far above a path of 200 levels and the extended attributes of a file. A longer field means that
 /// the manifest is damaged.

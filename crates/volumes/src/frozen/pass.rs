@@ -6,8 +6,8 @@ use super::{
 };
 use crate::{
     copy::is_stamp_reliable,
-    error::{Result, VolumeError, refused},
-    tree::{DEPTH_MAX, Entry, Inode},
+    error::{Result, refused},
+    tree::{DEPTH_MAX, Inode, describe_file},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -23,6 +23,7 @@ use swarm_files::{
     beneath::{Directory, LinkPolicy, is_refused_link},
     ignore_not_found,
 };
+use swarm_protocol::volumes::VolumeError;
 
 /// A snapshot lists 67 bytes for each 8 MiB of a hole, and each reader of the snapshot parses them.
 /// A copy with more holes fails.
@@ -131,7 +132,7 @@ impl CopyPass<'_> {
     fn copy_entry(&mut self, path: &[u8], inode: &Inode, previous: Option<Record>) -> Result {
         let metadata = &inode.metadata;
         let mut description = Description {
-            entry: Entry::read(path, inode)?,
+            entry: describe_file(path, inode)?,
             device: metadata.dev(),
             inode: metadata.ino(),
             links: metadata.nlink(),

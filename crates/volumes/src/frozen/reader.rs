@@ -1,10 +1,7 @@
 //! Reads a finished copy, also in another process.
 
 use super::manifest::{Description, ManifestReader};
-use crate::{
-    error::Result,
-    tree::{Entry, find_holes},
-};
+use crate::{error::Result, tree::find_holes};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::VecDeque,
@@ -16,6 +13,7 @@ use std::{
     sync::Arc,
 };
 use swarm_files::beneath::open_input;
+use swarm_protocol::volumes::Entry;
 
 /// Names the descriptors of the process that holds a copy.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -1,14 +1,14 @@
 //! What the operations need from the container engine.
 
 use super::directories::open_data;
-use crate::{
-    error::{Result, refused},
-    messages::Labels,
-};
+use crate::error::{Result, refused};
 use serde::Deserialize;
 use std::{io::Read, path::PathBuf, process::Command};
 use swarm_files::ignore_not_found;
-use swarm_types::deploy::{ComposeMount, SurveyRequest};
+use swarm_types::{
+    Labels,
+    deploy::{ComposeMount, SurveyRequest},
+};
 
 pub trait Engine: Send + Sync {
     fn list_volumes(&self, filters: &str) -> Result<Vec<EngineVolume>>;

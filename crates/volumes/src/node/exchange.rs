@@ -12,17 +12,7 @@ use super::{
 };
 use crate::error::{Result, refused};
 use std::path::Path;
-
-#[must_use]
-pub fn replaced_volume_name(volume: &str, attempt: u64) -> String {
-    format!("{volume}.replaced.{attempt}")
-}
-
-/// The inverse of [`replaced_volume_name`].
-#[must_use]
-pub fn replaced_volume_origin(name: &str) -> Option<&str> {
-    name.rsplit_once(".replaced.").map(|(volume, _)| volume)
-}
+use swarm_protocol::volumes::replaced_volume_name;
 
 /// Returns the attempt of the volume's last move, if it has begun an exchange that no abort has
 /// undone.

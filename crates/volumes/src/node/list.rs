@@ -4,7 +4,6 @@
 use super::{directories::open_data, engine::Engine, scope::had_driver_options, staging::Staging};
 use crate::{
     error::{Result, refused},
-    messages::ListedVolume,
     tree::walk,
 };
 use std::{
@@ -12,6 +11,7 @@ use std::{
     path::Path,
     time::{Duration, Instant},
 };
+use swarm_protocol::volumes::ListedVolume;
 
 /// The volumes that are not measured by then have no size.
 const TIME_LIMIT: Duration = Duration::from_secs(5);

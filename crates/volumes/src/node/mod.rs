@@ -14,7 +14,7 @@ mod survey;
 
 pub use backups::{FreezeJournal, run_freezer};
 pub use engine::{Container, ContainerMounts, ContainerState, Engine, EngineVolume};
-pub use exchange::{last_exchange_attempt, replaced_volume_name, replaced_volume_origin};
+pub use exchange::last_exchange_attempt;
 pub use identity::{CopyMarker, VolumeDirectory};
 pub use list::measure_volume;
 pub use receipt::last_sent_attempt;
@@ -23,8 +23,8 @@ pub use staging::{LABEL_DESTINATION, import_staging_name, unfinished_import};
 
 use crate::{
     archive::{ArchiveStream, read_archive, write_archive},
-    error::{Result, VolumeError, refused},
-    messages::{Channel, Duplex, Labels, Message, Pass, Request, RestoreRequest, check_name},
+    channel::{Channel, Duplex},
+    error::{Result, refused},
     tree::{Fingerprint, TreeBuilder},
 };
 use directories::open_data;
@@ -36,7 +36,8 @@ use std::{
     sync::{Condvar, Mutex},
     time::{Duration, SystemTime},
 };
-use swarm_types::claims::is_bind_path;
+use swarm_protocol::volumes::{Message, Pass, Request, RestoreRequest, VolumeError, check_name};
+use swarm_types::{Labels, claims::is_bind_path};
 
 /// Longer than a node needs to notice that the manager of the previous operation is gone.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);

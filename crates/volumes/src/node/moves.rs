@@ -8,12 +8,14 @@ use super::{
     staging::{Staging, TREE_NAME, sync_volume},
 };
 use crate::{
+    channel::Channel,
     copy::{receive_files, send_files},
-    error::{Result, VolumeError, refused},
-    messages::{Channel, CopyMessage, Labels, Pass},
+    error::{Result, refused},
     tree::{Fingerprint, TreeBuilder},
 };
 use std::{io::ErrorKind, time::SystemTime};
+use swarm_protocol::volumes::{CopyMessage, Pass, VolumeError};
+use swarm_types::Labels;
 
 pub(super) fn send(
     engine: &dyn Engine,

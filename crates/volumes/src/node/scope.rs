@@ -7,13 +7,12 @@
 //! The moves, the exports and the imports accept only plain volumes anyway.
 
 use super::engine::{ContainerMounts, ContainerState, Engine, EngineVolume};
-use crate::{
-    error::{Result, VolumeError, refused},
-    messages::{DumpRequest, Labels, Request, RestoreRequest},
-};
+use crate::error::{Result, refused};
 use std::path::Path;
 use swarm_files::beneath::{LinkPolicy, is_refused_link, real_path};
+use swarm_protocol::volumes::{DumpRequest, Request, RestoreRequest, VolumeError};
 use swarm_types::{
+    Labels,
     access::{LABEL_VOLUME_OWNER, MountScope, PauseScope, stack_of},
     claims::is_bind_path,
 };

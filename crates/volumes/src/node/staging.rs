@@ -8,11 +8,11 @@ use super::{
 };
 use crate::{
     error::{Result, refused},
-    messages::Labels,
     tree::short_hex,
 };
-use std::{fs::File, path::Path, time::SystemTime};
+use std::{fs::File, io, path::Path, time::SystemTime};
 use swarm_files::{beneath::Directory, ignore_not_found};
+use swarm_types::Labels;
 
 /// Names the volume that the data is for.
 pub const LABEL_DESTINATION: &str = "com.docker.swarm.incoming-volume";
@@ -77,7 +77,7 @@ impl Staging {
     }
 
     pub(super) fn sync(&self) -> Result {
-        Ok(rustix::fs::syncfs(&self.handle)?)
+        Ok(rustix::fs::syncfs(&self.handle).map_err(io::Error::from)?)
     }
 
     /// Empties `volume`. Its files are deleted with the staging volume.

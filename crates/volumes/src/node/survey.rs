@@ -1,7 +1,7 @@
 //! Reports which paths and volumes of a Compose project this node has. Reads no file.
 
 use super::Engine;
-use crate::{error::Result, messages::check_name};
+use crate::error::Result;
 use std::{
     collections::BTreeMap,
     io::{self, ErrorKind},
@@ -9,6 +9,7 @@ use std::{
     path::Path,
 };
 use swarm_files::beneath::{Directory, Inode, LinkPolicy, is_refused_link};
+use swarm_protocol::volumes::check_name;
 use swarm_types::{
     claims::is_bind_path,
     deploy::{NodeSurvey, SourceContent, SurveyRequest, is_placeholder},

@@ -3,7 +3,7 @@
 mod archives;
 mod moves;
 
-use crate::{error::Result, messages::Channel as _, tree::walk, *};
+use crate::{channel::Channel as _, error::Result, tree::walk, *};
 use rustix::io::Errno;
 use std::{
     collections::BTreeMap,
@@ -16,6 +16,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_files::beneath::{Directory, LinkPolicy};
+use swarm_protocol::volumes::{Message, Pass, Request, VolumeError};
+use swarm_types::Labels;
 
 pub(crate) const NAME: &str = "data";
 /// The ACL has a mask, so a new file in the directory would inherit it.

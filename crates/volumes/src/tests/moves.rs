@@ -1,9 +1,9 @@
 use super::*;
-use crate::messages::CopyMessage;
 use std::{
     net::Shutdown,
     os::{fd::AsRawFd as _, unix::fs::FileExt as _},
 };
+use swarm_protocol::volumes::CopyMessage;
 
 fn final_pass(attempt: u64) -> Pass {
     Pass {

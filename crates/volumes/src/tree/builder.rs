@@ -1,10 +1,11 @@
 //! Builds a new tree from entries that an archive or another node supplies.
 
-use super::entry::{Entry, Kind, times_of};
+use super::entry::{apply_attributes, times_of};
 use crate::error::{Result, refused};
 use std::{
     ffi::OsStr,
     fs::File,
+    io,
     os::{
         fd::AsFd,
         unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
@@ -15,6 +16,7 @@ use swarm_files::{
     beneath::{DEPTH_MAX, Directory, FileType, Inode},
     ignore_not_found,
 };
+use swarm_protocol::volumes::{Entry, Kind};
 
 /// A copy fails before it leaves less than this, or a twentieth of a small disk, to the tasks and
 /// the manager of the node.
@@ -92,7 +94,7 @@ impl TreeBuilder {
     ) -> Result {
         let inode = self.insert(&entry.path, entry.kind == Kind::Directory, create);
         inode
-            .and_then(|inode| entry.attributes.apply(&inode))
+            .and_then(|inode| apply_attributes(&entry.attributes, &inode))
             .map_err(|error| error.at(&entry.path))
     }
 
@@ -179,7 +181,7 @@ fn pin_new_file(parent: &Directory, name: &OsStr, kind: FileType) -> Result<Inod
 
 /// Checks the file system of an open file or directory.
 pub fn require_space(file: &impl AsFd) -> Result {
-    let disk = rustix::fs::fstatvfs(file)?;
+    let disk = rustix::fs::fstatvfs(file).map_err(io::Error::from)?;
     let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVED_BYTES
         && disk.f_bavail < disk.f_blocks / 20;
     let lacks_inodes = disk.f_favail < disk.f_files / 100;
@@ -189,7 +191,7 @@ pub fn require_space(file: &impl AsFd) -> Result {
 
 /// Returns how much a copy may write before [`require_space`] fails.
 pub(crate) fn usable_bytes(file: &impl AsFd) -> Result<u64> {
-    let disk = rustix::fs::fstatvfs(file)?;
+    let disk = rustix::fs::fstatvfs(file).map_err(io::Error::from)?;
     let reserved = RESERVED_BYTES.min((disk.f_blocks / 20).saturating_mul(disk.f_frsize));
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserved))
 }

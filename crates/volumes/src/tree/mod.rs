@@ -8,10 +8,9 @@ mod walk;
 
 pub(crate) use builder::usable_bytes;
 pub use builder::{TreeBuilder, require_space};
-pub(crate) use entry::Time;
-pub use entry::{Attributes, Entry, Kind};
+pub(crate) use entry::describe_file;
 pub(crate) use extents::{next_extent, read_padded};
 pub(crate) use holes::find_holes;
 pub use holes::{data_between, whole_blocks};
 pub(crate) use swarm_files::beneath::{DEPTH_MAX, Inode};
-pub(crate) use walk::{Digest, Fingerprint, digest, short_hex, walk};
+pub(crate) use walk::{Fingerprint, digest, short_hex, walk};

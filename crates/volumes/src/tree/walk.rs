@@ -1,6 +1,6 @@
 //! Visits the files of a tree, and detects that a tree has changed.
 
-use crate::error::{Result, VolumeError, refused};
+use crate::error::{Result, refused};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _};
@@ -8,8 +8,8 @@ use swarm_files::{
     beneath::{DEPTH_MAX, Directory, Inode},
     ignore_not_found,
 };
+use swarm_protocol::volumes::{Digest, VolumeError};
 
-pub(crate) type Digest = serde_bytes::ByteArray<32>;
 type Visitor<'a> = dyn FnMut(&[u8], &Inode) -> Result + 'a;
 
 pub(crate) fn digest(data: &[u8]) -> Digest {

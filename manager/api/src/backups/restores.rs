@@ -17,9 +17,9 @@ use swarm_admission::{
 use swarm_planner::{
     RestoreRequest, StartedRestore, VolumeError, move_status, start_restore, volume_uses,
 };
+use swarm_protocol::volumes::{check_name, replaced_volume_name};
 use swarm_state::{BackupSource, RestoreKind, State, VolumeMove};
 use swarm_types::{Timestamp, claims::is_bind_path, volumes::StartedVolumeMove};
-use swarm_volumes::{check_name, replaced_volume_name};
 
 pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult {
     let volume = request.target.as_str();

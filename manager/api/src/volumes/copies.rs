@@ -13,10 +13,12 @@ use swarm_admission::{
 };
 use swarm_nodes::streams::volumes::{ProvenRequest, VolumeStream, list_volumes};
 use swarm_planner::{volume_users, volume_uses};
-use swarm_protocol::Subject;
+use swarm_protocol::{
+    Subject,
+    volumes::{VolumeError, check_name},
+};
 use swarm_state::{Change, CopyState, Node, Object, State, Volume, VolumeCopy};
 use swarm_types::access::AuditRecord;
-use swarm_volumes::{VolumeError, check_name};
 
 /// The record changes last, so a repetition completes an interrupted request.
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {

@@ -14,10 +14,12 @@ use swarm_admission::{
 use swarm_engine_api::Filters;
 use swarm_nodes::streams::volumes::{LIST_TIMEOUT, list_volumes, silent};
 use swarm_planner::volume_users;
-use swarm_protocol::restriction::LABEL_VOLUME_OWNER;
+use swarm_protocol::{
+    restriction::LABEL_VOLUME_OWNER,
+    volumes::{ListedVolume, VolumeError},
+};
 use swarm_state::{CopyState, State};
-use swarm_types::{NodeId, STACK_LABEL, claims::is_bind_path};
-use swarm_volumes::{Labels, ListedVolume, VolumeError};
+use swarm_types::{Labels, NodeId, STACK_LABEL, claims::is_bind_path};
 use tokio::time::{Instant, timeout_at};
 
 const CONCURRENT_NODES_MAX: usize = 128;
@@ -257,7 +259,7 @@ fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
     let text = match copy.map(|copy| copy.state) {
         _ if is_staging => "incomplete",
         Some(CopyState::Kept) => "kept copy",
-        None if swarm_volumes::replaced_volume_origin(&name).is_some() => "kept copy",
+        None if swarm_protocol::volumes::replaced_volume_origin(&name).is_some() => "kept copy",
         _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",
         _ => copy.and_then(|copy| copy.problem()).unwrap_or_default(),
     };

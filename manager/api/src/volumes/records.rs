@@ -16,12 +16,12 @@ use swarm_planner::{
     VolumeError, adopt_slot_volume, adopt_volume, cancel_move, forget_volume, move_status,
     start_move, volume_uses,
 };
+use swarm_protocol::volumes::replaced_volume_name;
 use swarm_state::{Node, State, VolumeMove};
 use swarm_types::{
     claims::is_bind_path,
     volumes::{StartedVolumeMove, VolumeUse},
 };
-use swarm_volumes::replaced_volume_name;
 use tokio::time::timeout;
 
 /// Leaves the write enough of the time of its request.

@@ -38,12 +38,12 @@ use swarm_access::proofs::TaskProof;
 use swarm_protocol::{
     images::{ImageRequest, ImageSearch, ImageSearchRequest},
     node_stream::{AccessRecord, CallDelivery, NodeSummary, OpenStreamQuery},
+    volumes::VolumeError,
 };
 use swarm_rpc::node_stream::{ByteStream, QUEUED_CHUNKS_MAX, node_stream};
 use swarm_state::State;
 use swarm_store::Store;
 use swarm_types::{NodeId, NodeState, StreamId, limits::truncate_status_text};
-use swarm_volumes::VolumeError;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{sleep, timeout},

@@ -1,9 +1,7 @@
 //! Says what a snapshot holds. A label beside those of the volume stores it.
 
-use crate::{
-    error::{Result, refused},
-    messages::Labels,
-};
+use crate::error::{Result, refused};
+use swarm_types::Labels;
 
 const LABEL: &str = "com.docker.swarm.backup-contents";
 

@@ -7,13 +7,15 @@ use super::{
 use crate::{
     archive::read_archive,
     backup::{BackupProcess, Transfer},
-    error::{Result, VolumeError, refused},
-    messages::{Duplex, Labels, RestoreRequest},
+    channel::Duplex,
+    error::{Result, refused},
     node::{scope::check_origin, staging::TREE_NAME},
     tree::{TreeBuilder, usable_bytes},
 };
 use std::{io, thread};
 use swarm_files::beneath::{Directory, Inode, descriptor_path};
+use swarm_protocol::volumes::{RestoreRequest, VolumeError};
+use swarm_types::Labels;
 
 /// What a restore must know besides the files.
 pub(crate) struct RestoredTree {
@@ -81,7 +83,8 @@ fn unpack_archive(process: BackupProcess, tree: &TreeBuilder) -> Result {
         drop(output);
 
         let unpacked = unpacking.join().expect("an archive causes no panic");
-        let is_pipe_broken = restored == Err(VolumeError::from(rustix::io::Errno::PIPE));
+        let broken_pipe = io::Error::from(rustix::io::Errno::PIPE);
+        let is_pipe_broken = restored == Err(VolumeError::from(broken_pipe));
         if is_pipe_broken { unpacked.and(restored) } else { restored.and(unpacked) }
     })
 }

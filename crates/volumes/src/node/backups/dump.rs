@@ -8,8 +8,8 @@ use super::{
 use crate::{
     archive::read_archive,
     backup::{BackupProcess, Transfer},
+    channel::{Channel as _, Duplex},
     error::{Result, refused},
-    messages::{CHUNK_BYTES, Channel as _, DumpRequest, Duplex, Message},
     node::engine::Engine,
 };
 use std::{
@@ -20,6 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_files::beneath::Directory;
+use swarm_protocol::volumes::{CHUNK_BYTES, DumpRequest, Message};
 
 /// This much of the output decides whether it is an archive of the volume.
 const HEAD_BYTES: usize = 1 << 20;

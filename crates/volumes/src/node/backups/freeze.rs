@@ -3,7 +3,7 @@
 
 use super::{cgroup::CgroupFreezer, journal::FreezeJournal, source::DataPath};
 use crate::{
-    error::{Result, VolumeError, refused},
+    error::{Result, refused},
     frozen::{FrozenFiles, check_space},
     node::{
         engine::{ContainerMounts, ContainerState, Engine},
@@ -17,6 +17,7 @@ use std::{
     thread,
     time::{Duration, Instant, SystemTime},
 };
+use swarm_protocol::volumes::VolumeError;
 use swarm_types::access::PauseScope;
 
 /// A longer first pass is repeated, because many files have changed meanwhile.

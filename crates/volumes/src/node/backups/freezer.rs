@@ -6,9 +6,9 @@
 use super::freeze::{Freeze, FreezeOrder};
 use crate::{
     backup::{read_frame, write_frame},
-    error::{Result, VolumeError, refused},
+    channel::Channel,
+    error::{Result, refused},
     frozen::{FrozenCopy, FrozenFiles},
-    messages::{Channel, Message},
     node::engine::Engine,
 };
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,7 @@ use std::{
     thread,
     time::Duration,
 };
+use swarm_protocol::volumes::{Message, VolumeError};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// The agent kills a process that is silent for this long.

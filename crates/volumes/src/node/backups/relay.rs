@@ -2,8 +2,8 @@
 
 use crate::{
     backup::{BackupProcess, Job, Snapshot, Transfer, program_path},
-    error::{Result, VolumeError},
-    messages::{Channel as _, Duplex, Message},
+    channel::{Channel as _, Duplex},
+    error::Result,
 };
 use std::{
     io::{self, Read as _, Write as _},
@@ -11,6 +11,7 @@ use std::{
     os::unix::net::UnixStream,
     thread,
 };
+use swarm_protocol::volumes::{Message, VolumeError};
 
 /// About what a socket buffers.
 const PART_BYTES_MAX: usize = 256 << 10;

@@ -7,7 +7,6 @@ use super::{
 };
 use crate::{
     error::{Result, refused},
-    messages::{Labels, RestoreRequest},
     node::{
         engine::{Engine, EngineVolume, find_plain, require_stopped_users},
         exchange,
@@ -22,7 +21,8 @@ use serde::{Deserialize, Serialize};
 use swarm_files::{
     Durability, FileMode, Format, OnDamage, beneath::Directory, declare_record, ignore_not_found,
 };
-use swarm_types::claims::is_bind_path;
+use swarm_protocol::volumes::RestoreRequest;
+use swarm_types::{Labels, claims::is_bind_path};
 
 /// Takes the place of the source node in a receipt.
 const ORIGIN: &str = "backup";

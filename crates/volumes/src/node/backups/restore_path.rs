@@ -17,11 +17,9 @@ use super::{
     source::{DataPath, is_mount_point},
 };
 use crate::{
-    error::{Result, VolumeError, refused},
-    messages::RestoreRequest,
+    error::{Result, refused},
     node::{
         engine::{ContainerState, Engine},
-        exchange::replaced_volume_name,
         staging::TREE_NAME,
     },
     tree::Fingerprint,
@@ -29,6 +27,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{
     ffi::{OsStr, OsString},
+    io,
     os::unix::fs::MetadataExt as _,
     path::Path,
 };
@@ -37,6 +36,7 @@ use swarm_files::{
     beneath::{Directory, FileId, Inode, LinkPolicy},
     declare_record, ignore_not_found,
 };
+use swarm_protocol::volumes::{RestoreRequest, VolumeError, replaced_volume_name};
 
 /// The complete files.
 const STAGED_NAME: &str = "staged";
@@ -350,7 +350,7 @@ impl PathStaging {
         } else {
             staging.rename(TREE_NAME, staging, STAGED_NAME)?;
         }
-        rustix::fs::syncfs(&handle)?;
+        rustix::fs::syncfs(&handle).map_err(io::Error::from)?;
 
         let staged = staging.pin(STAGED_NAME)?;
         let record = PathRecord {

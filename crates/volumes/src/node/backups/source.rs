@@ -3,7 +3,6 @@
 use crate::{
     error::{Result, refused},
     frozen::SourceTree,
-    messages::{Labels, check_name},
     node::{
         engine::{ContainerMounts, Engine, EngineVolume},
         scope::label_origin,
@@ -15,7 +14,8 @@ use swarm_files::{
     beneath::{Directory, Inode, LinkPolicy, real_path},
     ignore_not_found,
 };
-use swarm_types::claims::is_bind_path;
+use swarm_protocol::volumes::check_name;
+use swarm_types::{Labels, claims::is_bind_path};
 
 /// Where the data with one name is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

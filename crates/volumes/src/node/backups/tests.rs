@@ -10,7 +10,7 @@ use super::{
 use crate::{
     ContainerMounts,
     ContainerState::{self, Paused, Running, Stopped},
-    CopyMarker, Engine as _, FrozenFiles, Labels, RestoreRequest, VolumeDirectory,
+    CopyMarker, Engine as _, FrozenFiles, VolumeDirectory,
     archive::read_archive,
     error::{Result, refused},
     frozen::SourceTree,
@@ -26,7 +26,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_files::beneath::{Directory, LinkPolicy};
-use swarm_types::{TaskId, access::PauseScope};
+use swarm_protocol::volumes::RestoreRequest;
+use swarm_types::{Labels, TaskId, access::PauseScope};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

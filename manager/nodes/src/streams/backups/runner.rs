@@ -19,11 +19,11 @@ use std::{
     },
     time::Duration,
 };
+use swarm_protocol::volumes::{CHUNK_BYTES, VolumeError};
 use swarm_state::{SavedImage, State};
 use swarm_types::{Labels, Timestamp};
-use swarm_volumes::{
-    CHUNK_BYTES, VolumeError,
-    backup::{Access, BackupProcess, Operation, Report, Repository, Snapshot, Transfer},
+use swarm_volumes::backup::{
+    Access, BackupProcess, Operation, Report, Repository, Snapshot, Transfer,
 };
 use tokio::time::timeout;
 

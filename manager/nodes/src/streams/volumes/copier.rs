@@ -10,8 +10,8 @@ use crate::streams::{
 };
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use std::sync::atomic::{AtomicU64, Ordering};
+use swarm_protocol::volumes::{Message, VolumeError};
 use swarm_types::NodeId;
-use swarm_volumes::{Message, VolumeError};
 
 /// The second pass copies what has changed during the first, which may take hours.
 const WARM_PASSES: usize = 2;

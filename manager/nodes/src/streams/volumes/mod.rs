@@ -1,4 +1,4 @@
-//! The manager's end of an operation on the volumes of a node ([`swarm_volumes`]).
+//! The manager's end of an operation on the volumes of a node ([`swarm_protocol::volumes`]).
 
 mod copier;
 pub mod orders;
@@ -15,14 +15,16 @@ use hyper::{client::conn::http1, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
 use std::time::Duration;
 use swarm_access::proofs::TaskProof;
-use swarm_protocol::node_stream::OpenStreamQuery;
+use swarm_protocol::{
+    node_stream::OpenStreamQuery,
+    volumes::{ListedVolume, MESSAGE_BYTES_MAX, Message, Request, STREAM_PATH, VolumeError},
+};
 use swarm_rpc::node_stream::ByteStream;
 use swarm_types::{
     NodeId,
     deploy::{NodeSurvey, SurveyRequest},
     limits::truncate_status_text,
 };
-use swarm_volumes::{ListedVolume, MESSAGE_BYTES_MAX, Message, Request, STREAM_PATH, VolumeError};
 use tokio::{
     io::{ReadHalf, WriteHalf},
     time::timeout,

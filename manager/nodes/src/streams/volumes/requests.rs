@@ -8,12 +8,12 @@ use crate::streams::{
     volumes::orders::{CopyOrder, UndoOrder},
 };
 use swarm_access::proofs::{DumpProof, FreezeProof, MountProof, Reading, Writing};
+use swarm_protocol::volumes::{DumpRequest, Pass, Request, RestoreRequest};
 use swarm_types::{
-    NodeId,
+    Labels, NodeId,
     access::{MountScope, PauseScope},
     deploy::SurveyRequest,
 };
-use swarm_volumes::{DumpRequest, Labels, Pass, Request, RestoreRequest};
 
 pub struct ProvenRequest {
     node: NodeId,

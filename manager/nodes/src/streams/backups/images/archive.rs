@@ -12,8 +12,10 @@ use std::{
     ops::Range,
     sync::atomic::{AtomicU64, Ordering},
 };
-use swarm_protocol::images::{ImageManifest, ImageName};
-use swarm_volumes::VolumeError;
+use swarm_protocol::{
+    images::{ImageManifest, ImageName},
+    volumes::VolumeError,
+};
 use tokio::sync::mpsc;
 
 const BLOCK_BYTES: usize = 512;

@@ -9,9 +9,11 @@ use futures_util::{
 };
 use serde::de::DeserializeOwned;
 use std::{future::ready, time::Duration};
-use swarm_protocol::images::{MANIFEST_BYTES_MAX, TransferStatus};
+use swarm_protocol::{
+    images::{MANIFEST_BYTES_MAX, TransferStatus},
+    volumes::VolumeError,
+};
 use swarm_types::limits::truncate_status_text;
-use swarm_volumes::VolumeError;
 
 /// An engine may save a large image before the first byte. The pings of its connection detect a
 /// dead node much earlier.

@@ -16,15 +16,15 @@ use std::{
     io::{self, Write as _},
     sync::atomic::AtomicU64,
 };
-use swarm_protocol::images::{
-    ImageManifest, ImageName, ImagePart, ImageRequest, ImageSearchRequest, SearchMethod,
+use swarm_protocol::{
+    images::{ImageManifest, ImageName, ImagePart, ImageRequest, ImageSearchRequest, SearchMethod},
+    volumes::VolumeError,
 };
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
 use swarm_state::{SavedImage, State};
 use swarm_types::{Labels, Timestamp};
-use swarm_volumes::{
-    VolumeError,
-    backup::{Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path},
+use swarm_volumes::backup::{
+    Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path,
 };
 use tokio::{sync::mpsc, task::spawn_blocking};
 

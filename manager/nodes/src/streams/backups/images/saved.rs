@@ -14,13 +14,15 @@ use std::{
     sync::{Mutex, MutexGuard},
     time::{Duration, Instant},
 };
-use swarm_protocol::images::{ImageCopy, ImageManifest, ImageName, ImagePart, ImageSource};
+use swarm_protocol::{
+    images::{ImageCopy, ImageManifest, ImageName, ImagePart, ImageSource},
+    volumes::VolumeError,
+};
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
 use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, BackupSubject, SavedImage, State};
 use swarm_types::{NodeId, Platform};
-use swarm_volumes::{
-    VolumeError,
-    backup::{Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path},
+use swarm_volumes::backup::{
+    Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;

@@ -3,10 +3,12 @@
 use super::saved::SavedArchive;
 use crate::streams::images::rules::{image_of, role_of};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use swarm_protocol::images::{FindImageResponse, ImageName, ImageQuery};
+use swarm_protocol::{
+    images::{FindImageResponse, ImageName, ImageQuery},
+    volumes::VolumeError,
+};
 use swarm_state::{SavedImage, State};
 use swarm_types::{NodeId, NodeState, Role, TaskState};
-use swarm_volumes::VolumeError;
 
 /// Each failure of a node restarts the archive.
 const NODES_PER_IMAGE_MAX: usize = 3;

@@ -18,6 +18,7 @@ use std::{
 use swarm_protocol::{
     images::*,
     node_stream::{AccessRecord, CallDelivery},
+    volumes::VolumeError,
 };
 use swarm_state::{
     BackupSettings, BackupSnapshot, BackupSource, BackupSubject, Batch, Change, Node, Object,
@@ -27,7 +28,6 @@ use swarm_store::testing::LocalLog;
 use swarm_types::{
     Actor, BackupSourceId, NodeId, Platform, Role, StreamId, Timestamp, backup::BackupKey,
 };
-use swarm_volumes::VolumeError;
 
 const LAYER: &str = "the files of a layer";
 const NOW: Timestamp = Timestamp::from_nanos(7);

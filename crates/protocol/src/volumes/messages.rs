@@ -1,19 +1,15 @@
 //! The messages of a volume stream. Each is a four-byte big-endian length and that many bytes of
 //! MessagePack.
 
-use crate::{
-    error::{Result, VolumeError, refused},
-    tree::{Digest, Entry},
+use super::{
+    entry::Entry,
+    error::{Result, VolumeError},
 };
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
-use std::{
-    collections::BTreeMap,
-    io::{self, Read, Write},
-    ops::Range,
-    time::Duration,
-};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 use swarm_types::{
+    Labels,
     access::{MountScope, PauseScope},
     deploy::{NodeSurvey, SurveyRequest},
 };
@@ -25,7 +21,8 @@ pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// The largest unit in which files are compared and sent.
 pub const CHUNK_BYTES: usize = 64 << 10;
 
-pub type Labels = BTreeMap<String, String>;
+/// A SHA-256 digest.
+pub type Digest = serde_bytes::ByteArray<32>;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
@@ -187,15 +184,15 @@ pub enum CopyMessage {
 /// A regular file of the source.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FileVersion {
-    pub(crate) device: u64,
-    pub(crate) inode: u64,
-    pub(crate) bytes: u64,
+    pub device: u64,
+    pub inode: u64,
+    pub bytes: u64,
     /// Covers the size and the times.
-    pub(crate) stamp: Digest,
+    pub stamp: Digest,
     /// Of all contents, for a small file with a reliable stamp in a move back. It saves the round
     /// trip of a comparison.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) digest: Option<Digest>,
+    pub digest: Option<Digest>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -217,86 +214,4 @@ impl Message {
         decoder.set_max_depth(16);
         Self::deserialize(&mut decoder).map_err(|_| VolumeError::unexpected_message())
     }
-}
-
-/// Accepts the names that the engine's local driver accepts.
-pub fn check_name(name: &str) -> Result {
-    let is_valid = (2..=255).contains(&name.len())
-        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
-    if is_valid {
-        Ok(())
-    } else {
-        Err(refused(format!("{name:?} is not a valid name for a local volume")))
-    }
-}
-
-/// The node's end of a stream.
-pub(crate) trait Channel {
-    fn send(&mut self, message: Message) -> Result;
-    fn receive(&mut self) -> Result<Message>;
-
-    fn send_copy(&mut self, message: CopyMessage) -> Result {
-        self.send(Message::Copy(message))
-    }
-
-    fn receive_copy(&mut self) -> Result<CopyMessage> {
-        if let Message::Copy(message) = self.receive()? {
-            Ok(message)
-        } else {
-            Err(VolumeError::unexpected_message())
-        }
-    }
-}
-
-impl<S: Read + Write> Channel for S {
-    fn send(&mut self, message: Message) -> Result {
-        let bytes = message.encode();
-        if bytes.len() > MESSAGE_BYTES_MAX {
-            return Err(refused("the response of the node is too large"));
-        }
-
-        let length = (bytes.len() as u32).to_be_bytes();
-        self.write_all(&[&length[..], &bytes].concat()).map_err(broken)?;
-        self.flush().map_err(broken)
-    }
-
-    fn receive(&mut self) -> Result<Message> {
-        let mut length = [0; 4];
-        self.read_exact(&mut length).map_err(broken)?;
-        let length = u32::from_be_bytes(length) as usize;
-        if length > MESSAGE_BYTES_MAX {
-            return Err(VolumeError::unexpected_message());
-        }
-
-        let mut bytes = vec![0; length];
-        self.read_exact(&mut bytes).map_err(broken)?;
-        Message::decode(&bytes)
-    }
-}
-
-/// Joins the two directions of a stream. A relay uses each in a thread of its own.
-pub(crate) struct Duplex<'a> {
-    pub(crate) input: &'a mut (dyn Read + Send),
-    pub(crate) output: &'a mut (dyn Write + Send),
-}
-
-impl Read for Duplex<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.input.read(buffer)
-    }
-}
-
-impl Write for Duplex<'_> {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.output.write(data)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.output.flush()
-    }
-}
-
-fn broken(error: io::Error) -> VolumeError {
-    VolumeError::Interrupted(format!("the stream to the manager broke: {error}"))
 }
