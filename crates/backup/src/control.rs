@@ -10,7 +10,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use swarm_volumes::backup::{Event, Progress, read_frame, write_frame};
+use swarm_backup_job::{Event, Progress, read_frame, write_frame};
 
 /// A progress report also detects that the daemon is gone.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);

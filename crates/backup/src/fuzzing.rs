@@ -16,8 +16,8 @@ use crate::{
 use bytes::Bytes;
 use rustic_core::{Id, repofile::BlobType};
 use std::{cell::RefCell, collections::BTreeMap, num::NonZeroU32, ops::Range};
+use swarm_backup_job::{Event, Repository, read_frame};
 use swarm_types::backup::{BackupKey, BackupTarget};
-use swarm_volumes::backup::{Event, Repository, read_frame};
 
 /// The contents of the chunk that `@chunk` names.
 const CHUNK: &[u8] = b"chunk";

@@ -7,7 +7,7 @@ use crate::{
     server::{ProgressReporter, forget_snapshots, serve_node, verify_repository},
 };
 use std::{os::unix::net::UnixStream, thread};
-use swarm_volumes::backup::{Job, Operation, Report};
+use swarm_backup_job::{Job, Operation, Report};
 
 pub(crate) fn run_job(
     job: Job,

@@ -11,9 +11,9 @@ use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::{io, ops::Range};
+use swarm_backup_job::{Progress, Snapshot};
 use swarm_protocol::volumes::{Entry, VolumeError};
 use swarm_types::Labels;
-use swarm_volumes::backup::{Progress, Snapshot};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {

@@ -6,14 +6,14 @@ use std::{
     io::{self, Read as _, Write as _},
     os::unix::net::UnixStream,
 };
+use swarm_backup_job::{
+    Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Report, Repository, STATE_REPOSITORY,
+    Transfer,
+};
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels, Timestamp,
     backup::{BackupKey, BackupTarget},
-};
-use swarm_volumes::backup::{
-    Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Report, Repository, STATE_REPOSITORY,
-    Transfer,
 };
 use tempfile::TempDir;
 

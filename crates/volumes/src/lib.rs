@@ -30,7 +30,6 @@ mod error;
 mod tree;
 
 mod archive;
-pub mod backup;
 mod copy;
 mod frozen;
 mod node;
@@ -39,10 +38,11 @@ mod node;
 mod tests;
 
 pub use archive::read_archive;
-pub use frozen::{FrozenContents, FrozenCopy, FrozenEntries, FrozenEntry, FrozenFiles};
+pub use frozen::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
 pub use node::last_exchange_attempt;
 pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
     import_staging_name, last_sent_attempt, measure_volume, unfinished_import,
 };
 pub use node::{ContainerMounts, ContainerState, FreezeJournal, had_driver_options, run_freezer};
+pub use tree::{TreeBuilder, data_between, require_space, whole_blocks};

@@ -44,6 +44,8 @@ const UNREACHABLE: &[(&str, &str)] = &[
     // Only the program `swarm-backup` links the code of repositories.
     ("swarm-agent", "swarm-backup"),
     ("swarm-manager", "swarm-backup"),
+    // The manager relays the streams of volumes, and walks no files.
+    ("swarm-manager", "swarm-volumes"),
     // The crate can be published alone.
     ("swarm-template", "swarm-types"),
 ];

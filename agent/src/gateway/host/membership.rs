@@ -14,16 +14,16 @@ use crate::{
 };
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
+use swarm_backup_job::{
+    Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Repository, STATE_REPOSITORY, Transfer,
+    program_path,
+};
 use swarm_engine_api::Query;
 use swarm_protocol::{CLUSTER_PORT, UnlockRequest, volumes::VolumeError};
 use swarm_types::{
     InitRequest,
     backup::{BackupHeader, ClusterRestore},
     limits::STATE_BACKUP_BYTES_MAX,
-};
-use swarm_volumes::backup::{
-    Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Repository, STATE_REPOSITORY, Transfer,
-    program_path,
 };
 
 impl HostApi {

@@ -6,8 +6,8 @@ use crate::{
 };
 use parking_lot::Mutex;
 use std::{io::ErrorKind, os::unix::net::UnixStream, sync::mpsc::SyncSender};
+use swarm_backup_job::{Progress, Snapshot, read_frame, write_frame};
 use swarm_protocol::volumes::VolumeError;
-use swarm_volumes::backup::{Progress, Snapshot, read_frame, write_frame};
 
 pub(super) struct ServerConnection {
     pub(super) progress: Mutex<Progress>,

@@ -13,11 +13,9 @@ use crate::{
 };
 use rustic_core::{DataId, repofile::BlobType};
 use std::{collections::BTreeMap, num::NonZeroU32, ops::Range};
+use swarm_backup_job::FrozenCopy;
 use swarm_protocol::volumes::VolumeError;
-use swarm_volumes::{
-    FrozenCopy,
-    backup::{data_between, whole_blocks},
-};
+use swarm_volumes::{FrozenEntries, data_between, whole_blocks};
 
 /// A database changes pages in place. With restic's chunks of about 1 MiB, its backups would be
 /// three times as large.
@@ -40,7 +38,7 @@ pub(super) struct ChunkLayout {
 impl ChunkLayout {
     pub(super) fn of(copy: &FrozenCopy) -> Result<Self> {
         let mut holes = BTreeMap::new();
-        for (position, frozen) in copy.entries()?.enumerate() {
+        for (position, frozen) in FrozenEntries::open(copy)?.enumerate() {
             let of_file = frozen?.contents.find_holes(FILE_CHUNK_BYTES)?;
             if !of_file.is_empty() {
                 holes.insert(position, of_file);

@@ -8,9 +8,10 @@ use crate::{
 };
 use bytes::Bytes;
 use std::{fs::File, io::Write, ops::Range, os::unix::fs::FileExt as _, path::Path};
+use swarm_backup_job::Snapshot;
 use swarm_files::beneath::{Directory, LinkPolicy};
 use swarm_protocol::volumes::{CHUNK_BYTES, VolumeError};
-use swarm_volumes::backup::{Snapshot, TreeBuilder, require_space};
+use swarm_volumes::{TreeBuilder, require_space};
 
 static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 

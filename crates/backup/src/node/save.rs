@@ -19,12 +19,10 @@ use rustic_core::{
     repofile::{Chunker, Metadata, Node, NodeType},
 };
 use std::{ffi::OsStr, io::Read, os::unix::ffi::OsStrExt as _, path::Path, sync::Arc};
+use swarm_backup_job::{FrozenCopy, Progress, Snapshot};
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::Labels;
-use swarm_volumes::{
-    FrozenCopy, FrozenEntry,
-    backup::{Progress, Snapshot},
-};
+use swarm_volumes::{FrozenEntries, FrozenEntry};
 
 /// The contents of a stream shift, so they define the boundaries. This is the least size of a
 /// chunk, and half the average.
@@ -53,7 +51,7 @@ fn send_tree(server: &Arc<ServerConnection>, response: Response, copy: &FrozenCo
     *server.progress.lock() = Progress { done_bytes: 0, total_bytes: layout.data_bytes };
     layout.send_zero_chunks(server, &cipher, index_parts)?;
 
-    let files = copy.entries()?.enumerate().filter_map({
+    let files = FrozenEntries::open(copy)?.enumerate().filter_map({
         let layout = Arc::clone(&layout);
         move |(position, frozen)| {
             frozen.map(|frozen| select_data(frozen, position, &layout)).transpose()
@@ -68,7 +66,7 @@ fn send_tree(server: &Arc<ServerConnection>, response: Response, copy: &FrozenCo
     )?;
 
     let mut writer = ListingWriter::new(server, cipher, catalog.stored_trees);
-    for (position, frozen) in copy.entries()?.enumerate() {
+    for (position, frozen) in FrozenEntries::open(copy)?.enumerate() {
         let frozen = frozen?;
         let path = Path::new(OsStr::from_bytes(&frozen.entry.path));
         let node = node_of(path.file_name().unwrap_or(TREE_ROOT.as_ref()), &frozen.entry);

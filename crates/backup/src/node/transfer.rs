@@ -13,7 +13,7 @@ use std::{
     thread,
     time::Duration,
 };
-use swarm_volumes::backup::{Snapshot, Transfer};
+use swarm_backup_job::{Snapshot, Transfer};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -10,8 +10,8 @@ use rustic_core::{
     Id,
     repofile::{SnapshotFile, SnapshotSummary},
 };
+use swarm_backup_job::{LATEST_SNAPSHOT, Snapshot};
 use swarm_types::Timestamp;
-use swarm_volumes::backup::{LATEST_SNAPSHOT, Snapshot};
 
 /// Four times what the labels of a volume take with all escapes. A larger file counts as damaged.
 const SNAPSHOT_JSON_BYTES_MAX: usize = 2 << 20;

@@ -13,8 +13,8 @@ use crate::{
     },
 };
 use rustic_core::{Id, repofile::BlobType};
+use swarm_backup_job::{GrowthLimit, Snapshot};
 use swarm_protocol::volumes::{VolumeError, check_name};
-use swarm_volumes::backup::{GrowthLimit, Snapshot};
 
 /// Each listing of the snapshots reads their labels. A snapshot with more is refused.
 const LABEL_BYTES_MAX: usize = 64 << 10;

@@ -5,8 +5,8 @@ use crate::{
     messages::{Request, Response, broken_stream},
 };
 use std::{os::unix::net::UnixStream, time::Duration};
+use swarm_backup_job::{Progress, read_frame, write_frame};
 use swarm_protocol::volumes::VolumeError;
-use swarm_volumes::backup::{Progress, read_frame, write_frame};
 
 /// A node sends a message each second, but its process has a low priority.
 const SILENCE_MAX: Duration = Duration::from_secs(300);

@@ -9,8 +9,8 @@ use crate::{
 };
 use rustic_core::repofile::{BlobType, Node};
 use std::{collections::HashMap, mem::take, ops::Range, os::unix::ffi::OsStrExt as _};
+use swarm_backup_job::Snapshot;
 use swarm_protocol::volumes::{Kind, VolumeError};
-use swarm_volumes::backup::Snapshot;
 
 /// The chunks of a batch that lie together in a pack are read with one request.
 const BATCH_BYTES: usize = 8 << 20;

@@ -11,8 +11,8 @@ use crate::{
     repository::OpenRepository,
 };
 use std::os::unix::net::UnixStream;
+use swarm_backup_job::{Access, Repository, Snapshot};
 use swarm_protocol::volumes::VolumeError;
-use swarm_volumes::backup::{Access, Repository, Snapshot};
 
 pub(crate) fn serve_node(
     location: &Repository,

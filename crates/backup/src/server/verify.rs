@@ -7,7 +7,7 @@ use crate::{
         Folder, Index, OpenRepository, Pack, TreeReader, TreeScan, damaged_pack, read_checked_blobs,
     },
 };
-use swarm_volumes::backup::Progress;
+use swarm_backup_job::Progress;
 
 /// Fails for newly found damage, and for as long as a snapshot needs a damaged pack.
 pub(crate) fn verify_repository(

@@ -125,7 +125,7 @@ impl Store for Directory {
 
     fn require_space(&self) -> Result {
         self.access("write to", "", || {
-            swarm_volumes::backup::require_space(&self.open_root()?).map_err(io::Error::other)
+            swarm_volumes::require_space(&self.open_root()?).map_err(io::Error::other)
         })
     }
 

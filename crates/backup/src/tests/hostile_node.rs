@@ -7,7 +7,7 @@ use crate::{
 use rustic_core::{Id, repofile::BlobType};
 use serde_json::{Value, json};
 use std::io::Write as _;
-use swarm_volumes::backup::write_frame;
+use swarm_backup_job::write_frame;
 
 pub(super) fn serve(fixture: &Fixture, access: &Access, requests: &[Request]) -> Result<Snapshot> {
     let (server_end, node_end) = UnixStream::pair()?;

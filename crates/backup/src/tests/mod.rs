@@ -22,14 +22,14 @@ use std::{
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
 };
+use swarm_backup_job::{
+    Access, Job, Operation, Report, Repository, STATE_REPOSITORY, Snapshot, Transfer,
+};
 use swarm_types::{
     Labels, Timestamp,
     backup::{BackupKey, BackupTarget},
 };
-use swarm_volumes::{
-    FrozenFiles,
-    backup::{Access, Job, Operation, Report, Repository, STATE_REPOSITORY, Snapshot, Transfer},
-};
+use swarm_volumes::{FrozenEntries, FrozenFiles};
 
 const CHUNK: usize = 64 << 10;
 
@@ -155,7 +155,7 @@ fn random_chunks(count: usize) -> Vec<u8> {
 /// Has a line for each entry, with all that a restore must keep.
 fn describe_tree(root: &Path) -> Vec<String> {
     let files = FrozenFiles::of_idle(root).unwrap();
-    let entries = files.copy().entries().unwrap().map(|frozen| {
+    let entries = FrozenEntries::open(&files.copy()).unwrap().map(|frozen| {
         let mut frozen = frozen.unwrap();
         let mut contents = Vec::new();
         frozen.contents.read_to_end(&mut contents).unwrap();

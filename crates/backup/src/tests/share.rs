@@ -1,5 +1,5 @@
 use super::*;
-use swarm_volumes::backup::GrowthLimit;
+use swarm_backup_job::GrowthLimit;
 
 const MIB: usize = 1 << 20;
 

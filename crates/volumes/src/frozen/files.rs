@@ -4,7 +4,6 @@ use super::{
     contents::{CancelCheck, ContentStore, LARGE_FILE_BYTES_MIN},
     manifest::ManifestReader,
     pass::{CopyPass, FileTotals, SourceTree},
-    reader::FrozenCopy,
 };
 use crate::{
     error::{Result, refused},
@@ -18,6 +17,7 @@ use std::{
     path::Path,
     time::SystemTime,
 };
+use swarm_backup_job::FrozenCopy;
 use swarm_files::beneath::{Directory, Inode, LinkPolicy, descriptor_path, real_path};
 
 /// An estimate for one entry in the manifests of two passes.

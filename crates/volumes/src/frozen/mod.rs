@@ -17,4 +17,4 @@ mod reader;
 pub use files::FrozenFiles;
 pub(crate) use files::check_space;
 pub(crate) use pass::SourceTree;
-pub use reader::{FrozenContents, FrozenCopy, FrozenEntries, FrozenEntry};
+pub use reader::{FrozenContents, FrozenEntries, FrozenEntry};

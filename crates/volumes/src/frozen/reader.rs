@@ -2,45 +2,32 @@
 
 use super::manifest::{Description, ManifestReader};
 use crate::{error::Result, tree::find_holes};
-use serde::{Deserialize, Serialize};
 use std::{
     collections::VecDeque,
     fs::File,
     io::{self, Read},
     ops::Range,
     os::unix::fs::FileExt as _,
-    path::PathBuf,
     sync::Arc,
 };
+use swarm_backup_job::FrozenCopy;
 use swarm_files::beneath::open_input;
 use swarm_protocol::volumes::Entry;
-
-/// Names the descriptors of the process that holds a copy.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct FrozenCopy {
-    pub(super) manifest: PathBuf,
-    pub(super) contents: PathBuf,
-    /// The number of regular files. Each hard link counts.
-    pub files: u64,
-    pub bytes: u64,
-    /// Counts no hole, and the data of hard links once.
-    pub(crate) disk_bytes: u64,
-}
-
-impl FrozenCopy {
-    /// The root comes first. The entries follow depth first, and those of a directory in the order
-    /// of their bytes.
-    pub fn entries(&self) -> Result<FrozenEntries> {
-        Ok(FrozenEntries {
-            manifest: ManifestReader::open(&self.manifest)?,
-            contents: Arc::new(open_input(&self.contents)?),
-        })
-    }
-}
 
 pub struct FrozenEntries {
     manifest: ManifestReader,
     contents: Arc<File>,
+}
+
+impl FrozenEntries {
+    /// The root comes first. The entries follow depth first, and those of a directory in the order
+    /// of their bytes.
+    pub fn open(copy: &FrozenCopy) -> Result<Self> {
+        Ok(Self {
+            manifest: ManifestReader::open(&copy.manifest)?,
+            contents: Arc::new(open_input(&copy.contents)?),
+        })
+    }
 }
 
 /// All values are those of the original file.

@@ -10,6 +10,7 @@ use swarm_admission::{
     request::ApiRequest,
     status::{ApiResult, json},
 };
+use swarm_backup_job::{Operation, Repository, STATE_REPOSITORY};
 use swarm_health::describe_backup_settings;
 use swarm_nodes::streams::backups::{BackupRunner as _, RepositoryOrder};
 use swarm_planner::backups::{self, BackupError};
@@ -20,7 +21,6 @@ use swarm_types::{
     backup_status::{BackupEnableRequest, BackupSettingsStatus},
     schedule::format_duration,
 };
-use swarm_volumes::backup::{Operation, Repository, STATE_REPOSITORY};
 
 /// Leaves the write enough of the time of its request.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(17);

@@ -4,9 +4,9 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, Weak},
 };
+use swarm_backup_job::Progress;
 use swarm_health::SlowBackup;
 use swarm_types::BackupSourceId;
-use swarm_volumes::backup::Progress;
 use tokio::sync::watch;
 
 /// The progress of the steps that run on this manager. Clones share their values.

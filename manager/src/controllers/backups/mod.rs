@@ -9,6 +9,7 @@ use super::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_access::ClientGroup;
+use swarm_backup_job::{Operation, Repository, Snapshot};
 use swarm_health::SlowBackup;
 use swarm_monitoring::backups::progress::BackupProgress;
 use swarm_nodes::streams::{
@@ -23,7 +24,6 @@ use swarm_planner::backups::{
 use swarm_state::{BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, State, Table};
 use swarm_store::{ProposeError, Store};
 use swarm_types::{Actor, Timestamp, schedule::format_duration};
-use swarm_volumes::backup::{Operation, Repository, Snapshot};
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::Instant,

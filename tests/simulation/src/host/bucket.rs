@@ -5,13 +5,13 @@ use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard},
 };
+use swarm_backup_job::{Operation, Report, Snapshot};
 use swarm_nodes::streams::{
     backups::{BackupFuture, BackupOrder, BackupRunner, RepositoryOrder},
     volumes::orders::CopyError,
 };
 use swarm_state::{BackupSubject, BackupTables, SavedImage, State};
 use swarm_types::Timestamp;
-use swarm_volumes::backup::{Operation, Report, Snapshot};
 
 #[derive(Default)]
 pub(crate) struct Bucket(Mutex<BucketContents>);

@@ -6,13 +6,13 @@ use super::{
 };
 use crate::{
     archive::read_archive,
-    backup::{BackupProcess, Transfer},
     channel::Duplex,
     error::{Result, refused},
     node::{scope::check_origin, staging::TREE_NAME},
     tree::{TreeBuilder, usable_bytes},
 };
 use std::{io, thread};
+use swarm_backup_job::{BackupProcess, Transfer};
 use swarm_files::beneath::{Directory, Inode, descriptor_path};
 use swarm_protocol::volumes::{RestoreRequest, VolumeError};
 use swarm_types::Labels;

@@ -7,7 +7,6 @@ use super::{
 };
 use crate::{
     archive::read_archive,
-    backup::{BackupProcess, Transfer},
     channel::{Channel as _, Duplex},
     error::{Result, refused},
     node::engine::Engine,
@@ -19,6 +18,7 @@ use std::{
     path::Path,
     time::{Duration, Instant},
 };
+use swarm_backup_job::{BackupProcess, Transfer};
 use swarm_files::beneath::Directory;
 use swarm_protocol::volumes::{CHUNK_BYTES, DumpRequest, Message};
 

@@ -5,10 +5,9 @@
 
 use super::freeze::{Freeze, FreezeOrder};
 use crate::{
-    backup::{read_frame, write_frame},
     channel::Channel,
     error::{Result, refused},
-    frozen::{FrozenCopy, FrozenFiles},
+    frozen::FrozenFiles,
     node::engine::Engine,
 };
 use serde::{Deserialize, Serialize};
@@ -28,6 +27,7 @@ use std::{
     thread,
     time::Duration,
 };
+use swarm_backup_job::{FrozenCopy, read_frame, write_frame};
 use swarm_protocol::volumes::{Message, VolumeError};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);

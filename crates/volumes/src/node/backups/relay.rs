@@ -1,7 +1,6 @@
 //! Runs one transfer of `swarm-backup`, and relays the bytes between it and the manager.
 
 use crate::{
-    backup::{BackupProcess, Job, Snapshot, Transfer, program_path},
     channel::{Channel as _, Duplex},
     error::Result,
 };
@@ -11,6 +10,7 @@ use std::{
     os::unix::net::UnixStream,
     thread,
 };
+use swarm_backup_job::{BackupProcess, Job, Snapshot, Transfer, program_path};
 use swarm_protocol::volumes::{Message, VolumeError};
 
 /// About what a socket buffers.

@@ -7,8 +7,9 @@ use super::{
     relay::{run_transfer, wait_for_snapshot},
     source::DataPath,
 };
-use crate::{backup::Transfer, channel::Duplex, error::Result, node::engine::Engine};
+use crate::{channel::Duplex, error::Result, node::engine::Engine};
 use std::time::Duration;
+use swarm_backup_job::Transfer;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::access::PauseScope;
 

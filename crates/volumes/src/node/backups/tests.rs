@@ -10,7 +10,7 @@ use super::{
 use crate::{
     ContainerMounts,
     ContainerState::{self, Paused, Running, Stopped},
-    CopyMarker, Engine as _, FrozenFiles, VolumeDirectory,
+    CopyMarker, Engine as _, FrozenEntries, FrozenFiles, VolumeDirectory,
     archive::read_archive,
     error::{Result, refused},
     frozen::SourceTree,
@@ -37,7 +37,7 @@ fn unpack(files: &FrozenFiles) -> Node {
     let (parent, name) = Directory::open_parent(&root, LinkPolicy::All).unwrap();
     let tree = TreeBuilder::create(&parent, name).unwrap();
     let mut paths = HashMap::new();
-    for mut file in files.copy().entries().unwrap().map(Result::unwrap) {
+    for mut file in FrozenEntries::open(&files.copy()).unwrap().map(Result::unwrap) {
         match paths.insert(file.inode, file.entry.path.clone()) {
             Some(original) => tree.add_hard_link(&file.entry.path, &original).unwrap(),
             None => tree

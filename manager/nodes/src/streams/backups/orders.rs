@@ -10,13 +10,13 @@ use std::{
     },
 };
 use swarm_access::proofs::{DumpProof, FreezeProof, MountProof, Reading};
+use swarm_backup_job::{GrowthLimit, Operation, Progress, Report, Repository, Snapshot};
 use swarm_planner::backups::SpareShare;
 use swarm_state::{SavedImage, State};
 use swarm_types::{
     NodeId, Timestamp,
     backup::{BackupHeader, FORMAT, TRAILER, VERSION},
 };
-use swarm_volumes::backup::{GrowthLimit, Operation, Progress, Report, Repository, Snapshot};
 use tokio::sync::watch;
 
 /// The repository of one source, and the receiver of the progress.

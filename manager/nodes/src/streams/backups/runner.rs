@@ -19,12 +19,10 @@ use std::{
     },
     time::Duration,
 };
+use swarm_backup_job::{Access, BackupProcess, Operation, Report, Repository, Snapshot, Transfer};
 use swarm_protocol::volumes::{CHUNK_BYTES, VolumeError};
 use swarm_state::{SavedImage, State};
 use swarm_types::{Labels, Timestamp};
-use swarm_volumes::backup::{
-    Access, BackupProcess, Operation, Report, Repository, Snapshot, Transfer,
-};
 use tokio::time::timeout;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);

@@ -8,11 +8,9 @@ use crate::streams::{
     volumes::{MessageReader, MessageWriter, STALL_TIMEOUT, VolumeStream, name_node, silent},
 };
 use std::{io, os::unix::net::UnixStream, pin::pin, time::Duration};
+use swarm_backup_job::{Access, BackupProcess, Job, Operation, Report, Snapshot, program_path};
 use swarm_protocol::volumes::{Message, VolumeError};
 use swarm_state::ExternalEffect;
-use swarm_volumes::backup::{
-    Access, BackupProcess, Job, Operation, Report, Snapshot, program_path,
-};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::unix::{ReadHalf, WriteHalf},

@@ -16,6 +16,9 @@ use std::{
     io::{self, Write as _},
     sync::atomic::AtomicU64,
 };
+use swarm_backup_job::{
+    Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path,
+};
 use swarm_protocol::{
     images::{ImageManifest, ImageName, ImagePart, ImageRequest, ImageSearchRequest, SearchMethod},
     volumes::VolumeError,
@@ -23,9 +26,6 @@ use swarm_protocol::{
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
 use swarm_state::{SavedImage, State};
 use swarm_types::{Labels, Timestamp};
-use swarm_volumes::backup::{
-    Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path,
-};
 use tokio::{sync::mpsc, task::spawn_blocking};
 
 const ARCHIVE_NAME: &str = "images.tar";

@@ -14,6 +14,9 @@ use std::{
     sync::{Mutex, MutexGuard},
     time::{Duration, Instant},
 };
+use swarm_backup_job::{
+    Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path,
+};
 use swarm_protocol::{
     images::{ImageCopy, ImageManifest, ImageName, ImagePart, ImageSource},
     volumes::VolumeError,
@@ -21,9 +24,6 @@ use swarm_protocol::{
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
 use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, BackupSubject, SavedImage, State};
 use swarm_types::{NodeId, Platform};
-use swarm_volumes::backup::{
-    Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path,
-};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 

@@ -1,13 +1,15 @@
 //! The messages between a daemon and its `swarm-backup` process.
 
-use crate::{FrozenCopy, error::Result};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::{ops::Range, path::PathBuf};
+use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels, Timestamp,
     backup::{BackupKey, BackupTarget},
 };
+
+pub(crate) type Result<T> = std::result::Result<T, VolumeError>;
 
 /// The repository of the cluster's state. It also marks the target, so that no backup goes to an
 /// empty mount point.
@@ -102,6 +104,18 @@ pub enum Transfer {
     RestoreRange(Range<u64>),
 }
 
+/// Names the descriptors of the process that holds the frozen copy of a tree.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FrozenCopy {
+    pub manifest: PathBuf,
+    pub contents: PathBuf,
+    /// The number of regular files. Each hard link counts.
+    pub files: u64,
+    pub bytes: u64,
+    /// Counts no hole, and the data of hard links once.
+    pub disk_bytes: u64,
+}
+
 /// The leader's process determines all values except the labels.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
@@ -141,7 +155,9 @@ pub struct Report {
 impl Report {
     /// Returns the snapshot of a transfer, or the newest of a list.
     pub fn into_snapshot(mut self) -> Result<Snapshot> {
-        self.snapshots.pop().ok_or_else(|| crate::error::refused("the target has no backup yet"))
+        self.snapshots
+            .pop()
+            .ok_or_else(|| VolumeError::Refused("the target has no backup yet".to_owned()))
     }
 }
 

@@ -4,11 +4,10 @@
 //! process exits when that socket closes, so it never outlives its daemon. Its standard output is
 //! the peer socket.
 
-use super::{
+use crate::{
     frames::{read_frame, write_frame},
-    job::{Event, Job, Progress, Report},
+    job::{Event, Job, Progress, Report, Result},
 };
-use crate::error::{Result, refused};
 use serde_bytes::Bytes;
 use std::{
     io::{self, Write},
@@ -54,7 +53,9 @@ impl BackupProcess {
             .stdin(OwnedFd::from(child_control))
             .stdout(peer.map_or_else(Stdio::null, |peer| OwnedFd::from(peer).into()))
             .spawn()
-            .map_err(|error| refused(format!("could not start {}: {error}", program.display())))?;
+            .map_err(|error| {
+                VolumeError::Refused(format!("could not start {}: {error}", program.display()))
+            })?;
 
         let process = Self { child, control };
         write_frame(&process.control, job)?;
@@ -79,7 +80,7 @@ impl BackupProcess {
     }
 
     /// Fails like a write if the process has ended or was cancelled.
-    pub(crate) fn require_running(&mut self) -> io::Result<()> {
+    pub fn require_running(&mut self) -> io::Result<()> {
         // An empty write sends nothing, but still fails on a closed socket.
         let written_bytes =
             self.control.write(&[]).map_err(|error| self.explain_failed_write(error))?;

@@ -1,0 +1,22 @@
+//! Starts the program `swarm-backup` for one operation, and defines the messages to and from it.
+//!
+//! For example, the leader needs the snapshots of the volume `db`. It starts a [`BackupProcess`]
+//! with [`Operation::List`], and waits for the [`Report`]. Only that process links the code of
+//! repositories and buckets.
+//!
+//! A backup or a restore of a volume has two processes. The leader's runs [`Operation::Serve`], and
+//! the node's runs [`Job::Node`]. The daemons copy the bytes between their peer sockets without
+//! reading them.
+//!
+//! To add an operation, add a variant to [`Operation`], and an arm to `run_job` of the program.
+
+mod frames;
+mod job;
+mod process;
+
+pub use frames::{read_frame, write_frame};
+pub use job::{
+    Access, Event, FrozenCopy, GrowthLimit, Job, LATEST_SNAPSHOT, Operation, Progress, Report,
+    Repository, STATE_REPOSITORY, Snapshot, Transfer,
+};
+pub use process::{BackupProcess, CancelGuard, program_path};
