@@ -21,14 +21,16 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::volumes::VolumeError;
+use swarm_rpc::EngineOutputDecoder;
+use swarm_types::framing::Framing;
 use tokio::{io::AsyncWriteExt as _, runtime::Handle, time::timeout};
-use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
+use tokio_util::codec::FramedRead;
 
 const SCRIPT: &str = include_str!("run_dump.sh");
 /// The marker and the exit code.
 const TRAILER_BYTES: usize = 32 + 3;
-/// The engine's header has the number of the stream, three zeros and the length.
-const HEADER_BYTES: usize = 8;
+/// The engine's frames are far smaller.
+const FRAMING: Framing = Framing::with_max(8 << 20);
 const STDOUT: u8 = 1;
 /// The error quotes this much of the end of the standard error.
 const QUOTED_BYTES_MAX: usize = 300;
@@ -36,7 +38,7 @@ const QUOTED_BYTES_MAX: usize = 300;
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CommandOutput {
-    frames: FramedRead<TokioIo<Upgraded>, LengthDelimitedCodec>,
+    frames: FramedRead<TokioIo<Upgraded>, EngineOutputDecoder>,
     marker: String,
     /// Its end may be the trailer.
     unread: BytesMut,
@@ -80,11 +82,7 @@ impl CommandOutput {
             VolumeError::Interrupted(format!("could not start the dump command: {cause}"))
         })?;
 
-        let frames = LengthDelimitedCodec::builder()
-            .length_field_offset(4)
-            .length_adjustment(HEADER_BYTES as isize)
-            .num_skip(0)
-            .new_read(TokioIo::new(stream));
+        let frames = FramedRead::new(TokioIo::new(stream), EngineOutputDecoder(FRAMING));
         Ok(Self { frames, marker, unread: BytesMut::new(), errors: Vec::new(), failure: None })
     }
 
@@ -138,12 +136,12 @@ impl CommandOutput {
 
     /// Returns `false` at the end of the stream.
     async fn receive_frame(&mut self) -> io::Result<bool> {
-        let Some(frame) = self.frames.next().await.transpose()? else { return Ok(false) };
+        let Some((output, body)) = self.frames.next().await.transpose()? else { return Ok(false) };
 
-        if frame[0] == STDOUT {
-            self.unread.extend_from_slice(&frame[HEADER_BYTES..]);
+        if output == STDOUT {
+            self.unread.extend_from_slice(&body);
         } else {
-            self.errors.extend_from_slice(&frame[HEADER_BYTES..]);
+            self.errors.extend_from_slice(&body);
             self.errors.drain(..self.errors.len().saturating_sub(QUOTED_BYTES_MAX));
         }
         Ok(true)

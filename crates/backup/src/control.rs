@@ -10,7 +10,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use swarm_backup_job::{Event, Progress, read_frame, write_frame};
+use swarm_backup_job::{Event, Progress, read_message, write_message};
 
 /// A progress report also detects that the daemon is gone.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -19,7 +19,7 @@ const STACK_BYTES: usize = 32 << 20;
 
 /// Runs one job. Returns while the job still runs if the daemon closes the socket.
 pub fn run(control: UnixStream, peer: UnixStream) -> io::Result<()> {
-    let job = read_frame(&control)?;
+    let job = read_message(&control)?;
     let (events_tx, events_rx) = sync_channel(2);
     let input =
         InputStream { control: control.try_clone()?, unread: Cursor::default(), has_ended: false };
@@ -42,15 +42,15 @@ pub fn run(control: UnixStream, peer: UnixStream) -> io::Result<()> {
             Ok(outcome @ Event::Outcome(_)) => {
                 // A daemon that still writes a stream gets an error, and then reads the outcome.
                 control.shutdown(Shutdown::Read)?;
-                return write_frame(&control, &outcome);
+                return write_message(&control, &outcome);
             }
-            Ok(event) => write_frame(&control, &event)?,
+            Ok(event) => write_message(&control, &event)?,
             Err(RecvTimeoutError::Timeout) => {}
             Err(error) => return Err(io::Error::other(error)),
         }
 
         if reported_at.elapsed() >= REPORT_INTERVAL && !would_block(&control) {
-            write_frame(&control, &Event::Progress(progress))?;
+            write_message(&control, &Event::Progress(progress))?;
             reported_at = Instant::now();
         }
     }
@@ -80,7 +80,7 @@ impl Read for InputStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut filled = self.unread.read(buffer)?;
         while filled < buffer.len() && !self.has_ended {
-            self.unread = Cursor::new(read_frame(&self.control)?);
+            self.unread = Cursor::new(read_message(&self.control)?);
             self.has_ended = self.unread.get_ref().is_empty();
             filled += self.unread.read(&mut buffer[filled..])?;
         }

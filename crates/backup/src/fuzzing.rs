@@ -16,7 +16,7 @@ use crate::{
 use bytes::Bytes;
 use rustic_core::{Id, repofile::BlobType};
 use std::{cell::RefCell, collections::BTreeMap, num::NonZeroU32, ops::Range};
-use swarm_backup_job::{Event, Repository, read_frame};
+use swarm_backup_job::{Event, Repository, read_message};
 use swarm_types::backup::{BackupKey, BackupTarget};
 
 /// The contents of the chunk that `@chunk` names.
@@ -27,9 +27,9 @@ const EXPANDED_BYTES_MAX: usize = 9 << 20;
 
 /// Reads the input as the frames between two processes, and between a process and its daemon.
 pub fn read_messages(frames: &[u8]) {
-    drop(read_frame::<Request>(frames));
-    drop(read_frame::<Result<Response>>(frames));
-    drop(read_frame::<Event>(frames));
+    drop(read_message::<Request>(frames));
+    drop(read_message::<Result<Response>>(frames));
+    drop(read_message::<Event>(frames));
 }
 
 /// Reads the input as a pack, as the header of a pack with two chunks, and as a compressed listing.

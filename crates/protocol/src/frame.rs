@@ -1,14 +1,17 @@
-//! Frames: a four-byte big-endian length, one format byte, then a MessagePack value with field
-//! names.
+//! The messages of sessions, log streams and the proxy's socket. Each is one frame of
+//! [`swarm_types::framing`] with a format byte, then a MessagePack value with field names.
 //!
 //! Field names let versions N and N+1 read each other, provided that new fields are optional. The
 //! format byte allows another encoding. The decoder skips a message whose kind it does not know, so
 //! the next version may add kinds.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use serde::de::{self, DeserializeOwned, IgnoredAny, value::StrDeserializer};
 use std::collections::BTreeMap;
-use swarm_types::msgpack::MessagePack;
+use swarm_types::{
+    framing::{FrameTooLarge, Framing},
+    msgpack::MessagePack,
+};
 
 /// MessagePack with field names.
 pub const FORMAT: u8 = 1;
@@ -35,6 +38,12 @@ pub enum FrameError {
     Decode(#[from] rmp_serde::decode::Error),
 }
 
+impl From<FrameTooLarge> for FrameError {
+    fn from(FrameTooLarge(bytes): FrameTooLarge) -> Self {
+        Self::TooLarge(bytes)
+    }
+}
+
 pub fn encode<T: MessagePack>(value: &T) -> Result<Bytes, FrameError> {
     encode_with_max(value, FRAME_BYTES_MAX)
 }
@@ -42,23 +51,14 @@ pub fn encode<T: MessagePack>(value: &T) -> Result<Bytes, FrameError> {
 /// `bytes_max` is the limit of the receiver's [`FrameDecoder`].
 pub fn encode_with_max<T: MessagePack>(value: &T, bytes_max: usize) -> Result<Bytes, FrameError> {
     let body = value.to_msgpack()?;
-    let length = body.len() + 1;
-    if length > bytes_max {
-        return Err(FrameError::TooLarge(length));
-    }
-
-    let mut out = BytesMut::with_capacity(length + 4);
-    out.put_u32(u32::try_from(length).map_err(|_| FrameError::TooLarge(length))?);
-    out.put_u8(FORMAT);
-    out.extend_from_slice(&body);
-    Ok(out.freeze())
+    Ok(Framing::with_max(bytes_max).encode(&[&[FORMAT], &body])?)
 }
 
 /// Buffers received bytes and decodes complete frames.
 #[derive(Debug)]
 pub struct FrameDecoder {
     buffer: BytesMut,
-    bytes_max: usize,
+    framing: Framing,
 }
 
 impl Default for FrameDecoder {
@@ -71,7 +71,7 @@ impl FrameDecoder {
     /// Rejects a longer frame by its length prefix, before the frame is buffered.
     #[must_use]
     pub fn with_max(bytes_max: usize) -> Self {
-        Self { buffer: BytesMut::new(), bytes_max }
+        Self { buffer: BytesMut::new(), framing: Framing::with_max(bytes_max) }
     }
 
     pub fn extend(&mut self, bytes: &[u8]) {
@@ -93,30 +93,17 @@ impl FrameDecoder {
     }
 
     fn next_body(&mut self) -> Result<Option<BytesMut>, FrameError> {
-        let Some(header) = self.buffer.first_chunk::<4>() else { return Ok(None) };
-        let length = u32::from_be_bytes(*header) as usize;
-        if length == 0 {
-            return Err(FrameError::Empty);
-        }
-        if length > self.bytes_max {
-            return Err(FrameError::TooLarge(length));
-        }
-        if self.buffer.len() < 4 + length {
-            return Ok(None);
-        }
-
-        self.buffer.advance(4);
-        let mut frame = self.buffer.split_to(length);
+        let Some(mut frame) = self.framing.take(&mut self.buffer)? else { return Ok(None) };
         // An idle stream must not keep the memory of its largest message.
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
 
-        if frame[0] != FORMAT {
-            return Err(FrameError::Format(frame[0]));
+        match frame.try_get_u8() {
+            Ok(FORMAT) => Ok(Some(frame)),
+            Ok(format) => Err(FrameError::Format(format)),
+            Err(_) => Err(FrameError::Empty),
         }
-        frame.advance(1);
-        Ok(Some(frame))
     }
 }
 

@@ -19,7 +19,10 @@ use bytes::{BufMut, BytesMut};
 use regex::bytes::{Regex, RegexBuilder};
 use regex_syntax::ast::{self, Ast, ClassPerl, ClassPerlKind, ClassSetItem, Span};
 use serde::{Deserialize, Serialize};
-use swarm_types::{RemoteManager, ServiceId, SubscriptionId, TaskId, Timestamp};
+use swarm_types::{
+    RemoteManager, ServiceId, SubscriptionId, TaskId, Timestamp,
+    framing::{ENGINE_TAG_BYTES, Framing, LENGTH_BYTES},
+};
 
 /// An agent sends a chunk when it reaches this size. A single entry may be larger.
 pub const CHUNK_BYTES: usize = 32 << 10;
@@ -39,7 +42,8 @@ const PATTERN_BYTES_MAX: usize = 1024;
 const COMPILED_PATTERN_BYTES_MAX: usize = 256 << 10;
 const NO_PROPERTIES: &str = r"Unicode properties such as \p{L} are not supported";
 
-const HEADER_BYTES: usize = 8;
+const HEADER_BYTES: usize = ENGINE_TAG_BYTES + LENGTH_BYTES;
+const ENTRY_FRAMING: Framing = Framing::with_max(ENTRY_BYTES_MAX);
 
 /// Instructs a node to connect to `manager` and serve logs for one client request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -274,16 +278,16 @@ pub struct Entry<'a> {
 impl<'a> Entry<'a> {
     /// Removes the first entry from `bytes`. Returns `None` if the entry is incomplete.
     pub fn take(bytes: &mut &'a [u8]) -> Result<Option<Self>, InvalidEntry> {
-        let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
+        if bytes.len() < HEADER_BYTES {
             return Ok(None);
-        };
-        let [output @ 0..=3, 0, 0, 0, length @ ..] = *header else { return Err(InvalidEntry) };
-        let length = u32::from_be_bytes(length) as usize;
-        if length > ENTRY_BYTES_MAX {
-            return Err(InvalidEntry);
         }
 
-        let Some((text, rest)) = rest.split_at_checked(length) else { return Ok(None) };
+        let (tag, mut rest) = bytes.split_at(ENGINE_TAG_BYTES);
+        let [output @ 0..=3, 0, 0, 0] = *tag else { return Err(InvalidEntry) };
+        let Some(text) = ENTRY_FRAMING.split(&mut rest).map_err(|_| InvalidEntry)? else {
+            return Ok(None);
+        };
+
         *bytes = rest;
         Ok(Some(Self { output, text }))
     }
@@ -294,12 +298,8 @@ impl<'a> Entry<'a> {
 /// # Panics
 /// If the text is longer than 4 GiB.
 pub fn put_entry(output: u8, text: &[&[u8]], out: &mut BytesMut) {
-    let length: usize = text.iter().map(|part| part.len()).sum();
-    out.reserve(HEADER_BYTES + length);
-
     out.put_slice(&[output, 0, 0, 0]);
-    out.put_u32(u32::try_from(length).expect("texts are bounded"));
-    text.iter().for_each(|part| out.put_slice(part));
+    Framing::UNLIMITED.append(text, out).expect("texts are bounded");
 }
 
 #[cfg(test)]

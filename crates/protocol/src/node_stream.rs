@@ -6,7 +6,7 @@
 //! passes the body of each request into the response to the other one. A slow client therefore
 //! blocks only its own stream.
 //!
-//! The agents exchange chunks: a four-byte big-endian length and that many bytes. An empty chunk is
+//! The agents exchange chunks, each of which is one frame of [`CHUNK_FRAMING`]. An empty chunk is
 //! a half-close. A body that ends without one is broken, so a failure on the path never looks like
 //! the end of the data. The stream carries HTTP/1.1 requests of the Engine API.
 //!
@@ -17,10 +17,11 @@
 use crate::paths;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use swarm_types::{NodeId, RemoteManager, StreamId, Task, TaskId};
+use swarm_types::{NodeId, RemoteManager, StreamId, Task, TaskId, framing::Framing};
 
 /// Excludes the length. A longer chunk breaks the stream.
 pub const CHUNK_BYTES_MAX: usize = 128 << 10;
+pub const CHUNK_FRAMING: Framing = Framing::with_max(CHUNK_BYTES_MAX);
 
 /// The path of a service account's socket in its container.
 pub const TASK_SOCKET_TARGET: &str = "/var/run/docker.sock";

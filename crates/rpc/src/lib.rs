@@ -11,6 +11,7 @@
 mod connection;
 mod error;
 pub mod exec_stream;
+mod frame_codec;
 pub mod node_stream;
 
 pub use connection::{
@@ -18,3 +19,4 @@ pub use connection::{
     read_response,
 };
 pub use error::RpcError;
+pub use frame_codec::{EngineOutputDecoder, FrameCodec};

@@ -4,19 +4,20 @@
 //! Invariant: a read returns the end of the data only after the other end has shut down its sending
 //! half. Every other end is an error.
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use crate::FrameCodec;
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use std::{
     io,
     pin::Pin,
     task::{Context, Poll, ready},
 };
-use swarm_protocol::node_stream::CHUNK_BYTES_MAX;
+use swarm_protocol::node_stream::{CHUNK_BYTES_MAX, CHUNK_FRAMING};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::mpsc,
 };
-use tokio_util::{codec::LengthDelimitedCodec, io::StreamReader, sync::PollSender};
+use tokio_util::{codec::FramedRead, io::StreamReader, sync::PollSender};
 
 /// A writer waits while this many chunks are queued.
 pub const QUEUED_CHUNKS_MAX: usize = 2;
@@ -31,9 +32,7 @@ pub fn node_stream(
     outgoing_tx: mpsc::Sender<Bytes>,
     on_break: impl FnOnce(&io::Error) + Send + 'static,
 ) -> Box<dyn ByteStream> {
-    let chunks = LengthDelimitedCodec::builder()
-        .max_frame_length(CHUNK_BYTES_MAX)
-        .new_read(StreamReader::new(incoming.boxed()));
+    let chunks = FramedRead::new(StreamReader::new(incoming.boxed()), FrameCodec(CHUNK_FRAMING));
     let chunks = stream::try_unfold((chunks, on_break), |(mut chunks, on_break)| async move {
         match chunks.next().await.unwrap_or_else(|| Err(io::ErrorKind::ConnectionAborted.into())) {
             // An empty chunk is a half-close.
@@ -59,13 +58,8 @@ impl ChunkWriter {
     fn poll_send(&mut self, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<()>> {
         ready!(self.chunks_tx.poll_reserve(context)).map_err(|_| io::ErrorKind::BrokenPipe)?;
 
-        let mut chunk = BytesMut::with_capacity(size_of::<u32>() + data.len());
-        chunk.put_u32(u32::try_from(data.len()).expect("chunks are bounded"));
-        chunk.put_slice(data);
-
-        Poll::Ready(
-            self.chunks_tx.send_item(chunk.freeze()).map_err(|_| io::ErrorKind::BrokenPipe.into()),
-        )
+        let chunk = CHUNK_FRAMING.encode(&[data]).expect("chunks are bounded");
+        Poll::Ready(self.chunks_tx.send_item(chunk).map_err(|_| io::ErrorKind::BrokenPipe.into()))
     }
 }
 

@@ -21,6 +21,7 @@ mod api_version;
 mod backoff;
 pub mod error_chain;
 mod extensions;
+pub mod framing;
 pub mod ids;
 pub mod msgpack;
 mod parse_text;

@@ -2,7 +2,8 @@
 
 use crate::error::{Result, refused};
 use std::io::{self, Read, Write};
-use swarm_protocol::volumes::{CopyMessage, MESSAGE_BYTES_MAX, Message, VolumeError};
+use swarm_protocol::volumes::{CopyMessage, MESSAGE_FRAMING, Message, VolumeError};
+use swarm_types::framing::FramingError;
 
 /// The node's end of a stream.
 pub(crate) trait Channel {
@@ -24,27 +25,20 @@ pub(crate) trait Channel {
 
 impl<S: Read + Write> Channel for S {
     fn send(&mut self, message: Message) -> Result {
-        let bytes = message.encode();
-        if bytes.len() > MESSAGE_BYTES_MAX {
-            return Err(refused("the response of the node is too large"));
-        }
+        let frame = MESSAGE_FRAMING
+            .encode(&[&message.encode()])
+            .map_err(|_| refused("the response of the node is too large"))?;
 
-        let length = (bytes.len() as u32).to_be_bytes();
-        self.write_all(&[&length[..], &bytes].concat()).map_err(broken)?;
+        self.write_all(&frame).map_err(broken)?;
         self.flush().map_err(broken)
     }
 
     fn receive(&mut self) -> Result<Message> {
-        let mut length = [0; 4];
-        self.read_exact(&mut length).map_err(broken)?;
-        let length = u32::from_be_bytes(length) as usize;
-        if length > MESSAGE_BYTES_MAX {
-            return Err(VolumeError::unexpected_message());
+        match MESSAGE_FRAMING.read(self) {
+            Ok(body) => Message::decode(&body),
+            Err(FramingError::TooLarge(_)) => Err(VolumeError::unexpected_message()),
+            Err(FramingError::Io(error)) => Err(broken(error)),
         }
-
-        let mut bytes = vec![0; length];
-        self.read_exact(&mut bytes).map_err(broken)?;
-        Message::decode(&bytes)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     backend::{self, Endpoint},
     images::ImageError,
 };
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::stream;
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty, Limited, StreamBody};
@@ -20,7 +20,7 @@ use hyper::{
 use hyper_util::rt::TokioExecutor;
 use prost::Message as _;
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
-use swarm_types::deploy::BuildRequest;
+use swarm_types::{deploy::BuildRequest, framing::Framing};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -93,8 +93,10 @@ async fn serve_call(
 
     let mut frames = Vec::new();
     if let Ok(message) = &result {
-        let length = u32::try_from(message.len()).map_err(io::Error::other)?;
-        frames.push(Ok(Frame::data([&[0][..], &length.to_be_bytes(), message].concat().into())));
+        // In gRPC, a flag for compression precedes the frame.
+        let mut data = BytesMut::from(&[0][..]);
+        Framing::UNLIMITED.append(&[message], &mut data)?;
+        frames.push(Ok(Frame::data(data.freeze())));
     }
     let status = result.err().unwrap_or(GrpcStatus::Ok) as u16;
     let trailers = HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), status.into())]);

@@ -4,9 +4,10 @@ use crate::error::{CliError, CliResult};
 use crate::wording::reword_error;
 use std::collections::BTreeMap;
 use swarm_engine_api::decode_query_component;
+use swarm_types::framing::{ENGINE_TAG_BYTES, Framing, LENGTH_BYTES};
 
 /// A frame header holds the stream number, three zero bytes and the payload length.
-const HEADER_BYTES: usize = 8;
+const HEADER_BYTES: usize = ENGINE_TAG_BYTES + LENGTH_BYTES;
 /// The stream on which the daemon reports its own errors.
 const DAEMON_ERROR_STREAM: u8 = 3;
 /// The attributes that identify the source of a line.
@@ -55,17 +56,19 @@ impl FrameDecoder {
     /// Returns the next complete frame. Fails on an invalid header and on an error frame from the
     /// daemon.
     pub(crate) fn next(&mut self) -> CliResult<Option<Frame<'_>>> {
-        let Some((header, rest)) = self.buffer[self.read..].split_first_chunk::<HEADER_BYTES>()
-        else {
+        let unread = &self.buffer[self.read..];
+        if unread.len() < HEADER_BYTES {
             return Ok(None);
-        };
-        let [stream, _, _, _, length @ ..] = *header;
+        }
+
+        let (tag, mut rest) = unread.split_at(ENGINE_TAG_BYTES);
+        let stream = tag[0];
         if stream > DAEMON_ERROR_STREAM {
             return Err(CliError::new(format!("Unrecognized input header: {stream}")));
         }
 
-        let length = u32::from_be_bytes(length) as usize;
-        let Some(text) = rest.get(..length) else { return Ok(None) };
+        let text = Framing::UNLIMITED.split(&mut rest).expect("no length exceeds the limit");
+        let Some(text) = text else { return Ok(None) };
         if stream == DAEMON_ERROR_STREAM {
             return Err(CliError::new(format!(
                 "error from daemon in stream: {}",
@@ -73,7 +76,7 @@ impl FrameDecoder {
             )));
         }
 
-        self.read += HEADER_BYTES + length;
+        self.read += HEADER_BYTES + text.len();
         Ok(Some(Frame { stream, text }))
     }
 

@@ -10,11 +10,11 @@
 //!
 //! To add an operation, add a variant to [`Operation`], and an arm to `run_job` of the program.
 
-mod frames;
+mod encoding;
 mod job;
 mod process;
 
-pub use frames::{read_frame, write_frame};
+pub use encoding::{read_message, write_message};
 pub use job::{
     Access, Event, FrozenCopy, GrowthLimit, Job, LATEST_SNAPSHOT, Operation, Progress, Report,
     Repository, STATE_REPOSITORY, Snapshot, Transfer,

@@ -5,7 +5,7 @@
 //! the peer socket.
 
 use crate::{
-    frames::{read_frame, write_frame},
+    encoding::{read_message, write_message},
     job::{Event, Job, Progress, Report, Result},
 };
 use serde_bytes::Bytes;
@@ -58,7 +58,7 @@ impl BackupProcess {
             })?;
 
         let process = Self { child, control };
-        write_frame(&process.control, job)?;
+        write_message(&process.control, job)?;
         Ok(process)
     }
 
@@ -75,7 +75,7 @@ impl BackupProcess {
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<Report> {
         // The write fails if the process has already sent its outcome.
-        _ = write_frame(&self.control, &Bytes::new(&[]));
+        _ = write_message(&self.control, &Bytes::new(&[]));
         self.read_events(output, on_progress)
     }
 
@@ -97,7 +97,7 @@ impl BackupProcess {
         output: &mut dyn Write,
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<Report> {
-        while let Ok(event) = read_frame(&self.control) {
+        while let Ok(event) = read_message(&self.control) {
             match event {
                 Event::Progress(progress) => on_progress(progress),
                 Event::Output(data) => output.write_all(&data)?,
@@ -140,7 +140,7 @@ impl Write for BackupProcess {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         let part = &data[..data.len().min(INPUT_BYTES_MAX)];
         if !part.is_empty()
-            && let Err(error) = write_frame(&self.control, &Bytes::new(part))
+            && let Err(error) = write_message(&self.control, &Bytes::new(part))
         {
             return Err(self.explain_failed_write(error));
         }

@@ -6,7 +6,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use std::{io::ErrorKind, os::unix::net::UnixStream, sync::mpsc::SyncSender};
-use swarm_backup_job::{Progress, Snapshot, read_frame, write_frame};
+use swarm_backup_job::{Progress, Snapshot, read_message, write_message};
 use swarm_protocol::volumes::VolumeError;
 
 pub(super) struct ServerConnection {
@@ -31,7 +31,7 @@ impl ServerConnection {
     }
 
     pub(super) fn send(&self, request: &Request) -> std::io::Result<()> {
-        write_frame(&*self.writer.lock(), request)
+        write_message(&*self.writer.lock(), request)
     }
 
     pub(super) fn call(&self, request: &Request) -> Result<Response> {
@@ -39,7 +39,7 @@ impl ServerConnection {
         match self.send(request) {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(broken_stream(error)),
             // A server that has closed the stream may have sent the reason.
-            _ => read_frame(&*reader).map_err(broken_stream)?,
+            _ => read_message(&*reader).map_err(broken_stream)?,
         }
     }
 

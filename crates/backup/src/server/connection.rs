@@ -5,7 +5,7 @@ use crate::{
     messages::{Request, Response, broken_stream},
 };
 use std::{os::unix::net::UnixStream, time::Duration};
-use swarm_backup_job::{Progress, read_frame, write_frame};
+use swarm_backup_job::{Progress, read_message, write_message};
 use swarm_protocol::volumes::VolumeError;
 
 /// A node sends a message each second, but its process has a low priority.
@@ -30,7 +30,7 @@ impl<'a> NodeConnection<'a> {
     /// Passes progress on, and returns the node's failure as an error.
     pub(super) fn receive(&self) -> Result<Request> {
         loop {
-            match read_frame(&self.socket).map_err(broken_stream)? {
+            match read_message(&self.socket).map_err(broken_stream)? {
                 Request::Progress(progress) => (self.report)(progress),
                 Request::End(Err(mut error)) => {
                     let (VolumeError::Refused(text) | VolumeError::Interrupted(text)) = &mut error;
@@ -47,7 +47,7 @@ impl<'a> NodeConnection<'a> {
     }
 
     pub(super) fn respond(&self, response: Result<Response>) -> Result {
-        write_frame(&self.socket, &response).map_err(|error| match error.kind() {
+        write_message(&self.socket, &response).map_err(|error| match error.kind() {
             // The node may have sent the reason before it closed the stream.
             std::io::ErrorKind::BrokenPipe => {
                 self.receive().err().unwrap_or_else(|| broken_stream(error))

@@ -7,12 +7,12 @@ use crate::{
 use rustic_core::{Id, repofile::BlobType};
 use serde_json::{Value, json};
 use std::io::Write as _;
-use swarm_backup_job::write_frame;
+use swarm_backup_job::write_message;
 
 pub(super) fn serve(fixture: &Fixture, access: &Access, requests: &[Request]) -> Result<Snapshot> {
     let (server_end, node_end) = UnixStream::pair()?;
     let mut frames = Vec::new();
-    requests.iter().try_for_each(|request| write_frame(&mut frames, request))?;
+    requests.iter().try_for_each(|request| write_message(&mut frames, request))?;
 
     std::thread::scope(|scope| {
         // A large pack exceeds the buffer of the socket. The write fails if the server refuses an

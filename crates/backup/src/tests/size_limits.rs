@@ -210,7 +210,7 @@ fn a_huge_object_in_a_bucket_is_not_read() {
 fn a_frame_above_the_limit_is_refused_before_its_body_arrives() {
     let length = (128_u32 << 20) + 1;
 
-    let outcome = swarm_backup_job::read_frame::<Labels>(&length.to_be_bytes()[..]);
+    let outcome = swarm_backup_job::read_message::<Labels>(&length.to_be_bytes()[..]);
 
     assert_eq!(outcome.unwrap_err().to_string(), "a message is too large");
 }

@@ -1,5 +1,4 @@
-//! The messages of a volume stream. Each is a four-byte big-endian length and that many bytes of
-//! MessagePack.
+//! The messages of a volume stream. Each is one frame of MessagePack.
 
 use super::{
     entry::Entry,
@@ -12,12 +11,13 @@ use swarm_types::{
     Labels,
     access::{MountScope, PauseScope},
     deploy::{NodeSurvey, SurveyRequest},
+    framing::Framing,
 };
 
 /// A `POST` with an upgrade to this path of a node's gateway opens the stream.
 pub const STREAM_PATH: &str = "/swarm/volume-stream";
 /// A longer message ends the stream.
-pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
+pub const MESSAGE_FRAMING: Framing = Framing::with_max(8 << 20);
 /// The largest unit in which files are compared and sent.
 pub const CHUNK_BYTES: usize = 64 << 10;
 

@@ -14,7 +14,7 @@ mod names;
 pub use entry::{Attributes, Entry, Kind, Time};
 pub use error::VolumeError;
 pub use messages::{
-    CHUNK_BYTES, CopyMessage, Digest, DumpRequest, FileVersion, ListedVolume, MESSAGE_BYTES_MAX,
+    CHUNK_BYTES, CopyMessage, Digest, DumpRequest, FileVersion, ListedVolume, MESSAGE_FRAMING,
     Message, Pass, Request, RestoreRequest, STREAM_PATH, StagedState,
 };
 pub use names::{check_name, replaced_volume_name, replaced_volume_origin};

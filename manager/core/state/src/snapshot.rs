@@ -14,9 +14,13 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use swarm_types::limits::SNAPSHOT_OBJECT_BYTES_MAX;
+use swarm_types::{
+    framing::{FrameTooLarge, Framing, FramingError},
+    limits::SNAPSHOT_OBJECT_BYTES_MAX,
+};
 
 const FORMAT: u8 = 1;
+const FRAMING: Framing = Framing::with_max(SNAPSHOT_OBJECT_BYTES_MAX);
 /// Holds most tasks without a reallocation.
 const USUAL_FRAME_BYTES: usize = 1000;
 const GROUP_OBJECTS: u16 = 512;
@@ -44,6 +48,15 @@ pub enum SnapshotError {
     Encode(#[from] rmp_serde::encode::Error),
     #[error("could not decode an object of the snapshot")]
     Decode(#[from] rmp_serde::decode::Error),
+}
+
+impl From<FramingError> for SnapshotError {
+    fn from(error: FramingError) -> Self {
+        match error {
+            FramingError::TooLarge(FrameTooLarge(bytes)) => Self::Length(bytes),
+            FramingError::Io(error) => Self::Io(error),
+        }
+    }
 }
 
 impl State {
@@ -119,11 +132,11 @@ impl State {
         out.write_all(&[FORMAT])?;
         let objects = sections.iter().map(|section| section.len as u64).sum();
         let changed = changed.iter().map(|(table, index)| (*table, *index)).collect();
-        write_frame(out, &Header { applied: *applied, objects, changed })?;
+        write_value(out, &Header { applied: *applied, objects, changed })?;
         sections
             .into_iter()
             .flat_map(|section| section.objects)
-            .try_for_each(|object| write_frame(out, &object))
+            .try_for_each(|object| write_value(out, &object))
     }
 
     /// Returns the size of a snapshot. Takes about as long as [`write_to`](Self::write_to).
@@ -141,7 +154,7 @@ impl State {
             return Err(SnapshotError::Format(format[0]));
         }
 
-        let header: Header = read_frame(input)?;
+        let header: Header = read_value(input)?;
         let mut state = Self { applied: header.applied, ..Self::default() };
 
         // Decoding and indexing take about the same time, so they run in two threads.
@@ -198,38 +211,22 @@ impl Write for ByteCounter {
     }
 }
 
-fn write_frame<T: Serialize>(out: &mut dyn Write, value: &T) -> Result<(), SnapshotError> {
+fn write_value<T: Serialize>(out: &mut dyn Write, value: &T) -> Result<(), SnapshotError> {
     let mut bytes = Vec::with_capacity(USUAL_FRAME_BYTES);
     rmp_serde::encode::write_named(&mut bytes, value)?;
-
-    let length = match u32::try_from(bytes.len()) {
-        Ok(length) if bytes.len() <= SNAPSHOT_OBJECT_BYTES_MAX => length,
-        _ => return Err(SnapshotError::Length(bytes.len())),
-    };
-
-    out.write_all(&length.to_be_bytes())?;
-    out.write_all(&bytes)?;
-    Ok(())
+    Ok(FRAMING.write(&bytes, out)?)
 }
 
 /// The cluster is the first object, so an older release stops before it meets an unknown kind.
 fn read_object(input: &mut dyn Read) -> Result<Object, SnapshotError> {
-    let object = read_frame(input)?;
+    let object = read_value(input)?;
     if let Object::Cluster(cluster) = &object {
         cluster.check_release()?;
     }
     Ok(object)
 }
 
-fn read_frame<T: serde::de::DeserializeOwned>(input: &mut dyn Read) -> Result<T, SnapshotError> {
-    let mut length = [0; 4];
-    input.read_exact(&mut length)?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > SNAPSHOT_OBJECT_BYTES_MAX {
-        return Err(SnapshotError::Length(length));
-    }
-
-    let mut bytes = vec![0; length];
-    input.read_exact(&mut bytes)?;
+fn read_value<T: serde::de::DeserializeOwned>(input: &mut dyn Read) -> Result<T, SnapshotError> {
+    let bytes = FRAMING.read(input)?;
     Ok(rmp_serde::from_slice(&bytes)?)
 }

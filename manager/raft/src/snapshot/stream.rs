@@ -13,9 +13,13 @@ use swarm_store::{
     body_writer::{CHUNK_BYTES, CHUNKS_QUEUED_MAX, write_body},
     peer::Peers,
 };
+use swarm_types::framing::Framing;
 use tokio::sync::mpsc;
 
 pub(crate) type SnapshotHeader = swarm_protocol::raft::SnapshotHeader<Vote, SnapshotMeta>;
+
+/// A vote and a membership are far smaller.
+const HEADER_FRAMING: Framing = Framing::with_max(CHUNK_BYTES);
 
 pub(crate) async fn send_snapshot(
     peers: Arc<Peers>,
@@ -53,18 +57,13 @@ fn write_snapshot(
     out: &mut impl io::Write,
 ) -> io::Result<()> {
     let encoded = swarm_types::msgpack::to_vec(header).map_err(io::Error::other)?;
-    let length = u32::try_from(encoded.len()).map_err(io::Error::other)?;
+    HEADER_FRAMING.write(&encoded, out)?;
 
-    out.write_all(&length.to_be_bytes())?;
-    out.write_all(&encoded)?;
     snapshot.0.write_to(out).map_err(io::Error::other)
 }
 
 fn read_snapshot(input: &mut impl io::Read) -> io::Result<(SnapshotHeader, StateSnapshot)> {
-    let mut length = [0; 4];
-    input.read_exact(&mut length)?;
-    let mut header = vec![0; (u32::from_be_bytes(length) as usize).min(CHUNK_BYTES)];
-    input.read_exact(&mut header)?;
+    let header = HEADER_FRAMING.read(input)?;
     let header: SnapshotHeader = rmp_serde::from_slice(&header).map_err(io::Error::other)?;
 
     let state = swarm_state::State::read_from(input).map_err(io::Error::other)?;

@@ -27,7 +27,7 @@ use std::{
     thread,
     time::Duration,
 };
-use swarm_backup_job::{FrozenCopy, read_frame, write_frame};
+use swarm_backup_job::{FrozenCopy, read_message, write_message};
 use swarm_protocol::volumes::{Message, VolumeError};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -68,9 +68,9 @@ impl FreezerProcess {
         order: &FreezeOrder,
         manager: &mut dyn Channel,
     ) -> Result<Vec<FrozenCopy>> {
-        write_frame(&self.socket, order)?;
+        write_message(&self.socket, order)?;
 
-        while let Ok(event) = read_frame(&self.socket) {
+        while let Ok(event) = read_message(&self.socket) {
             match event {
                 FreezerEvent::Heartbeat { has_progressed: true } => {
                     manager.send(Message::Heartbeat)?
@@ -100,7 +100,7 @@ impl Drop for FreezerProcess {
 /// that socket.
 pub fn run_freezer(engine: &dyn Engine, state_dir: &Path) -> Result {
     let mut socket = &UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let order = read_frame(socket)?;
+    let order = read_message(socket)?;
 
     let has_progressed = &AtomicBool::new(false);
     let copies = thread::scope(|scope| {
@@ -108,7 +108,7 @@ pub fn run_freezer(engine: &dyn Engine, state_dir: &Path) -> Result {
         let heartbeats = scope.spawn(move || -> io::Result<()> {
             while running_rx.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let has_progressed = has_progressed.swap(false, Relaxed);
-                write_frame(socket, &FreezerEvent::Heartbeat { has_progressed })?;
+                write_message(socket, &FreezerEvent::Heartbeat { has_progressed })?;
             }
             Ok(())
         });
@@ -125,7 +125,7 @@ pub fn run_freezer(engine: &dyn Engine, state_dir: &Path) -> Result {
         .as_ref()
         .map(|copies| copies.iter().map(FrozenFiles::copy).collect())
         .map_err(Clone::clone);
-    write_frame(socket, &FreezerEvent::Outcome(outcome))
+    write_message(socket, &FreezerEvent::Outcome(outcome))
         .map_err(|_| refused("the backup was cancelled"))?;
 
     // The copies exist only while this process holds them.

@@ -17,9 +17,9 @@ use std::time::Duration;
 use swarm_access::proofs::TaskProof;
 use swarm_protocol::{
     node_stream::OpenStreamQuery,
-    volumes::{ListedVolume, MESSAGE_BYTES_MAX, Message, Request, STREAM_PATH, VolumeError},
+    volumes::{ListedVolume, MESSAGE_FRAMING, Message, Request, STREAM_PATH, VolumeError},
 };
-use swarm_rpc::node_stream::ByteStream;
+use swarm_rpc::{FrameCodec, node_stream::ByteStream};
 use swarm_types::{
     NodeId,
     deploy::{NodeSurvey, SurveyRequest},
@@ -29,7 +29,7 @@ use tokio::{
     io::{ReadHalf, WriteHalf},
     time::timeout,
 };
-use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
+use tokio_util::codec::{FramedRead, FramedWrite};
 
 /// A node is silent while it syncs its disk or walks a volume. The pings of its connection detect a
 /// dead node much earlier.
@@ -71,8 +71,8 @@ impl VolumeStream {
         };
 
         let (input, output) = tokio::io::split(TokioIo::new(stream));
-        let codec = LengthDelimitedCodec::builder().max_frame_length(MESSAGE_BYTES_MAX).new_codec();
-        let mut writer = MessageWriter(FramedWrite::new(output, codec.clone()));
+        let codec = FrameCodec(MESSAGE_FRAMING);
+        let mut writer = MessageWriter(FramedWrite::new(output, codec));
         writer.send(&Message::Request(request)).await;
         Ok(Self {
             reader: MessageReader { frames: FramedRead::new(input, codec), hostname },
@@ -124,7 +124,7 @@ pub fn silent(hostname: &str) -> VolumeError {
 }
 
 pub struct MessageReader {
-    frames: FramedRead<ReadHalf<TokioIo<Upgraded>>, LengthDelimitedCodec>,
+    frames: FramedRead<ReadHalf<TokioIo<Upgraded>>, FrameCodec>,
     pub(super) hostname: String,
 }
 
@@ -164,7 +164,7 @@ pub(super) fn name_node(mut error: VolumeError, hostname: &str) -> VolumeError {
 
 /// A send does not fail. The reader reports a broken stream, with the reason that the node may have
 /// sent before.
-pub struct MessageWriter(FramedWrite<WriteHalf<TokioIo<Upgraded>>, LengthDelimitedCodec>);
+pub struct MessageWriter(FramedWrite<WriteHalf<TokioIo<Upgraded>>, FrameCodec>);
 
 impl MessageWriter {
     pub async fn send(&mut self, message: &Message) {
