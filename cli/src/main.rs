@@ -6,6 +6,9 @@
 //! The binary turns flags into API requests and responses into the output of the docker CLI. It has
 //! no cluster logic, so its version may differ from the daemon's. Only `host` and `adopt` log in to
 //! the hosts, and only `adopt` keeps state between runs.
+//!
+//! A module has the name of its command, so `swarm backup` is in `backup/`. The other layers name
+//! a subject in the plural.
 
 #![cfg_attr(
     test,

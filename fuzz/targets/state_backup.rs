@@ -3,7 +3,7 @@
 #![cfg_attr(not(test), no_main)]
 
 use swarm_state::State;
-use swarm_types::backup::BackupHeader;
+use swarm_types::backups::BackupHeader;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let mut stream = input;

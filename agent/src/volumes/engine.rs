@@ -1,6 +1,6 @@
 //! Makes the requests of the operations on volumes to the engine. All methods block.
 
-use super::command_output::CommandOutput;
+use super::backups::command_output::CommandOutput;
 use crate::{
     backend::{self, BackendError, BufferedResponse, Endpoint},
     chain,

@@ -1,6 +1,6 @@
 //! Runs the operations of [`swarm_volumes`] on this host's engine.
 
-mod command_output;
+mod backups;
 mod engine;
 
 pub use engine::FREEZER_SUBCOMMAND;

@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use swarm_files::beneath::{Directory, LinkPolicy, PartialFile};
 use swarm_files::ignore_not_found;
-use swarm_types::{ClusterId, backup::BackupKey};
+use swarm_types::{ClusterId, backups::BackupKey};
 
 const PARTIAL_PREFIX: &str = ".swarm-backup-";
 const PARTIAL_SUFFIX: &str = ".partial";

@@ -6,7 +6,7 @@ use super::keys::{DAMAGED, DecryptionFlags};
 use crate::error::{CliError, CliResult};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use swarm_types::backup::{BackupHeader, BackupHeaderError, TRAILER};
+use swarm_types::backups::{BackupHeader, BackupHeaderError, TRAILER};
 use swarm_types::limits::STATE_BACKUP_BYTES_MAX;
 use swarm_types::read_limit::ReadLimit;
 

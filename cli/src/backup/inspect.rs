@@ -7,7 +7,7 @@ use crate::error::CliResult;
 use crate::output::print_line;
 use crate::render::inspect::InspectFormat;
 use swarm_template::{MissingKey, json};
-use swarm_types::backup::BackupHeader;
+use swarm_types::backups::BackupHeader;
 
 #[derive(clap::Args, Debug)]
 pub(super) struct InspectArgs {

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 use swarm_files::beneath::{Directory, LinkPolicy, open_input, read_input_text};
-use swarm_types::backup::BackupKey;
+use swarm_types::backups::BackupKey;
 
 pub(crate) fn read_key(path: &str) -> CliResult<BackupKey> {
     let text = read_input_text(path)

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use swarm_client::paths;
 use swarm_template::{Formats, Header, Row, human};
 use swarm_types::Timestamp;
-use swarm_types::backup_status::{
+use swarm_types::backups::status::{
     BackupListing, BackupSettingsStatus, BackupSnapshotStatus, BackupSourceStatus,
 };
 use swarm_types::schedule::format_duration;

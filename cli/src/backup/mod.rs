@@ -1,9 +1,9 @@
 //! The `backup` commands, and the format of backup files. The managers take the backups to a bucket
 //! or a directory.
 //!
-//! A file holds the stream of [`swarm_types::backup`], compressed with zstd and then encrypted with
-//! age. `age -d | zstd -d` opens it. The stream contains secrets, so the CLI never writes it to
-//! disk unencrypted.
+//! A file holds the stream of [`swarm_types::backups`], compressed with zstd and then encrypted
+//! with age. `age -d | zstd -d` opens it. The stream contains secrets, so the CLI never writes it
+//! to disk unencrypted.
 
 mod chunk_reader;
 mod destination;
@@ -30,7 +30,7 @@ use crate::error::CliResult;
 use crate::output::print_line;
 use crate::render::list::ListFormatArgs;
 use swarm_client::paths;
-use swarm_types::backup_status::BackupSelection;
+use swarm_types::backups::status::BackupSelection;
 
 const ENABLE_EXAMPLES: &str = "swarm backup enable s3://bucket/prod --key-file prod.key
 AWS_PROFILE=garage swarm backup enable s3://bucket/prod --key-file prod.key --schedule @hourly

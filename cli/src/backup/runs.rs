@@ -10,7 +10,7 @@ use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
 use std::time::{Duration, Instant};
 use swarm_client::paths;
 use swarm_types::BackupRunId;
-use swarm_types::backup_status::{
+use swarm_types::backups::status::{
     BackupRunStatus, BackupSelection, BackupStepState, BackupStepStatus, StartedBackupRun,
 };
 

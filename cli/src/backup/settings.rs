@@ -8,8 +8,8 @@ use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use crate::times::to_seconds_text;
 use swarm_client::paths;
-use swarm_types::backup_policy::Retention;
-use swarm_types::backup_status::{BackupEnableRequest, BackupListing, BackupSettingsStatus};
+use swarm_types::backups::policy::Retention;
+use swarm_types::backups::status::{BackupEnableRequest, BackupListing, BackupSettingsStatus};
 
 #[derive(clap::Args, Debug)]
 pub(super) struct EnableArgs {

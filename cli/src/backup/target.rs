@@ -6,7 +6,7 @@ use crate::output::warn;
 use std::collections::BTreeMap;
 use std::{env, io};
 use swarm_files::beneath::read_input_text;
-use swarm_types::backup::BackupTarget;
+use swarm_types::backups::BackupTarget;
 
 /// These settings of a profile yield credentials that only the AWS tools can renew.
 const INDIRECT_CREDENTIALS: [&str; 4] =

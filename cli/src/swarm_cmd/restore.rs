@@ -9,7 +9,7 @@ use crate::command_line::Invocation;
 use crate::error::CliResult;
 use crate::output::{print, warn};
 use swarm_client::paths;
-use swarm_types::{Node, NodeId, Swarm, access::User, backup::ClusterRestore};
+use swarm_types::{Node, NodeId, Swarm, access::User, backups::ClusterRestore};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RestoreArgs {

@@ -10,7 +10,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use swarm_types::backup::TRAILER;
+use swarm_types::backups::TRAILER;
 use tempfile::TempDir;
 
 const DAMAGED: &str = "damaged or incomplete";

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use rustic_core::{Id, repofile::BlobType};
 use std::{cell::RefCell, collections::BTreeMap, num::NonZeroU32, ops::Range};
 use swarm_backup_job::{Event, Repository, read_message};
-use swarm_types::backup::{BackupKey, BackupTarget};
+use swarm_types::backups::{BackupKey, BackupTarget};
 
 /// The contents of the chunk that `@chunk` names.
 const CHUNK: &[u8] = b"chunk";

@@ -13,7 +13,7 @@ use swarm_backup_job::{
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels, Timestamp,
-    backup::{BackupKey, BackupTarget},
+    backups::{BackupKey, BackupTarget},
 };
 use tempfile::TempDir;
 

@@ -25,18 +25,20 @@ pub mod framing;
 pub mod ids;
 pub mod msgpack;
 mod parse_text;
+mod period;
 mod release;
 mod schema;
 pub mod text_enum;
 pub mod time;
 
 pub mod access;
+pub mod backups;
 pub mod capabilities;
 pub mod deploy;
 pub mod limits;
 mod objects;
 pub mod read_limit;
-pub mod registry_auth;
+pub mod registries;
 mod responses;
 pub mod standalone;
 pub mod validate;
@@ -51,7 +53,7 @@ pub use extensions::schedule;
 pub use extensions::sidecar;
 pub use extensions::volumes;
 pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL, host_access};
-pub use extensions::{autoscale, backup_policy, bound_ports, canary, claims};
+pub use extensions::{autoscale, bound_ports, canary, claims};
 pub use ids::*;
 pub use mount::*;
 pub use network::*;
@@ -65,13 +67,11 @@ pub use objects::proxy::{
 pub use objects::tunnel::TunnelEndpoint;
 pub use objects::{container, mount, network, node, payload, service, swarm, task, task_spec};
 pub use payload::*;
-pub use registry_auth::*;
+pub use registries::*;
 pub use release::Release;
 pub use responses::finding::{Finding, Severity};
 pub use responses::routes::DnsZoneStatus;
-pub use responses::{
-    alerts, backup, backup_status, diagnosis, distribution, network_inspection, routes,
-};
+pub use responses::{alerts, diagnosis, distribution, network_inspection, routes};
 pub use service::*;
 pub use swarm::*;
 pub use task::*;

@@ -31,18 +31,17 @@ mod tree;
 
 mod archive;
 mod copy;
-mod frozen;
 mod node;
 
 #[cfg(test)]
 mod tests;
 
 pub use archive::read_archive;
-pub use frozen::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
 pub use node::last_exchange_attempt;
 pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
     import_staging_name, last_sent_attempt, measure_volume, unfinished_import,
 };
 pub use node::{ContainerMounts, ContainerState, FreezeJournal, had_driver_options, run_freezer};
+pub use node::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
 pub use tree::{TreeBuilder, data_between, require_space, whole_blocks};

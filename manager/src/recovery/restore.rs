@@ -38,7 +38,7 @@ use swarm_store::{
 };
 use swarm_types::{
     Actor, NodeId, Role, Timestamp,
-    backup::{BackupHeader, ClusterRestore, TRAILER},
+    backups::{BackupHeader, ClusterRestore, TRAILER},
 };
 
 /// A busy manager or a lost packet can make one probe time out. A refused probe is not repeated.

@@ -5,7 +5,7 @@
 
 use super::{
     client::{Engine, EngineClient},
-    image::{PullError, PullResult, time_limit_after},
+    images::{PullError, PullResult, time_limit_after},
 };
 use crate::backend;
 use bytes::{Bytes, BytesMut};

@@ -5,7 +5,7 @@ pub(super) mod sidecar;
 mod tmpfs;
 
 use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
-use super::image::familiar_reference;
+use super::images::familiar_reference;
 use crate::network::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, RESOLV_CONF, Resolver};
 use crate::task_labels::{
     LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID, ports_text, stack_text,

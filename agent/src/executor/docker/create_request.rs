@@ -2,7 +2,7 @@
 
 use super::{
     client::{Engine, status_of},
-    image, quick_health,
+    images, quick_health,
 };
 use crate::{
     executor::{ContainerConfig, ExecutorError},
@@ -17,7 +17,7 @@ use bollard::{
 /// Falls back on the agent's copy of the image. The inner result is the engine's response.
 pub(super) async fn create_from_image(
     engine: &Engine,
-    images: &image::ImagePuller,
+    images: &images::ImagePuller,
     config: &ContainerConfig,
     mut body: ContainerCreateBody,
 ) -> Result<Result<ContainerCreateResponse, BollardError>, ExecutorError> {

@@ -14,7 +14,7 @@ mod create_request;
 mod describe;
 mod events;
 mod frozen_health;
-mod image;
+mod images;
 mod local_data;
 mod logs;
 mod mounts;
@@ -25,7 +25,7 @@ mod standalone;
 mod stop_origin;
 
 pub use client::InvalidEngineAddress;
-pub(crate) use image::PullMetrics;
+pub(crate) use images::PullMetrics;
 pub(crate) use mounts::files::TaskFiles;
 
 use super::{
@@ -93,7 +93,7 @@ const NOTIFICATIONS_MAX: usize = 256;
 pub struct DockerExecutor {
     client: EngineClient,
     local_data: local_data::EngineData,
-    images: image::ImagePuller,
+    images: images::ImagePuller,
     files: Option<TaskFiles>,
     pub(crate) task_sockets: Option<Arc<TaskSockets>>,
     create_throttle: Throttle,
@@ -133,7 +133,7 @@ impl DockerExecutor {
         Ok(Self {
             local_data: local_data::EngineData::new(client.clone()),
             client,
-            images: image::ImagePuller::default(),
+            images: images::ImagePuller::default(),
             files: None,
             task_sockets: None,
             create_throttle: Throttle::new(

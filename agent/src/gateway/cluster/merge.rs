@@ -1,6 +1,6 @@
 //! Merges the responses of several engines into the response of one.
 
-use super::{container_order::FIELD_CREATED, volume_placeholder::show_as_requested};
+use super::{container_order::FIELD_CREATED, volumes::placeholder::show_as_requested};
 use crate::gateway::routes::MergedRequest;
 use serde_json::{Value, json};
 use std::{

@@ -6,7 +6,7 @@ use super::{
     image_names::ImageNames,
     merge::{LABEL_NODE_NAME, set_entry, set_node_field},
     nodes::{NODE_TIMEOUT, timed_out},
-    volume_placeholder::placeholder_name,
+    volumes::placeholder::placeholder_name,
 };
 use crate::chain;
 use crate::gateway::{

@@ -17,7 +17,6 @@ mod merged_requests;
 mod networks;
 mod nodes;
 mod survey;
-mod volume_placeholder;
 mod volumes;
 
 pub(super) use container_order::CreationTimes;

@@ -4,7 +4,7 @@
 use super::{
     container_needs::{ComposeService, HostObject, LABEL_RESERVATION},
     nodes::{NODE_TIMEOUT, Nodes},
-    volume_placeholder::{placeholder_name, requested_volume},
+    volumes::placeholder::{placeholder_name, requested_volume},
 };
 use crate::gateway::{
     backends::{engine::Engine, nodes::error_of},

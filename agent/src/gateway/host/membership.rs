@@ -22,7 +22,7 @@ use swarm_engine_api::Query;
 use swarm_protocol::{CLUSTER_PORT, UnlockRequest, volumes::VolumeError};
 use swarm_types::{
     InitRequest,
-    backup::{BackupHeader, ClusterRestore},
+    backups::{BackupHeader, ClusterRestore},
     limits::STATE_BACKUP_BYTES_MAX,
 };
 

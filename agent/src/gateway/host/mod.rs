@@ -7,13 +7,12 @@ mod events;
 mod image_pinning;
 mod info;
 mod membership;
-mod volume_guard;
-mod volume_stream;
+mod volumes;
 
 pub(super) use build::build_image;
 pub(super) use image_pinning::ImagePinning;
-pub(crate) use volume_guard::VolumeGuard;
-pub(super) use volume_stream::accept_volume_stream;
+pub(crate) use volumes::guard::VolumeGuard;
+pub(super) use volumes::stream::accept_volume_stream;
 
 use super::{
     backends::{engine::Engine, manager::ManagerClient},

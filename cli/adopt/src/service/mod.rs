@@ -5,7 +5,7 @@ mod draft;
 mod activity;
 mod admission;
 mod conversion;
-mod image;
+mod images;
 mod mounts;
 mod volumes;
 
@@ -65,7 +65,7 @@ pub(crate) fn plan_service(
     activity::plan_activity(&mut draft, &service);
     mounts::plan_mounts(&mut draft, choices);
     volumes::locate_volumes(&mut draft, choices);
-    image::keep_image(&mut draft);
+    images::keep_image(&mut draft);
     activity::check_placement(&mut draft);
     admission::check_spec(&mut draft);
 

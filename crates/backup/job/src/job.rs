@@ -6,7 +6,7 @@ use std::{ops::Range, path::PathBuf};
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels, Timestamp,
-    backup::{BackupKey, BackupTarget},
+    backups::{BackupKey, BackupTarget},
 };
 
 pub(crate) type Result<T> = std::result::Result<T, VolumeError>;

@@ -10,7 +10,7 @@ use rustic_core::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_bytes::ByteArray;
 use std::io::{self, Read};
-use swarm_types::backup::BackupKey;
+use swarm_types::backups::BackupKey;
 
 /// The fastest regular level of zstd. A database gets about as small as with restic.
 pub(crate) const COMPRESSION_LEVEL: i32 = 1;

@@ -10,7 +10,7 @@ use rustic_core::{Id, repofile::ConfigFile};
 use serde::de::DeserializeOwned;
 use std::{collections::BTreeMap, ops::Range};
 use swarm_backup_job::{Repository, STATE_REPOSITORY};
-use swarm_types::backup::BackupLocation;
+use swarm_types::backups::BackupLocation;
 
 /// An irreducible polynomial of degree 53, which finds the boundaries of the chunks in a stream.
 const CHUNKER_POLYNOMIAL: u64 = 0x003d_a335_8b4d_c173;

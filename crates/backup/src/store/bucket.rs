@@ -12,7 +12,7 @@ use object_store::{
 };
 use std::{cell::Cell, io, iter::successors, ops::Range, time::Duration};
 use swarm_protocol::volumes::VolumeError;
-use swarm_types::backup::BackupTarget;
+use swarm_types::backups::BackupTarget;
 use tokio::runtime::{Builder, Runtime};
 
 /// A pack takes this long at 300 kbit/s.

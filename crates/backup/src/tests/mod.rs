@@ -27,7 +27,7 @@ use swarm_backup_job::{
 };
 use swarm_types::{
     Labels, Timestamp,
-    backup::{BackupKey, BackupTarget},
+    backups::{BackupKey, BackupTarget},
 };
 use swarm_volumes::{FrozenEntries, FrozenFiles};
 

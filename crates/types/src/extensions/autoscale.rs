@@ -1,7 +1,6 @@
 //! Defines the labels of autoscaling, its decisions and its status.
 
-use super::period::parse_period;
-use crate::{ServiceSpec, Timestamp, text_enum::text_enum};
+use crate::{ServiceSpec, Timestamp, period::parse_period, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},

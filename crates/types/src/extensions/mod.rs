@@ -4,7 +4,6 @@
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example
 //! `swarm.cronjob.schedule`.
 
-pub mod backup_policy;
 pub mod bound_ports;
 pub mod claims;
 mod devices;
@@ -17,11 +16,11 @@ pub mod volumes;
 
 pub mod autoscale;
 pub mod canary;
-mod period;
 
 use crate::{
     Labels, ROUTE_LABEL, Release,
     access::{API_LABEL, ServiceAccount},
+    backups, period,
 };
 use canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL, CanaryPolicy};
 use host_access::HostOption;
@@ -247,32 +246,32 @@ const LABELS: &[Label] = &[
     },
     targets_label(claims::SHARED_LABEL),
     targets_label(claims::DISPOSABLE_LABEL),
-    targets_label(backup_policy::EXCLUDE_LABEL),
-    targets_label(backup_policy::INCLUDE_LABEL),
+    targets_label(backups::policy::EXCLUDE_LABEL),
+    targets_label(backups::policy::INCLUDE_LABEL),
     Label {
-        name: backup_policy::SCHEDULE_LABEL,
+        name: backups::policy::SCHEDULE_LABEL,
         since: Release::V0_2,
         expected: "any text",
         parse: |_, _| Some(()),
     },
     Label {
-        name: backup_policy::KEEP_LABEL,
+        name: backups::policy::KEEP_LABEL,
         since: Release::V0_2,
-        expected: backup_policy::EXPECTED_RETENTION,
-        parse: |_, value| value.parse::<backup_policy::Retention>().ok().map(drop),
+        expected: backups::policy::EXPECTED_RETENTION,
+        parse: |_, value| value.parse::<backups::policy::Retention>().ok().map(drop),
     },
     Label {
-        name: backup_policy::DUMP_LABEL,
+        name: backups::policy::DUMP_LABEL,
         since: Release::V0_2,
         expected: "the target of a mount and a command, such as \
                    /var/lib/postgresql/data:pg_basebackup -D - -Ft -X fetch",
-        parse: |_, value| backup_policy::parse_dump(value).map(drop),
+        parse: |_, value| backups::policy::parse_dump(value).map(drop),
     },
     Label {
-        name: backup_policy::FREEZE_LABEL,
+        name: backups::policy::FREEZE_LABEL,
         since: Release::V0_2,
         expected: "a duration of up to 10m, such as 30s",
-        parse: |_, value| backup_policy::parse_freeze_limit(value).map(drop),
+        parse: |_, value| backups::policy::parse_freeze_limit(value).map(drop),
     },
     Label {
         name: bound_ports::PUBLISH_LABEL,

@@ -1,6 +1,5 @@
 //! Defines the objects of the Engine API and their parts.
 
-pub(crate) mod backup_target;
 pub mod container;
 pub(crate) mod dns_zone;
 pub(crate) mod metadata;

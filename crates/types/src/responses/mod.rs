@@ -1,8 +1,6 @@
 //! Defines the responses that are not stored objects.
 
 pub mod alerts;
-pub mod backup;
-pub mod backup_status;
 pub mod diagnosis;
 pub mod distribution;
 pub(crate) mod finding;

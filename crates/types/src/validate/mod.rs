@@ -9,7 +9,7 @@ mod endpoint;
 mod engine_network;
 mod error;
 mod go_text;
-mod image;
+mod images;
 mod name;
 mod network;
 mod payload;
@@ -22,7 +22,7 @@ pub use container::{check_container, check_container_form};
 pub use endpoint::{PortHolder, check_endpoint, check_ports_free};
 pub use engine_network::check_engine_networks;
 pub use error::{InvalidSpec, MalformedSpec, PortInUse};
-pub use image::{ImageReference, InvalidImageReference};
+pub use images::{ImageReference, InvalidImageReference};
 pub use name::{NAME_CHARS_MAX, check_service_name};
 pub use network::{
     CheckedNetwork, InvalidNetwork, PREDEFINED_NETWORKS, check_network, default_gateway, overlap,

@@ -13,6 +13,7 @@ mod staging;
 mod survey;
 
 pub use backups::{FreezeJournal, run_freezer};
+pub use backups::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
 pub use engine::{Container, ContainerMounts, ContainerState, Engine, EngineVolume};
 pub use exchange::last_exchange_attempt;
 pub use identity::{CopyMarker, VolumeDirectory};

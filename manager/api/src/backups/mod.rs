@@ -25,8 +25,10 @@ use swarm_state::{
 use swarm_types::{
     BackupSourceId,
     access::{Grant, GrantKind, Grants},
-    backup_policy::RETENTION_GRANT,
-    backup_status::{BackupSelection, StartedBackupRun},
+    backups::{
+        policy::RETENTION_GRANT,
+        status::{BackupSelection, StartedBackupRun},
+    },
 };
 
 pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {

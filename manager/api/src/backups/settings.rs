@@ -17,8 +17,10 @@ use swarm_planner::backups::{self, BackupError};
 use swarm_state::{BackupSettings, Change, ExternalEffect, Guard, Key, State, Table};
 use swarm_types::{
     Version,
-    backup_policy::{DEFAULT_MIN_AGE, DEFAULT_SCHEDULE, DEFAULT_TIMEZONE},
-    backup_status::{BackupEnableRequest, BackupSettingsStatus},
+    backups::{
+        policy::{DEFAULT_MIN_AGE, DEFAULT_SCHEDULE, DEFAULT_TIMEZONE},
+        status::{BackupEnableRequest, BackupSettingsStatus},
+    },
     schedule::format_duration,
 };
 

@@ -1,4 +1,4 @@
-//! Streams a backup of the whole state. [`swarm_types::backup`] describes the stream.
+//! Streams a backup of the whole state. [`swarm_types::backups`] describes the stream.
 //!
 //! A `State` is immutable, so the backup is consistent and blocks no write. The method is `POST`,
 //! because proxies that give tools read-only access to the socket allow `GET`, and a backup

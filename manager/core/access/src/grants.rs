@@ -7,7 +7,7 @@ use swarm_routing::{defined_name, parse_address, parse_host};
 use swarm_types::{
     PortProtocol,
     access::{Grant, GrantKind, Grants, ServiceAccount},
-    backup_policy::RETENTION_GRANT,
+    backups::policy::RETENTION_GRANT,
     host_access::HostOption,
     validate::{ImageReference, NAME_CHARS_MAX},
 };

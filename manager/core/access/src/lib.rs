@@ -36,7 +36,7 @@ mod payloads;
 mod policy;
 pub mod proofs;
 mod quota;
-mod registry_logins;
+mod registries;
 mod scaling;
 pub mod user_data;
 
@@ -55,8 +55,6 @@ pub use payloads::{
 pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName, credential_rights};
 pub use quota::{check_quota, stack_usage};
-pub use registry_logins::{
-    check_login_scope, login_for_lookup, login_for_service, login_for_template,
-};
+pub use registries::{check_login_scope, login_for_lookup, login_for_service, login_for_template};
 pub use scaling::scaled_spec;
 pub use view::{REDACTED, RESTORE_FAILURE, View};

@@ -6,7 +6,7 @@ use swarm_state::{Key, Network, Service, State, Task};
 use swarm_types::{
     Labels, Node, NodeDescription, NodeSpec, NodeStatus, PayloadSpec, TaskSpec, TaskStatus,
     access::{GrantKind, Right, UserRole, stack_of},
-    backup::BackupLocation,
+    backups::BackupLocation,
 };
 
 pub use swarm_types::REDACTED;

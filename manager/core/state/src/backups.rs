@@ -11,8 +11,10 @@ use std::{
 use swarm_types::{
     BackupRunId, BackupSourceId, NodeId, Timestamp, Version,
     access::Rights,
-    backup::{BackupKey, BackupTarget},
-    backup_policy::{DEFAULT_MIN_AGE, Retention},
+    backups::{
+        BackupKey, BackupTarget,
+        policy::{DEFAULT_MIN_AGE, Retention},
+    },
 };
 
 /// No response has the key or the credentials of the target.

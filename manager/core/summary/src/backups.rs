@@ -3,7 +3,7 @@
 use crate::{Inputs, NaturalOrder, Page, Parameters, SummaryError};
 use serde::Serialize;
 use swarm_health::list_backups;
-use swarm_types::backup_status::{BackupListing, BackupSettingsStatus, BackupSourceStatus};
+use swarm_types::backups::status::{BackupListing, BackupSettingsStatus, BackupSourceStatus};
 
 #[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]

@@ -7,7 +7,7 @@ use swarm_planner::backups::list_shares;
 use swarm_state::State;
 use swarm_types::{
     Timestamp,
-    backup_status::{BackupCondition, BackupSourceName, BackupSourceStatus},
+    backups::status::{BackupCondition, BackupSourceName, BackupSourceStatus},
 };
 
 pub fn add_backup_metrics(out: &mut Exposition, state: &State) {

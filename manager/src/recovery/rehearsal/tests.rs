@@ -6,7 +6,7 @@ use swarm_planner::Planner;
 use swarm_state::{AlertSettings, DnsChallengeRecord, ExternalEffect};
 use swarm_types::{
     CertificateId, ExternalCa, NodeId, STACK_LABEL,
-    backup::{BackupKey, BackupTarget, ClusterRestore},
+    backups::{BackupKey, BackupTarget, ClusterRestore},
 };
 
 const NOW: Timestamp = Timestamp::from_nanos(1_800_000_000_000_000_000);

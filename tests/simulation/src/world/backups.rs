@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use swarm_state::{BackupSettings, BackupSource, Batch};
 use swarm_types::{
     Actor, Timestamp, Version,
-    backup::{BackupKey, BackupTarget},
+    backups::{BackupKey, BackupTarget},
 };
 
 /// Bypasses the API, which would contact a real target.

@@ -34,7 +34,7 @@ use swarm_state::{BackupSnapshot, State};
 use swarm_types::{
     STACK_LABEL, TaskId,
     access::API_LABEL,
-    backup_policy::{
+    backups::policy::{
         DEFAULT_FREEZE_LIMIT, DUMP_LABEL, EXCLUDE_LABEL, FREEZE_LABEL, INCLUDE_LABEL, KEEP_LABEL,
     },
     claims::is_bind_path,

@@ -18,7 +18,7 @@ use crate::{
     executor::{
         ContainerConfig, ExecutorError, PullFailure,
         docker::client::EngineClient,
-        docker::image::{ImagePuller, PullError, has_copy, lookup_error},
+        docker::images::{ImagePuller, PullError, has_copy, lookup_error},
     },
 };
 use bytes::Bytes;

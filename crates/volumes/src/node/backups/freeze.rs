@@ -1,10 +1,14 @@
 //! Copies volumes and binds as they are at one instant: first while their writers run, and then the
 //! changes while they are frozen.
 
-use super::{cgroup::CgroupFreezer, journal::FreezeJournal, source::DataPath};
+use super::{
+    cgroup::CgroupFreezer,
+    frozen::{FrozenFiles, check_space},
+    journal::FreezeJournal,
+    source::DataPath,
+};
 use crate::{
     error::{Result, refused},
-    frozen::{FrozenFiles, check_space},
     node::{
         engine::{ContainerMounts, ContainerState, Engine},
         scope::find_forbidden_pause,

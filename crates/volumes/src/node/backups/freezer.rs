@@ -3,11 +3,13 @@
 //! The process outlives a crash of the agent until it has thawed its containers. The agent thaws
 //! those of a crashed process.
 
-use super::freeze::{Freeze, FreezeOrder};
+use super::{
+    freeze::{Freeze, FreezeOrder},
+    frozen::FrozenFiles,
+};
 use crate::{
     channel::Channel,
     error::{Result, refused},
-    frozen::FrozenFiles,
     node::engine::Engine,
 };
 use serde::{Deserialize, Serialize};

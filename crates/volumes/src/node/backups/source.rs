@@ -1,8 +1,8 @@
 //! Finds the files of a volume or a bind, and the containers that can write them.
 
+use super::frozen::SourceTree;
 use crate::{
     error::{Result, refused},
-    frozen::SourceTree,
     node::{
         engine::{ContainerMounts, Engine, EngineVolume},
         scope::label_origin,

@@ -4,6 +4,7 @@ use super::{
     download::RestoredTree,
     dump::classify_dump,
     freeze::{Freeze, FreezeOrder},
+    frozen::SourceTree,
     source::DataPath,
     *,
 };
@@ -13,7 +14,6 @@ use crate::{
     CopyMarker, Engine as _, FrozenEntries, FrozenFiles, VolumeDirectory,
     archive::read_archive,
     error::{Result, refused},
-    frozen::SourceTree,
     tests::{NAME, Node, assert_refused},
     tree::TreeBuilder,
 };

@@ -10,7 +10,8 @@ use schemars::JsonSchema;
 pub(crate) use swarm_nodes::logs::line::LogLine;
 pub(crate) use swarm_types::{
     Finding, JoinRequest, NodeDiagnosis, NodeId, ServiceSpec, access::*, alerts::*, autoscale::*,
-    backup_status::*, deploy::*, host_access::*, placement::*, routes::*, schedule::*, volumes::*,
+    backups::status::*, deploy::*, host_access::*, placement::*, routes::*, schedule::*,
+    volumes::*,
 };
 
 #[derive(JsonSchema)]

@@ -10,7 +10,7 @@ use schemars::{
 };
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fs, path::Path, sync::LazyLock};
-use swarm_types::{access::Right, backup::BackupHeader, deploy::BuildRequest};
+use swarm_types::{access::Right, backups::BackupHeader, deploy::BuildRequest};
 
 const JSON: &str = "application/json";
 const SERVED_BY_AGENT: [&str; 5] =

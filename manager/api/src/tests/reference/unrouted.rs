@@ -2,7 +2,7 @@
 //! which precedes authentication.
 
 use crate::endpoints::declare_endpoints;
-use swarm_types::{access::Right, backup::ClusterRestore};
+use swarm_types::{access::Right, backups::ClusterRestore};
 
 declare_endpoints! {
     UNROUTED: Unrouted;

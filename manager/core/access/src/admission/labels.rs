@@ -7,7 +7,7 @@ use swarm_types::{
     CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, Release, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
     autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL, is_external_switch},
-    backup_policy::{KEEP_LABEL, Retention},
+    backups::policy::{KEEP_LABEL, Retention},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
     claims::{DISPOSABLE_LABEL, SHARED_LABEL},
     deploy::{BUILT_LABEL, COMPOSE_LABEL, MIN_RELEASE_LABEL},
@@ -97,7 +97,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             // They concern only mounts that the service may have, and a dump command runs in its
             // own container.
             (name, LabelOwner::Service)
-                if swarm_types::backup_policy::BACKUP_LABELS.contains(&name) => {}
+                if swarm_types::backups::policy::BACKUP_LABELS.contains(&name) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
             // `check_port` has its rule.
             (swarm_types::bound_ports::PUBLISH_LABEL, LabelOwner::Service) => {}

@@ -17,9 +17,12 @@ use swarm_types::{
     Actor, ContainerSpec, IdSource, Mount, MountType, NodeId, PayloadId, RELOAD_LABEL, STACK_LABEL,
     ServiceSpec, StackPolicyId, TaskId, TaskState, Timestamp, UserId, Version,
     access::{API_LABEL, Grant, GrantKind, MountScope, PauseScope, StackPolicy, User},
-    backup::{BackupKey, BackupTarget},
-    backup_policy::{
-        DEFAULT_FREEZE_LIMIT, DUMP_LABEL, FREEZE_LABEL, INCLUDE_LABEL, Retention, SCHEDULE_LABEL,
+    backups::{
+        BackupKey, BackupTarget,
+        policy::{
+            DEFAULT_FREEZE_LIMIT, DUMP_LABEL, FREEZE_LABEL, INCLUDE_LABEL, Retention,
+            SCHEDULE_LABEL,
+        },
     },
     deploy::PayloadVersions,
     sidecar::SIDECAR_LABEL,

@@ -13,7 +13,7 @@ mod host_access;
 mod names;
 mod policies;
 mod quotas;
-mod registry_logins;
+mod registries;
 mod restriction;
 mod roles;
 mod sidecars;

@@ -5,7 +5,7 @@ use swarm_access::View;
 use swarm_planner::backups::{Coverage, overdue_since};
 use swarm_state::{BackupAttempt, BackupSource, State};
 use swarm_template::human;
-use swarm_types::{Timestamp, backup_status::BackupCondition};
+use swarm_types::{Timestamp, backups::status::BackupCondition};
 
 pub(crate) struct BackupFault {
     pub(crate) condition: BackupCondition,

@@ -12,7 +12,7 @@ use swarm_state::{
 };
 use swarm_types::{
     Finding, ImageSharing, NodeId, Timestamp,
-    backup_status::{
+    backups::status::{
         BackupCondition, BackupListing, BackupSettingsStatus, BackupSnapshotStatus,
         BackupSourceStatus,
     },

@@ -10,7 +10,7 @@ use swarm_planner::backups::Coverage;
 use swarm_state::{BackupRun, BackupRunKind};
 use swarm_types::{
     BackupSourceId, Timestamp,
-    backup_status::{BackupRunStatus, BackupStepState, BackupStepStatus},
+    backups::status::{BackupRunStatus, BackupStepState, BackupStepStatus},
 };
 
 /// Returns `None` if the client sees none of its sources. `progress_of` returns the done and the

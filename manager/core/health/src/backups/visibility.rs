@@ -3,7 +3,7 @@
 use swarm_access::View;
 use swarm_state::{BackupSource, BackupSubject, DataLocation};
 use swarm_types::{
-    backup_status::{BackupSourceKind, BackupSourceName},
+    backups::status::{BackupSourceKind, BackupSourceName},
     claims::is_bind_path,
 };
 

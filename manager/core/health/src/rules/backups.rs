@@ -11,7 +11,7 @@ use swarm_template::human;
 use swarm_types::{
     ServiceId, Severity,
     access::{BackupShare, stack_of},
-    backup_status::BackupCondition,
+    backups::status::BackupCondition,
     schedule::format_duration,
 };
 

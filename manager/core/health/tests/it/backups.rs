@@ -9,8 +9,7 @@ use swarm_state::{
 };
 use swarm_types::{
     BackupSourceId, Version,
-    backup::{BackupKey, BackupTarget},
-    backup_status::BackupCondition,
+    backups::{BackupKey, BackupTarget, status::BackupCondition},
 };
 
 /// Returns a cluster with daily backups, and one snapshot of the volume `db` of `shop`.

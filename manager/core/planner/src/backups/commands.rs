@@ -16,9 +16,11 @@ use swarm_state::{
 };
 use swarm_types::{
     IdSource, ServiceSpec, Timestamp,
-    backup::BackupTarget,
-    backup_policy::{
-        DEFAULT_TIMEZONE, DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, dump_label,
+    backups::{
+        BackupTarget,
+        policy::{
+            DEFAULT_TIMEZONE, DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, dump_label,
+        },
     },
     claims::declared_targets,
 };

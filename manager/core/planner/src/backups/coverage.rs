@@ -13,7 +13,7 @@ use swarm_state::{BackupSource, CopyState, DataLocation, Service, State, Task};
 use swarm_types::{
     Labels, Mount, NodeId, SpecId, TaskId, TaskState,
     access::stack_of,
-    backup_policy::{EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, Retention, dump_label},
+    backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, Retention, dump_label},
     claims::{
         CopyCondition, DISPOSABLE_LABEL, DataClaim, SHARED_LABEL, Storage, declared_targets,
         is_bind_path,

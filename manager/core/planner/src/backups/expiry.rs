@@ -16,7 +16,7 @@ use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, State};
 use swarm_types::{
     Timestamp,
     access::GrantKind,
-    backup_policy::{RETENTION_GRANT, Retention, RetentionPeriod},
+    backups::policy::{RETENTION_GRANT, Retention, RetentionPeriod},
 };
 
 /// Stands for an occurrence that no timestamp can hold.

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{State, StoredSpec};
 use swarm_types::{
     Labels,
-    backup_policy::{DEFAULT_FREEZE_LIMIT, SCHEDULE_LABEL, freeze_label},
+    backups::policy::{DEFAULT_FREEZE_LIMIT, SCHEDULE_LABEL, freeze_label},
 };
 
 /// The client whose rights the labels of a spec have.

@@ -4,7 +4,7 @@
 use super::share::LEFTOVER_AGE;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{BackupSnapshot, BackupSource, State};
-use swarm_types::{Timestamp, backup_policy::KEPT_SNAPSHOTS_MAX};
+use swarm_types::{Timestamp, backups::policy::KEPT_SNAPSHOTS_MAX};
 
 /// A database that starts on an empty volume writes some files, so a much smaller snapshot counts
 /// as empty.

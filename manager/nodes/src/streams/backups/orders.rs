@@ -15,7 +15,7 @@ use swarm_planner::backups::SpareShare;
 use swarm_state::{SavedImage, State};
 use swarm_types::{
     NodeId, Timestamp,
-    backup::{BackupHeader, FORMAT, TRAILER, VERSION},
+    backups::{BackupHeader, FORMAT, TRAILER, VERSION},
 };
 use tokio::sync::watch;
 
@@ -121,7 +121,7 @@ pub trait BackupRunner: Send + Sync {
     }
 }
 
-/// Writes the stream that [`swarm_types::backup`] describes. It blocks, and makes many small
+/// Writes the stream that [`swarm_types::backups`] describes. It blocks, and makes many small
 /// writes.
 pub fn write_state_backup(state: &State, time: Timestamp, out: &mut impl Write) -> io::Result<()> {
     let cluster = state.cluster().ok_or_else(|| io::Error::other("the state has no cluster"))?;

@@ -8,7 +8,7 @@ use swarm_planner::backups::{
     WorkVerdict, find_long_waits,
 };
 use swarm_state::{BackupRunKind, BackupSnapshot, BackupSource, Requester};
-use swarm_types::{StackPolicyId, access::StackPolicy, backup_policy::DUMP_LABEL};
+use swarm_types::{StackPolicyId, access::StackPolicy, backups::policy::DUMP_LABEL};
 
 const TURN: u64 = 30;
 const HOUR: u64 = 3600;

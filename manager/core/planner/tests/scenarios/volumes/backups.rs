@@ -7,10 +7,10 @@ use super::*;
 use std::collections::BTreeMap;
 use swarm_planner::backups::{self, BackupError, BackupStep, Coverage, StepAction, StepOutput};
 use swarm_state::{BackupRunKind, BackupSettings, BackupSnapshot, BackupSource};
-use swarm_types::backup::{BackupKey, BackupTarget};
-use swarm_types::backup_policy::{
+use swarm_types::backups::policy::{
     DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, SCHEDULE_LABEL,
 };
+use swarm_types::backups::{BackupKey, BackupTarget};
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;

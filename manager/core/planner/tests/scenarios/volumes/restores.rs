@@ -4,8 +4,8 @@
 use super::*;
 use swarm_planner::backups::{self, Coverage};
 use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, Cluster};
-use swarm_types::backup::{BackupKey, BackupTarget};
-use swarm_types::backup_policy::{EXCLUDE_LABEL, INCLUDE_LABEL};
+use swarm_types::backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL};
+use swarm_types::backups::{BackupKey, BackupTarget};
 
 /// Gives the covered data of the ready nodes a snapshot.
 pub(crate) fn back_up(world: &mut World) {

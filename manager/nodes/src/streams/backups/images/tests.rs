@@ -26,7 +26,7 @@ use swarm_state::{
 };
 use swarm_store::testing::LocalLog;
 use swarm_types::{
-    Actor, BackupSourceId, NodeId, Platform, Role, StreamId, Timestamp, backup::BackupKey,
+    Actor, BackupSourceId, NodeId, Platform, Role, StreamId, Timestamp, backups::BackupKey,
 };
 
 const LAYER: &str = "the files of a layer";

@@ -3,7 +3,7 @@
 use super::*;
 use swarm_state::{LimitedClient, RepositoryUsage, Requester};
 use swarm_types::access::{Grant, GrantKind, Rights, StackPolicy};
-use swarm_types::backup_policy::RETENTION_GRANT;
+use swarm_types::backups::policy::RETENTION_GRANT;
 
 const DEFAULT: &str = "last=7,daily=7,weekly=4,monthly=6";
 

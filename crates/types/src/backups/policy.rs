@@ -30,7 +30,7 @@ pub const DEFAULT_MIN_AGE: Duration = Duration::from_secs(3 * 24 * 3600);
 pub const RETENTION_GRANT: &str = "BackupRetention";
 /// Bounds the sum of a retention, because the state lists each snapshot.
 pub const KEPT_SNAPSHOTS_MAX: usize = 400;
-pub(super) const EXPECTED_RETENTION: &str = "counts of last, hourly, daily, weekly, monthly or \
+pub(crate) const EXPECTED_RETENTION: &str = "counts of last, hourly, daily, weekly, monthly or \
     yearly with a sum from 1 to 400, such as daily=7,weekly=4";
 
 /// Returns the target of the mount and the command in [`DUMP_LABEL`].
@@ -39,7 +39,7 @@ pub fn dump_label(labels: &Labels) -> Option<(&Path, &str)> {
     parse_dump(labels.get(DUMP_LABEL)?)
 }
 
-pub(super) fn parse_dump(value: &str) -> Option<(&Path, &str)> {
+pub(crate) fn parse_dump(value: &str) -> Option<(&Path, &str)> {
     let (target, command) = value.split_once(':')?;
     if !target.starts_with('/') || command.trim().is_empty() {
         return None;
@@ -53,8 +53,8 @@ pub fn freeze_label(labels: &Labels) -> Option<Duration> {
     parse_freeze_limit(labels.get(FREEZE_LABEL)?)
 }
 
-pub(super) fn parse_freeze_limit(value: &str) -> Option<Duration> {
-    super::period::parse_period(value)
+pub(crate) fn parse_freeze_limit(value: &str) -> Option<Duration> {
+    crate::period::parse_period(value)
         .filter(|limit| !limit.is_zero() && *limit <= Duration::from_secs(10 * 60))
 }
 

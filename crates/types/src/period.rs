@@ -5,7 +5,7 @@ use std::time::Duration;
 /// A longer period would rarely pass without an election, which starts it again.
 const PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
 
-pub(super) fn parse_period(text: &str) -> Option<Duration> {
+pub(crate) fn parse_period(text: &str) -> Option<Duration> {
     let signed = if text == "0" { jiff::SignedDuration::ZERO } else { text.parse().ok()? };
     Duration::try_from(signed).ok().filter(|period| *period <= PERIOD_MAX)
 }

@@ -1,8 +1,9 @@
 //! Defines the requests and responses of the endpoints that manage the cluster's backups.
 
-use crate::backup::{BackupKey, BackupTarget};
+use crate::backups::{BackupKey, BackupTarget};
 use crate::{
-    BackupRunId, BackupSourceId, NodeId, Timestamp, backup_policy::Retention, text_enum::text_enum,
+    BackupRunId, BackupSourceId, NodeId, Timestamp, backups::policy::Retention,
+    text_enum::text_enum,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

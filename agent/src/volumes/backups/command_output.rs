@@ -37,7 +37,7 @@ const QUOTED_BYTES_MAX: usize = 300;
 /// A read returns after this much silence, so that its caller notices a cancelled backup.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) struct CommandOutput {
+pub(in crate::volumes) struct CommandOutput {
     frames: FramedRead<TokioIo<Upgraded>, EngineOutputDecoder>,
     marker: String,
     /// Its end may be the trailer.
@@ -49,7 +49,7 @@ pub(super) struct CommandOutput {
 
 impl CommandOutput {
     /// `create_exec` returns the ID of a new exec with the given settings. Blocks.
-    pub(super) fn start(
+    pub(in crate::volumes) fn start(
         engine: &Endpoint,
         command: &str,
         create_exec: impl FnOnce(&Value) -> Result<String, VolumeError>,

@@ -1,11 +1,12 @@
 //! Creates and removes the volumes of the cluster socket.
 
+pub(super) mod placeholder;
+
 use super::{
     ClusterSocket,
     container_needs::HostObject,
     merge::set_entry,
     survey::{ClusterSurvey, NodeSurvey, SurveyRequest},
-    volume_placeholder::{LABEL_REQUEST, placeholder_name, show_as_requested},
 };
 use crate::gateway::{
     backends::nodes::error_of,
@@ -19,6 +20,7 @@ use crate::gateway::{
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
+use placeholder::{LABEL_REQUEST, placeholder_name, show_as_requested};
 use serde_json::{Value, json};
 use swarm_engine_api::Query;
 use swarm_protocol::node_stream::{ContainerLocation, NodeSummary};

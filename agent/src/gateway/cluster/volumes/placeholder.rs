@@ -5,20 +5,20 @@
 
 use serde_json::Value;
 
-pub(super) const LABEL_REQUEST: &str = "com.docker.swarm.unplaced-volume";
+pub(in crate::gateway::cluster) const LABEL_REQUEST: &str = "com.docker.swarm.unplaced-volume";
 
-pub(super) fn placeholder_name(name: &str) -> String {
+pub(in crate::gateway::cluster) fn placeholder_name(name: &str) -> String {
     format!("unplaced.{name}")
 }
 
 /// Returns the request that a placeholder holds.
-pub(super) fn requested_volume(volume: &Value) -> Option<Value> {
+pub(in crate::gateway::cluster) fn requested_volume(volume: &Value) -> Option<Value> {
     let request: Value = serde_json::from_str(volume["Labels"][LABEL_REQUEST].as_str()?).ok()?;
     (volume["Name"] == placeholder_name(request["Name"].as_str()?)).then_some(request)
 }
 
 /// Leaves other volumes unchanged.
-pub(super) fn show_as_requested(volume: &mut Value) {
+pub(in crate::gateway::cluster) fn show_as_requested(volume: &mut Value) {
     let Some(request) = requested_volume(volume) else { return };
 
     let driver = request["Driver"].as_str().filter(|driver| !driver.is_empty()).unwrap_or("local");

@@ -3,9 +3,7 @@
 //! The stream is one line of JSON ([`BackupHeader`]), a snapshot of the state, and [`TRAILER`]. It
 //! contains secrets in clear text. The CLI compresses and encrypts it.
 
-pub use crate::objects::backup_target::{
-    BackupKey, BackupLocation, BackupTarget, InvalidBackupKey, InvalidBackupTarget,
-};
+use super::{BackupKey, BackupTarget};
 use crate::{ClusterId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, Read as _};

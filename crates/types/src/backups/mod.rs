@@ -1,0 +1,10 @@
+//! Defines the backups: their target and key, the labels of a service ([`policy`]), the bodies of
+//! their endpoints ([`status`]), and the stream with the state of the cluster.
+
+pub mod policy;
+mod state_stream;
+pub mod status;
+mod target;
+
+pub use state_stream::{BackupHeader, BackupHeaderError, ClusterRestore, FORMAT, TRAILER, VERSION};
+pub use target::{BackupKey, BackupLocation, BackupTarget, InvalidBackupKey, InvalidBackupTarget};
