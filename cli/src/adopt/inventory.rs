@@ -1,7 +1,7 @@
 //! Reads Docker's swarm from its local manager and from the engine of each host. Changes nothing.
 
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use super::{journal::Adoption, secrets};
+use super::{adoption_journal::Adoption, secrets};
 use crate::cli::{Cli, decode};
 use crate::error::CliResult;
 use crate::output::warn;

@@ -3,6 +3,7 @@
 //! Both swarms run until `finish` or `undo`. The crate `swarm_adopt` decides, and this module reads
 //! and changes the hosts.
 
+mod adoption_journal;
 mod claim;
 mod cluster;
 mod commands;
@@ -13,7 +14,6 @@ mod finish;
 mod helpers;
 mod hosts;
 mod inventory;
-mod journal;
 mod report;
 mod secrets;
 mod standalone;

@@ -1,10 +1,10 @@
 //! Decodes YAML as the docker CLI does: its text encodings, its choice of the document, and its
 //! aliases.
 
-use crate::budget::{Budget, VALUE_COST, text_cost};
 use crate::lenient_syntax::{new_parser, to_strict_yaml};
 use crate::node::scalar;
 use crate::plain_scalar;
+use crate::work_budget::{Budget, VALUE_COST, text_cost};
 use granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag};
 use serde_norway::value::TaggedValue;
 use serde_norway::{Mapping, Value};

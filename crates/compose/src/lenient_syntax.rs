@@ -1,7 +1,7 @@
 //! Accepts three spellings that YAML 1.2 forbids and Docker reads: `"a"# comment`, `[cat, -]`, and
 //! tabs that indent inside brackets.
 
-use crate::budget::Budget;
+use crate::work_budget::Budget;
 use granit_parser::{ErrorKind, Parser, ScanError, StrInput};
 
 /// Each correction scans the text again.

@@ -21,7 +21,6 @@
 //! On a manager the crate reads only the request (`upload/`). Each step that can multiply its input
 //! first pays from a budget.
 
-mod budget;
 mod decode;
 mod dialect;
 pub mod env_file;
@@ -37,9 +36,9 @@ pub mod short;
 mod stack;
 mod upload;
 mod words;
+mod work_budget;
 mod yaml;
 
-pub use budget::Budget;
 pub use decode::decode_text;
 pub use dialect::Dialect;
 pub use error::ComposeError;
@@ -51,3 +50,4 @@ pub use stack::{
 };
 pub use upload::Upload;
 pub use words::split_words;
+pub use work_budget::Budget;

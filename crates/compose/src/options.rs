@@ -1,7 +1,7 @@
 //! The caller's settings, and its callbacks for files and environment variables.
 
-use crate::budget::Budget;
 use crate::dialect::Dialect;
+use crate::work_budget::Budget;
 use std::path::Path;
 
 /// Looks up an environment variable.

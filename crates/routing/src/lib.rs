@@ -36,16 +36,12 @@ mod route;
 mod route_encoding;
 mod route_spec;
 
-mod budget;
 mod compile;
 mod grants;
 mod labels;
 mod table;
+mod table_budget;
 
-pub use budget::{
-    BudgetOwner, Excess, STACK_BYTES_MAX, TABLE_BYTES_MAX, find_fair_share, select_fitting,
-    size::measure_middleware,
-};
 pub use compile::{HIDDEN_NAME, RouteSet, StackBoundaries, compile, compile_within};
 pub use grants::{defined_name, find_proxy_middleware, is_host_granted, is_label_granted};
 pub use labels::{
@@ -60,3 +56,7 @@ pub use route::{Backend, ManagerPorts, Route, RouteKind, StickyCookie, TaskTls, 
 pub use route_spec::{InvalidRoute, RouteSpec};
 pub use rule::{RequestHead, Rule, TextMatcher};
 pub use table::RouteTable;
+pub use table_budget::{
+    BudgetOwner, Excess, STACK_BYTES_MAX, TABLE_BYTES_MAX, find_fair_share, select_fitting,
+    size::measure_middleware,
+};

@@ -44,7 +44,7 @@ pub use session::assignments::complete_assignment;
 
 use axum::{body::Body, response::Response};
 use futures_util::future::BoxFuture;
-use networks::journal;
+use networks::change_journal;
 use session::digests::send_digests;
 use session::{outbox, wake_ups};
 use shared::{DispatcherState, LeaderPresence};
@@ -83,7 +83,7 @@ impl Dispatcher {
 
         // Subscribing before reading the state ensures that no entry is missed.
         let changes = store.subscribe();
-        let journal = journal::Journal::new(store.state());
+        let journal = change_journal::Journal::new(store.state());
 
         let shared = DispatcherState {
             store,

@@ -1,7 +1,7 @@
 //! Holds the state that the dispatcher's loops and sessions share, including the table of sessions.
 
 use crate::{
-    LeaderLink, Timing, draining, leader, networks::journal, responses::PendingRequests,
+    LeaderLink, Timing, draining, leader, networks::change_journal, responses::PendingRequests,
     usage_reports::SessionUsage,
 };
 use std::{
@@ -33,7 +33,7 @@ pub(crate) struct DispatcherState {
     /// Bytes of frames that each node has not read.
     pub(crate) unread: Quota<String>,
     pub(crate) outbox_permits: Semaphore,
-    pub(crate) journal: Mutex<journal::Journal>,
+    pub(crate) journal: Mutex<change_journal::Journal>,
     /// Signals that the journal grew, or that a session sent or confirmed network changes, or
     /// ended.
     pub(crate) progress: watch::Sender<()>,

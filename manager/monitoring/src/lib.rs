@@ -13,7 +13,7 @@ mod autoscale_statuses;
 pub mod backups;
 mod checks;
 mod leader_status;
-mod survey;
+mod problem_survey;
 pub mod volumes;
 
 use swarm_store::now;
@@ -21,4 +21,4 @@ use swarm_types::error_chain::chain;
 
 pub use autoscale_statuses::AutoscaleStatuses;
 pub use leader_status::{ControllerFailures, LEADER_FAULTS_PATH, LeaderFaults, LeaderStatus};
-pub use survey::{ClusterSurvey, ProblemSources, survey_for_alerts};
+pub use problem_survey::{ClusterSurvey, ProblemSources, survey_for_alerts};

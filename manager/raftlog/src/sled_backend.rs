@@ -9,7 +9,7 @@
 //!   So at most [`UNSYNCED_BYTES_MAX`] of values change between two syncs, which stays below one
 //!   segment including sled's overhead.
 //! - Syncing sled's growing file is expensive. Small changes become durable in a fixed-size
-//!   [`journal`] instead.
+//!   [`write_ahead_journal`] instead.
 //! - sled rewrites each value several times, and its file rarely shrinks. Large records are in the
 //!   [`value_log`] instead.
 //! - Nothing is written after a failed sync. The next open drops the page cache, which may hold the
@@ -18,9 +18,9 @@
 //! - Damage can also make sled silently open an earlier state. The [`mark`] detects that.
 
 mod chunks;
-mod journal;
 mod mark;
 mod value_log;
+mod write_ahead_journal;
 
 use std::any::Any;
 use std::fs::File;
@@ -36,9 +36,9 @@ use crate::LogError;
 use crate::backend::{ByteBudget, LogBackend, MetaKey, PurgeStep, StoredRecord, StoredRecords};
 use crate::files;
 use chunks::{RecordReader, key};
-use journal::{Journal, Op};
 use mark::{Mark, MarkFile, fingerprint};
 use value_log::{Location, ValueLog};
+use write_ahead_journal::{Journal, Op};
 
 /// sled's unit of allocation and reuse. It cannot change for an existing database.
 pub(crate) const SEGMENT_BYTES: usize = 4 * 1024 * 1024;

@@ -11,7 +11,7 @@
 
 use super::{
     container_needs::{ContainerNeeds, HostObject},
-    survey::{ClusterSurvey, NodeSurvey},
+    placement_survey::{ClusterSurvey, NodeSurvey},
 };
 use crate::gateway::http::status::ApiError;
 use http::StatusCode;

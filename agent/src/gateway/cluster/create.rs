@@ -11,7 +11,7 @@ use super::{
     container_needs::{ContainerNeeds, HostObject, LABEL_RESERVATION},
     container_placement::PlacementInput,
     merge::set_entry,
-    survey::{ClusterSurvey, FetchImage, NodeSurvey, SurveyRequest},
+    placement_survey::{ClusterSurvey, FetchImage, NodeSurvey, SurveyRequest},
 };
 use crate::gateway::{
     backends::nodes::error_of,

@@ -16,12 +16,12 @@ mod merge;
 mod merged_requests;
 mod networks;
 mod nodes;
-mod survey;
+mod placement_survey;
 mod volumes;
 
 pub(super) use container_order::CreationTimes;
 pub(super) use nodes::Nodes;
-pub(super) use survey::NodeApi;
+pub(super) use placement_survey::NodeApi;
 
 use super::{backends::engine::Engine, networks::NetworkApi, remote::RemoteAccess};
 use crate::images::Images;

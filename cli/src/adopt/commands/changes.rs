@@ -1,7 +1,7 @@
 //! Finds what the operator has changed in either swarm since the adoption began.
 
+use crate::adopt::adoption_journal::{Adoption, GroupState};
 use crate::adopt::hosts::SwarmHosts;
-use crate::adopt::journal::{Adoption, GroupState};
 use crate::adopt::transfer::{Orchestrator, StoredObject};
 use crate::error::{CliError, CliResult};
 use crate::output::warn;

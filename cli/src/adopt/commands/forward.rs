@@ -3,8 +3,8 @@
 
 use super::flags::{MoveFlags, PlanFlags};
 use super::{changes, undo};
+use crate::adopt::adoption_journal::{Adoption, GroupState, Journal, Phase};
 use crate::adopt::hosts::SwarmHosts;
-use crate::adopt::journal::{Adoption, GroupState, Journal, Phase};
 use crate::adopt::transfer::{Mover, SignalGuard, announce, pause_docker, prepare_group, recover};
 use crate::adopt::{claim, cluster, copy, inventory, report};
 use crate::cli::Cli;

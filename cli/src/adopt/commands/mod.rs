@@ -5,8 +5,8 @@ mod flags;
 mod forward;
 mod undo;
 
+use super::adoption_journal::{Journal, Phase};
 use super::hosts::{SshFlags, SwarmHosts};
-use super::journal::{Journal, Phase};
 use super::{claim, finish};
 use crate::cli::{Api, Cli};
 use crate::command_line::{BooleanFlag as _, Invocation};

@@ -2,8 +2,8 @@
 
 use super::changes;
 use super::flags::MoveFlags;
+use crate::adopt::adoption_journal::{GroupState, Journal, Phase};
 use crate::adopt::hosts::{SshFlags, SwarmHosts};
-use crate::adopt::journal::{GroupState, Journal, Phase};
 use crate::adopt::transfer::{Mover, Orchestrator, SignalGuard, announce, recover};
 use crate::adopt::{claim, cluster, helpers};
 use crate::command_line::BooleanFlag as _;

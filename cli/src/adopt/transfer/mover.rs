@@ -3,8 +3,8 @@
 use super::orchestrator::Orchestrator;
 use super::signals::{SignalGuard, announce};
 use super::{health, placement, ports, verify::verify_service};
+use crate::adopt::adoption_journal::{GroupState, Journal};
 use crate::adopt::hosts::SwarmHosts;
-use crate::adopt::journal::{GroupState, Journal};
 use crate::adopt::standalone::{self, Direction};
 use crate::error::{CliError, CliResult};
 use crate::wait::complete_all;

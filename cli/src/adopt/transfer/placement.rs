@@ -3,7 +3,7 @@
 
 use super::orchestrator::{Orchestrator, StoredObject};
 use super::signals::announce;
-use crate::adopt::{cluster, hosts::SwarmHosts, journal::Journal};
+use crate::adopt::{adoption_journal::Journal, cluster, hosts::SwarmHosts};
 use crate::error::CliResult;
 use crate::output::warn;
 use crate::wait::{REQUEST_TIMEOUT, complete_all, poll};

@@ -3,10 +3,10 @@
 use super::Source;
 use super::variables::{PROJECT_NAME_VARIABLE, VariableScope};
 use super::warnings::LoadWarnings;
-use crate::budget::scan_cost;
 use crate::error::Result;
 use crate::node::scalar;
 use crate::options::is_missing_file;
+use crate::work_budget::scan_cost;
 use crate::{LoadOptions, clean_path, decode};
 use std::path::{Path, PathBuf};
 

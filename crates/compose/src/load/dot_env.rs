@@ -4,8 +4,8 @@
 //! read the variables of the process.
 
 use super::interpolate::Expansion;
-use crate::budget::{Budget, VALUE_COST, text_cost};
 use crate::error::Result;
+use crate::work_budget::{Budget, VALUE_COST, text_cost};
 use crate::{ComposeError, Dialect, Lookup};
 use std::collections::BTreeMap;
 use std::path::Path;

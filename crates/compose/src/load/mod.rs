@@ -18,10 +18,10 @@ pub use discovery::find_files;
 pub use parse::parse_yaml;
 pub use variables::read_variable;
 
-use crate::budget::{copy_cost, merge_cost};
 use crate::error::Result;
 use crate::node::{Node, scalar};
 use crate::project::clean_path;
+use crate::work_budget::{copy_cost, merge_cost};
 use crate::{ComposeError, Dialect, LoadOptions, Project};
 use docker_stack::{MergeStep, environment_differences};
 use merge::MergeRules;

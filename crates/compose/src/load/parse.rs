@@ -5,10 +5,10 @@ use super::normalize;
 use super::tags::extract_resets;
 use super::variables::VariableScope;
 use super::warnings::LoadWarnings;
-use crate::budget::{port_ranges_cost, scan_cost};
 use crate::error::{IGNORING_UNSUPPORTED, Result};
 use crate::node::{Node, scalar};
 use crate::words::{split_words, split_words_as};
+use crate::work_budget::{port_ranges_cost, scan_cost};
 use crate::{ComposeError, Dialect, decode};
 use serde_norway::{Mapping, Value};
 

@@ -4,10 +4,10 @@
 use super::dot_env::{DotEnv, copy_value};
 use super::interpolate::Expansion;
 use super::warnings::LoadWarnings;
-use crate::budget::VALUE_COST;
 use crate::error::Result;
 use crate::node::scalar;
 use crate::options::is_missing_file;
+use crate::work_budget::VALUE_COST;
 use crate::{ComposeError, Dialect, LoadOptions};
 use serde_norway::{Mapping, Value};
 use std::cell::OnceCell;

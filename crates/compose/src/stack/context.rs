@@ -1,9 +1,9 @@
 //! Names, labels and looks up the objects of a stack during the conversion.
 
-use crate::budget::copy_cost;
 use crate::dialect::Dialect;
 use crate::error::Result;
 use crate::node::Node;
+use crate::work_budget::copy_cost;
 use crate::{LoadOptions, Project};
 use std::collections::BTreeMap;
 use swarm_types::Labels;

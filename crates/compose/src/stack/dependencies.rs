@@ -39,7 +39,7 @@ impl<'a> DependencyGraph<'a> {
                     context
                         .load_options
                         .budget
-                        .charge(|| crate::budget::copy_cost(&awaited.value["healthcheck"]))?;
+                        .charge(|| crate::work_budget::copy_cost(&awaited.value["healthcheck"]))?;
                     entry.check_condition(context, awaited)?;
                     entries.push(entry);
                 } else if entry.is_required && !entry.node.is_null() {

@@ -197,7 +197,7 @@ fn volume(
     let Some(object) = context.object("volumes", &mount.source) else {
         return Err(ComposeError::service(key, format!("undefined volume {:?}", mount.source)));
     };
-    context.load_options.budget.charge(|| crate::budget::copy_cost(object.value))?;
+    context.load_options.budget.charge(|| crate::work_budget::copy_cost(object.value))?;
     object.check_keys(&["name", "driver", "driver_opts", "labels", "external"])?;
 
     mount.source = context.name_of(&mount.source, object)?;

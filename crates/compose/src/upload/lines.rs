@@ -1,9 +1,9 @@
 //! Finds the line that an error or a warning is about.
 
 use super::FILE_NAME;
-use crate::budget::Budget;
 use crate::decode::{marked_document, split_mark};
 use crate::error::IGNORING_UNSUPPORTED;
+use crate::work_budget::Budget;
 use crate::{ComposeError, clean_path};
 use serde_norway::Value;
 use std::path::Path;

@@ -3,11 +3,11 @@
 
 mod lines;
 
-use crate::budget::{Budget, VALUE_COST, port_ranges_cost, text_cost};
 use crate::error::Result;
 use crate::node::Node;
 use crate::options::FILE_NOT_SENT;
 use crate::stack::context::external;
+use crate::work_budget::{Budget, VALUE_COST, port_ranges_cost, text_cost};
 use crate::{ComposeError, Dialect, LoadOptions, Project, Source, Stack, clean_path, load};
 use lines::LineIndex;
 use serde_norway::Value;

@@ -7,12 +7,12 @@ use super::{
     service::{LabeledService, stack_of},
 };
 use crate::{
-    budget::{
+    labels::{Report, Router, measure_expressions},
+    route::RouteKind,
+    table_budget::{
         BudgetOwner, Limit, StackUsage, TABLE_BYTES_MAX, find_fair_share, select_fitting,
         size::Footprint, sum_by_owner,
     },
-    labels::{Report, Router, measure_expressions},
-    route::RouteKind,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::ServiceId;

@@ -1,10 +1,10 @@
 //! Detects that two routes ask for the same requests, and leaves them to the older one.
 
 use crate::{
-    budget::size::{Footprint, ITEM_BYTES},
     labels::Report,
     route::Route,
     rule::Rule,
+    table_budget::size::{Footprint, ITEM_BYTES},
 };
 use std::collections::HashMap;
 

@@ -14,13 +14,13 @@ use super::{
     service::{LabeledService, is_settings},
 };
 use crate::{
-    budget::size::Footprint,
     grants::{
         advise_grant, defined_name, find_proxy_middleware, name_in_labels, qualify_middleware,
     },
     labels::{MiddlewareDefinition, Report},
     middleware::{ErrorPages, Middleware},
     spelling::suggestion,
+    table_budget::size::Footprint,
 };
 use std::collections::BTreeMap;
 use swarm_types::{

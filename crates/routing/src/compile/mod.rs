@@ -15,9 +15,9 @@ mod pools;
 mod web_ui;
 
 use crate::{
-    budget::{BudgetOwner, Excess, Limit, STACK_BYTES_MAX, StackUsage},
     labels::{Problem, Report, Router, Target},
     route::{Route, RouteKind},
+    table_budget::{BudgetOwner, Excess, Limit, STACK_BYTES_MAX, StackUsage},
 };
 use allocation::{Allocation, allocate_table};
 use auth_servers::AuthServers;

@@ -3,11 +3,11 @@
 
 use super::service::{LabeledService, check_reachable, exclusive_network, stack_of};
 use crate::{
-    budget::size::Footprint,
     grants::{advise_grant, defined_name, is_label_granted, pool_grant},
     labels::{LoadBalancer, PoolOptions, Report, Router, Target, defined_objects},
     route::Backend,
     spelling::suggestion,
+    table_budget::size::Footprint,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::ServiceId;

@@ -1,11 +1,11 @@
 //! Holds a service together with the definitions in its labels.
 
 use super::restriction::{HIDDEN_NAME, StackBoundaries, confine};
-use crate::budget::{BudgetOwner, STACK_BYTES_MAX, select_fitting};
 use crate::labels::{
     Definitions, Report, RouteLabels, has_routing_labels, is_traefik_label, measure_labels,
     read_proxy_middlewares, read_route_labels, read_traefik_labels,
 };
+use crate::table_budget::{BudgetOwner, STACK_BYTES_MAX, select_fitting};
 use std::sync::LazyLock;
 use swarm_types::{
     ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec,

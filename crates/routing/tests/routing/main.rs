@@ -2,8 +2,6 @@
 //! with those of Traefik.
 
 #[cfg(test)]
-mod budget;
-#[cfg(test)]
 mod cluster;
 #[cfg(test)]
 mod entry_points;
@@ -12,3 +10,5 @@ mod labels;
 mod matching;
 #[cfg(test)]
 mod references;
+#[cfg(test)]
+mod table_budget;

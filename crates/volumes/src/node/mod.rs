@@ -7,10 +7,10 @@ mod exchange;
 mod identity;
 mod list;
 mod moves;
+mod project_survey;
 mod receipt;
 mod scope;
 mod staging;
-mod survey;
 
 pub use backups::{FreezeJournal, run_freezer};
 pub use backups::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
@@ -117,7 +117,7 @@ impl NodeVolumes {
                 channel.send(Message::Volumes(list::list_volumes(engine, filters, *with_sizes)?))
             }
             Request::Survey(request) => {
-                channel.send(Message::Survey(survey::survey_project(engine, request)?))
+                channel.send(Message::Survey(project_survey::survey_project(engine, request)?))
             }
             Request::Remove { volume } => remove_unused(engine, volume),
             Request::Export { volume } => export(engine, channel, volume),

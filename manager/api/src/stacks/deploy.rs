@@ -2,7 +2,7 @@
 //! also holds its first steps.
 
 use super::plan::{check_base, describe_base, dry_run, placement_warnings};
-use crate::{Context, volumes::survey::survey_nodes};
+use crate::{Context, volumes::project_survey::survey_nodes};
 use http::StatusCode;
 use std::collections::BTreeMap;
 use swarm_access::View;

@@ -3,7 +3,7 @@
 use crate::{
     Context, networks::address_shortage_warnings,
     services::adopted_mounts::reverted_mount_warnings, summaries::run_in_turn,
-    volumes::survey::survey_nodes,
+    volumes::project_survey::survey_nodes,
 };
 use http::StatusCode;
 use std::{

@@ -3,5 +3,5 @@
 
 pub(crate) mod copies;
 pub(crate) mod list;
+pub(crate) mod project_survey;
 pub(crate) mod records;
-pub(crate) mod survey;

@@ -29,7 +29,6 @@ pub mod resolve;
 mod view;
 
 mod admission;
-mod budget;
 mod grants;
 mod names;
 mod payloads;
@@ -38,13 +37,13 @@ pub mod proofs;
 mod quota;
 mod registries;
 mod scaling;
+mod stack_budget;
 pub mod user_data;
 
 pub use admission::{
     Admission, ProxyCompiler, check_restriction, check_sidecar_group, check_stack,
     check_task_access, complete_admin_limits, stack_host_access,
 };
-pub use budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
 pub use client_group::ClientGroup;
 pub use credentials::{check_promotion, plan_origin, plan_suspension, users_behind};
 pub use grants::{InvalidGrant, missing_registry_grant};
@@ -57,4 +56,5 @@ pub use principal::{Denial, InvalidCredential, Principal, PrincipalName, credent
 pub use quota::{check_quota, stack_usage};
 pub use registries::{check_login_scope, login_for_lookup, login_for_service, login_for_template};
 pub use scaling::scaled_spec;
+pub use stack_budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
 pub use view::{REDACTED, RESTORE_FAILURE, View};

@@ -1,7 +1,7 @@
 //! Builds the network tables and updates that nodes receive.
 
+pub(crate) mod change_journal;
 mod host_table;
-pub(crate) mod journal;
 pub(crate) mod proxy_table;
 mod task_aliases;
 

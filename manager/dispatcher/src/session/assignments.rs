@@ -7,7 +7,7 @@
 use crate::{
     networks::{
         self,
-        journal::{Journal, NetworkCursor, NetworkUpdate},
+        change_journal::{Journal, NetworkCursor, NetworkUpdate},
         proxy_table::PROXY_NETWORK,
     },
     restrictions::task_restriction,

@@ -8,7 +8,7 @@
 //! including those of bulk entries.
 
 use crate::{
-    networks::journal::{EntryEffect, Journal},
+    networks::change_journal::{EntryEffect, Journal},
     shared::DispatcherState,
 };
 use std::{

@@ -6,7 +6,7 @@ use super::{
     ClusterSocket,
     container_needs::HostObject,
     merge::set_entry,
-    survey::{ClusterSurvey, NodeSurvey, SurveyRequest},
+    placement_survey::{ClusterSurvey, NodeSurvey, SurveyRequest},
 };
 use crate::gateway::{
     backends::nodes::error_of,

@@ -3,10 +3,10 @@
 //! The alias of a link holds for a whole network, and in Compose only for one container. So it must
 //! not name a second service there.
 
-use crate::budget::{VALUE_COST, text_cost};
 use crate::error::Result;
 use crate::node::Node;
 use crate::stack::context::StackContext;
+use crate::work_budget::{VALUE_COST, text_cost};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::NetworkAttachmentConfig;
 use swarm_types::deploy::StackServiceSpec;

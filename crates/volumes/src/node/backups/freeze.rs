@@ -3,8 +3,8 @@
 
 use super::{
     cgroup::CgroupFreezer,
+    freeze_journal::FreezeJournal,
     frozen::{FrozenFiles, check_space},
-    journal::FreezeJournal,
     source::DataPath,
 };
 use crate::{

@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - A snapshot has the files of one instant, or the whole output of a command that has succeeded.
-//! - Only `journal.rs` freezes a container, and it records the container first. So the freeze ends
-//!   after any crash.
+//! - Only `freeze_journal.rs` freezes a container, and it records the container first. So the
+//!   freeze ends after any crash.
 //! - A restore deletes only files that it has written itself.
 
 mod cgroup;
@@ -13,9 +13,9 @@ mod contents;
 mod download;
 mod dump;
 mod freeze;
+mod freeze_journal;
 mod freezer;
 mod frozen;
-mod journal;
 mod relay;
 mod restore;
 mod restore_path;
@@ -27,8 +27,8 @@ mod tests;
 
 pub(super) use download::download;
 pub(super) use dump::save_dump;
+pub use freeze_journal::FreezeJournal;
 pub use freezer::run_freezer;
 pub use frozen::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
-pub use journal::FreezeJournal;
 pub(super) use restore::{abort, restore};
 pub(super) use save::back_up;

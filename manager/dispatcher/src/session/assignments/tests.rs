@@ -1,7 +1,7 @@
 //! Tests the secrets and fallback addresses that a node receives.
 
 use super::*;
-use crate::networks::journal::EntryEffect;
+use crate::networks::change_journal::EntryEffect;
 use swarm_state::{Batch, Change, Object};
 use swarm_store::Committed;
 use swarm_types::{

@@ -13,7 +13,7 @@ pub(crate) mod volume_move;
 
 use super::{
     replacement::{
-        budget::Budget,
+        parallelism_budget::Budget,
         relocation::confirm_target,
         request::{OnFailure, Replacement},
         step,

@@ -4,8 +4,8 @@ use crate::{
     orchestrator::{
         eligibility::is_excluded,
         replacement::{
-            budget::down_until,
             overlap::may_outstay_drain,
+            parallelism_budget::down_until,
             request::{OnFailure, Replacement, Urgency},
             settings::UpdateSettings,
         },

@@ -5,7 +5,7 @@
 //! the old task has ended.
 
 use super::{
-    budget::{down_until, try_reserve_downtime},
+    parallelism_budget::{down_until, try_reserve_downtime},
     phase::SlotPhase,
     predecessor::{running_predecessor, stopping_predecessor, waits_until},
 };

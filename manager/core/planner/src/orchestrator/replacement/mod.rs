@@ -1,16 +1,16 @@
 //! Replaces the task of a slot. `causes/` says which slots want that.
 //!
-//! A replacement begins in `step.rs` when `budget.rs` admits it, and then passes the phases of
-//! `phase.rs`. `overlap.rs` decides how long the old task stays, and `handover.rs` when the new one
-//! starts. A task that has ended needs no budget: `restart.rs` replaces it at once.
+//! A replacement begins in `step.rs` when `parallelism_budget.rs` admits it, and then passes the
+//! phases of `phase.rs`. `overlap.rs` decides how long the old task stays, and `handover.rs` when
+//! the new one starts. A task that has ended needs no budget: `restart.rs` replaces it at once.
 //!
 //! Invariant: the marks on the two tasks are the whole state of a replacement, so a new leader
 //! continues it.
 
-pub(crate) mod budget;
 pub(crate) mod deferred_stop;
 pub(crate) mod handover;
 pub(crate) mod overlap;
+pub(crate) mod parallelism_budget;
 pub(crate) mod phase;
 pub(crate) mod predecessor;
 pub(crate) mod relocation;
