@@ -41,11 +41,12 @@ impl fmt::Display for DecodeError {
                 write!(f, "invalid JSON: cannot unmarshal {got} into {expected}")
             }
             DecodeErrorKind::Type { got, expected } => {
-                let path: Vec<&str> = self.path.iter().rev().map(String::as_str).collect();
+                let outermost_first: Vec<&str> =
+                    self.path.iter().rev().map(String::as_str).collect();
+                let field = outermost_first.join(".");
                 write!(
                     f,
-                    "invalid JSON: cannot unmarshal {got} into field {} of type {expected}",
-                    path.join(".")
+                    "invalid JSON: cannot unmarshal {got} into field {field} of type {expected}"
                 )
             }
         }
@@ -108,12 +109,13 @@ pub fn decode_value<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError>
 /// list or map.
 pub fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     // Direct decoding is faster and almost always succeeds.
-    serde_json::from_slice(bytes).or_else(|_| {
-        decode_value(
-            serde_json::from_slice(bytes)
-                .map_err(|error| DecodeError::new(DecodeErrorKind::Syntax(error.to_string())))?,
-        )
-    })
+    if let Ok(decoded) = serde_json::from_slice(bytes) {
+        return Ok(decoded);
+    }
+
+    let value = serde_json::from_slice(bytes)
+        .map_err(|error| DecodeError::new(DecodeErrorKind::Syntax(error.to_string())))?;
+    decode_value(value)
 }
 
 fn parse(bytes: &[u8]) -> Result<Value, DecodeError> {
@@ -179,11 +181,21 @@ impl<'de> Deserializer<'de> for GoDeserializer {
 
     zero_for_null! {
         deserialize_bool => visit_bool(false),
-        deserialize_i8 => visit_i64(0), deserialize_i16 => visit_i64(0), deserialize_i32 => visit_i64(0), deserialize_i64 => visit_i64(0),
-        deserialize_u8 => visit_u64(0), deserialize_u16 => visit_u64(0), deserialize_u32 => visit_u64(0), deserialize_u64 => visit_u64(0),
-        deserialize_f32 => visit_f64(0.0), deserialize_f64 => visit_f64(0.0),
-        deserialize_char => visit_str(""), deserialize_str => visit_str(""), deserialize_string => visit_str(""),
-        deserialize_bytes => visit_bytes(&[]), deserialize_byte_buf => visit_bytes(&[]),
+        deserialize_i8 => visit_i64(0),
+        deserialize_i16 => visit_i64(0),
+        deserialize_i32 => visit_i64(0),
+        deserialize_i64 => visit_i64(0),
+        deserialize_u8 => visit_u64(0),
+        deserialize_u16 => visit_u64(0),
+        deserialize_u32 => visit_u64(0),
+        deserialize_u64 => visit_u64(0),
+        deserialize_f32 => visit_f64(0.0),
+        deserialize_f64 => visit_f64(0.0),
+        deserialize_char => visit_str(""),
+        deserialize_str => visit_str(""),
+        deserialize_string => visit_str(""),
+        deserialize_bytes => visit_bytes(&[]),
+        deserialize_byte_buf => visit_bytes(&[]),
         deserialize_seq => visit_seq(ArrayAccess { items: Vec::new().into_iter(), index: 0 }),
     }
 
@@ -233,19 +245,22 @@ impl<'de> Deserializer<'de> for GoDeserializer {
             Value::Object(fields) => fields,
             other => return mismatch(&other, &visitor),
         };
+
         // Go represents a tagged union as a struct of pointers with exactly one set.
-        let mut set =
-            ObjectAccess::new(fields, variants).fields.filter(|(_, value)| !value.is_null());
-        match (set.next(), set.next()) {
+        let pointers = ObjectAccess::new(fields, variants).fields;
+        let mut set_pointers = pointers.filter(|(_, value)| !value.is_null());
+        match (set_pointers.next(), set_pointers.next()) {
             (Some((variant, value)), None) => visitor.visit_enum(Variant { variant, value }),
-            _ => Err(de::Error::custom(format!(
-                "exactly one of {} must be set",
-                variants.join(" and ")
-            ))),
+            _ => {
+                let choices = variants.join(" and ");
+                Err(de::Error::custom(format!("exactly one of {choices} must be set")))
+            }
         }
     }
 
-    serde::forward_to_deserialize_any! { i128 u128 unit unit_struct tuple tuple_struct identifier ignored_any }
+    serde::forward_to_deserialize_any! {
+        i128 u128 unit unit_struct tuple tuple_struct identifier ignored_any
+    }
 }
 
 struct ArrayAccess {
@@ -263,7 +278,11 @@ impl<'de> SeqAccess<'de> for ArrayAccess {
         let Some(item) = self.items.next() else { return Ok(None) };
         let index = self.index;
         self.index += 1;
-        seed.deserialize(GoDeserializer(item)).map(Some).map_err(|e| e.in_field(&index.to_string()))
+
+        match seed.deserialize(GoDeserializer(item)) {
+            Ok(element) => Ok(Some(element)),
+            Err(error) => Err(error.in_field(&index.to_string())),
+        }
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -273,13 +292,14 @@ impl<'de> SeqAccess<'de> for ArrayAccess {
 
 struct ObjectAccess {
     fields: serde_json::map::IntoIter,
-    value: Option<(String, Value)>,
+    /// The field whose name the visitor has read, and whose value it reads next.
+    pending_field: Option<(String, Value)>,
 }
 
 impl ObjectAccess {
     fn new(mut fields: Map<String, Value>, known: &[&str]) -> Self {
         rename_fields(&mut fields, known);
-        Self { fields: fields.into_iter(), value: None }
+        Self { fields: fields.into_iter(), pending_field: None }
     }
 }
 
@@ -292,7 +312,8 @@ impl<'de> MapAccess<'de> for ObjectAccess {
     ) -> Result<Option<K::Value>, DecodeError> {
         let Some((name, value)) = self.fields.next() else { return Ok(None) };
         let key = seed.deserialize(GoDeserializer(Value::String(name.clone())))?;
-        self.value = Some((name, value));
+
+        self.pending_field = Some((name, value));
         Ok(Some(key))
     }
 
@@ -300,11 +321,11 @@ impl<'de> MapAccess<'de> for ObjectAccess {
         &mut self,
         seed: V,
     ) -> Result<V::Value, DecodeError> {
-        let (name, value) = self
-            .value
-            .take()
-            .ok_or_else(|| de::Error::custom("a value was requested before its name"))?;
-        seed.deserialize(GoDeserializer(value)).map_err(|e| e.in_field(&name))
+        let Some((name, value)) = self.pending_field.take() else {
+            return Err(de::Error::custom("a value was requested before its name"));
+        };
+
+        seed.deserialize(GoDeserializer(value)).map_err(|error| error.in_field(&name))
     }
 }
 
@@ -377,9 +398,11 @@ mod tests {
         ] {
             assert_eq!(spec(text), zero, "{text}");
         }
+
         let nested = spec(r#"{"Mode":{"Replicated":{"Replicas":null}},"Labels":{"a":null},"TaskTemplate":{"ForceUpdate":null}}"#).unwrap();
         assert_eq!(nested.mode.replicated.map(|r| r.replicas), Some(None));
         assert_eq!(nested.labels.get("a").map(String::as_str), Some(""));
+
         let ratio: UpdateConfig = decode(br#"{"MaxFailureRatio":null,"Monitor":null}"#).unwrap();
         assert_eq!(ratio, UpdateConfig::default());
     }
@@ -396,6 +419,7 @@ mod tests {
                 .map(|c| c.tty),
             Some(true)
         );
+
         // Map keys stay case-sensitive.
         assert_eq!(spec(r#"{"Labels":{"Name":"x","name":"y"}}"#).unwrap().labels.len(), 2);
     }
@@ -432,9 +456,11 @@ mod tests {
             ),
             (" \n", "invalid JSON: got EOF while reading request body"),
         ];
+
         for (text, error) in cases {
             assert_eq!(spec(text), Err(error.to_owned()), "{text}");
         }
+
         for broken in [
             "{",
             "{}}",
@@ -459,6 +485,7 @@ mod tests {
             decode_response(text),
             Ok(NodeDescription { hostname: "h".into(), ..NodeDescription::default() })
         );
+
         for bad in ["", r#"{"Hostname": 1}"#] {
             assert!(decode_response::<NodeDescription>(bad.as_bytes()).is_err(), "{bad}");
         }
@@ -481,6 +508,7 @@ mod tests {
         )
         .unwrap();
         assert_eq!(one, GenericResource::Discrete { kind: "SSD".into(), value: 3 });
+
         for bad in [
             "{}",
             r#"{"DiscreteResourceSpec":{},"NamedResourceSpec":{}}"#,

@@ -96,21 +96,22 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
         options: ConnectOptions,
     ) -> Result<Self, RpcError> {
         let connect_error = |cause: io::Error| RpcError::connect(addr, cause);
-        let tcp = timeout(options.dial_timeout, dial(addr, options.redial_after)).await;
-        let tcp = tcp.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(connect_error)?;
+        let tcp = match timeout(options.dial_timeout, dial(addr, options.redial_after)).await {
+            Ok(dialed) => dialed.map_err(connect_error)?,
+            Err(elapsed) => return Err(connect_error(elapsed.into())),
+        };
         tcp.set_nodelay(true).map_err(connect_error)?;
         let local_addr = tcp.local_addr().map_err(connect_error)?;
 
-        let stream =
-            timeout(TLS_HANDSHAKE_TIMEOUT, TlsConnector::from(tls).connect(name, tcp)).await;
-        let stream = stream.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|cause| {
-            match ClockFault::from_connection_error(&cause) {
-                Some(fault) => RpcError::Clock(fault),
-                None => RpcError::Tls { addr: addr.to_owned(), reason: cause.to_string() },
-            }
-        })?;
+        let handshake = TlsConnector::from(tls).connect(name, tcp);
+        let stream = match timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(cause)) => return Err(classify_tls_error(addr, &cause)),
+            Err(elapsed) => return Err(classify_tls_error(addr, &elapsed.into())),
+        };
+        let (_, tls_session) = stream.get_ref();
+        let peer_chain = tls_session.peer_certificates().unwrap_or_default().to_vec();
 
-        let peer_chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(options.ping_interval)
@@ -122,6 +123,7 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
             .handshake(TokioIo::new(stream))
             .await
             .map_err(|cause| RpcError::broken(addr, &cause))?;
+
         let (closed_tx, closed_rx) = watch::channel(());
         let manager = addr.to_owned();
         tokio::spawn(async move {
@@ -130,6 +132,7 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
             }
             drop(closed_tx);
         });
+
         Ok(Self { sender, closed_rx, addr: addr.to_owned(), local_addr, peer_chain })
     }
 
@@ -169,11 +172,13 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
         content_type: &str,
         body: B,
     ) -> Result<Response<Incoming>, RpcError> {
-        let request = Request::builder().method(method).uri(format!("https://swarm-manager{path}"));
-        let request = request
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("https://swarm-manager{path}"))
             .header(header::CONTENT_TYPE, content_type)
             .body(body)
             .expect("paths and content types are constants");
+
         let response = self
             .sender
             .send_request(request)
@@ -182,12 +187,13 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
         if response.status().is_success() {
             return Ok(response);
         }
-        let error =
-            timeout(REQUEST_TIMEOUT, read_response(&self.addr, response, RESPONSE_BYTES_MAX)).await;
-        Err(error
-            .ok()
-            .and_then(Result::err)
-            .unwrap_or_else(|| RpcError::Timeout { addr: self.addr.clone() }))
+
+        // The body describes the error, so reading it never succeeds.
+        let reading = read_response(&self.addr, response, RESPONSE_BYTES_MAX);
+        match timeout(REQUEST_TIMEOUT, reading).await {
+            Ok(Err(error)) => Err(error),
+            Ok(Ok(_)) | Err(_) => Err(RpcError::Timeout { addr: self.addr.clone() }),
+        }
     }
 }
 
@@ -228,13 +234,10 @@ impl Connection {
     ) -> Result<Bytes, RpcError> {
         let addr = self.addr.clone();
         let call = async {
-            read_response(
-                &addr,
-                self.send(method, path, content_type, body.into()).await?,
-                RESPONSE_BYTES_MAX,
-            )
-            .await
+            let response = self.send(method, path, content_type, body.into()).await?;
+            read_response(&addr, response, RESPONSE_BYTES_MAX).await
         };
+
         let result = timeout(REQUEST_TIMEOUT, call).await;
         result.map_err(|_| RpcError::Timeout { addr })?
     }
@@ -252,6 +255,14 @@ pub async fn read_response<B: Body<Error: Error + Send + Sync + 'static>>(
         Ok(body) => Err(RpcError::from_response(head.status, &head.headers, &body.to_bytes())),
         Err(cause) if cause.is::<LengthLimitError>() => Err(RpcError::codec(addr, cause)),
         Err(cause) => Err(RpcError::broken(addr, &*cause)),
+    }
+}
+
+/// A certificate that is not valid at this time points to a wrong clock, which has its own error.
+fn classify_tls_error(addr: &str, cause: &io::Error) -> RpcError {
+    match ClockFault::from_connection_error(cause) {
+        Some(fault) => RpcError::Clock(fault),
+        None => RpcError::Tls { addr: addr.to_owned(), reason: cause.to_string() },
     }
 }
 

@@ -25,9 +25,10 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, rmp_serde::enco
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    match bytes.split_first() {
-        Some((&FORMAT, body)) => rmp_serde::from_slice(body).map_err(DecodeError::Content),
-        Some((&found, _)) => Err(DecodeError::Format { found }),
-        None => Err(DecodeError::Empty),
+    let Some((&format, body)) = bytes.split_first() else { return Err(DecodeError::Empty) };
+    if format != FORMAT {
+        return Err(DecodeError::Format { found: format });
     }
+
+    rmp_serde::from_slice(body).map_err(DecodeError::Content)
 }
