@@ -65,6 +65,7 @@ pub use desired::{
     DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, StaleFlows, Subnet, TransitRole,
     TransitTarget, TunnelConfig, TunnelPeer,
 };
+pub use devices::link_kinds::observe_link_kinds;
 pub use devices::netns::Netns;
 pub use devices::reply_routes::ensure_reply_routes;
 pub use devices::underlay::{Underlay, observe_host_routes};

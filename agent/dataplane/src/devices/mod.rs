@@ -4,6 +4,7 @@ pub(crate) mod desired_entries;
 pub(crate) mod entry_text;
 pub(crate) mod fwmark_rules;
 pub(crate) mod kernel;
+pub(crate) mod link_kinds;
 pub(crate) mod mesh_routes;
 pub(crate) mod netns;
 pub(crate) mod network_namespace;

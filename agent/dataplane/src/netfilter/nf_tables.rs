@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
 use crate::desired::{Family, Protocol};
-use crate::netlink::{attributes, messages, octets};
+use crate::netlink::{attributes, find_attribute, messages, octets};
 
 /// `NFNL_SUBSYS_NFTABLES` (linux/netfilter/nfnetlink.h), the upper byte of the message type.
 const SUBSYSTEM: u16 = 10;
@@ -163,10 +163,6 @@ fn dump(
             parse(body).ok_or_else(|| io::Error::other("the kernel sent a malformed object"))?;
         }
     }
-}
-
-fn find_attribute(bytes: &[u8], expected: u16) -> Option<&[u8]> {
-    attributes(bytes).find(|(kind, ..)| *kind == expected).map(|(_, _, value)| value)
 }
 
 /// A round-robin DNAT rule.

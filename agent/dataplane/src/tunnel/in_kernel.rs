@@ -5,10 +5,7 @@ use std::fmt::Debug;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use netlink_packet_core::{
-    Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
-    ParseableParametrized,
-};
+use netlink_packet_core::{Emitable, NLM_F_ACK, NLM_F_DUMP, ParseableParametrized};
 use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
 use netlink_packet_generic::{GenlFamily, GenlHeader, GenlMessage};
@@ -26,6 +23,7 @@ use crate::devices::kernel::Kernel;
 use crate::devices::netns::Netns;
 use crate::error::Error;
 use crate::names::{TUNNEL, tunnel_address};
+use crate::netlink::send_request;
 
 /// A netlink attribute holds at most 64 KiB.
 const PEERS_PER_MESSAGE: usize = 256;
@@ -294,29 +292,9 @@ fn request<F>(socket: &Socket, message: GenlMessage<F>, flags: u16) -> io::Resul
 where
     F: GenlFamily + Emitable + ParseableParametrized<[u8], GenlHeader> + Debug,
 {
-    let mut message = NetlinkMessage::from(message);
-    message.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
-    socket.send_to(&bytes, &netlink_sys::SocketAddr::new(0, 0), 0)?;
-
     let mut responses = Vec::new();
-    loop {
-        let (packet, _) = socket.recv_from_full()?;
-        let mut rest = packet.as_slice();
-        while !rest.is_empty() {
-            let message =
-                NetlinkMessage::<GenlMessage<F>>::deserialize(rest).map_err(io::Error::other)?;
-            let length = usize::try_from(message.header.length).map_err(io::Error::other)?;
-            match message.payload {
-                NetlinkPayload::InnerMessage(response) => responses.push(response.payload),
-                NetlinkPayload::Done(_) => return Ok(responses),
-                NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
-                NetlinkPayload::Error(_) => return Ok(responses),
-                _ => {}
-            }
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-        }
-    }
+    send_request(socket, message, NLM_F_ACK | flags, |response: GenlMessage<F>| {
+        responses.push(response.payload);
+    })?;
+    Ok(responses)
 }

@@ -1,0 +1,61 @@
+//! Tells the virtual devices of the host from its physical ones: `docker0` has the kind `bridge`,
+//! and `eth0` has none.
+//!
+//! It decodes only the name and the kind. `rtnetlink` decodes every attribute and skips a device
+//! where that fails, which would then count as physical.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io;
+use std::time::Duration;
+
+use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkHeader};
+use netlink_packet_route::{RouteNetlinkMessage, link::LinkMessage};
+use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
+use nix::libc::{IFLA_IFNAME, IFLA_INFO_KIND, IFLA_LINKINFO};
+use socket2::SockRef;
+
+use crate::netlink::{find_attribute, send_request};
+
+/// The kernel responds immediately or never.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The size of `ifinfomsg`.
+const LINK_HEADER_BYTES: usize = 16;
+
+/// Returns the kind of each virtual device in the calling thread's namespace, by name. Blocks.
+pub fn observe_link_kinds() -> io::Result<BTreeMap<String, String>> {
+    let socket = Socket::new(NETLINK_ROUTE)?;
+    SockRef::from(&socket).set_read_timeout(Some(RECEIVE_TIMEOUT))?;
+
+    let mut kinds = BTreeMap::new();
+    let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
+    send_request(&socket, request, NLM_F_DUMP, |link: LinkSummary| {
+        if let (Some(name), Some(kind)) = (link.name, link.kind) {
+            kinds.insert(name, kind);
+        }
+    })?;
+    Ok(kinds)
+}
+
+struct LinkSummary {
+    name: Option<String>,
+    kind: Option<String>,
+}
+
+impl NetlinkDeserializable for LinkSummary {
+    type Error = Infallible;
+
+    fn deserialize(_: &NetlinkHeader, payload: &[u8]) -> Result<Self, Infallible> {
+        let attributes = payload.get(LINK_HEADER_BYTES..).unwrap_or_default();
+        let link_info = find_attribute(attributes, IFLA_LINKINFO).unwrap_or_default();
+
+        Ok(Self {
+            name: find_attribute(attributes, IFLA_IFNAME).map(read_text),
+            kind: find_attribute(link_info, IFLA_INFO_KIND).map(read_text),
+        })
+    }
+}
+
+fn read_text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned()
+}
