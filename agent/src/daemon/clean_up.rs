@@ -1,8 +1,7 @@
 //! Removes what a stopped agent has left running on the host, before its programs are removed.
 
 use super::{
-    DaemonError, Paths, StateLock, logging, prepare_containers, systemd::InheritedSockets,
-    with_runtime,
+    DaemonError, Paths, StateLock, prepare_containers, systemd::InheritedSockets, with_runtime,
 };
 use crate::member::stop_orphaned_manager;
 use crate::{
@@ -11,6 +10,7 @@ use crate::{
     executor::{Executor, ExecutorError, stop_and_remove_all},
     identity::record::RecordFile,
     log_files::LogArchive,
+    logging,
 };
 use swarm_pki::CertStore;
 use swarm_types::NodeId;

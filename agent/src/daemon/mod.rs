@@ -3,7 +3,6 @@
 mod clean_up;
 mod description;
 mod lock;
-mod logging;
 mod systemd;
 
 pub use crate::node::NodeStartError;
@@ -20,6 +19,7 @@ use crate::{
     images::Images,
     listener::{BindError, Listener, ServerTlsError, server_tls},
     log_files::LogArchive,
+    logging,
     metrics::{self, Metrics},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
     node::Node,

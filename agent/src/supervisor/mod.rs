@@ -5,18 +5,17 @@
 //! adopts it. After an upgrade, that agent restarts it as soon as the other managers can do without
 //! it.
 
-mod log_file;
 mod process;
 mod replacement;
 mod unit;
 
-pub(crate) use log_file::LogFile;
 pub(crate) use process::ProcessIdentity;
 pub use unit::Unit;
 
 use crate::{
     backend::{self, Endpoint},
     config::{LogFormat, LogLevel},
+    helpers::LogFile,
     membership::UnlockError,
     watch_ext::send_if_changed,
 };

@@ -6,9 +6,10 @@
 )]
 
 use super::{
-    LogFile, ManagerCommand,
+    ManagerCommand,
     unit::{Unit, UnitError},
 };
+use crate::helpers::LogFile;
 use nix::{
     fcntl::{FcntlArg, FdFlag, fcntl},
     libc,

@@ -5,7 +5,7 @@
     reason = "these files are the kernel's, or in the state directory"
 )]
 
-use crate::supervisor::{LogFile, ProcessIdentity};
+use crate::{helpers::LogFile, supervisor::ProcessIdentity};
 use nix::{sys::signal::Signal, unistd::User};
 use std::{
     fs, io,

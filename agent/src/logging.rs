@@ -9,7 +9,7 @@ const NOISY_CRATES: &str =
     "hyper=info,h2=info,rustls=info,sled=info,tower=info,bollard=info,boringtun=off";
 
 /// A second call has no effect.
-pub(super) fn init(level: LogLevel, format: LogFormat) {
+pub(crate) fn init(level: LogLevel, format: LogFormat) {
     let filter = match level {
         LogLevel::Trace | LogLevel::Debug => format!("{},{NOISY_CRATES}", level.as_str()),
         // boringtun logs the expiry of an unused tunnel session as an error.
