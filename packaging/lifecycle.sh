@@ -25,7 +25,7 @@ stop)
 	[ ! -e /etc/swarm/agent.toml ] || set -- --config /etc/swarm/agent.toml
 	# A broken dockerd must not make the package unremovable.
 	swarm-agent "$@" --clean-up || echo "swarm: some containers or networks remain; remove them with docker" >&2
-	# The standby processes notice the clean-up within seconds. Until then they keep the disk of the state busy.
+	# A failed clean-up can leave helper processes, which keep the disk of the state busy.
 	timeout 10 sh -c 'while grep -Eqs "/swarm-agent[.](service|socket)$" /proc/[0-9]*/cgroup; do sleep 0.1; done' ||
 		echo "swarm: some processes of the agent still run; \`systemd-cgls\` lists them" >&2
 	rm -rf /run/swarm

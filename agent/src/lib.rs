@@ -38,7 +38,6 @@ mod watch_ext;
 pub use backend::{Endpoint, InvalidEndpoint};
 pub use images::ImageExport;
 pub use swarm_types::error_chain::{self, chain};
-pub use volumes::{FREEZER_SUBCOMMAND, run_freezer};
 
 mod doctor;
 pub mod executor;

@@ -65,7 +65,7 @@ impl Paths {
             kept_logs: state_dir.join("kept-logs"),
             manager: ManagerDir::new(&state_dir),
             manager_socket: state_dir.join("manager.sock"),
-            manager_lock: state_dir.join("manager.lock"),
+            manager_lock: state_dir.join(crate::supervisor::MANAGER_LOCK),
             manager_log: state_dir.join("manager.log"),
             init: state_dir.join("init.json"),
             restore_socket: state_dir.join("restore.sock"),

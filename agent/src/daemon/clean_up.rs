@@ -1,7 +1,8 @@
 //! Removes what a stopped agent has left running on the host, before its programs are removed.
 
 use super::{
-    DaemonError, Paths, StateLock, prepare_containers, systemd::InheritedSockets, with_runtime,
+    DaemonError, HELPERS, Paths, StateLock, prepare_containers, systemd::InheritedSockets,
+    with_runtime,
 };
 use crate::member::stop_orphaned_manager;
 use crate::{
@@ -15,7 +16,7 @@ use crate::{
 use swarm_pki::CertStore;
 use swarm_types::NodeId;
 
-/// Stops the manager and the proxy, and removes the task containers, their secrets, the cluster
+/// Ends all helper processes, and removes the task containers, their secrets, the cluster
 /// networks and the driver's socket. Standalone containers lose their cluster networks and keep
 /// running. The state directory keeps the membership, so a later agent resumes it.
 ///
@@ -32,6 +33,7 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
 
     let lock = StateLock::acquire(&paths.lock)?;
     with_runtime(async {
+        // The manager stops first, so that it does not react to the removals.
         stop_orphaned_manager(config, &paths).await;
 
         let inherited = InheritedSockets::from_environment().await;
@@ -62,6 +64,14 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
             networks.leave_cluster();
             if !networks.wait_until_cleared().await {
                 errors.push("some cluster networks remain".to_owned());
+            }
+
+            // The loops have ended the proxy and the tunnel in order, unless they have failed.
+            match HELPERS.end_all(&paths.state_dir).await {
+                Ok(remaining) => {
+                    errors.extend(remaining.iter().map(|helper| format!("{helper} still runs")));
+                }
+                Err(error) => errors.push(format!("could not list the helper processes: {error}")),
             }
 
             if errors.is_empty() { Ok(()) } else { Err(DaemonError::CleanUp(errors)) }

@@ -2,16 +2,18 @@
 
 mod clean_up;
 mod description;
+mod helper_table;
 mod lock;
 mod systemd;
 
 pub use crate::node::NodeStartError;
 pub use clean_up::clean_up;
+pub use helper_table::HELPERS;
 pub use lock::LockError;
 
 use crate::{
     Endpoint, chain,
-    config::{Config, LogFormat, LogLevel},
+    config::Config,
     doctor::Doctor,
     executor::{DockerExecutor, Executor as _, job_standby},
     gateway::{Engine, Gateway, NodeServices, Socket, VolumeGuard},
@@ -102,13 +104,6 @@ fn with_runtime(work: impl Future<Output = Result<(), DaemonError>>) -> Result<(
     result
 }
 
-/// Runs the userspace WireGuard process for kernels without WireGuard. The process outlives the
-/// agent. Fails unless an agent started it.
-pub fn run_tunnel() -> io::Result<()> {
-    logging::init(LogLevel::Info, LogFormat::Text);
-    swarm_dataplane::run_userspace_tunnel()
-}
-
 async fn serve(config: Config) -> Result<(), DaemonError> {
     let mut signals = Signals::new().map_err(DaemonError::Start)?;
     let paths = Paths::new(&config.state_dir);
@@ -122,6 +117,8 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         Some(addr) => Some(Listener::bind(addr, None).await?),
         None => None,
     };
+
+    HELPERS.take_over(&paths.state_dir).await;
 
     let images = Images::new(config.docker_host.clone(), paths.state_dir.clone());
     let log_archive = LogArchive::new(paths.kept_logs.clone());
@@ -168,6 +165,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         paths.state_dir.clone(),
         paths.manager_socket.clone(),
         networks.forwarding.clone(),
+        HELPERS,
     ));
     let metrics = Arc::new(Metrics::new(executor.pull_metrics(), networks.clone()));
     if let Some(listener) = metrics_listener {
@@ -243,6 +241,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     };
 
     networks.hand_over_dns().await;
+    HELPERS.hand_over(&paths.state_dir);
     stop.cancel();
     loops.close();
     if timeout(STOP_TIMEOUT, loops.wait()).await.is_err() {

@@ -2,12 +2,15 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's or the engine's")]
 
-use super::{disk_usage::find_largest_user, docker_swarm::check_swarm_mode};
+use super::{
+    disk_usage::find_largest_user, docker_swarm::check_swarm_mode, helpers::check_helpers,
+};
 use crate::{
     backend::{self, BackendError, Endpoint},
     blocking::run_blocking,
     chain,
     executor::Executor,
+    helpers::HelperTable,
     identity::{address::system_address, interfaces::interfaces, manager_dir::ManagerDir},
     supervisor,
 };
@@ -46,15 +49,17 @@ pub(super) struct HostChecks {
     pub(super) state_dir: PathBuf,
     pub(super) manager_socket: PathBuf,
     pub(super) forwarding: HostForwarding,
+    pub(super) helpers: HelperTable,
 }
 
 impl HostChecks {
     pub(super) async fn check(&self) -> Vec<Finding> {
         let deadline = Instant::now() + ENGINE_TIMEOUT;
-        let (info, kernel, manager) = tokio::join!(
+        let (info, kernel, manager, helpers) = tokio::join!(
             self.fetch_engine_info(),
             run_blocking(check_kernel),
-            self.fetch_manager_warnings()
+            self.fetch_manager_warnings(),
+            check_helpers(self.helpers, &self.state_dir)
         );
 
         let mut dirs = vec![self.state_dir.clone()];
@@ -70,8 +75,8 @@ impl HostChecks {
 
         let swarm_mode = Vec::from_iter(info.as_ref().ok().and_then(check_swarm_mode));
         let engine = vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))];
-        [engine, swarm_mode, kernel, self.check_forwarding().await, disks, manager, set_aside]
-            .concat()
+        let forwarding = self.check_forwarding().await;
+        [engine, swarm_mode, kernel, forwarding, disks, manager, helpers, set_aside].concat()
     }
 
     async fn check_forwarding(&self) -> Vec<Finding> {

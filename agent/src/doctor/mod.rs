@@ -11,6 +11,7 @@
 
 mod disk_usage;
 mod docker_swarm;
+mod helpers;
 mod host;
 mod managers;
 mod member;
@@ -24,7 +25,7 @@ mod subnets;
 pub(crate) use managers::ManagerChecks;
 pub(crate) use member::MemberChecks;
 
-use crate::{backend::Endpoint, executor::Executor, network::Networks};
+use crate::{backend::Endpoint, executor::Executor, helpers::HelperTable, network::Networks};
 use host::HostChecks;
 use std::{
     path::PathBuf,
@@ -50,10 +51,11 @@ impl Doctor {
         state_dir: PathBuf,
         manager_socket: PathBuf,
         forwarding: HostForwarding,
+        helpers: HelperTable,
     ) -> Self {
         Self {
             hostname,
-            host: HostChecks { engine, executor, state_dir, manager_socket, forwarding },
+            host: HostChecks { engine, executor, state_dir, manager_socket, forwarding, helpers },
             member: watch::Sender::default(),
         }
     }

@@ -11,9 +11,13 @@ use super::{
     Container, ContainerId, DockerExecutor, Executor as _, ExecutorError, ExitStatus, Phase,
     process_exit::watch_process,
 };
-use crate::blocking::run_blocking;
+use crate::{
+    blocking::run_blocking,
+    helpers::{Helper, HelperError, Lifetime, Locator, Program, Starter, block_on},
+};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{
+    ffi::OsString,
     fs::File,
     io::{self, Write as _},
     os::{fd::AsFd as _, unix::fs::MetadataExt as _},
@@ -30,8 +34,15 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// The subcommand that calls [`run_job_standby`].
-pub const JOB_STANDBY_SUBCOMMAND: &str = "job-standby";
+/// It starts with the first job, so it also covers a crash of the agent.
+pub(crate) const JOB_STANDBY: Helper = Helper {
+    name: "job-standby",
+    program: Program::Agent(run),
+    starter: Starter::Module,
+    lifetime: Lifetime::UntilAgentReturns,
+    locator: Locator::OutputInStateDir,
+};
+
 /// An agent keeps this many entries, because it may stop again before it reaches the engine.
 const ENTRIES_MAX: usize = 1000;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -106,10 +117,9 @@ async fn feed_standby(
 ) -> io::Result<()> {
     let file = run_blocking(move || journal.take_over()).await?;
 
-    // An upgrade may have replaced the program's file.
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0("swarm-agent").args([JOB_STANDBY_SUBCOMMAND, docker_host]).process_group(0);
-    let mut standby = command.stdin(Stdio::piped()).stdout(file).stderr(Stdio::null()).spawn()?;
+    let mut command = Command::from(JOB_STANDBY.command());
+    command.arg(docker_host).stdin(Stdio::piped()).stdout(file).stderr(Stdio::null());
+    let mut standby = command.spawn()?;
     let mut input = standby.stdin.take().expect("the input is a pipe");
 
     loop {
@@ -128,13 +138,16 @@ async fn feed_standby(
 
 /// Runs the standby for the tasks in the last line of standard input. Standard output is the
 /// journal.
-pub fn run_job_standby(docker_host: &str) -> io::Result<()> {
+fn run(arguments: &[OsString]) -> Result<(), HelperError> {
+    let [docker_host] = arguments else { return Err(HelperError::Arguments) };
+    let docker_host = docker_host.to_str().ok_or(HelperError::Arguments)?;
+
     let line = io::stdin().lines().try_fold(String::new(), |_, line| line)?;
     // A crash may have cut off the last id.
     let tasks = line.split(' ').map_while(|id| TaskId::parse(id).ok());
     let mut journal = File::from(io::stdout().as_fd().try_clone_to_owned()?);
 
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+    block_on(async {
         // The standby creates no container, so it needs no driver and no directory.
         let executor =
             DockerExecutor::connect(docker_host, "", Path::new("")).map_err(io::Error::other)?;

@@ -26,7 +26,7 @@ mod devices;
 pub mod docker;
 pub mod fake;
 pub mod files;
-pub mod job_standby;
+pub(crate) mod job_standby;
 mod local_data;
 mod port_handover;
 mod process_exit;

@@ -1,4 +1,4 @@
-//! Rotates the log file of the manager or the proxy, and reads its last line to explain an exit.
+//! Rotates the log file of a helper, and reads its last line to explain an exit.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 

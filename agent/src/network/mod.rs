@@ -44,15 +44,14 @@ mod resolver;
 mod routes;
 mod standalone;
 mod tunnel_key;
+mod tunnel_process;
 
 pub(crate) use avoidance::AvoidedPeers;
 pub use config::{MemberConfig, NetworkConfig};
 pub use dataplane_loop::NetworkStatus;
-pub(crate) use dns::standby::AGENT_LOCK;
-pub use dns::standby::{DNS_STANDBY_SUBCOMMAND, run_dns_standby};
+pub(crate) use dns::standby::{AGENT_LOCK, DNS_STANDBY};
 pub(crate) use driver::NETWORK_UNAVAILABLE;
-pub use driver::socket::start_standby;
-pub use driver::standby::{STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, run_standby};
+pub(crate) use driver::standby::DRIVER_STANDBY;
 pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub(crate) use host_ports::assign_host_ports;
 pub use isolation::TaskNamespaces;
@@ -63,12 +62,14 @@ pub(crate) use options::{
     OPTION_NETWORK, OPTION_TASK,
 };
 pub(crate) use plan::{transit_peers, vxlan_port};
+pub(crate) use proxy::process::PROXY;
 pub(crate) use resolver::RESOLV_CONF;
 pub use resolver::{Resolver, resolver};
 pub use standalone::attachments::{AttachmentApi, ManagersUnavailable};
 pub use standalone::container_recovery::StandaloneContainers;
 pub use standalone::container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
 pub(crate) use tunnel_key::FILE as TUNNEL_KEY;
+pub(crate) use tunnel_process::TUNNEL;
 
 use dataplane_loop::{DataplaneLoop, Request, TunnelSettings};
 use dns::{DnsService, redirects::DnsRedirects, standby::DnsStandby};
@@ -85,13 +86,12 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_dataplane::{
-    Dataplane, HostForwarding, Netns, PeerStatus, Prefix, TaskFilter, UserspaceTunnel,
-};
+use swarm_dataplane::{Dataplane, HostForwarding, Netns, PeerStatus, Prefix, TaskFilter};
 use swarm_protocol::Generation;
 use swarm_types::TunnelEndpoint;
 use tokio::sync::{mpsc, watch};
 use tunnel_key::KeyFile;
+use tunnel_process::userspace_tunnel;
 
 /// Capacity of the dataplane loop's queue. Senders wait when it is full.
 const REQUESTS_WAITING_MAX: usize = 64;
@@ -99,8 +99,6 @@ const REQUESTS_WAITING_MAX: usize = 64;
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(10);
 /// The file in the state directory that lists the published ports of this node.
 const PORT_RECORD: &str = "published-ports.json";
-/// The subcommand that runs the userspace WireGuard tunnel.
-pub const TUNNEL_SUBCOMMAND: &str = "tunnel";
 
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
@@ -224,18 +222,6 @@ pub(crate) fn is_driver_name(name: &str) -> bool {
     name.strip_prefix("sw").is_some_and(|digits| {
         digits.len() == 6 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
     })
-}
-
-#[expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
-fn userspace_tunnel(state_dir: &Path) -> UserspaceTunnel {
-    // An upgrade replaces or removes the binary. `/proc/self/exe` still refers to the running one.
-    let own = std::env::current_exe().ok().filter(|path| path.exists());
-    UserspaceTunnel {
-        program: own.unwrap_or_else(|| "/proc/self/exe".into()),
-        args: vec![TUNNEL_SUBCOMMAND.into()],
-        socket: state_dir.join("tunnel.sock"),
-        log: state_dir.join("tunnel.log"),
-    }
 }
 
 impl Networks {

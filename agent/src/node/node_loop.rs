@@ -231,9 +231,8 @@ impl NodeLoop {
                     }
                     ManagerState::Starting if init.deadline <= Instant::now() => {
                         // A manager that only lacks CPU time or waits for its disk gets more time.
-                        let manager = crate::supervisor::ProcessIdentity::of_lock_holder(
-                            &self.host.paths.manager_lock,
-                        );
+                        let manager = crate::supervisor::MANAGER
+                            .find_lock_holder(&self.host.paths.manager_lock);
                         if let PendingRequest::Init { until, .. } = &mut self.pending
                             && manager.is_some_and(|manager| {
                                 manager.is_starved(init.started_at.elapsed())

@@ -9,7 +9,7 @@ mod process;
 mod replacement;
 mod unit;
 
-pub(crate) use process::ProcessIdentity;
+pub(crate) use process::{MANAGER, MANAGER_LOCK};
 pub use unit::Unit;
 
 use crate::{

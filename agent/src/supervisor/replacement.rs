@@ -22,7 +22,7 @@ impl Replacement {
     /// Called once per process. An upgrade restarts the agent after it has installed all files, so
     /// a later check could see half of them.
     pub(super) fn of(process: &ManagerProcess) -> Option<Self> {
-        if !process.is_program_replaced() {
+        if !process.identity.is_program_replaced() {
             return None;
         }
 

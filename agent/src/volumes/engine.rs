@@ -1,6 +1,6 @@
 //! Makes the requests of the operations on volumes to the engine. All methods block.
 
-use super::backups::command_output::CommandOutput;
+use super::backups::{command_output::CommandOutput, processes::FREEZER};
 use crate::{
     backend::{self, BackendError, BufferedResponse, Endpoint},
     chain,
@@ -10,7 +10,7 @@ use crate::{
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::{io::Read, os::unix::process::CommandExt as _, path::PathBuf, process::Command};
+use std::{io::Read, path::PathBuf, process::Command};
 use swarm_engine_api::percent_encode;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
@@ -21,8 +21,6 @@ use swarm_types::{
 use swarm_volumes::{Container, ContainerMounts, ContainerState, Engine, EngineVolume};
 use tokio::runtime::Handle;
 
-/// The subcommand that makes the frozen copies of a backup.
-pub const FREEZER_SUBCOMMAND: &str = "frozen-copy";
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct VolumeEngine {
@@ -181,12 +179,8 @@ impl Engine for VolumeEngine {
     }
 
     fn freezer_command(&self) -> Command {
-        // An upgrade may have replaced the program's file.
-        let mut command = Command::new("/proc/self/exe");
-        command
-            .arg0("swarm-agent")
-            .args([FREEZER_SUBCOMMAND, &self.endpoint.to_string()])
-            .arg(&self.state_dir);
+        let mut command = FREEZER.command();
+        command.arg(self.endpoint.to_string()).arg(&self.state_dir);
         command
     }
 

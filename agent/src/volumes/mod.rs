@@ -3,7 +3,7 @@
 mod backups;
 mod engine;
 
-pub use engine::FREEZER_SUBCOMMAND;
+pub(crate) use backups::processes::{BACKUP, FREEZER};
 
 use crate::{
     backend::{ByteStream, Endpoint},
@@ -11,12 +11,10 @@ use crate::{
 };
 use engine::VolumeEngine;
 use std::{
-    io,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_protocol::volumes::VolumeError;
 use swarm_volumes::{FreezeJournal, NodeVolumes};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::io::SyncIoBridge;
@@ -96,17 +94,4 @@ impl Volumes {
             }
         }
     }
-}
-
-/// Runs the process of [`FREEZER_SUBCOMMAND`].
-pub fn run_freezer(docker_host: &str, state_dir: &Path) -> Result<(), VolumeError> {
-    let engine = VolumeEngine {
-        endpoint: Endpoint::parse(docker_host, 0).map_err(io::Error::other)?,
-        state_dir: state_dir.into(),
-    };
-
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let _context = runtime.enter();
-    swarm_volumes::run_freezer(&engine, state_dir)
 }

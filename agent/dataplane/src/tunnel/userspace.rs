@@ -6,16 +6,15 @@
 //! request, or when its socket file is removed or replaced.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -40,14 +39,21 @@ const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_BYTES_MAX: u64 = 64 << 20;
 
 /// Describes how to start and reach the tunnel process.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct UserspaceTunnel {
     /// A binary that calls [`run_userspace_tunnel`].
     pub program: PathBuf,
-    pub args: Vec<OsString>,
+    /// Returns the command for `program`, with its arguments and in a session of its own.
+    pub build_command: Arc<dyn Fn(&Path) -> Command + Send + Sync>,
     /// The control socket. Only root may have access to its directory.
     pub socket: PathBuf,
     pub log: PathBuf,
+}
+
+impl std::fmt::Debug for UserspaceTunnel {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("UserspaceTunnel").field("socket", &self.socket).finish_non_exhaustive()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -149,17 +155,8 @@ impl UserspaceTunnel {
 
     fn spawn(&self, listener: UnixListener) -> io::Result<()> {
         let log = File::create(&self.log)?;
-        let mut command = Command::new(&self.program);
-        command
-            .args(&self.args)
-            .stdin(OwnedFd::from(listener))
-            .stdout(log.try_clone()?)
-            .stderr(log);
-
-        // The systemd watchdog and terminal signals apply only to the agent.
-        command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
-        // SAFETY: `setsid` is async-signal-safe.
-        unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
+        let mut command = (self.build_command)(&self.program);
+        command.stdin(OwnedFd::from(listener)).stdout(log.try_clone()?).stderr(log);
         let mut child = command.spawn()?;
 
         let log = self.log.clone();

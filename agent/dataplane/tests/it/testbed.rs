@@ -1,10 +1,12 @@
 //! Simulates hosts and containers with network namespaces and plain sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -33,6 +35,17 @@ fn userspace_tunnel() {
     swarm_dataplane::run_userspace_tunnel().expect("a socket");
 }
 
+fn build_tunnel_command(program: &Path, prefix: Prefix) -> Command {
+    let mut command = Command::new(program);
+    command.args(["--exact", "--ignored", "--nocapture", "testbed::userspace_tunnel"]);
+    // The last argument identifies the host in the process list.
+    command.arg(prefix.to_string());
+
+    // SAFETY: `setsid` is async-signal-safe.
+    unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
+    command
+}
+
 impl Testbed {
     pub(crate) fn new() -> Self {
         let name = format!("dp{}x{}", std::process::id(), TESTBEDS.fetch_add(1, Ordering::Relaxed));
@@ -58,22 +71,14 @@ impl Testbed {
 
     /// Creates the dataplane of a newly started agent on host 1 or 2.
     pub(crate) fn plane(&self, host: u8, namespace: Netns) -> Dataplane {
+        let prefix = self.prefix(host);
         let userspace_tunnel = UserspaceTunnel {
             program: std::env::current_exe().expect("this program"),
-            // The last argument identifies the host in the process list.
-            args: [
-                "--exact",
-                "--ignored",
-                "--nocapture",
-                "testbed::userspace_tunnel",
-                &self.prefix(host).to_string(),
-            ]
-            .map(OsString::from)
-            .to_vec(),
+            build_command: Arc::new(move |program| build_tunnel_command(program, prefix)),
             socket: self.dir.path().join(format!("{host}.sock")),
             log: self.dir.path().join(format!("{host}.log")),
         };
-        Dataplane::new(self.prefix(host), namespace, userspace_tunnel)
+        Dataplane::new(prefix, namespace, userspace_tunnel)
             .with_port_record(self.dir.path().join(format!("{host}.json")))
     }
 

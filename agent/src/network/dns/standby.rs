@@ -6,21 +6,32 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
-use crate::network::RESOLV_CONF;
+use crate::{
+    helpers::{Helper, HelperError, Lifetime, Locator, Program, Starter, block_on},
+    network::RESOLV_CONF,
+};
 use nix::fcntl::{Flock, FlockArg};
 use std::{
+    ffi::OsString,
     fs::File,
     io,
-    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
     sync::{Mutex, PoisonError},
     time::Duration,
 };
 use swarm_dataplane::dns::Server;
 
-/// The subcommand that calls [`run_dns_standby`] with a state directory.
-pub const DNS_STANDBY_SUBCOMMAND: &str = "dns-standby";
+/// A stopping agent starts it, and passes its sockets on.
+pub(crate) const DNS_STANDBY: Helper = Helper {
+    name: "dns-standby",
+    program: Program::Agent(run),
+    starter: Starter::Module,
+    lifetime: Lifetime::UntilAgentReturns,
+    locator: Locator::StateDirArgument,
+};
+
 /// The file in the state directory that a running agent holds locked.
 pub(crate) const AGENT_LOCK: &str = "agent.lock";
 const MARKER: &str = "dns-standby.lock";
@@ -61,18 +72,19 @@ impl DnsStandby {
         // The lock must last as long as that of the state directory.
         std::mem::forget(lock(File::create(self.state_dir.join(MARKER))?)?);
 
-        // An upgrade may have replaced the program's file.
-        let mut command = Command::new("/proc/self/exe");
-        command.arg0("swarm-agent").arg(DNS_STANDBY_SUBCOMMAND).arg(&self.state_dir);
-        command.stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+        let mut command = DNS_STANDBY.command();
+        command.arg(&self.state_dir).stdout(Stdio::null()).stderr(Stdio::null());
         server.hand_over(command)
     }
 }
 
 /// Runs the standby. Fails unless an agent started it.
-pub fn run_dns_standby(state_dir: &Path) -> io::Result<()> {
+fn run(arguments: &[OsString]) -> Result<(), HelperError> {
+    let [state_dir] = arguments else { return Err(HelperError::Arguments) };
+    let state_dir = Path::new(state_dir);
     let marker = File::open(state_dir.join(MARKER))?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+
+    block_on(async {
         let server = Server::new(RESOLV_CONF.into());
         // SAFETY: only `DnsStandby::spawn` uses the subcommand, and it leads here once.
         let _loops = unsafe { server.take_over() }?;

@@ -10,7 +10,7 @@
 
 mod calls;
 mod protocol;
-pub(in crate::network) mod socket;
+mod socket;
 pub(in crate::network) mod standby;
 pub(in crate::network) mod state;
 

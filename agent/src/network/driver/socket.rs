@@ -9,8 +9,9 @@ use super::{
     standby,
     state::{DriverState, STATE_FILE},
 };
-use crate::{network::config::NetworkConfig, socket_file::is_dead};
+use crate::{helpers::HelperError, network::config::NetworkConfig, socket_file::is_dead};
 use std::{
+    ffi::OsString,
     fs, io,
     os::{fd::AsFd as _, unix::fs::PermissionsExt as _},
     path::{Path, PathBuf},
@@ -141,8 +142,11 @@ impl Drop for DriverSocket<'_> {
 
 /// Binds `path` and passes it to a standby, if dockerd has networks of this driver. The socket unit
 /// calls this after it has stopped.
-pub fn start_standby(state_dir: &Path, path: &Path) -> io::Result<()> {
-    let state = DriverState::open(&state_dir.join(STATE_FILE));
+pub(super) fn start_standby(arguments: &[OsString]) -> Result<(), HelperError> {
+    let [state_dir, path] = arguments else { return Err(HelperError::Arguments) };
+    let path = Path::new(path);
+
+    let state = DriverState::open(&Path::new(state_dir).join(STATE_FILE));
     if state.network_ids().next().is_none() {
         return Ok(());
     }
@@ -153,7 +157,7 @@ pub fn start_standby(state_dir: &Path, path: &Path) -> io::Result<()> {
         .and_then(|()| standby::spawn(listener.as_fd(), path, &state));
     if let Err(error) = spawned {
         remove_if_exists(path)?;
-        return Err(error);
+        return Err(error.into());
     }
     Ok(())
 }

@@ -10,30 +10,39 @@
 use super::{
     Driver, NETWORK_UNAVAILABLE,
     protocol::{ACTIVATE, constant_response, serve_call},
+    socket::start_standby,
     state::DriverState,
 };
-use crate::chain;
+use crate::{
+    chain,
+    helpers::{Helper, HelperError, Lifetime, Locator, Program, Starter, block_on},
+};
 use serde_json::{Value, json};
 use std::{
     cell::RefCell,
     collections::BTreeSet,
+    ffi::OsString,
     fs::{self, File},
     io::{self, Write as _},
     os::{
         fd::{AsFd as _, BorrowedFd},
-        unix::{fs::MetadataExt as _, process::CommandExt as _},
+        unix::fs::MetadataExt as _,
     },
     path::Path,
-    process::{Command, Stdio},
+    process::Stdio,
     time::Duration,
 };
 use tokio::{net::UnixListener, time::timeout};
 
-/// The subcommand that calls [`run_standby`].
-pub const STANDBY_SUBCOMMAND: &str = "driver-standby";
-/// The subcommand that calls [`start_standby`](crate::network::start_standby) with a state
-/// directory and a socket path.
-pub const START_STANDBY_SUBCOMMAND: &str = "start-driver-standby";
+/// The last holder of the socket starts it: a stopping agent, or `swarm-agent.socket`.
+pub(crate) const DRIVER_STANDBY: Helper = Helper {
+    name: "driver-standby",
+    program: Program::Agent(run),
+    starter: Starter::ModuleOrUnit { subcommand: "start-driver-standby", start: start_standby },
+    lifetime: Lifetime::UntilAgentReturns,
+    locator: Locator::OutputInStateDir,
+};
+
 /// The interval between checks of the socket file.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The standby serves one call at a time, so a silent client must not hold it.
@@ -43,29 +52,22 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn spawn(listener: BorrowedFd<'_>, path: &Path, state: &DriverState) -> io::Result<u32> {
     let journal = File::options().create(true).append(true).open(state.standby_journal())?;
 
-    // An upgrade may have replaced the program's file.
-    let mut command = Command::new("/proc/self/exe");
-    command
-        .arg0("swarm-agent")
-        .arg(STANDBY_SUBCOMMAND)
-        .arg(fs::metadata(path)?.ino().to_string())
-        .args(state.network_ids());
-    command
-        .stdin(listener.try_clone_to_owned()?)
-        .stdout(journal)
-        .stderr(Stdio::null())
-        .process_group(0);
+    let mut command = DRIVER_STANDBY.command();
+    command.arg(fs::metadata(path)?.ino().to_string()).args(state.network_ids());
+    command.stdin(listener.try_clone_to_owned()?).stdout(journal).stderr(Stdio::null());
 
     Ok(command.spawn()?.id())
 }
 
-/// Runs the standby. `args` are the inode of the socket file and dockerd's network ids. Standard
-/// input is the non-blocking listener, and standard output is the journal.
-pub fn run_standby(mut args: impl Iterator<Item = String>) -> io::Result<()> {
-    let inode: u64 = args.next().unwrap_or_default().parse().map_err(io::Error::other)?;
-    let networks = RefCell::new(args.collect::<BTreeSet<_>>());
+/// Runs the standby. Standard input is the non-blocking listener, and standard output is the
+/// journal.
+fn run(arguments: &[OsString]) -> Result<(), HelperError> {
+    let [socket_inode, network_ids @ ..] = arguments else { return Err(HelperError::Arguments) };
+    let inode: u64 = socket_inode.to_string_lossy().parse().map_err(io::Error::other)?;
+    let network_ids = network_ids.iter().map(|id| id.to_string_lossy().into_owned());
+    let networks = RefCell::new(BTreeSet::from_iter(network_ids));
 
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+    block_on(async {
         let listener = UnixListener::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?;
         let address = listener.local_addr()?;
         let socket =

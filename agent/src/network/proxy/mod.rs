@@ -14,7 +14,7 @@
 
 pub(super) mod avoidance;
 mod control;
-mod process;
+pub(super) mod process;
 
 use super::config::NetworkConfig;
 use crate::{chain, watch_ext::send_if_changed};

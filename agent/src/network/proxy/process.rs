@@ -5,8 +5,8 @@
     reason = "these files are the kernel's, or in the state directory"
 )]
 
-use crate::{helpers::LogFile, supervisor::ProcessIdentity};
-use nix::{sys::signal::Signal, unistd::User};
+use crate::helpers::{Helper, Lifetime, Locator, LogFile, Program, Starter, end_processes};
+use nix::unistd::User;
 use std::{
     fs, io,
     os::unix::fs::MetadataExt as _,
@@ -16,9 +16,15 @@ use std::{
 };
 use swarm_dataplane::{Netns, Prefix, transit_id};
 use swarm_types::ProxySpec;
-use tokio::{
-    process::{Child, Command},
-    time::{Instant, sleep},
+use tokio::process::{Child, Command};
+
+/// Several processes run while a replaced proxy finishes its requests.
+pub(crate) const PROXY: Helper = Helper {
+    name: "proxy",
+    program: Program::Separate,
+    starter: Starter::Module,
+    lifetime: Lifetime::OutlivesAgent,
+    locator: Locator::FirstFlag { flag: SOCKET_FLAG, file: SOCKET },
 };
 
 /// The packages create this user. Without it the proxy runs as `nobody`.
@@ -27,11 +33,10 @@ const NOBODY: u32 = 65_534;
 /// The first flag of every proxy process. Its value tells the proxies of this agent from those of
 /// another.
 const SOCKET_FLAG: &str = "--control-socket";
+const SOCKET: &str = "proxy.sock";
 /// The time for each signal. A longer one would save no request, because the transit networks are
 /// already removed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The agent cannot `wait` for a process that is not its child.
-const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LaunchError {
@@ -49,6 +54,7 @@ pub(super) enum LaunchError {
 
 pub(super) struct Launcher {
     program: PathBuf,
+    state_dir: PathBuf,
     pub(super) socket: PathBuf,
     /// The namespaces of the plain and of the encrypted transit network.
     namespaces: [PathBuf; 2],
@@ -60,7 +66,8 @@ impl Launcher {
     pub(super) fn new(program: &Path, state_dir: &Path, prefix: Prefix) -> Self {
         Self {
             program: program.to_owned(),
-            socket: state_dir.join("proxy.sock"),
+            state_dir: state_dir.to_owned(),
+            socket: state_dir.join(SOCKET),
             namespaces: [false, true]
                 .map(|is_encrypted| Netns::path_of_network(prefix, transit_id(is_encrypted))),
             log: LogFile::new(&state_dir.join("proxy.log")),
@@ -92,7 +99,7 @@ impl Launcher {
         let (uid, gid) = User::from_name(USER)?
             .map_or((NOBODY, NOBODY), |user| (user.uid.as_raw(), user.gid.as_raw()));
 
-        let mut command = Command::new(&self.program);
+        let mut command = Command::from(PROXY.command_for(&self.program));
         command.arg(SOCKET_FLAG).arg(&self.socket).args(["--launch-id", launch_id]);
         command
             .arg("--netns")
@@ -114,10 +121,6 @@ impl Launcher {
             .stdout(self.access_log.open().map_err(LaunchError::Log)?)
             .stderr(self.log.open().map_err(LaunchError::Log)?);
 
-        // SAFETY: setsid is async-signal-safe and touches no memory of the parent.
-        unsafe {
-            command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?));
-        }
         command.spawn().map_err(|source| LaunchError::File { path: self.program.clone(), source })
     }
 
@@ -131,11 +134,8 @@ impl Launcher {
     }
 
     pub(super) async fn is_starved(&self, silence: Duration) -> bool {
-        let socket = self.socket.clone();
         // `stop_all` follows a failed scan, and reports it.
-        let processes = crate::blocking::run_blocking(move || find_processes(&socket))
-            .await
-            .unwrap_or_default();
+        let processes = PROXY.find(&self.state_dir).await.unwrap_or_default();
         processes.iter().any(|process| process.is_starved(silence))
     }
 
@@ -147,39 +147,9 @@ impl Launcher {
             return Ok(());
         }
 
-        let socket = self.socket.clone();
-        let processes = crate::blocking::run_blocking(move || find_processes(&socket)).await?;
-        for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-            processes.iter().for_each(|process| process.signal(signal));
-            let deadline = Instant::now() + STOP_TIMEOUT;
-            while processes.iter().any(ProcessIdentity::is_alive) && Instant::now() < deadline {
-                sleep(EXIT_POLL_INTERVAL).await;
-            }
-        }
+        let processes = PROXY.find(&self.state_dir).await?;
+        end_processes(&processes, STOP_TIMEOUT).await;
 
         swarm_files::remove_if_exists(&self.socket)
     }
-}
-
-/// Finds the processes by their arguments. A process id from the proxy could name any process.
-fn find_processes(socket: &Path) -> io::Result<Vec<ProcessIdentity>> {
-    let expected = [SOCKET_FLAG.as_bytes(), socket.as_os_str().as_encoded_bytes()];
-    let own_namespace = fs::read_link("/proc/self/ns/pid")?;
-
-    let identify = |entry: fs::DirEntry| {
-        let process = ProcessIdentity::of(entry.file_name().to_str()?.parse().ok()?)?;
-        let arguments = fs::read(entry.path().join("cmdline")).ok()?;
-        let uses_socket = arguments.split(|byte| *byte == 0).skip(1).take(2).eq(expected);
-        if !uses_socket {
-            return None;
-        }
-
-        // An agent in a container of this host may use the same path.
-        let is_foreign = fs::read_link(entry.path().join("ns/pid"))
-            .is_ok_and(|namespace| namespace != own_namespace);
-        if is_foreign { None } else { Some(process) }
-    };
-
-    // A process may end during the scan.
-    Ok(fs::read_dir("/proc")?.flatten().filter_map(identify).collect())
 }

@@ -1,3 +1,5 @@
-//! Runs the dump command of a backup. `swarm-volumes` has the rest of the node's part.
+//! Runs the dump command and the helper processes of a backup. `swarm-volumes` has the rest of the
+//! node's part.
 
 pub(super) mod command_output;
+pub(super) mod processes;

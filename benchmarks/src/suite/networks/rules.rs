@@ -7,6 +7,8 @@ use anyhow::{Result, ensure};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr},
+    process::Command,
+    sync::Arc,
     time::{Duration, Instant},
 };
 use swarm_dataplane::{
@@ -37,8 +39,12 @@ impl IsolatedDataplane {
         let (host, _) = Netns::ensure(&name)?;
         // No network is encrypted here.
         let none = std::path::PathBuf::new;
-        let userspace_tunnel =
-            UserspaceTunnel { program: none(), args: vec![], socket: none(), log: none() };
+        let userspace_tunnel = UserspaceTunnel {
+            program: none(),
+            build_command: Arc::new(|_| Command::new("false")),
+            socket: none(),
+            log: none(),
+        };
         Ok(Self { plane: Dataplane::new(Prefix::of(&name), host, userspace_tunnel), name })
     }
 

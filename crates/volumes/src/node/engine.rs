@@ -33,7 +33,8 @@ pub trait Engine: Send + Sync {
     /// A read fails with `WouldBlock` after a second without output, and may be repeated. Dropping
     /// the reader ends the command.
     fn run_in_task(&self, task: &str, command: &str) -> Result<Box<dyn Read + '_>>;
-    /// Returns the command of a process that calls `run_freezer` with this engine.
+    /// Returns the command of a process that calls `run_freezer` with this engine. A signal to the
+    /// process group of the caller must not reach that process.
     fn freezer_command(&self) -> Command;
     /// Fails if the paths of the engine are not those of this process.
     fn require_local(&self) -> Result;

@@ -18,7 +18,7 @@ use std::{
     net::Shutdown,
     os::{
         fd::{AsFd as _, OwnedFd},
-        unix::{net::UnixStream, process::CommandExt as _},
+        unix::net::UnixStream,
     },
     path::Path,
     process::{Child, Stdio},
@@ -57,7 +57,6 @@ impl FreezerProcess {
             .freezer_command()
             .stdin(OwnedFd::from(child_socket))
             .stdout(Stdio::null())
-            .process_group(0)
             .spawn()
             .map_err(|error| {
                 refused(format!("could not start the process for the copy: {error}"))

@@ -1,0 +1,39 @@
+//! The two helper processes of a backup.
+
+use crate::{
+    backend::Endpoint,
+    helpers::{Helper, HelperError, Lifetime, Locator, Program, Starter},
+    volumes::engine::VolumeEngine,
+};
+use std::{ffi::OsString, io, path::Path};
+
+/// Makes and holds the frozen copies of one backup.
+pub(crate) const FREEZER: Helper = Helper {
+    name: "frozen-copy",
+    program: Program::Agent(run_freezer),
+    starter: Starter::Module,
+    lifetime: Lifetime::EndsWithAgent,
+    locator: Locator::StateDirArgument,
+};
+
+/// Transfers one snapshot. `BackupProcess` builds its command, because the manager starts the
+/// program too.
+pub(crate) const BACKUP: Helper = Helper {
+    name: "backup",
+    program: Program::Separate,
+    starter: Starter::Module,
+    lifetime: Lifetime::EndsWithAgent,
+    locator: Locator::Child("swarm-backup"),
+};
+
+fn run_freezer(arguments: &[OsString]) -> Result<(), HelperError> {
+    let [docker_host, state_dir] = arguments else { return Err(HelperError::Arguments) };
+    let endpoint = Endpoint::parse(&docker_host.to_string_lossy(), 0).map_err(io::Error::other)?;
+    let engine = VolumeEngine { endpoint, state_dir: state_dir.into() };
+
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let _context = runtime.enter();
+    swarm_volumes::run_freezer(&engine, Path::new(state_dir)).map_err(io::Error::other)?;
+    Ok(())
+}
