@@ -6,6 +6,7 @@
 mod arrows;
 mod cycles;
 mod formats;
+mod helpers;
 mod modules;
 mod pins;
 mod profile;
@@ -17,8 +18,10 @@ mod tidy;
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 9] =
-    ["arrows", "imports", "tidy", "cycles", "protocol", "formats", "pins", "profile", "records"];
+const CHECKS: [&str; 10] = [
+    "arrows", "imports", "tidy", "cycles", "helpers", "protocol", "formats", "pins", "profile",
+    "records",
+];
 
 fn main() -> Result<()> {
     match std::env::args().nth(1) {
@@ -40,6 +43,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
             "imports" => arrows::check_imports(&files),
             "tidy" => tidy::check()?,
             "cycles" => cycles::check(&modules),
+            "helpers" => helpers::check(&files),
             "protocol" => protocol::check(&files),
             "formats" => formats::check(&files)?,
             "pins" => pins::check()?,
@@ -57,7 +61,8 @@ mod tests {
     #[test]
     fn the_sources_pass_all_checks() {
         super::run_checks(&[
-            "imports", "tidy", "cycles", "protocol", "formats", "pins", "profile", "records",
+            "imports", "tidy", "cycles", "helpers", "protocol", "formats", "pins", "profile",
+            "records",
         ])
         .unwrap();
     }
