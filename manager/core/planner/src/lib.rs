@@ -128,7 +128,7 @@ pub use volumes::mounts::{
     awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks, volume_users,
 };
 pub use volumes::queries::{move_status, volume_uses};
-pub use volumes::stack_files::{accept_listed_writers, explain_unlisted_writer, track_writers};
+pub use volumes::stack_files::{accept_listed_writers, awaits_unlisted_writer, track_writers};
 pub use volumes::upkeep::{
     UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search,
     volumes_to_search,

@@ -14,7 +14,7 @@ use crate::{
         admission::SpecAdmission,
         template::{Template, Templates},
     },
-    volumes::{records::VolumeRecords, writers::explain_former_writer},
+    volumes::{obstacle::VolumeObstacle, records::VolumeRecords, writers::find_former_writer},
 };
 use smallvec::SmallVec;
 use std::{
@@ -269,8 +269,8 @@ impl<'a> PlanningPass<'a> {
         self.templates.get(id)
     }
 
-    /// See [`explain_former_writer`].
-    pub(crate) fn explain_former_writer(&self, task: &Task, node: NodeId) -> Option<String> {
+    /// See [`find_former_writer`].
+    pub(crate) fn find_former_writer(&self, task: &Task, node: NodeId) -> Option<VolumeObstacle> {
         let of_others = self.slots.iter().filter(|(service, _)| {
             Some(**service) != task.service_id && self.loads.of_service_on(**service, node).all > 0
         });
@@ -278,7 +278,7 @@ impl<'a> PlanningPass<'a> {
             .flat_map(|(_, slots)| slots.values().flatten())
             .filter_map(|draft| draft.new.as_deref());
 
-        explain_former_writer(self.state, drafts, self.service(task.service_id?)?, task, node)
+        find_former_writer(self.state, drafts, self.service(task.service_id?)?, task, node)
     }
 
     /// Returns the changes in order and restores the loads. Changed slots and services stay dirty,

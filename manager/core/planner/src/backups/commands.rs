@@ -74,42 +74,68 @@ pub fn enable(
 ) -> Result<Vec<Change>, BackupError> {
     check_schedule(&settings.schedule, &settings.timezone)?;
 
-    let backups = state.backups();
-    let address = |of: &BackupSettings| (of.target.restic_url(""), of.key.clone());
-    let is_same_address = backups.settings().is_some_and(|old| address(old) == address(&settings));
-    let recorded = Vec::from_iter(
-        backups
-            .sources()
-            .filter(|source| source.subject == BackupSubject::State)
-            .flat_map(|source| &source.snapshots),
-    );
-
-    // The records stay valid for a copy of the bucket, and for the same one unless it was emptied.
-    let has_own_snapshot = recorded.iter().any(|snapshot| state_snapshots.contains(&snapshot.id));
-    let is_emptied = !recorded.is_empty() && state_snapshots.is_empty();
-    let continues = has_own_snapshot || (is_same_address && !is_emptied);
-    if !continues && !state_snapshots.is_empty() {
-        return Err(BackupError::ForeignTarget(settings.target.url));
-    }
+    let old = state.backups().settings();
+    let contents = identify_target(state, &settings, state_snapshots);
 
     // A changed schedule counts from now, so that it starts no run for a time that has passed.
-    let unchanged = backups.settings().filter(|old| {
-        continues && old.schedule == settings.schedule && old.timezone == settings.timezone
-    });
-    settings.enabled_at = unchanged.and_then(|old| old.enabled_at).or(Some(now));
+    let unchanged =
+        old.filter(|old| old.schedule == settings.schedule && old.timezone == settings.timezone);
+    settings.enabled_at = match contents {
+        TargetContents::Foreign => return Err(BackupError::ForeignTarget(settings.target.url)),
+        TargetContents::Same | TargetContents::Copied => {
+            unchanged.and_then(|old| old.enabled_at).or(Some(now))
+        }
+        TargetContents::Empty => Some(now),
+    };
     settings.version = state.version(Key::BackupSettings).unwrap_or_default();
 
     let mut changes = vec![put_settings(settings)];
-    if !continues || !is_same_address {
+    if contents != TargetContents::Same {
         changes.extend(cancel_runs(state, "the target of the backups was changed", now));
     }
-    if !continues {
-        for source in backups.sources() {
+    if contents == TargetContents::Empty {
+        for source in state.backups().sources() {
             changes.push(Change::delete(&Object::BackupSource(Arc::clone(source))));
         }
     }
 
     Ok(changes)
+}
+
+/// How the target of new settings relates to the records of the cluster.
+#[derive(PartialEq)]
+enum TargetContents {
+    /// The records and the active runs stay valid.
+    Same,
+    /// The records stay valid, but the active runs write to the former target.
+    Copied,
+    /// The records name snapshots that the target lacks.
+    Empty,
+    Foreign,
+}
+
+/// `listed` are the ids of the snapshots of a state in the target.
+fn identify_target(state: &State, settings: &BackupSettings, listed: &[String]) -> TargetContents {
+    let backups = state.backups();
+    let address = |of: &BackupSettings| (of.target.restic_url(""), of.key.clone());
+    let is_same_address = backups.settings().is_some_and(|old| address(old) == address(settings));
+
+    let of_state = backups.sources().filter(|source| source.subject == BackupSubject::State);
+    let recorded = Vec::from_iter(of_state.flat_map(|source| &source.snapshots));
+    let has_own_snapshot = recorded.iter().any(|snapshot| listed.contains(&snapshot.id));
+
+    match listed {
+        // The operator changes the schedule before the first backup.
+        [] if is_same_address && recorded.is_empty() => TargetContents::Same,
+        // The bucket is new, or was emptied.
+        [] => TargetContents::Empty,
+        // The operator changes the schedule or the credentials.
+        _ if is_same_address => TargetContents::Same,
+        // The operator has copied the bucket to another provider.
+        _ if has_own_snapshot => TargetContents::Copied,
+        // A new cluster gets the bucket of a lost one.
+        _ => TargetContents::Foreign,
+    }
 }
 
 /// Keeps the target and all records, so that restores still work.

@@ -1,5 +1,8 @@
 //! Lists the data of all services, and decides from their labels which of it gets a backup, and
 //! how.
+//!
+//! For example, `db` mounts the volume `data` and binds `/srv/import`. The volume is covered. The
+//! bind is listed as a gap until a label includes it.
 
 use super::pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause};
 use crate::predicates::{is_desired, may_run_tasks};
@@ -134,16 +137,17 @@ impl Coverage {
                 )
             });
 
-            match common_gap(&uses) {
-                Some(gap) => uncovered
+            match common_demand(&uses) {
+                BackupDemand::Gap(gap) => uncovered
                     .push(UncoveredData { location: locate(state, name, node, &uses), gap }),
-                None => {
-                    uses.retain(|used| used.gap.is_none());
+                BackupDemand::Backup => {
+                    uses.retain(|used| used.demand == BackupDemand::Backup);
                     wanted.push((name, node, uses));
                 }
             }
         }
 
+        // The data of one slot is frozen together, so each group agrees on one pause.
         let mut groups = Groups::default();
         let mut all_claims = Vec::new();
         for (name, node, uses) in &wanted {
@@ -198,6 +202,7 @@ impl Coverage {
                 group,
             });
         }
+
         Self { covered, uncovered }
     }
 
@@ -235,7 +240,14 @@ struct DataUse<'a> {
     user: DataUser<'a>,
     target: &'a str,
     is_reader: bool,
-    gap: Option<CoverageGap>,
+    demand: BackupDemand,
+}
+
+/// What one mount asks for. Among several, the least wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum BackupDemand {
+    Backup,
+    Gap(CoverageGap),
 }
 
 type UsesByCopy<'a> = BTreeMap<(String, NodeId), Vec<DataUse<'a>>>;
@@ -308,11 +320,11 @@ fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
         let mut own = user.uses(state, task.spec);
 
         // A `VOLUME` of the image appears in no spec.
+        let anonymous = BackupDemand::Gap(CoverageGap::Anonymous);
         if crate::volumes::mounts::has_anonymous_data(state, task)
-            && own.iter().all(|(_, used)| used.gap != Some(CoverageGap::Anonymous))
+            && own.iter().all(|(_, used)| used.demand != anonymous)
         {
-            let of_image =
-                DataUse { user, target: "", is_reader: false, gap: Some(CoverageGap::Anonymous) };
+            let of_image = DataUse { user, target: "", is_reader: false, demand: anonymous };
             own.push((format!("{}:VOLUME", service.current.spec.name), of_image));
         }
 
@@ -359,7 +371,10 @@ impl<'a> DataUser<'a> {
             .collect()
     }
 
+    /// Returns the name of the mount's data and its use, if the mount holds data.
     fn classify(self, state: &State, mount: &'a Mount) -> Option<(String, DataUse<'a>)> {
+        use BackupDemand::{Backup, Gap};
+
         let storage = Storage::of(mount).filter(|storage| *storage != Storage::Device)?;
         let source = DataClaim { storage, mount }.source();
         let service = &self.service.current.spec.name;
@@ -374,21 +389,27 @@ impl<'a> DataUser<'a> {
         let copy =
             name.as_ref().and_then(|name| state.volumes().named(name)?.copies.get(&self.node));
         let has = |label| declares(self.labels(), label, mount);
-        let gap = match storage {
-            _ if has(EXCLUDE_LABEL) => Some(CoverageGap::Excluded),
-            _ if has(DISPOSABLE_LABEL) && !has(INCLUDE_LABEL) => Some(CoverageGap::Disposable),
+        let is_exempt = copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt);
+
+        let demand = match storage {
+            _ if has(EXCLUDE_LABEL) => Gap(CoverageGap::Excluded),
+            _ if has(DISPOSABLE_LABEL) && !has(INCLUDE_LABEL) => Gap(CoverageGap::Disposable),
+            // `/srv/config:ro` holds nothing that the service has written.
             Storage::Bind if mount.read_only && !has(INCLUDE_LABEL) => return None,
-            // No label gives the next four cases a backup.
-            Storage::Network => Some(CoverageGap::Network),
-            Storage::Anonymous => Some(CoverageGap::Anonymous),
-            _ if name.is_none() => Some(CoverageGap::Template),
-            _ if copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt) => {
-                Some(CoverageGap::Network)
-            }
-            _ if has(INCLUDE_LABEL) => None,
-            Storage::Bind => Some(CoverageGap::Bind),
-            _ if has(SHARED_LABEL) => Some(CoverageGap::Shared),
-            _ => None,
+
+            // No label gives these four cases a backup.
+            Storage::Network => Gap(CoverageGap::Network),
+            Storage::Anonymous => Gap(CoverageGap::Anonymous),
+            _ if name.is_none() => Gap(CoverageGap::Template),
+            _ if is_exempt => Gap(CoverageGap::Network),
+
+            // A bind and shared data need the label.
+            _ if has(INCLUDE_LABEL) => Backup,
+            Storage::Bind => Gap(CoverageGap::Bind),
+            _ if has(SHARED_LABEL) => Gap(CoverageGap::Shared),
+
+            // A named local volume needs none.
+            _ => Backup,
         };
 
         let name = if source.is_empty() {
@@ -396,7 +417,9 @@ impl<'a> DataUser<'a> {
         } else {
             name.unwrap_or_else(|| source.to_owned())
         };
-        Some((name, DataUse { user: self, target: &mount.target, is_reader: mount.read_only, gap }))
+        let used =
+            DataUse { user: self, target: &mount.target, is_reader: mount.read_only, demand };
+        Some((name, used))
     }
 
     fn owner(self, state: &'a State) -> &'a Service {
@@ -450,15 +473,17 @@ impl<'a> DataUse<'a> {
 }
 
 /// One user that wants a backup suffices. A reader does not overrule the labels of all writers.
-fn common_gap(uses: &[DataUse<'_>]) -> Option<CoverageGap> {
-    // A use that wants a backup has the gap `None`, which is the minimum.
-    let of_writers = uses.iter().filter(|used| !used.is_reader).map(|used| used.gap).min();
-    let of_all = uses.iter().map(|used| used.gap).min();
+fn common_demand(uses: &[DataUse<'_>]) -> BackupDemand {
+    let Some(of_all) = uses.iter().map(|used| used.demand).min() else {
+        return BackupDemand::Gap(CoverageGap::Unused);
+    };
+    let of_writers = uses.iter().filter(|used| !used.is_reader).map(|used| used.demand).min();
 
     match of_writers {
         // The data has no writer, or one that binds it without a label. The readers then count.
-        None | Some(Some(CoverageGap::Bind)) => of_all.unwrap_or(Some(CoverageGap::Unused)),
-        Some(gap) => gap,
+        None | Some(BackupDemand::Gap(CoverageGap::Bind)) => of_all,
+        // `app` excludes its cache, which `web` reads without a label.
+        Some(demand) => demand,
     }
 }
 

@@ -1,5 +1,8 @@
 //! Decides what gets a backup, when, and which snapshots stay.
 //!
+//! For example, the nightly run finds `shop_db` on n1. One step saves that volume, and a later one
+//! the state. A prune then deletes the snapshot that the new one has pushed out.
+//!
 //! `coverage` lists the data of the services, and `sources` gives each copy a repository.
 //! `schedule` and `commands` start runs. `steps` divides them into work for the leader, `turns`
 //! orders it, `bounds` ends it, and `results` stores its outcome after `retention`. `expiry` dates

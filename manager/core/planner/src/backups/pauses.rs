@@ -158,7 +158,9 @@ pub(super) fn agree_on_pause(group: &[&DataClaims<'_>]) -> (PauseTerms, Duration
         longest_limit(of_deployers.iter().copied().filter(|claim| claim.stack == stack))
     });
     let limit = match stack_limits.min().flatten() {
+        // At least one of the paused stacks has no deployer's label.
         None => cluster_limit,
+        // The backup pauses only the deployer's own stack.
         Some(limit) if stacks.len() == 1 && admin_limit.is_none() => limit,
         // A shorter limit would let one stack fail the backup of another.
         Some(limit) => limit.max(cluster_limit),

@@ -5,7 +5,7 @@ use super::{
     expiry::{has_outdated_dates, update_dates},
     retention::{add_snapshot, expire_snapshots, has_leftover_snapshot, has_newest},
     runs::put_run,
-    share::{record_cleanup, record_measurement},
+    share::{PruneOutcome, record_cleanup, record_failed_measurement, record_measurement},
     sources::SourceDrafts,
     steps::{BackupStep, StepAction, VERIFICATION_PARTS},
 };
@@ -60,11 +60,16 @@ pub fn record_step(
             StepAction::Verify(part) => record_verification(source, *part, outcome, now),
             StepAction::Prune => record_prune(state, source, before, outcome, now),
             StepAction::Measure => {
-                let bytes = outcome.as_ref().ok().map(|output| output.stored_bytes);
-                record_measurement(source, bytes, now);
+                match &outcome {
+                    Ok(output) => record_measurement(source, output.stored_bytes, now),
+                    Err(_) => record_failed_measurement(source, now),
+                }
                 outcome.map(drop)
             }
-            _ => {
+            StepAction::SaveData(..)
+            | StepAction::SaveImages
+            | StepAction::SaveState
+            | StepAction::Fail(_) => {
                 // The new snapshot must not take the place of one that has no date yet.
                 if has_outdated_dates(settings, source) {
                     update_dates(state, settings, data_of(step, index), source);
@@ -195,14 +200,17 @@ fn record_prune(
     outcome: Result<&StepOutput, String>,
     now: Timestamp,
 ) -> Result<(), String> {
-    match &outcome {
-        Ok(output) => {
-            let has_leftovers =
-                output.has_retired_data || has_leftover_snapshot(state, before, &output.snapshots);
-            record_cleanup(source, Some(output.stored_bytes), has_leftovers, now);
+    let cleanup = match &outcome {
+        Ok(output)
+            if output.has_retired_data
+                || has_leftover_snapshot(state, before, &output.snapshots) =>
+        {
+            PruneOutcome::Partial { bytes: output.stored_bytes }
         }
-        Err(_) => record_cleanup(source, None, true, now),
-    }
+        Ok(output) => PruneOutcome::Complete { bytes: output.stored_bytes },
+        Err(_) => PruneOutcome::Failed,
+    };
+    record_cleanup(source, cleanup, now);
 
     let mut remaining = source.deletable.take().unwrap_or_default();
     let result = outcome.and_then(|output| {

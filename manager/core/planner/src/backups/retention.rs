@@ -1,5 +1,9 @@
 //! Decides which snapshots stay. It compares them with the newest one and never reads the clock, so
 //! an outage expires nothing.
+//!
+//! For example, a database of 2 GB starts on an empty volume, and its next snapshot has 40 MB. The
+//! nightly backups would soon push out all good snapshots. So those are *held* until the data has
+//! nearly its former size, or until `swarm backup accept`.
 
 use super::share::LEFTOVER_AGE;
 use std::{collections::BTreeSet, time::Duration};
@@ -75,9 +79,10 @@ pub fn snapshots_to_delete(
         return Vec::new();
     }
 
-    let unrecorded = listed.iter().filter(|snapshot| !is_recorded(source, snapshot));
-    let chosen = unrecorded.filter(|snapshot| {
-        contains(&source.deletable, snapshot) || is_outlived(state, source, snapshot)
+    let chosen = listed.iter().filter(|snapshot| match classify_listed(source, snapshot) {
+        ListedSnapshot::Recorded => false,
+        ListedSnapshot::Released => true,
+        ListedSnapshot::Unrecorded => is_outlived(state, source, snapshot),
     });
     chosen.map(|snapshot| snapshot.id.clone()).collect()
 }
@@ -89,14 +94,33 @@ pub(super) fn has_leftover_snapshot(
     source: &BackupSource,
     listed: &[BackupSnapshot],
 ) -> bool {
-    let mut unrecorded = listed.iter().filter(|snapshot| {
-        !is_recorded(source, snapshot) && !contains(&source.deletable, snapshot)
-    });
+    let mut unrecorded = listed
+        .iter()
+        .filter(|snapshot| classify_listed(source, snapshot) == ListedSnapshot::Unrecorded);
     unrecorded.any(|snapshot| is_leftover(state, source, snapshot))
 }
 
-fn is_recorded(source: &BackupSource, listed: &BackupSnapshot) -> bool {
-    contains(&source.expired, listed) || source.snapshots.iter().any(|own| own.id == listed.id)
+/// What the state knows of a snapshot that the repository lists.
+#[derive(PartialEq)]
+enum ListedSnapshot {
+    /// The retention keeps it, or the last saved state may still name it.
+    Recorded,
+    /// It has expired, and a state without it is saved.
+    Released,
+    /// For example, the leader died before it stored the result.
+    Unrecorded,
+}
+
+fn classify_listed(source: &BackupSource, listed: &BackupSnapshot) -> ListedSnapshot {
+    let is_kept = source.snapshots.iter().any(|own| own.id == listed.id);
+
+    if is_kept || contains(&source.expired, listed) {
+        ListedSnapshot::Recorded
+    } else if contains(&source.deletable, listed) {
+        ListedSnapshot::Released
+    } else {
+        ListedSnapshot::Unrecorded
+    }
 }
 
 fn contains(ids: &Option<BTreeSet<String>>, snapshot: &BackupSnapshot) -> bool {

@@ -1,5 +1,8 @@
 //! Decides when a source is due for a backup or a verification. A missed occurrence is made up at
 //! once, whatever its age.
+//!
+//! For example, the cluster is off from Friday to Monday. It then makes one backup, and not three.
+//! If that fails, it tries again after ten minutes, then after an hour, and then on schedule.
 
 use super::coverage::{Coverage, CoveredData};
 use crate::{clock_skew::SKEW_MAX, cron::calendar::Calendar};

@@ -142,17 +142,34 @@ pub struct SpareShare {
     pub refusal: String,
 }
 
+/// Why a stack gets no further backup.
+#[derive(Debug, thiserror::Error)]
+enum ShareRefusal<'a> {
+    #[error(
+        "the backups of stack {stack} would exceed its quota of {limit_mib} MiB; \
+         an admin raises it with `swarm stack quota {stack} --backup-bytes SIZE`"
+    )]
+    Quota { stack: &'a str, limit_mib: u64 },
+    #[error(
+        "stack {stack} has backups of {RETIRED_SOURCES_MAX} retired volumes, \
+         so a new volume gets none: see `swarm backup ls`"
+    )]
+    RetiredSources { stack: &'a str },
+}
+
 /// Returns an entry for each stack of the step that has a limit. `measured` has the sizes of
 /// [`list_unmeasured_sources`] in bytes.
 ///
 /// # Errors
-/// Returns why the step must not start.
+/// Returns why the step must not start, as the text that its run stores.
 pub fn find_spare_shares(
     state: &State,
     step: &BackupStep,
     measured: &BTreeMap<BackupSourceId, u64>,
 ) -> Result<BTreeMap<String, SpareShare>, String> {
-    step.sources.iter().try_for_each(|source| check_source_count(state, source))?;
+    for source in &step.sources {
+        check_source_count(state, source).map_err(|refusal| refusal.to_string())?;
+    }
 
     let mut spares = BTreeMap::new();
     for stack in list_limited_stacks(state, step) {
@@ -166,12 +183,7 @@ pub fn find_spare_shares(
             continue;
         };
 
-        let refusal = format!(
-            "the backups of stack {stack} would exceed its quota of {} MiB; \
-             an admin raises it with `swarm stack quota {stack} \
-             --backup-bytes SIZE`",
-            limit_bytes >> 20
-        );
+        let refusal = ShareRefusal::Quota { stack, limit_mib: limit_bytes >> 20 }.to_string();
         if used_bytes >= limit_bytes {
             return Err(refusal);
         }
@@ -182,7 +194,7 @@ pub fn find_spare_shares(
 
 /// The state never forgets a retired source of a restricted stack, so a stack with too many gets no
 /// further repository.
-fn check_source_count(state: &State, source: &BackupSource) -> Result<(), String> {
+fn check_source_count<'a>(state: &'a State, source: &BackupSource) -> Result<(), ShareRefusal<'a>> {
     let Some(policy) = source.stack().and_then(|stack| state.access().policy(stack)) else {
         return Ok(());
     };
@@ -196,10 +208,7 @@ fn check_source_count(state: &State, source: &BackupSource) -> Result<(), String
         return Ok(());
     }
 
-    Err(format!(
-        "stack {stack} has backups of {RETIRED_SOURCES_MAX} retired volumes, \
-         so a new volume gets none: see `swarm backup ls`"
-    ))
+    Err(ShareRefusal::RetiredSources { stack })
 }
 
 fn with_size(usage: RepositoryUsage, bytes: u64) -> RepositoryUsage {
@@ -218,14 +227,12 @@ pub(super) fn is_measurement_due(source: &BackupSource, now: Timestamp) -> bool 
     source.location().is_some() && source.usage.measure_at.is_some_and(is_due)
 }
 
-/// `bytes` is `None` after a failure. The next backup of the stack then measures the source itself,
-/// and reports the error.
-pub(super) fn record_measurement(source: &mut BackupSource, bytes: Option<u64>, now: Timestamp) {
-    let Some(bytes) = bytes else {
-        source.usage.measure_at = Some(now.after(MEASUREMENT_RETRY_DELAY));
-        return;
-    };
+/// The next backup of the stack measures the source itself, and reports the error.
+pub(super) fn record_failed_measurement(source: &mut BackupSource, now: Timestamp) {
+    source.usage.measure_at = Some(now.after(MEASUREMENT_RETRY_DELAY));
+}
 
+pub(super) fn record_measurement(source: &mut BackupSource, bytes: u64, now: Timestamp) {
     // Release 0.2.0 did not record whether a backup has left data.
     if source.usage.inherited_bytes.is_none() {
         source.usage.clean_up_at.get_or_insert(now.after(LEFTOVER_AGE));
@@ -236,29 +243,34 @@ pub(super) fn record_measurement(source: &mut BackupSource, bytes: Option<u64>, 
     source.usage = with_size(source.usage, bytes);
 }
 
-/// `bytes` is `None` after a failed prune, which may have changed the size. `has_leftovers` asks
-/// for another prune.
-pub(super) fn record_cleanup(
-    source: &mut BackupSource,
-    bytes: Option<u64>,
-    has_leftovers: bool,
-    now: Timestamp,
-) {
+/// `bytes` is the size of the repository after the prune.
+#[derive(Clone, Copy)]
+pub(super) enum PruneOutcome {
+    /// It has left nothing to delete.
+    Complete { bytes: u64 },
+    /// It has left data that only a later prune may delete.
+    Partial { bytes: u64 },
+    /// It may have changed the size.
+    Failed,
+}
+
+pub(super) fn record_cleanup(source: &mut BackupSource, outcome: PruneOutcome, now: Timestamp) {
     if source.location().is_none() {
         return;
     }
 
-    match bytes {
-        Some(bytes) => source.usage = with_size(source.usage, bytes),
-        None => source.usage.measure_at = Some(Timestamp::default()),
+    match outcome {
+        PruneOutcome::Complete { bytes } | PruneOutcome::Partial { bytes } => {
+            source.usage = with_size(source.usage, bytes);
+        }
+        PruneOutcome::Failed => source.usage.measure_at = Some(Timestamp::default()),
     }
 
     // The repository goes as well if the source retires without a snapshot.
     let is_repository_unused = source.snapshots.is_empty() && !source.usage.is_empty();
-    source.usage.clean_up_at = if has_leftovers || is_repository_unused {
-        Some(now.after(CLEANUP_INTERVAL))
-    } else {
-        None
+    source.usage.clean_up_at = match outcome {
+        PruneOutcome::Complete { .. } if !is_repository_unused => None,
+        _ => Some(now.after(CLEANUP_INTERVAL)),
     };
 }
 

@@ -1,5 +1,8 @@
 //! Gives each covered copy a source. A source follows its data to another node, so its backups stay
 //! incremental.
+//!
+//! For example, `data` moves from n1 to n2, and its next backup goes to the same repository. After
+//! `stack rm` the source *retires*: it keeps its snapshots, and gets no new ones.
 
 use super::coverage::{Coverage, CoveredData};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};

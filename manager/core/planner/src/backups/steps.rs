@@ -1,5 +1,8 @@
 //! Divides the runs into steps for the leader. A repository has one step at a time, and `turns`
 //! chooses between the stacks.
+//!
+//! For example, `db.1` writes `data` and `wal`, so one step saves both. While they move to another
+//! node, the run waits for ten minutes. They then fail, and the run can end.
 
 use super::{
     bounds::WorkKind,
@@ -304,15 +307,17 @@ fn open_steps(
             (BackupRunKind::Backup, BackupSubject::State | BackupSubject::Images) => continue,
             (BackupRunKind::Backup, BackupSubject::Data(location)) => {
                 let Some(data) = coverage.data_of(source) else { continue };
-                match (find_obstacle(state, source, location), find_delay(state, location)) {
-                    (Some(obstacle), _) => StepAction::Fail(obstacle),
-                    (None, Some(delay)) if !may_wait => StepAction::Fail(delay),
+                match judge_readiness(state, source, location) {
+                    DataReadiness::Blocked(obstacle) => StepAction::Fail(obstacle.to_string()),
+                    DataReadiness::Delayed(obstacle) if !may_wait => {
+                        StepAction::Fail(obstacle.to_string())
+                    }
                     // The data that is frozen together waits together.
-                    (None, Some(_)) => {
+                    DataReadiness::Delayed(_) => {
                         waiting.insert(data.group);
                         continue;
                     }
-                    (None, None) => {
+                    DataReadiness::Ready => {
                         let (sources, covered) = groups.entry(data.group).or_default();
                         sources.push(Arc::clone(source));
                         covered.push(data.clone());
@@ -332,35 +337,56 @@ fn open_steps(
     steps
 }
 
-fn find_obstacle(
-    state: &State,
-    source: &BackupSource,
-    DataLocation { name, node, hostname, .. }: &DataLocation,
-) -> Option<String> {
-    if awaits_recovery(state, source) {
-        return Some("the data is not restored yet".to_owned());
-    }
-
-    match state.node(*node).map(|node| node.api.status.state) {
-        None => Some(format!("node {hostname} was removed")),
-        Some(NodeState::Down) => Some(format!("node {hostname} is down")),
-        Some(_) => {
-            let copy = state.volumes().named(name)?.copies.get(node)?;
-            copy.condition.explain(name, hostname).map(|(cause, _)| cause)
-        }
-    }
+/// Whether the backup of one copy can start.
+enum DataReadiness<'a> {
+    Ready,
+    /// The obstacle usually passes by itself, so the run waits up to [`WAIT_MAX`].
+    Delayed(BackupObstacle<'a>),
+    /// The backup fails at once.
+    Blocked(BackupObstacle<'a>),
 }
 
-fn find_delay(
+#[derive(Debug, thiserror::Error)]
+enum BackupObstacle<'a> {
+    #[error("the data is not restored yet")]
+    NotRestored,
+    #[error("node {0} was removed")]
+    NodeRemoved(&'a str),
+    #[error("node {0} is down")]
+    NodeDown(&'a str),
+    #[error("{cause}")]
+    Damaged { cause: String },
+    #[error("a move or a restore of the data has not ended")]
+    Moving,
+    #[error("node {0} is not connected")]
+    NodeDisconnected(&'a str),
+}
+
+fn judge_readiness<'a>(
     state: &State,
-    DataLocation { name, node, hostname, .. }: &DataLocation,
-) -> Option<String> {
-    if state.volumes().named(name).is_some_and(|volume| volume.move_id.is_some()) {
-        return Some("a move or a restore of the data has not ended".to_owned());
+    source: &BackupSource,
+    DataLocation { name, node, hostname, .. }: &'a DataLocation,
+) -> DataReadiness<'a> {
+    use DataReadiness::{Blocked, Delayed, Ready};
+
+    if awaits_recovery(state, source) {
+        return Blocked(BackupObstacle::NotRestored);
     }
 
-    match state.node(*node)?.api.status.state {
-        NodeState::Ready => None,
-        _ => Some(format!("node {hostname} is not connected")),
+    let node_state = state.node(*node).map(|node| node.api.status.state);
+    let volume = state.volumes().named(name);
+    let damage =
+        volume.and_then(|volume| volume.copies.get(node)?.condition.explain(name, hostname));
+    let is_moving = volume.is_some_and(|volume| volume.move_id.is_some());
+
+    match (node_state, damage) {
+        (None, _) => Blocked(BackupObstacle::NodeRemoved(hostname)),
+        (Some(NodeState::Down), _) => Blocked(BackupObstacle::NodeDown(hostname)),
+        // The copy is lost or superseded, so its snapshot would have no data or old data.
+        (_, Some((cause, _))) => Blocked(BackupObstacle::Damaged { cause }),
+        _ if is_moving => Delayed(BackupObstacle::Moving),
+        (Some(NodeState::Ready), None) => Ready,
+        // The agent restarts, or has yet to find a new leader.
+        (Some(_), None) => Delayed(BackupObstacle::NodeDisconnected(hostname)),
     }
 }

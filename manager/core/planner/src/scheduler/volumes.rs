@@ -109,9 +109,9 @@ fn settle_binding(
     if starts_at_once
         && let Some(node) = task.node_id.or(binding.home())
         && pass.state.node(node).is_some_and(|node| is_ready(node))
-        && let Some(reason) = pass.explain_former_writer(task, node)
+        && let Some(obstacle) = pass.find_former_writer(task, node)
     {
-        return Binding::Blocked(reason);
+        return Binding::Blocked(obstacle);
     }
 
     binding
@@ -224,7 +224,7 @@ pub(super) fn choose_node(
     }
 
     match binding {
-        Binding::Blocked(reason) => return Err(reason),
+        Binding::Blocked(obstacle) => return Err(obstacle.to_string()),
         // The task runs on the node of its data, or waits.
         Binding::Node { node, volume } => {
             let generic = if preset.is_some() {

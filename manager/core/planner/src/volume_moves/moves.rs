@@ -1,4 +1,8 @@
 //! Starts a move, and stores the results of its copy passes.
+//!
+//! For example, `swarm volume move data n2` copies the files while `db.1` still runs on n1. The
+//! task then stops, and a final pass copies the changes. Its result gives the slot the copy on n2,
+//! and keeps that on n1 as outdated.
 
 use super::restore_outcome::{cancel_restore, end_restore_pass};
 use crate::{
@@ -13,7 +17,7 @@ use crate::{
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Change, CopyState, Node, Object, State, Task, VolumeMove};
+use swarm_state::{Change, CopyState, Node, Object, State, Task, VolumeCopy, VolumeMove};
 use swarm_types::{
     IdSource, NodeId, NodeState, TaskId, Timestamp, Version, VolumeMoveId, claims::is_bind_path,
     volumes::MovePhase,
@@ -23,6 +27,15 @@ use swarm_types::{
 const ACTIVE_MOVES_MAX: usize = 8;
 /// The clients of the last moves may still read their results.
 const ENDED_MOVES_MAX: usize = 32;
+
+/// Whether the target of a move may already have a current copy, which the move replaces.
+#[derive(Clone, Copy)]
+enum TargetCopy {
+    /// The scheduler chooses the target, and must replace no data.
+    Forbidden,
+    /// The operator names the target, to bring the data to a slot that has started there empty.
+    OfLeftSlot,
+}
 
 /// Starts to move a volume, together with all volumes that its users have on that node. Without a
 /// `target`, the scheduler chooses one.
@@ -61,15 +74,14 @@ pub fn start_move(
     if let Some((cause, advice)) =
         copies.find_map(|(name, copy)| copy.condition.explain(name, &copy.hostname))
     {
-        return Err(VolumeError::Unusable(cause, advice));
+        return Err(VolumeError::Unusable { cause, advice });
     }
 
     let mut placement = TargetCheck::new(state);
     let candidates = placement.nodes_by_load();
-    // Only a target that the operator has named may already have a current copy.
-    let replacing_source = target.is_some().then_some(source);
+    let tolerated = if target.is_some() { TargetCopy::OfLeftSlot } else { TargetCopy::Forbidden };
     let mut check = |node: &Node| -> Result<(), VolumeError> {
-        check_target(state, &volumes, replacing_source, node)?;
+        check_target(state, &volumes, source, node, tolerated)?;
         placement.check(&successors, node)
     };
 
@@ -167,10 +179,7 @@ fn moving_group(
                 .is_some_and(|volume| volume.homes().any(|(id, _)| id == source))
     };
     if !is_on_source(&name.to_owned()) {
-        return Err(VolumeError::Unusable(
-            format!("volume {name} is on network storage"),
-            "its tasks can run on any node".to_owned(),
-        ));
+        return Err(VolumeError::NetworkStorage(name.to_owned()));
     }
 
     let mut volumes = BTreeSet::new();
@@ -222,13 +231,12 @@ fn moving_group(
     Ok((volumes, slots.into_iter().map(model).collect()))
 }
 
-/// With a `source`, the target may have a copy on which only the slot that has left the source has
-/// started.
 fn check_target(
     state: &State,
     volumes: &BTreeSet<String>,
-    source: Option<NodeId>,
+    source: NodeId,
     target: &Node,
+    tolerated: TargetCopy,
 ) -> Result<(), VolumeError> {
     let node = target.api.description.hostname.clone();
     for volume in volumes.iter().filter_map(|name| state.volumes().named(name)) {
@@ -238,15 +246,14 @@ fn check_target(
             continue;
         };
 
-        let is_of_left_slot = |source: &NodeId| {
-            let Some(left) = &volume.copies[source].left_by else { return false };
-            let started = present.slots.get(&left.service);
-            started.is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot))
-        };
-        let Some(source) = source.filter(is_of_left_slot) else {
-            return Err(VolumeError::Occupied { volume: volume.name.clone(), node });
-        };
-        require_no_sibling(volume, source, target)?;
+        match tolerated {
+            TargetCopy::OfLeftSlot if is_of_left_slot(&volume.copies[&source], present) => {
+                require_no_sibling(volume, source, target)?
+            }
+            TargetCopy::OfLeftSlot | TargetCopy::Forbidden => {
+                return Err(VolumeError::Occupied { volume: volume.name.clone(), node });
+            }
+        }
     }
 
     if is_ready(target) {
@@ -254,6 +261,14 @@ fn check_target(
     } else {
         Err(VolumeError::Unavailable(node))
     }
+}
+
+/// Whether a slot has left `source`, and no other slot of its service has started on `target`.
+fn is_of_left_slot(source: &VolumeCopy, target: &VolumeCopy) -> bool {
+    let Some(left) = &source.left_by else { return false };
+
+    let started = target.slots.get(&left.service);
+    started.is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot))
 }
 
 pub(crate) fn require_no_global_user(
@@ -313,7 +328,9 @@ pub fn end_copy_pass(
     });
 
     next.phase = match (target, volume_move.phase) {
+        // The first pass is complete, and the tasks still run on the source.
         (Ok(_), MovePhase::Copying) => MovePhase::Preparing,
+        // The tasks have stopped, and the target has all their changes.
         (Ok(target), MovePhase::Finishing) => {
             for name in &next.volumes {
                 transfer_slots(records.edit(name), &[next.source], target, now);
@@ -321,10 +338,12 @@ pub fn end_copy_pass(
             }
             MovePhase::Completed
         }
+        // A pass has failed, or the operator cancels. The tasks resume on the source.
         (Err(error), phase) if phase < MovePhase::Cancelling => {
             next.error = printable(&error);
             MovePhase::Cancelling
         }
+        // The move no longer waits for this result.
         _ => return Vec::new(),
     };
 

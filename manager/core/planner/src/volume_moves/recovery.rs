@@ -1,5 +1,8 @@
 //! Brings the data of a restored cluster back. A node that returns has newer data than any backup,
 //! and keeps it.
+//!
+//! For example, `db` had `data` on n1, and `swarm restore` runs on new hosts. The task waits while
+//! n1 may return. Once n1 is down or removed, the leader restores `data` on another node.
 
 use super::{
     restore_group::{RestoreGroup, UsingSlot},
@@ -17,12 +20,13 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{
     Change, CopyRecovery, CopyState, Node, Object, RestoreKind, State, VolumeCopy, VolumeMove,
 };
-use swarm_types::{IdSource, NodeState, Timestamp, claims::CopyCondition, volumes::MovePhase};
+use swarm_types::{
+    IdSource, NodeId, NodeState, Timestamp, claims::CopyCondition, volumes::MovePhase,
+};
 
 /// Each restore has a process on the leader. The rest of the limit of moves stays with the
 /// operator.
 const CONCURRENT_RESTORES_MAX: usize = 4;
-const QUEUED: &str = "waits for its restore";
 
 /// Marks all data in the state of a backup as missing. Apply it once, before that state gets a new
 /// node.
@@ -42,9 +46,12 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
     }
 
     // A copy waits for the operator, unless the next step finds a backup of it.
-    let mark = |is_manual| {
-        Some(CopyRecovery { is_manual, failed_on: BTreeSet::new(), obstacle: QUEUED.to_owned() })
+    let automatic = CopyRecovery {
+        is_manual: false,
+        failed_on: BTreeSet::new(),
+        obstacle: RecoveryObstacle::Queued.to_string(),
     };
+    let manual = CopyRecovery { is_manual: true, ..automatic.clone() };
     for volume in state.volumes().iter() {
         let used = volume
             .homes()
@@ -54,7 +61,7 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
                 .edit(&volume.name)
                 .copies
                 .entry(node)
-                .and_modify(|copy| copy.recovery = mark(true));
+                .and_modify(|copy| copy.recovery = Some(manual.clone()));
         }
     }
 
@@ -81,7 +88,7 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
             && let Some(copy) = volume.copies.get_mut(&location.node)
             && copy.state != CopyState::Kept
         {
-            copy.recovery = mark(false);
+            copy.recovery = Some(automatic.clone());
         }
     }
 
@@ -95,13 +102,38 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
     records.changes().into_iter().chain(unconfirmed).collect()
 }
 
-enum RecoveryStep {
+enum RecoveryStep<'a> {
     /// The node has returned.
     Keep,
     /// The tasks may start without the data.
     GiveUp,
     Restore(Vec<Change>),
-    Wait(String),
+    Wait(RecoveryObstacle<'a>),
+}
+
+/// Why a copy is not back yet. Each text continues `volume NAME`.
+#[derive(Debug, thiserror::Error)]
+enum RecoveryObstacle<'a> {
+    #[error("is on node {host}, which may still return: wait, or run `swarm node rm --force {id}`")]
+    NodeMayReturn { host: &'a str, id: NodeId },
+    #[error(
+        "was on node {host}, and has no backup: \
+         copy its files and run `swarm volume adopt --from {host} {name} NODE`, \
+         or start empty with `swarm volume forget --node {host} {name}`"
+    )]
+    NoBackup { host: &'a str, name: &'a str },
+    #[error(
+        "was on node {host}: restore its backup with `{command}`, \
+         or start empty with `swarm volume forget --node {host} {name}`"
+    )]
+    AwaitsOperator { host: &'a str, name: &'a str, command: String },
+    #[error("waits for its restore")]
+    Queued,
+    #[error("waits for a node to be restored on ({0}): add or label a node, or change the service")]
+    NoTarget(VolumeError),
+    /// Holds the text that the failed restore has stored.
+    #[error("{0}")]
+    Failed(&'a str),
 }
 
 /// Returns the batches that start the next restore, or else those that update the missing copies.
@@ -142,7 +174,9 @@ pub fn advance_data_recovery(
                 continue;
             }
             RecoveryStep::Keep => None,
-            RecoveryStep::Wait(obstacle) => Some(CopyRecovery { obstacle, ..recovery.clone() }),
+            RecoveryStep::Wait(obstacle) => {
+                Some(CopyRecovery { obstacle: obstacle.to_string(), ..recovery.clone() })
+            }
         };
         records.edit(name).copies.entry(node).and_modify(|copy| copy.recovery = recovery);
     }
@@ -157,13 +191,13 @@ struct MissingCopy<'a> {
     recovery: &'a CopyRecovery,
 }
 
-impl MissingCopy<'_> {
+impl<'a> MissingCopy<'a> {
     fn plan_step(
         &self,
         records: &VolumeRecords<'_>,
         now: Timestamp,
         ids: &mut dyn IdSource,
-    ) -> RecoveryStep {
+    ) -> RecoveryStep<'a> {
         let Self { group, name, copy, recovery } = *self;
         let RestoreGroup { state, home, .. } = group;
         let host = &copy.hostname;
@@ -172,12 +206,10 @@ impl MissingCopy<'_> {
             return RecoveryStep::Keep;
         }
         if !is_node_gone(state, home) {
-            return RecoveryStep::Wait(format!(
-                "is on node {host}, which may still return: \
-                 wait, or run `swarm node rm --force {home}`"
-            ));
+            return RecoveryStep::Wait(RecoveryObstacle::NodeMayReturn { host, id: home });
         }
 
+        // A cache that a label excludes from the backups must not hold its tasks.
         let users = group.users(name);
         let has_failed = !recovery.failed_on.is_empty();
         let is_idle = state.volumes().named(name).is_some_and(|volume| volume.move_id.is_none());
@@ -185,33 +217,34 @@ impl MissingCopy<'_> {
             return RecoveryStep::GiveUp;
         }
 
-        let forget = format!("or start empty with `swarm volume forget --node {host} {name}`");
         let obstacle = match restore_command(state, name, home) {
-            None => format!(
-                "was on node {host}, and has no backup: \
-                 copy its files and run `swarm volume adopt --from {host} {name} NODE`, {forget}"
-            ),
+            None => RecoveryObstacle::NoBackup { host, name },
+            // The operator has cancelled the restore, or scaling has removed the slot.
             Some(command) if recovery.is_manual || !users.iter().any(UsingSlot::is_desired) => {
-                format!("was on node {host}: restore its backup with `{command}`, {forget}")
+                RecoveryObstacle::AwaitsOperator { host, name, command }
             }
             Some(_) if state.volumes().active_moves().count() >= CONCURRENT_RESTORES_MAX => {
-                QUEUED.to_owned()
+                RecoveryObstacle::Queued
             }
             Some(_) => {
                 let request = RestoreRequest { volume: name, ..RestoreRequest::default() };
                 match plan_restore(group, request, RestoreKind::Recovery, now, ids) {
                     Ok(started) => return RecoveryStep::Restore(started.changes),
-                    Err(VolumeError::Moving(_) | VolumeError::Restoring(_)) => QUEUED.to_owned(),
-                    Err(error) => format!(
-                        "waits for a node to be restored on ({error}): \
-                         add or label a node, or change the service"
-                    ),
+                    // A volume has one move at a time, and that of another replica may be running.
+                    Err(VolumeError::Moving(_) | VolumeError::Restoring(_)) => {
+                        RecoveryObstacle::Queued
+                    }
+                    Err(error) => RecoveryObstacle::NoTarget(error),
                 }
             }
         };
 
         // The error of a failed restore stays visible.
-        RecoveryStep::Wait(if has_failed { recovery.obstacle.clone() } else { obstacle })
+        if has_failed {
+            RecoveryStep::Wait(RecoveryObstacle::Failed(&recovery.obstacle))
+        } else {
+            RecoveryStep::Wait(obstacle)
+        }
     }
 
     /// Whether the copy had no files, or is not sticky and has the label of each user for a start

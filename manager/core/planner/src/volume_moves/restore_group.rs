@@ -1,4 +1,7 @@
 //! Decides which volumes return together, from which snapshots, and which tasks follow them.
+//!
+//! For example, `db.1` writes `data` and `wal`. A restore of `data` alone would leave the two with
+//! different ages. So both return, from the newest time at which each has a snapshot.
 
 use crate::{
     predicates::is_node_gone,
@@ -212,7 +215,9 @@ impl<'a> RestoreGroup<'a> {
             self.written_with(name).intersection(restored).filter_map(|other| self.backup(other)),
         );
         let is_complete = |snapshot: &&BackupSnapshot| {
-            others.iter().all(|other| other.snapshots.iter().any(|it| it.time == snapshot.time))
+            others
+                .iter()
+                .all(|other| other.snapshots.iter().any(|theirs| theirs.time == snapshot.time))
         };
 
         let mut candidates = source

@@ -1,5 +1,8 @@
 //! Stores the results of a restore.
 //!
+//! For example, a node has installed the backup of `data`, and then fails with that of `wal`. It
+//! puts the former files of `data` back before `db.1` starts again.
+//!
 //! Invariant: no task starts on a part of a restore. One that fails while it exchanges the files of
 //! the tasks stays in the phase `cancelling` until the node has undone that.
 
@@ -56,6 +59,7 @@ pub(super) fn end_restore_pass(
         (Err(error), phase) if !phase.is_terminal() => {
             fail_restore(&mut records, state, moving, &error, now)
         }
+        // The restore no longer waits for this result.
         _ => {}
     }
 
@@ -66,10 +70,9 @@ pub(super) fn end_restore_pass(
 /// A download may have met damage. Only a verification reports that, and keeps the next backup from
 /// building on it.
 fn request_verification(state: &State, restore: &VolumeRestore) -> Vec<Change> {
-    let sources = state
-        .backups()
-        .sources()
-        .filter(|source| restore.snapshots.values().any(|it| it.repository == source.repository));
+    let sources = state.backups().sources().filter(|source| {
+        restore.snapshots.values().any(|snapshot| snapshot.repository == source.repository)
+    });
 
     sources
         .map(|source| {

@@ -1,4 +1,7 @@
 //! Starts a restore, and chooses its node.
+//!
+//! For example, `swarm volume restore data` replaces the files on n1 while that node is up. If n1
+//! is down, the backup goes to a node that can run `db.1`, with all other volumes of that task.
 
 use super::{
     moves::{new_move, require_no_global_user, store_new_move},
@@ -101,9 +104,9 @@ fn select_origin(
         [] => Err(VolumeError::NoBackupFromNode { volume, node: from.to_owned() }),
         _ => {
             // Two nodes with one host name differ in their ids.
-            let nodes = locations
-                .iter()
-                .map(|it| if from.is_empty() { it.hostname.as_str() } else { it.node.as_str() });
+            let nodes = locations.iter().map(|location| {
+                if from.is_empty() { location.hostname.as_str() } else { location.node.as_str() }
+            });
             Err(VolumeError::AmbiguousBackup { volume, nodes: Vec::from_iter(nodes).join(", ") })
         }
     }
@@ -119,8 +122,11 @@ pub(super) fn plan_restore(
     let RestoreGroup { state, origin, home } = group;
     let name = request.volume;
     let related = match kind {
+        // The files go into a new volume, which no task mounts.
         RestoreKind::Beside => BTreeSet::from([name.to_owned()]),
+        // The tasks change their node, so they also need the data that they only read.
         _ if is_node_gone(state, home) => group.mounted_with(name),
+        // The node is up, so only the data that must have one age goes back in time.
         _ => group.written_with(name),
     };
 

@@ -1,13 +1,17 @@
 //! Decides on which nodes the volumes of a task allow it to run.
+//!
+//! For example, `db.1` has the sticky volume `data` on n1, so its next task runs only there. A new
+//! `db.2` gets a copy of its own on any other node. A job that mounts `data` joins a copy.
 
 use super::{
-    missing_data::{backup_of, explain_missing_data, explain_restore, restore_command},
+    missing_data::{backup_of, find_blocking_restore, find_missing_data, restore_command},
     mounts::{
         accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims,
         written,
     },
+    obstacle::VolumeObstacle,
     records::{COPIES_MAX, HomeRank, VolumeRecords, is_inherited, is_of_stack},
-    stack_files::explain_unlisted_writer,
+    stack_files::find_unlisted_writer,
 };
 use crate::{
     predicates::{is_desired, is_node_gone, is_ready, may_become_ready},
@@ -18,8 +22,8 @@ use std::collections::BTreeSet;
 use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
     Availability, NodeId, NodeState, ServiceSpec,
-    claims::{CopyCondition, SHARED_LABEL, is_bind_path},
-    volumes::{MovePhase, VolumeWriters, WRITERS_LABEL, sticky_label, writers_label},
+    claims::{CopyCondition, is_bind_path},
+    volumes::{MovePhase, VolumeWriters, sticky_label, writers_label},
 };
 
 /// Starts the error of every task that waits because of a volume.
@@ -29,6 +33,7 @@ const NAMED_NODES_MAX: usize = 5;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Binding {
+    /// No data ties the task to a node.
     Unbound,
     /// A volume has no record. The leader first asks the nodes, because the operator may have
     /// filled it.
@@ -44,12 +49,12 @@ pub(crate) enum Binding {
         node: NodeId,
         volume: String,
     },
+    /// The data is sticky. The task waits for this node.
     Node {
         node: NodeId,
         volume: String,
     },
-    /// Holds the reason.
-    Blocked(String),
+    Blocked(VolumeObstacle),
 }
 
 impl Binding {
@@ -80,14 +85,44 @@ struct SlotRequest<'r, 'a> {
     written: BTreeSet<String>,
 }
 
+/// Where the data of a sticky slot is.
+#[derive(Clone, Copy)]
+enum SlotLocation<'v> {
+    /// The slot starts with new copies.
+    Nowhere,
+    /// The volume has chosen the node.
+    On(NodeId, &'v Volume),
+}
+
+/// The copy of one volume that a sticky slot gets.
+enum CopyChoice {
+    Existing(NodeId),
+    New,
+}
+
+/// Orders the copies that a task without sticky data could return to. The least wins, and an
+/// earlier field weighs more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct HomeCandidate<'v> {
+    /// A copy that the slot itself has used wins even on a node that cannot run the task.
+    is_guess: bool,
+    is_unsuitable: bool,
+    rank: HomeRank,
+    is_empty: bool,
+    is_bind: bool,
+    node: NodeId,
+    volume: &'v str,
+}
+
 impl VolumeRecords<'_> {
     /// `task` has a node only if it can run on no other: it is global, a sidecar, or the successor
     /// in a move.
     pub(crate) fn binding(&self, task: &Task, templates: &Templates) -> Binding {
-        if let Some(reason) = explain_missing_data(self, task) {
-            return Binding::Blocked(reason);
+        if let Some(obstacle) = find_missing_data(self, task) {
+            return Binding::Blocked(obstacle);
         }
 
+        // The task has no data, or a move brings the data to its node.
         let names = slot_data(self.state, task.spec, task.slot);
         if names.is_empty() || awaits_volumes(self.state, task) {
             return Binding::Unbound;
@@ -95,9 +130,9 @@ impl VolumeRecords<'_> {
 
         let service = task.service_id.and_then(|id| self.state.service(id));
         if let Some(service) = service
-            && let Some(reason) = explain_unlisted_writer(self.state, service)
+            && let Some(obstacle) = find_unlisted_writer(self.state, service)
         {
-            return Binding::Blocked(reason);
+            return Binding::Blocked(obstacle);
         }
 
         let volumes: Vec<&Volume> =
@@ -109,6 +144,7 @@ impl VolumeRecords<'_> {
                 let request = SlotRequest { records: self, templates, owner, task, written };
                 request.bind(&names, &volumes)
             }
+            // The task of a global service never changes its node.
             None => Binding::Unbound,
         };
 
@@ -118,33 +154,35 @@ impl VolumeRecords<'_> {
         let claimed =
             volumes.iter().filter(|volume| owner.is_some() || !is_bind_path(&volume.name));
         for volume in claimed {
-            if let Some(reason) = self.obstacle(volume, node) {
-                return Binding::Blocked(reason);
+            if let Some(obstacle) = self.obstacle(volume, node) {
+                return Binding::Blocked(obstacle);
             }
             if binding.home().is_some()
-                && let Some(reason) = self.explain_damage(volume, node)
+                && let Some(obstacle) = self.find_damage(volume, node)
             {
-                return Binding::Blocked(reason);
+                return Binding::Blocked(obstacle);
             }
         }
 
         binding
     }
 
-    fn explain_damage(&self, volume: &Volume, node: NodeId) -> Option<String> {
+    fn find_damage(&self, volume: &Volume, node: NodeId) -> Option<VolumeObstacle> {
         let copy = volume.copies.get(&node)?;
         let (cause, advice) = copy.condition.explain(&volume.name, &copy.hostname)?;
 
-        let restore = restore_command(self.state, &volume.name, node)
-            .map(|command| format!("return to its backup with `{command}`, "));
-        Some(format!("{cause}: {}{advice}", restore.unwrap_or_default()))
+        let advice = match restore_command(self.state, &volume.name, node) {
+            Some(command) => format!("return to its backup with `{command}`, {advice}"),
+            None => advice,
+        };
+        Some(VolumeObstacle::Damaged { cause, advice })
     }
 
     /// Returns why no task may mount the volume on this node.
-    fn obstacle(&self, volume: &Volume, node: NodeId) -> Option<String> {
+    fn obstacle(&self, volume: &Volume, node: NodeId) -> Option<VolumeObstacle> {
         let name = &volume.name;
-        if let Some(reason) = explain_restore(self, volume, node) {
-            return Some(reason);
+        if let Some(obstacle) = find_blocking_restore(self, volume, node) {
+            return Some(obstacle);
         }
 
         if let Some(moving) = self.move_of(volume).filter(|moving| moving.restore.is_none())
@@ -154,20 +192,16 @@ impl VolumeRecords<'_> {
             let has_current_copy = volume.current_copies().any(|(id, _)| id == node);
             if moving.phase != MovePhase::Copying || !has_current_copy {
                 let target = self.state.hostname(moving.target);
-                return Some(format!("volume {name} is moving to node {target}"));
+                return Some(VolumeObstacle::Moving { volume: name.clone(), target });
             }
         }
 
         let outdated = volume.copies.get(&node).filter(|copy| copy.state == CopyState::Kept)?;
-        let host = &outdated.hostname;
+        let host = outdated.hostname.clone();
         let is_up =
             self.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
         let command = if is_up && !is_bind_path(name) { "rm" } else { "forget" };
-        Some(format!(
-            "volume {name} has an outdated copy on node {host}: \
-             drop it with `swarm volume {command} --node {host} {name}`, \
-             or return to it with `swarm volume adopt {name} {host}`"
-        ))
+        Some(VolumeObstacle::OutdatedCopy { volume: name.clone(), host, command })
     }
 
     /// Returns the error of a task that cannot run on the node of its volume. `failure` applies if
@@ -224,11 +258,10 @@ impl SlotRequest<'_, '_> {
         if self.task.canary
             && let Some(name) = self.written.first()
         {
-            return Binding::Blocked(format!(
-                "volume {name} allows no canary, which would start empty or be a second writer"
-            ));
+            return Binding::Blocked(VolumeObstacle::Canary { volume: name.clone() });
         }
 
+        // A cache with the label `false` starts anywhere, unless the operator has pinned its data.
         let is_sticky = names.iter().any(|name| self.records.is_sticky_data(name, spec))
             || self.records.has_sticky_data(self.owner);
         if !is_sticky && accepts_loss(spec) {
@@ -253,22 +286,24 @@ impl SlotRequest<'_, '_> {
         };
         let (deciding, paths): (Vec<_>, Vec<_>) = volumes.iter().copied().partition(decides);
         let location = match self.find_data(&deciding) {
-            Ok(None) => self.find_data(&paths),
+            Ok(SlotLocation::Nowhere) => self.find_data(&paths),
             decided => decided,
         };
 
         match location {
-            Ok(Some((node, volume))) => self.bind_to_data(volumes, node, volume),
-            Ok(None) => self.bind_new(volumes),
-            Err(reason) => Binding::Blocked(reason),
+            Ok(SlotLocation::On(node, volume)) => self.bind_to_data(volumes, node, volume),
+            Ok(SlotLocation::Nowhere) => self.bind_new(volumes),
+            Err(obstacle) => Binding::Blocked(obstacle),
         }
     }
 
     /// `deciding` is the volume that has chosen the node.
     fn bind_to_data(&self, volumes: &[&Volume], node: NodeId, deciding: &Volume) -> Binding {
-        let place = format!("on the node of volume {}, which the task needs too:", deciding.name);
-        if let Some(reason) = self.explain_sibling(volumes, node, &place) {
-            return Binding::Blocked(reason);
+        if let Some(volume) = self.find_sibling_volume(volumes, node) {
+            return Binding::Blocked(match self.writers() {
+                Some(_) => VolumeObstacle::SingleWriter { volume },
+                None => VolumeObstacle::SiblingAtHome { volume, deciding: deciding.name.clone() },
+            });
         }
 
         // A volume with a backup is preferred, so that the error of the task offers the restore.
@@ -287,21 +322,24 @@ impl SlotRequest<'_, '_> {
                 && self.fits(node)
         };
 
-        // The lowest entry wins. So a copy that the slot itself has used wins even on a node that
-        // cannot run the task.
         let mut homes = Vec::new();
         for volume in volumes {
-            let is_bind = is_bind_path(&volume.name);
             let likely = self.records.likely_homes(volume, &self.owner.current.spec, self.task);
             for (rank, node) in likely {
-                let is_guess = rank > HomeRank::Former;
-                let is_empty = volume.copies[&node].condition == CopyCondition::Empty;
-                homes.push((is_guess, !suits(node), rank, is_empty, is_bind, node, &volume.name));
+                homes.push(HomeCandidate {
+                    is_guess: rank > HomeRank::Former,
+                    is_unsuitable: !suits(node),
+                    rank,
+                    is_empty: volume.copies[&node].condition == CopyCondition::Empty,
+                    is_bind: is_bind_path(&volume.name),
+                    node,
+                    volume: &volume.name,
+                });
             }
         }
 
         match homes.into_iter().min() {
-            Some((.., node, name)) => Binding::Home { node, volume: name.clone() },
+            Some(home) => Binding::Home { node: home.node, volume: home.volume.to_owned() },
             None => Binding::Unbound,
         }
     }
@@ -344,14 +382,17 @@ impl SlotRequest<'_, '_> {
             copies.find_map(|(node, _)| self.records.obstacle(volume, *node))
         });
 
-        if let Some(reason) = obstacle {
-            return Binding::Blocked(reason);
+        if let Some(obstacle) = obstacle {
+            return Binding::Blocked(obstacle);
         }
 
-        let place = "on each node that the task could use: add a node,";
-        let sibling = candidates().find_map(|node| self.explain_sibling(volumes, node.id(), place));
-        match sibling {
-            Some(reason) => Binding::Blocked(reason),
+        match candidates().find_map(|node| self.find_sibling_volume(volumes, node.id())) {
+            Some(volume) if self.writers().is_some() => {
+                Binding::Blocked(VolumeObstacle::SingleWriter { volume })
+            }
+            // Four replicas need a copy each, and the cluster has three nodes.
+            Some(volume) => Binding::Blocked(VolumeObstacle::SiblingOnEachNode { volume }),
+            // The scheduler explains why no node fits.
             None => Binding::New { excluded, preferred: None },
         }
     }
@@ -375,19 +416,10 @@ impl SlotRequest<'_, '_> {
         names
     }
 
-    fn explain_sibling(&self, volumes: &[&Volume], node: NodeId, place: &str) -> Option<String> {
-        let name = &volumes.iter().find(|volume| self.has_sibling(volume, node))?.name;
-        if self.writers().is_some() {
-            return Some(format!(
-                "volume {name} has another replica as its writer: \
-                 lower the replicas, or allow several with the label {WRITERS_LABEL}=many"
-            ));
-        }
-
-        Some(format!(
-            "volume {name} has another replica as its writer {place} \
-             lower the replicas, or allow several writers with the label {SHARED_LABEL}"
-        ))
+    /// Returns the name of a volume that another replica writes on the node.
+    fn find_sibling_volume(&self, volumes: &[&Volume], node: NodeId) -> Option<String> {
+        let volume = volumes.iter().find(|volume| self.has_sibling(volume, node))?;
+        Some(volume.name.clone())
     }
 
     fn writers(&self) -> Option<VolumeWriters> {
@@ -429,39 +461,56 @@ impl SlotRequest<'_, '_> {
             .any(|user| !is_labelled(spec) || is_labelled(user.spec))
     }
 
-    /// Returns the node that has the slot's data, and a volume on it.
-    fn find_data<'v>(
-        &self,
-        volumes: &[&'v Volume],
-    ) -> Result<Option<(NodeId, &'v Volume)>, String> {
-        let mut chosen = volumes.iter().find_map(|volume| Some((self.own_copy(volume)?, *volume)));
+    /// Finds the one node on which the slot has a copy of each volume that is not new.
+    fn find_data<'v>(&self, volumes: &[&'v Volume]) -> Result<SlotLocation<'v>, VolumeObstacle> {
+        let own = volumes
+            .iter()
+            .find_map(|&volume| Some(SlotLocation::On(self.own_copy(volume)?, volume)));
+        let mut location = own.unwrap_or(SlotLocation::Nowhere);
 
-        for volume in volumes {
-            // A volume in which the slot has no copy follows the node that is already settled.
-            let settled = chosen.map(|(node, _)| node).or(self.task.node_id);
-            let present = settled.filter(|node| {
-                volume.state_on(*node).is_some_and(|state| state != CopyState::Kept)
-            });
-            let node = match self.own_copy(volume).or(present) {
-                Some(known) => Some(known),
-                None => self.choose_copy(volume)?,
-            };
-            let Some(node) = node else { continue };
+        for &volume in volumes {
+            let CopyChoice::Existing(node) = self.find_copy(volume, location)? else { continue };
 
-            let (first_node, first) = *chosen.get_or_insert((node, volume));
-            if first_node != node {
-                return Err(format!(
-                    "volume {} is on node {}, and volume {} is on node {}: \
-                     bring them together with `swarm volume move`",
-                    first.name,
-                    first.copies[&first_node].hostname,
-                    volume.name,
-                    volume.copies[&node].hostname
-                ));
+            match location {
+                SlotLocation::Nowhere => location = SlotLocation::On(node, volume),
+                SlotLocation::On(settled, _) if settled == node => {}
+                // An update adds the mount `uploads` of n2 to a slot that has `data` on n1.
+                SlotLocation::On(settled, first) => {
+                    return Err(VolumeObstacle::Scattered {
+                        volume: first.name.clone(),
+                        host: first.copies[&settled].hostname.clone(),
+                        other: volume.name.clone(),
+                        other_host: volume.copies[&node].hostname.clone(),
+                    });
+                }
             }
         }
 
-        Ok(chosen)
+        Ok(location)
+    }
+
+    /// `location` is that of the slot's other volumes.
+    fn find_copy(
+        &self,
+        volume: &Volume,
+        location: SlotLocation<'_>,
+    ) -> Result<CopyChoice, VolumeObstacle> {
+        if let Some(node) = self.own_copy(volume) {
+            return Ok(CopyChoice::Existing(node));
+        }
+
+        // A volume in which the slot has no copy follows the node that is already settled.
+        let settled = match location {
+            SlotLocation::On(node, _) => Some(node),
+            SlotLocation::Nowhere => self.task.node_id,
+        };
+        if let Some(node) = settled
+            && volume.state_on(node).is_some_and(|state| state != CopyState::Kept)
+        {
+            return Ok(CopyChoice::Existing(node));
+        }
+
+        self.choose_copy(volume)
     }
 
     fn own_copy(&self, volume: &Volume) -> Option<NodeId> {
@@ -472,10 +521,9 @@ impl SlotRequest<'_, '_> {
             .map(|(node, _)| node)
     }
 
-    /// Chooses the copy for a slot that has none. `None` stands for a new one.
-    fn choose_copy(&self, volume: &Volume) -> Result<Option<NodeId>, String> {
+    /// Chooses the copy for a slot that has none.
+    fn choose_copy(&self, volume: &Volume) -> Result<CopyChoice, VolumeObstacle> {
         let state = self.records.state;
-        let name = &volume.name;
         let is_shared = self.shares(volume);
         let spec = &self.owner.current.spec;
 
@@ -493,18 +541,8 @@ impl SlotRequest<'_, '_> {
             copies.retain(has_service);
         }
 
-        // A job avoids the copy of a slot that scaling has removed, and then returns to the one
-        // that it has used.
         if lasting_slot(self.task).is_none() {
-            let rank = |(node, copy): &(NodeId, &VolumeCopy)| {
-                let is_live = has_live_slot(state, copy);
-                (self.fits(*node), is_live, copy.slots.contains_key(&spec.name))
-            };
-            let best = copies.iter().map(rank).max();
-            copies.retain(|copy| Some(rank(copy)) == best);
-            if is_bind_path(name) {
-                copies.truncate(1);
-            }
+            self.narrow_for_visitor(volume, &mut copies);
         }
 
         // A task that shares data joins the only copy.
@@ -512,7 +550,7 @@ impl SlotRequest<'_, '_> {
             && let [(node, _)] = &copies[..]
             && (self.writers().is_some() || !self.has_sibling(volume, *node))
         {
-            return Ok(Some(*node));
+            return Ok(CopyChoice::Existing(*node));
         }
 
         // The slot needs a copy that no other replica has. After a rename, that is the copy of the
@@ -525,46 +563,64 @@ impl SlotRequest<'_, '_> {
             copies.retain(inherits);
         }
 
-        // No copy is free, so the slot gets a new one.
-        let Some(&(first, _)) = copies.first() else {
-            let is_full = volume.copies.len() >= COPIES_MAX;
-            return if is_full {
-                Err(format!(
-                    "volume {name} is on {COPIES_MAX} nodes: add {{{{.Task.Slot}}}} to its name"
-                ))
-            } else {
-                Ok(None)
-            };
-        };
-
-        copies.retain(|(node, _)| self.fits(*node));
-        if copies.is_empty() && is_bind_path(name) {
-            // Each host has its own files under a path such as `/var/log`.
-            return Ok(None);
-        }
-
-        // If each copy gets a slot, no choice leaves data unused.
         let takers =
             if is_shared && !joins_others { 1 } else { self.count_slots_without_copy(volume) };
-        if copies.len() as u64 <= takers {
-            let same_slot = copies
-                .iter()
-                .find(|(_, copy)| copy.slots.values().any(|slots| slots.contains(&self.task.slot)));
-            return match same_slot.or(copies.first()) {
-                Some((node, _)) => Ok(Some(*node)),
-                // The constraints exclude each copy: the task waits instead of starting empty.
-                None => Ok(Some(first)),
-            };
-        }
+        self.choose_free_copy(volume, &copies, takers)
+    }
 
-        let hosts: BTreeSet<&str> =
-            copies.iter().take(NAMED_NODES_MAX).map(|(_, copy)| copy.hostname.as_str()).collect();
-        let hosts = Vec::from_iter(hosts).join(", ");
-        Err(format!(
-            "volume {name} is on {} nodes ({hosts}): \
-             choose one with a constraint, or with `swarm volume adopt {name} NODE`",
-            copies.len()
-        ))
+    /// A job avoids the copy of a slot that scaling has removed, and then returns to the one that
+    /// it has used.
+    fn narrow_for_visitor(&self, volume: &Volume, copies: &mut Vec<(NodeId, &VolumeCopy)>) {
+        let rank = |(node, copy): &(NodeId, &VolumeCopy)| {
+            let was_used = copy.slots.contains_key(&self.owner.current.spec.name);
+            (self.fits(*node), has_live_slot(self.records.state, copy), was_used)
+        };
+        let best = copies.iter().map(rank).max();
+        copies.retain(|copy| Some(rank(copy)) == best);
+
+        if is_bind_path(&volume.name) {
+            copies.truncate(1);
+        }
+    }
+
+    /// No other replica has the `free` copies. `takers` counts the slots that will each take one.
+    fn choose_free_copy(
+        &self,
+        volume: &Volume,
+        free: &[(NodeId, &VolumeCopy)],
+        takers: u64,
+    ) -> Result<CopyChoice, VolumeObstacle> {
+        let allowed = Vec::from_iter(free.iter().copied().filter(|(node, _)| self.fits(*node)));
+
+        match (free, allowed.as_slice()) {
+            ([], _) if volume.copies.len() >= COPIES_MAX => {
+                Err(VolumeObstacle::TooManyCopies { volume: volume.name.clone() })
+            }
+            // The service is new, or scales up.
+            ([], _) => Ok(CopyChoice::New),
+            // The constraints exclude each copy, but each host has its own `/var/log`.
+            (_, []) if is_bind_path(&volume.name) => Ok(CopyChoice::New),
+            // The constraints exclude each copy: the task waits instead of starting empty.
+            ([(excluded, _), ..], []) => Ok(CopyChoice::Existing(*excluded)),
+            // Three replicas find two copies, so no choice leaves data unused.
+            (_, [first, ..]) if allowed.len() as u64 <= takers => {
+                let same_slot = allowed.iter().find(|(_, copy)| {
+                    copy.slots.values().any(|slots| slots.contains(&self.task.slot))
+                });
+                let (node, _) = same_slot.unwrap_or(first);
+                Ok(CopyChoice::Existing(*node))
+            }
+            // One replica finds two copies, and only the operator knows which is current.
+            _ => {
+                let named = allowed.iter().take(NAMED_NODES_MAX);
+                let hosts = BTreeSet::from_iter(named.map(|(_, copy)| copy.hostname.as_str()));
+                Err(VolumeObstacle::Ambiguous {
+                    volume: volume.name.clone(),
+                    count: allowed.len(),
+                    hosts: Vec::from_iter(hosts).join(", "),
+                })
+            }
+        }
     }
 
     /// Whether the task needs the data of other tasks, instead of a copy for its own slot.

@@ -1,4 +1,8 @@
 //! Corrects the record of a volume at the operator's request. No data changes.
+//!
+//! For example, the disk of n1 has died, and `db.1` waits for it. `swarm volume forget data` lets
+//! the task start empty. `swarm volume adopt data n2` sends it to files that the operator has put
+//! on n2.
 
 use super::{
     mounts::volume_users,
@@ -37,8 +41,11 @@ pub enum VolumeError {
          copy it yourself, and run `swarm volume adopt {0} NODE`"
     )]
     Bind(String),
-    #[error("{0}: {1}")]
-    Unusable(String, String),
+    /// The copy is lost or superseded.
+    #[error("{cause}: {advice}")]
+    Unusable { cause: String, advice: String },
+    #[error("volume {0} is on network storage: its tasks can run on any node")]
+    NetworkStorage(String),
     #[error(
         "node {node} cannot run service {service}: scheduling constraints not satisfied; \
          change them together with the label \
@@ -115,7 +122,8 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
 
     let volume = records.edit(name);
     if is_bound && may_return && copy.state == CopyState::InUse {
-        // A new slot would otherwise start on the old files.
+        // The node is down, and may return with the files. The copy stays as an outdated one,
+        // because a new slot would otherwise start on it.
         volume.copies.insert(
             node,
             VolumeCopy {
@@ -144,27 +152,7 @@ pub fn adopt_volume(
     from: &str,
     now: Timestamp,
 ) -> Result<Vec<Change>, VolumeError> {
-    let mut replaced = Vec::new();
-    if state.volumes().named(name).is_some() || !from.is_empty() {
-        let volume = idle_volume(state, name)?;
-        let from =
-            if from.is_empty() { None } else { Some(select_copy(state, volume, from, "from")?) };
-
-        let used_copies =
-            volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty()).count();
-        match from {
-            Some(from) => require_no_sibling(volume, from, node)?,
-            // The replicas would all get one copy.
-            None if used_copies > 1 => {
-                return Err(VolumeError::Ambiguous { volume: name.to_owned(), flag: "from" });
-            }
-            None => {}
-        }
-
-        let others = volume.current_copies().map(|(id, _)| id).filter(|id| *id != node.id());
-        replaced.extend(others.filter(|id| from.is_none_or(|from| from == *id)));
-    }
-
+    let replaced = find_replaced_copies(state, name, node, from)?;
     for id in &replaced {
         require_unused(state, name, *id, is_on_node)?;
     }
@@ -178,6 +166,39 @@ pub fn adopt_volume(
         !replaced.contains(id) || copy.hostname != node.api.description.hostname
     });
     Ok(records.changes())
+}
+
+/// Returns the nodes whose copies become outdated when `target` adopts the volume.
+fn find_replaced_copies(
+    state: &State,
+    name: &str,
+    target: &Node,
+    from: &str,
+) -> Result<Vec<NodeId>, VolumeError> {
+    // The operator has filled a volume that no task has used yet.
+    if state.volumes().named(name).is_none() && from.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let volume = idle_volume(state, name)?;
+    let used_copies = volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty()).count();
+    let mut replaced = match from {
+        // The replicas would all get one copy.
+        "" if used_copies > 1 => {
+            return Err(VolumeError::Ambiguous { volume: name.to_owned(), flag: "from" });
+        }
+        // The target has the only current data from now on.
+        "" => volume.current_copies().map(|(node, _)| node).collect(),
+        // The other replicas keep their copies.
+        _ => {
+            let source = select_copy(state, volume, from, "from")?;
+            require_no_sibling(volume, source, target)?;
+            vec![source]
+        }
+    };
+
+    replaced.retain(|node| *node != target.id());
+    Ok(replaced)
 }
 
 /// Declares that `node` has the data of one slot. The service need not exist yet, and the copies of

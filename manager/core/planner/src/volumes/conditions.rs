@@ -1,5 +1,8 @@
 //! Tells each node which copies the cluster needs, stores what the node finds, and lists the copies
 //! that need the operator.
+//!
+//! For example, n1 reports that `data` is gone. While `db` needs it, the record keeps the loss, and
+//! the next task waits. After `stack rm`, the same report deletes the copy unless it is sticky.
 
 use super::{
     mounts::{accepts_loss, own_data, owner_of, slot_data},
@@ -123,19 +126,11 @@ pub fn record_conditions(
             continue;
         }
 
-        let is_spare = copy.slots.is_empty()
-            && copy.left_by.is_none()
-            && volume.homes().any(|(_, other)| !other.slots.is_empty());
-        let is_missed = if is_spare || copy.condition == CopyCondition::Exempt {
-            false
-        } else if is_sticky_record(state, volume) {
-            true
-        } else {
-            has_had_data(copy) && find_user(&records, volume).is_some()
-        };
+        let is_forgotten = *condition == CopyCondition::Lost
+            && judge_loss(&records, volume, copy) == LossVerdict::Forget;
 
         let copies = &mut records.edit(name).copies;
-        if *condition == CopyCondition::Lost && !is_missed && volume.move_id.is_none() {
+        if is_forgotten {
             copies.remove(&node);
         } else {
             copies.entry(node).and_modify(|copy| copy.condition = *condition);
@@ -143,6 +138,39 @@ pub fn record_conditions(
     }
 
     records.changes()
+}
+
+/// What becomes of the record of a copy that its node no longer has.
+#[derive(PartialEq)]
+enum LossVerdict {
+    /// The copy stays as a lost one, and holds its tasks.
+    Remember,
+    /// The next task starts on a new volume.
+    Forget,
+}
+
+fn judge_loss(records: &VolumeRecords<'_>, volume: &Volume, copy: &VolumeCopy) -> LossVerdict {
+    // A move or a restore holds the record until it ends.
+    if volume.move_id.is_some() {
+        return LossVerdict::Remember;
+    }
+
+    // The slots use other copies, or the files were never on this node.
+    let is_spare = copy.slots.is_empty()
+        && copy.left_by.is_none()
+        && volume.homes().any(|(_, other)| !other.slots.is_empty());
+    if is_spare || copy.condition == CopyCondition::Exempt {
+        return LossVerdict::Forget;
+    }
+
+    // Sticky data is missed even after `stack rm`.
+    if is_sticky_record(records.state, volume) {
+        return LossVerdict::Remember;
+    }
+
+    // Other data is missed while a service needs it, also one that is scaled to 0.
+    let is_missed = has_had_data(copy) && find_user(records, volume).is_some();
+    if is_missed { LossVerdict::Remember } else { LossVerdict::Forget }
 }
 
 /// Lets a later service start on a new volume after `stack rm` and `volume rm`, as in Docker,
@@ -178,22 +206,31 @@ pub fn existing_volumes(state: &State, task: &Task) -> BTreeMap<String, Timestam
     }
 
     let records = VolumeRecords::new(state);
-    let required = |name: String| {
-        let (_, copy) =
-            state.volumes().named(&name)?.homes().find(|(node, copy)| {
-                Some(*node) == task.node_id && copy.state == CopyState::InUse
-            })?;
-        let owner = &owner_of(state, task.service_id?)?.current.spec;
+    let mut existing = BTreeMap::new();
+    for name in own_data(state, task.spec, task.slot).filter(|name| !is_bind_path(name)) {
+        if let Some(copy) = find_required_copy(&records, task, &name) {
+            existing.insert(name, copy.recorded_at);
+        }
+    }
 
-        let would_miss_data = has_had_data(copy) && !accepts_loss(owner);
-        let must_exist = would_miss_data || records.is_sticky_data(&name, owner);
-        must_exist.then_some((name, copy.recorded_at))
-    };
+    existing
+}
 
-    own_data(state, task.spec, task.slot)
-        .filter(|name| !is_bind_path(name))
-        .filter_map(required)
-        .collect()
+/// Returns the copy on the task's node, if an empty volume must not take its place.
+fn find_required_copy<'a>(
+    records: &VolumeRecords<'a>,
+    task: &Task,
+    name: &str,
+) -> Option<&'a VolumeCopy> {
+    let state = records.state;
+    let mut homes = state.volumes().named(name)?.homes();
+    let (_, copy) =
+        homes.find(|(node, copy)| Some(*node) == task.node_id && copy.state == CopyState::InUse)?;
+    let owner = &owner_of(state, task.service_id?)?.current.spec;
+
+    let would_miss_data = has_had_data(copy) && !accepts_loss(owner);
+    let must_exist = would_miss_data || records.is_sticky_data(name, owner);
+    must_exist.then_some(copy)
 }
 
 /// A copy that is lost, superseded or left behind.

@@ -1,7 +1,11 @@
 //! Holds a task until its data is back, and names the backup that can bring it back.
+//!
+//! For example, `swarm restore` has loaded the state onto new hosts. `db.1` would start on any of
+//! them with an empty volume. It waits until the leader has restored `data`.
 
 use super::{
     mounts::{lasting_slot, owner_of, slot_data, slot_mounts},
+    obstacle::VolumeObstacle,
     records::{VolumeRecords, is_of_stack},
 };
 use crate::predicates::is_node_gone;
@@ -66,9 +70,9 @@ pub fn last_awaited_backup(state: &State, task: &Task) -> Option<Timestamp> {
 
 pub(crate) fn may_await_restore(state: &State, spec: SpecId) -> bool {
     let has_mounts = |spec| {
-        state
-            .spec(spec)
-            .is_some_and(|spec| spec.template.container_spec.iter().any(|it| !it.mounts.is_empty()))
+        state.spec(spec).is_some_and(|spec| {
+            spec.template.container_spec.iter().any(|container| !container.mounts.is_empty())
+        })
     };
 
     state.backups().settings().is_some()
@@ -76,23 +80,29 @@ pub(crate) fn may_await_restore(state: &State, spec: SpecId) -> bool {
 }
 
 /// Returns why the task must not start on any node, or on the only one that it can use.
-pub(super) fn explain_missing_data(records: &VolumeRecords<'_>, task: &Task) -> Option<String> {
+pub(super) fn find_missing_data(
+    records: &VolumeRecords<'_>,
+    task: &Task,
+) -> Option<VolumeObstacle> {
     let state = records.state;
+
+    // A cluster that never had backups restores nothing.
     state.backups().settings()?;
 
     let claimed = slot_data(state, task.spec, task.slot);
     let mounts = slot_mounts(state, task.spec, task.slot, task.node_id);
-    mounts.iter().filter_map(|mount| records.get(&mount.name)).find_map(|volume| {
-        explain_missing_volume(records, volume, task, claimed.contains(&volume.name))
-    })
+    mounts
+        .iter()
+        .filter_map(|mount| records.get(&mount.name))
+        .find_map(|volume| find_missing_copy(records, volume, task, claimed.contains(&volume.name)))
 }
 
-fn explain_missing_volume(
+fn find_missing_copy(
     records: &VolumeRecords<'_>,
     volume: &Volume,
     task: &Task,
     is_claimed: bool,
-) -> Option<String> {
+) -> Option<VolumeObstacle> {
     let awaited = find_awaited_copy(records.state, volume, task, is_claimed);
 
     // A task without a home could get the target of the restore, or start empty on another node.
@@ -100,22 +110,25 @@ fn explain_missing_volume(
     let target = if has_home { None } else { records.move_of(volume).map(|moving| moving.target) };
 
     let mut nodes = awaited.map(|(node, _)| node).into_iter().chain(task.node_id.or(target));
-    if let Some(reason) = nodes.find_map(|node| explain_restore(records, volume, node)) {
-        return Some(reason);
+    if let Some(obstacle) = nodes.find_map(|node| find_blocking_restore(records, volume, node)) {
+        return Some(obstacle);
     }
 
     let (_, copy) = awaited?;
     let recovery = copy.recovery.as_ref()?;
-    Some(format!("volume {} {}", volume.name, recovery.obstacle))
+    Some(VolumeObstacle::AwaitsRecovery {
+        volume: volume.name.clone(),
+        reason: recovery.obstacle.clone(),
+    })
 }
 
 /// Returns why a restore lets no task start on this node. Tasks may use the present files during
 /// the download.
-pub(super) fn explain_restore(
+pub(super) fn find_blocking_restore(
     records: &VolumeRecords<'_>,
     volume: &Volume,
     node: NodeId,
-) -> Option<String> {
+) -> Option<VolumeObstacle> {
     let state = records.state;
     let moving =
         records.move_of(volume).filter(|moving| [moving.source, moving.target].contains(&node))?;
@@ -129,7 +142,7 @@ pub(super) fn explain_restore(
     }
 
     let target = state.hostname(moving.target);
-    Some(format!("volume {} is being restored on node {target}", volume.name))
+    Some(VolumeObstacle::Restoring { volume: volume.name.clone(), target })
 }
 
 /// A task without a copy of its own waits while no copy is back. The task of a global service waits

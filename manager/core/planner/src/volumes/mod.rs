@@ -8,7 +8,7 @@
 //! task may run, and `writers` and `stack_files` when it may start. `conditions` exchanges the
 //! records with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends
 //! a move, and `orchestrator/causes/volume_move.rs` replaces its tasks. `missing_data` holds a task
-//! until its data is back from a backup.
+//! until its data is back from a backup. `obstacle` lists why a task waits.
 //!
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
@@ -21,6 +21,7 @@ pub(crate) mod commands;
 pub(crate) mod conditions;
 pub(crate) mod missing_data;
 pub(crate) mod mounts;
+pub(crate) mod obstacle;
 pub(crate) mod queries;
 pub(crate) mod records;
 pub(crate) mod stack_files;

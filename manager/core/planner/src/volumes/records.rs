@@ -1,4 +1,8 @@
 //! Records on which node each slot has its volumes.
+//!
+//! For example, the pass that assigns `db.1` to n1 records a planned copy of `data` there. The copy
+//! is in use once the task runs. If the slot later starts on n2, the copy on n1 says that `db.1`
+//! has left it.
 
 use super::{
     mounts::{
@@ -37,6 +41,7 @@ const SERVICES_PER_COPY_MAX: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum HomeRank {
+    /// The slot has it, and has started on it.
     Own,
     /// The slot has left it.
     Former,
@@ -48,6 +53,7 @@ pub(super) enum HomeRank {
     Inherited,
     /// A job, a reader or another slot of a removed service has used it.
     LastUsed,
+    /// It lists no service, as after a search of the nodes.
     Unused,
 }
 
@@ -157,41 +163,47 @@ impl<'a> VolumeRecords<'a> {
         let slot = lasting_slot(task);
         let is_writer = slot.is_some()
             && written(slot_claims(self.state, task.spec, task.slot)).contains(&volume.name);
-        let is_removed = |service: &str| self.state.service_named(service).is_none();
 
-        let rank = |copy: &VolumeCopy| {
-            let is_listed = copy.slots.contains_key(&owner.name);
-            let has_writer = || {
-                let mut others = self.users.of(&volume.name).iter();
-                others.any(|user| {
-                    user.is_writer && user.is_stored && copy.slots.contains_key(&user.spec.name)
-                })
-            };
+        let mut homes = Vec::new();
+        for (node, copy) in volume.homes() {
+            let is_own = slot.is_some_and(|slot| copy.has_slot(&owner.name, slot));
             let awaits_return = copy.slots.is_empty()
-                && copy.left_by.as_ref().is_some_and(|left| !is_removed(&left.service));
+                && copy
+                    .left_by
+                    .as_ref()
+                    .is_some_and(|left| self.state.service_named(&left.service).is_some());
 
-            match slot {
-                Some(slot)
-                    if copy.has_slot(&owner.name, slot) && copy.state == CopyState::InUse =>
-                {
-                    Some(HomeRank::Own)
-                }
-                Some(_) if copy.is_left_by(&owner.name, slot) => Some(HomeRank::Former),
-                Some(slot) if copy.has_slot(&owner.name, slot) => Some(HomeRank::Planned),
+            // A job or a canary has no slot, so the arms with `Some` skip it.
+            let rank = match slot {
+                Some(_) if is_own && copy.state == CopyState::InUse => HomeRank::Own,
+                Some(_) if copy.is_left_by(&owner.name, slot) => HomeRank::Former,
+                Some(_) if is_own => HomeRank::Planned,
                 // The copy belongs to another replica of this service.
-                Some(_) if is_listed => None,
+                Some(_) if copy.slots.contains_key(&owner.name) => continue,
                 // Another stack binds the same path.
-                _ if !is_of_stack(volume, copy.slots.keys(), owner) => None,
-                Some(slot) if is_inherited(self.state, copy, slot) => Some(HomeRank::Inherited),
+                _ if !is_of_stack(volume, copy.slots.keys(), owner) => continue,
+                // `postgres.1` finds the copy of the removed `db.1`.
+                Some(slot) if is_inherited(self.state, copy, slot) => HomeRank::Inherited,
                 // Another slot has left its data here, and its service still exists.
-                Some(_) if awaits_return => None,
-                _ if has_writer() => (!is_writer).then_some(HomeRank::OfWriter),
-                _ if copy.slots.is_empty() => Some(HomeRank::Unused),
-                _ => Some(HomeRank::LastUsed),
-            }
-        };
+                Some(_) if awaits_return => continue,
+                // The task would be a second writer.
+                _ if is_writer && self.has_writer(volume, copy) => continue,
+                // `web` reads what `app` writes.
+                _ if self.has_writer(volume, copy) => HomeRank::OfWriter,
+                _ if copy.slots.is_empty() => HomeRank::Unused,
+                _ => HomeRank::LastUsed,
+            };
+            homes.push((rank, node));
+        }
 
-        volume.homes().filter_map(|(node, copy)| Some((rank(copy)?, node))).collect()
+        homes
+    }
+
+    fn has_writer(&self, volume: &Volume, copy: &VolumeCopy) -> bool {
+        let mut users = self.users.of(&volume.name).iter();
+        users.any(|user| {
+            user.is_writer && user.is_stored && copy.slots.contains_key(&user.spec.name)
+        })
     }
 
     /// Records the data of a task that this pass assigns, and that of its future sidecars.
@@ -338,6 +350,7 @@ impl<'a> VolumeRecords<'a> {
         is_changed
     }
 
+    /// Gives the task's slot the copy on `node`. Returns whether the record changed.
     fn record(&mut self, name: &str, task: &Task, node: NodeId, now: Timestamp) -> bool {
         let state = self.state;
         let Some(owner) = task.service_id.and_then(|id| owner_of(state, id)) else { return false };
@@ -365,10 +378,13 @@ impl<'a> VolumeRecords<'a> {
             self.get(name).and_then(|volume| self.find_left_copy(volume, spec, task, node.id()));
 
         let volume = self.edit(name);
+
+        // Many stacks may bind one path, so only its first copy names the stack.
         if volume.stack.is_empty() && (!is_bind_path(name) || volume.copies.is_empty()) {
             stack_of(&spec.labels).unwrap_or_default().clone_into(&mut volume.stack);
         }
 
+        // The slot gives up the copy that it had.
         let is_new_slot = slot.is_some_and(|slot| {
             !volume.copies.values().any(|copy| copy.has_slot(&spec.name, slot))
         });
@@ -385,6 +401,7 @@ impl<'a> VolumeRecords<'a> {
             });
         }
 
+        // The slot takes the copy on its node, to which it may be returning.
         let copy = volume
             .copies
             .entry(node.id())
@@ -393,15 +410,7 @@ impl<'a> VolumeRecords<'a> {
             copy.left_by = None;
         }
         if is_new_slot && written(slot_claims(state, task.spec, task.slot)).contains(name) {
-            // The slot succeeds that of a removed service.
-            copy.left_by.take_if(|left| state.service_named(&left.service).is_none());
-            copy.slots.retain(|service, slots| {
-                if state.service_named(service).is_some() {
-                    return true;
-                }
-                let was_last_slot = slots.remove(&task.slot) && slots.is_empty();
-                !was_last_slot
-            });
+            succeed_removed_services(state, copy, task.slot);
         }
 
         copy.slots.entry(spec.name.clone()).or_default().extend(slot);
@@ -498,6 +507,20 @@ impl<'a> VolumeRecords<'a> {
             if self.is_sticky_data(&volume.name, spec) { COPIES_MAX } else { UNBOUND_COPIES_MAX };
         volume.copies.len() < copies_max
     }
+}
+
+/// A new writer takes the place of the same slot of each removed service, as after a rename.
+fn succeed_removed_services(state: &State, copy: &mut VolumeCopy, slot: u64) {
+    copy.left_by.take_if(|left| state.service_named(&left.service).is_none());
+
+    copy.slots.retain(|service, slots| {
+        if state.service_named(service).is_some() {
+            return true;
+        }
+
+        let was_last_slot = slots.remove(&slot) && slots.is_empty();
+        !was_last_slot
+    });
 }
 
 /// Whether a removed service had the copy in this slot, as before a rename.

@@ -2,10 +2,14 @@
 //! Without `--prune` that client leaves the old service running, and the managers see only single
 //! writes.
 //!
+//! For example, the file renames `db` to `postgres`. One connection creates `postgres`, and never
+//! writes `db`. So the file probably lacks `db`, and `postgres` waits until `db` is removed.
+//!
 //! Invariant: a wrong guess lets a new service wait, with a reason. It stops no task.
 
 use super::{
     mounts::{own_claims, spec_claims, written},
+    obstacle::VolumeObstacle,
     warnings::contested_sticky_data,
 };
 use crate::{predicates::is_on_node, service_status::replicas};
@@ -76,22 +80,21 @@ fn accept_writers(service: &Service, listed: &BTreeSet<ServiceId>) -> Option<Cha
     Some(Change::update(Object::Service(Arc::new(service))))
 }
 
-/// Returns why no task of the service may start. `None` once the other service has given the data
-/// up.
+/// Whether no task of the service may start, until a service that its file lacks gives the data up.
 #[must_use]
-pub fn explain_unlisted_writer(state: &State, service: &Service) -> Option<String> {
+pub fn awaits_unlisted_writer(state: &State, service: &Service) -> bool {
+    find_unlisted_writer(state, service).is_some()
+}
+
+pub(super) fn find_unlisted_writer(state: &State, service: &Service) -> Option<VolumeObstacle> {
     let unlisted = &service.writer_origin.unlisted_writers;
     unlisted.iter().filter_map(|id| state.service(*id)).find_map(|other| {
         let held = held_data(state, other);
         let needed = written(spec_claims(&service.current.spec, None, 1));
         let name = held.intersection(&needed).next()?;
 
-        let other = &other.current.spec.name;
-        Some(format!(
-            "volume {name} has the writer {other}, which the stack file lacks: \
-             run `swarm service rm {other}`, \
-             or `swarm stack deploy` with a file that has both services"
-        ))
+        let writer = other.current.spec.name.clone();
+        Some(VolumeObstacle::UnlistedWriter { volume: name.clone(), writer })
     })
 }
 

@@ -1,4 +1,7 @@
 //! Creates the records that tasks wait for, and bounds the records that no task uses.
+//!
+//! For example, the operator fills the volume `data` on n2, and then creates `db`. The task waits
+//! while the leader asks all nodes for that name. The new record then leads it to n2.
 
 use super::{
     mounts::slot_data,

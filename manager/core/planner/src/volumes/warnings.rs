@@ -1,4 +1,7 @@
 //! Says what a spec does to the data of its service, before it is stored.
+//!
+//! For example, an update replaces the mount `data` with `data2`. The client learns that the new
+//! tasks no longer mount `data`, and on which node it stays.
 
 use super::{
     conditions::explain_departure,

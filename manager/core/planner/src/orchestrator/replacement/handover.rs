@@ -94,7 +94,7 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 }
 
 fn awaits_former_writer(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    task.node_id.is_some_and(|node| pass.planning.explain_former_writer(task, node).is_some())
+    task.node_id.is_some_and(|node| pass.planning.find_former_writer(task, node).is_some())
 }
 
 /// Turns a start-first replacement into a handover if the new task fits only in the place of the

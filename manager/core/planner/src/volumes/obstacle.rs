@@ -1,0 +1,72 @@
+//! Lists why its data keeps a task from starting. The text becomes the error of the pending task.
+//!
+//! To add an obstacle, add a variant whose text starts with `volume `, because `status_text.rs`
+//! recognizes it by that word. Return it in `Binding::Blocked`.
+
+use super::records::COPIES_MAX;
+use swarm_types::{claims::SHARED_LABEL, volumes::WRITERS_LABEL};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum VolumeObstacle {
+    // The data is not there.
+    /// A restored cluster lacks the copy. Its record holds the `reason`.
+    #[error("volume {volume} {reason}")]
+    AwaitsRecovery { volume: String, reason: String },
+    #[error("volume {volume} is being restored on node {target}")]
+    Restoring { volume: String, target: String },
+    #[error("volume {volume} is moving to node {target}")]
+    Moving { volume: String, target: String },
+    /// The node reports the copy as lost or superseded.
+    #[error("{cause}: {advice}")]
+    Damaged { cause: String, advice: String },
+    #[error(
+        "volume {volume} has an outdated copy on node {host}: \
+         drop it with `swarm volume {command} --node {host} {volume}`, \
+         or return to it with `swarm volume adopt {volume} {host}`"
+    )]
+    OutdatedCopy { volume: String, host: String, command: &'static str },
+
+    // The task would be a second writer.
+    /// Does not name the other service, which may be in another stack.
+    #[error("volume {volume} is on node {host}, where its former writer has yet to stop")]
+    FormerWriter { volume: String, host: String },
+    #[error(
+        "volume {volume} has the writer {writer}, which the stack file lacks: \
+         run `swarm service rm {writer}`, \
+         or `swarm stack deploy` with a file that has both services"
+    )]
+    UnlistedWriter { volume: String, writer: String },
+    #[error("volume {volume} allows no canary, which would start empty or be a second writer")]
+    Canary { volume: String },
+    /// The label of the service allows one writer.
+    #[error(
+        "volume {volume} has another replica as its writer: \
+         lower the replicas, or allow several with the label {WRITERS_LABEL}=many"
+    )]
+    SingleWriter { volume: String },
+    #[error(
+        "volume {volume} has another replica as its writer on the node of volume {deciding}, \
+         which the task needs too: \
+         lower the replicas, or allow several writers with the label {SHARED_LABEL}"
+    )]
+    SiblingAtHome { volume: String, deciding: String },
+    #[error(
+        "volume {volume} has another replica as its writer on each node that the task could use: \
+         add a node, lower the replicas, or allow several writers with the label {SHARED_LABEL}"
+    )]
+    SiblingOnEachNode { volume: String },
+
+    // The records lead to no single node.
+    #[error(
+        "volume {volume} is on node {host}, and volume {other} is on node {other_host}: \
+         bring them together with `swarm volume move`"
+    )]
+    Scattered { volume: String, host: String, other: String, other_host: String },
+    #[error(
+        "volume {volume} is on {count} nodes ({hosts}): \
+         choose one with a constraint, or with `swarm volume adopt {volume} NODE`"
+    )]
+    Ambiguous { volume: String, count: usize, hosts: String },
+    #[error("volume {volume} is on {COPIES_MAX} nodes: add {{{{.Task.Slot}}}} to its name")]
+    TooManyCopies { volume: String },
+}
