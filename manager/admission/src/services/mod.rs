@@ -420,7 +420,7 @@ impl UpdateService {
             // An admin restores a revision.
             (_, Some(StackStep::Restore(_, author))) => author.clone(),
             // An admin sends a spec.
-            _ => attribute_update(view, &service.current, spec),
+            _ => attribute_update(view, &service.current, spec).into_limited_author(),
         }
     }
 

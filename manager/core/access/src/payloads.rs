@@ -3,7 +3,7 @@
 
 use crate::{
     Admission, Denial, View,
-    user_data::{check_canary_quota, describe_excess},
+    user_data::{check_canary_quota, check_within_grants},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::is_desired;
@@ -45,7 +45,7 @@ pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> 
         if Admission::of(view, &spec.labels, None).is_err() {
             return Err(refuse("a service outside its stacks", ""));
         }
-        if let Some(excess) = describe_excess(state, &principal.name.to_string(), spec) {
+        if let Err(excess) = check_within_grants(state, &principal.name.to_string(), spec) {
             return Err(refuse(
                 &format!("service {}, which it may not deploy,", spec.name),
                 &format!(": {excess}"),

@@ -1,6 +1,9 @@
 //! Checks the specs of clients that are no admins of the cluster. `docs/reference/admission.md`
 //! lists the rules.
 //!
+//! Example: a deployer of `shop` sends a service with `cap_add: [SYS_ADMIN]` and no memory limit.
+//! Admission adds the limit, and refuses the capability with the command that grants it.
+//!
 //! Each check destructures its struct without `..`, so a new field does not compile until it has a
 //! rule. `field: _` marks a free field.
 
@@ -12,6 +15,7 @@ mod labels;
 mod logging;
 mod mounts;
 mod objects;
+mod refusal;
 mod service;
 mod sidecars;
 
@@ -26,12 +30,12 @@ pub use sidecars::check_sidecar_group;
 
 use crate::{Denial, PrincipalName, StackNames, View, grants::is_stack_name};
 use checker::{Checker, Origin, Risk, StackFile};
+use refusal::AdmissionRefusal;
 use std::sync::Arc;
 use swarm_planner::is_on_node;
 use swarm_state::{State, Task};
 use swarm_types::{
-    Labels, Mount, MountType, NetworkCreate, PayloadSpec, ROUTE_LABEL, STACK_LABEL, ServiceSpec,
-    StackPolicyId,
+    Labels, Mount, MountType, NetworkCreate, PayloadSpec, ROUTE_LABEL, ServiceSpec, StackPolicyId,
     access::{
         API_LABEL, Grant, GrantKind, Grants, ServiceAccount, StackCheck, StackPolicy, Violation,
         stack_of,
@@ -58,30 +62,29 @@ impl<'a> Admission<'a> {
             return Ok(None);
         }
 
-        let reason = match (stack_of(labels), &principal.name) {
-            (stack, _) if stored.is_some_and(|stored| stack_of(stored) != stack) => {
-                format!("only an admin of the cluster may change the label {STACK_LABEL}")
+        let refusal = match stack_of(labels) {
+            // An update would take the object from `bank` to `shop`.
+            stack if stored.is_some_and(|stored| stack_of(stored) != stack) => {
+                AdmissionRefusal::ChangesStack
             }
-            (None, _) => {
+            // `service create` without the label of a stack.
+            None => {
                 let stack = principal.rights.stacks.first().map_or("STACK", String::as_str);
-                format!(
-                    "{principal} may deploy only to a stack; use the label {STACK_LABEL}={stack} \
-                     and a name that starts with {stack}_"
-                )
+                AdmissionRefusal::NoStack { principal, stack }
             }
-            (Some(stack), _) if !is_deployable(stack) => STACK_NAME_RULE.to_owned(),
-            (Some(stack), _) if view.covers(labels) => {
-                return Ok(Some(Self::of_stack(view, stack)));
-            }
-            (Some(stack), PrincipalName::User(user)) => {
-                format!(
-                    "{principal} has no rights for stack {stack}; an admin grants them with \
-                     `swarm user update {user} --stack-add {stack}`"
-                )
-            }
-            (Some(stack), _) => format!("{principal} has no rights for stack {stack}"),
+            // The stack `shop_eu` would own some of the names of `shop`.
+            Some(stack) if !is_deployable(stack) => AdmissionRefusal::InvalidStackName,
+            // A deployer of `shop` deploys to `shop`.
+            Some(stack) if view.covers(labels) => return Ok(Some(Self::of_stack(view, stack))),
+            // A deployer of `shop` deploys to `bank`.
+            Some(stack) => match &principal.name {
+                PrincipalName::User(user) => {
+                    AdmissionRefusal::UserLacksStack { principal, stack, user }
+                }
+                _ => AdmissionRefusal::AccountLacksStack { principal, stack },
+            },
         };
-        Err(Denial(reason))
+        Err(refusal.into())
     }
 
     /// Whether a task of the stack may read this path or volume. Only then may a deployer learn
@@ -226,9 +229,6 @@ impl<'a> Admission<'a> {
     }
 }
 
-const STACK_NAME_RULE: &str =
-    "the name of a deployer's stack has only lower-case letters, digits and dashes";
-
 /// With a `_` in its name, a stack would own a part of the names of another.
 fn is_deployable(stack: &str) -> bool {
     is_stack_name(stack) && !stack.contains(['_', '.'])
@@ -247,7 +247,8 @@ pub fn check_stack(view: &View, stack: &str, objects: &StackCheck) -> Vec<Violat
     let origin = Origin::File(&file);
     if !is_deployable(stack) {
         return admission.list(format!("stack {stack}"), origin, |checker| {
-            checker.report(Risk::OtherStacks, "Name", STACK_NAME_RULE, None)
+            let message = AdmissionRefusal::InvalidStackName.to_string();
+            checker.report(Risk::OtherStacks, "Name", message, None)
         });
     }
 
@@ -327,10 +328,11 @@ fn check_template_access(view: &View, task: &Task, accounts: AccountLimit) -> Re
 
     let (spec, labels) = match (state.spec(task.spec), state.task_owner_labels(task)) {
         (Some(spec), Some(labels)) if view.covers(labels) => (spec, labels),
-        _ => return Err(Denial(format!("task {} belongs to no service of {principal}", task.id))),
+        _ => return Err(AdmissionRefusal::ForeignTask { principal, task: task.id }.into()),
     };
     let summary = format!("may not enter this task of service {}", spec.service_name);
 
+    // A process in the task reaches the API with the rights of the task's service account.
     if let AccountLimit::OwnRights = accounts
         && let Some(account) = ServiceAccount::rights(&spec.service_labels)
         && !principal.rights.includes(&account)
@@ -345,6 +347,7 @@ fn check_template_access(view: &View, task: &Task, accounts: AccountLimit) -> Re
         return Err(Denial(reason));
     }
 
+    // A client with rights for all stacks gains something only from a task that reaches the host.
     let admission = Admission::of_stack(view, stack_of(labels).unwrap_or_default());
     let origin =
         Origin::Stored(if principal.rights.cluster { Risk::Host } else { Risk::OtherStacks });
@@ -357,5 +360,6 @@ fn check_template_access(view: &View, task: &Task, accounts: AccountLimit) -> Re
         host_options::check_host_options(checker, &spec.service_labels);
         service::check_template(checker, &spec.template);
     });
+
     if violations.is_empty() { Ok(()) } else { Err(admission.refuse(&summary, &violations)) }
 }

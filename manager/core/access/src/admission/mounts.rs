@@ -36,8 +36,11 @@ pub(super) fn check_mount(checker: &mut Checker<'_>, mount: &Mount) {
     checker.check_go_template(target);
 
     match kind {
+        // Without recursion, `read_only` leaves the mounts below the path writable.
         MountType::Bind => check_bind(checker, source, !read_only || read_only_non_recursive),
+        // An anonymous volume, or `shop_db` in the stack `shop`.
         MountType::Volume if source.is_empty() || checker.names.owns(source) => {}
+        // `{{.Node.Hostname}}_db` may expand to a volume of any stack, so no grant allows it.
         MountType::Volume if source.contains("{{") => {
             let message = format!(
                 "the name of a volume must start with {}_ before any template, and not like those \
@@ -46,6 +49,7 @@ pub(super) fn check_mount(checker: &mut Checker<'_>, mount: &Mount) {
             );
             checker.report(Risk::OtherStacks, "Mounts", message, None);
         }
+        // `bank_db` in the stack `shop`.
         MountType::Volume => {
             checker.require(Risk::OtherStacks, "Mounts", GrantKind::Volume, source)
         }

@@ -1,5 +1,8 @@
 //! Finds what stops working when a stack with running services becomes restricted.
 //!
+//! Example: `shop` serves `shop.example.com`, and gets its first deployer. The route of a
+//! restricted stack needs a grant for its host, so the change is refused until an admin adds that.
+//!
 //! It advises only the grants that keep the services working. A grant for a bind or a capability of
 //! an admin's service would give the deployer more than it needs.
 
@@ -17,7 +20,7 @@ use swarm_routing::{
 };
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
-    Actor, CERTIFICATE_LABEL, MountType, ServiceId,
+    Actor, CERTIFICATE_LABEL, Labels, MountType, ServiceId,
     access::{Grant, GrantKind, Grants, StackPolicy, Violation},
     validate::ImageReference,
 };
@@ -65,16 +68,15 @@ pub fn check_restriction(
             {
                 let hosts = (proxy.certificate_hosts)(secret.spec.data.bytes());
                 admission.list(format!("secret {}", secret.spec.name), Origin::Request, |checker| {
-                    let missing =
-                        hosts.iter().filter(|host| !is_host_granted(&policy.grants, host));
-                    missing.for_each(|host| {
-                        checker.require(Risk::Deployment, "Data", GrantKind::Host, host)
-                    });
+                    for host in hosts.iter().filter(|host| !is_host_granted(&policy.grants, host)) {
+                        checker.require(Risk::Deployment, "Data", GrantKind::Host, host);
+                    }
                 })
             }
             _ => Vec::new(),
         });
     }
+
     if violations.is_empty() {
         return Ok(());
     }
@@ -136,24 +138,10 @@ fn check_routes(
     let routes = RouteAdmission { policy, shares_names: false, stack_objects: Some(&defined) };
     let mut violations = Vec::new();
     for spec in services.iter().map(|service| &service.current.spec) {
-        violations.extend(admission.list(
-            format!("service {}", spec.name),
-            Origin::Request,
-            |checker| {
-                for (label, value) in &spec.labels {
-                    // The grant of a label itself only lets a deployer write it.
-                    let is_needed = |grant: &Grant| !grant.value.eq_ignore_ascii_case(label);
-                    let missing = routes
-                        .check_label(label, value)
-                        .into_iter()
-                        .flatten()
-                        .filter(|(_, grant)| grant.iter().all(is_needed));
-                    missing.for_each(|(message, grant)| {
-                        checker.report(Risk::Deployment, "Labels", message, grant)
-                    });
-                }
-            },
-        ));
+        let object = format!("service {}", spec.name);
+        violations.extend(admission.list(object, Origin::Request, |checker| {
+            check_route_labels(checker, &routes, &spec.labels)
+        }));
     }
 
     // These routes break even with all the advised grants.
@@ -173,6 +161,18 @@ fn check_routes(
     }
 
     violations
+}
+
+fn check_route_labels(checker: &mut Checker<'_>, routes: &RouteAdmission<'_>, labels: &Labels) {
+    for (label, value) in labels {
+        for (message, grant) in routes.check_label(label, value).into_iter().flatten() {
+            // The grant of a label itself only lets a deployer write it.
+            let is_needed = grant.iter().all(|grant| !grant.value.eq_ignore_ascii_case(label));
+            if is_needed {
+                checker.report(Risk::Deployment, "Labels", message, grant);
+            }
+        }
+    }
 }
 
 fn find_broken_services(before: &RouteSet, after: &RouteSet) -> BTreeSet<ServiceId> {

@@ -6,6 +6,7 @@
 
 use super::{
     mounts::{MountProof, Reading, scope_of_authors},
+    refusal::ProofRefusal,
     requester::current_principal,
     tasks::TaskProof,
 };
@@ -36,9 +37,7 @@ pub struct DumpProof {
 impl DumpProof {
     /// The author of the label must be able to enter the task.
     pub fn new(state: &State, dump: &DumpCommand) -> Result<Self, Denial> {
-        let task = state.task(dump.task).ok_or_else(|| {
-            Denial(format!("task {} has ended before its dump command", dump.task))
-        })?;
+        let task = state.task(dump.task).ok_or(ProofRefusal::DumpTaskEnded(dump.task))?;
 
         let restriction =
             state.task_owner_labels(task).and_then(|labels| state.access().restriction(labels));
@@ -56,9 +55,7 @@ impl DumpProof {
 
         match TaskProof::for_author(state, &author, task) {
             Ok(entry) => Ok(Self { entry, command: dump.command.clone() }),
-            Err(denial) => {
-                Err(Denial(format!("the dump command is refused: {}", denial.0.replace('\n', " "))))
-            }
+            Err(denial) => Err(ProofRefusal::DumpDenied(denial.0.replace('\n', " ")).into()),
         }
     }
 
@@ -94,12 +91,13 @@ impl FreezeProof {
             let pauses_other_stack =
                 stacks.iter().any(|stack| !principal.rights.covers(Some(stack)));
             if pauses_other_stack {
-                let name = &data.location.name;
-                return Err(Denial(format!(
-                    "{principal} may not start the backup of {name}, because it pauses the tasks \
-                     of another stack"
-                )));
+                let name = data.location.name.clone();
+                return Err(
+                    ProofRefusal::PausesOtherStack { client: principal.to_string(), name }.into()
+                );
             }
+
+            // Another writer may be a container outside of all stacks.
             includes_other_writers &= principal.rights.cluster;
         }
 

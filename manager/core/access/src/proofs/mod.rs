@@ -1,5 +1,8 @@
 //! Proves that a client, or the author of a label, may use a task or a path of a node.
 //!
+//! Example: a deployer's label asks for the backup of `/srv/shop`, and an admin revokes the grant
+//! of that path. The next run gets no [`MountProof`], so the leader cannot ask a node to read it.
+//!
 //! The functions of the manager that reach a node take these values, and only this module can
 //! create them. So a new feature cannot skip the check. `docs/security.md` lists each use with its
 //! test.
@@ -20,6 +23,7 @@
 
 mod backups;
 mod mounts;
+mod refusal;
 mod requester;
 mod restores;
 mod tasks;

@@ -1,5 +1,9 @@
 //! Proves that a volume or a bind may be read or written, and says what its name may stand for.
+//!
+//! Example: a deployer of `shop` mounts `shop_db`. The name is that of the stack, but an admin may
+//! have created the volume with `o: bind`. So the proof has a scope, which the node checks.
 
+use super::refusal::ProofRefusal;
 use crate::{Admission, Denial, Principal, View, grants::Field};
 use std::{collections::BTreeSet, marker::PhantomData};
 use swarm_planner::backups::SpecAuthor;
@@ -64,18 +68,22 @@ pub(super) fn scope_of_authors(
     state: &State,
     authors: &BTreeSet<SpecAuthor>,
     name: &str,
-) -> Result<MountScope, Denial> {
+) -> Result<MountScope, ProofRefusal> {
     let scopes = Vec::from_iter(authors.iter().map(|author| scope_of_author(state, author, name)));
     let widest = scopes.into_iter().min_by_key(|scope| match scope {
         Ok(MountScope::Any) => 0,
         Ok(_) => 1,
         Err(_) => 2,
     });
-    widest.unwrap_or_else(|| Err(Denial(format!("no service uses {name}"))))
+    widest.unwrap_or_else(|| Err(ProofRefusal::Unused(name.to_owned())))
 }
 
 /// The rule is that of admission for a read-only mount.
-fn scope_of_author(state: &State, author: &SpecAuthor, name: &str) -> Result<MountScope, Denial> {
+fn scope_of_author(
+    state: &State,
+    author: &SpecAuthor,
+    name: &str,
+) -> Result<MountScope, ProofRefusal> {
     let SpecAuthor::Deployer { name: deployer, stack } = author else { return Ok(MountScope::Any) };
 
     let view = View { state: state.clone(), principal: Principal::deployer(deployer, stack) };
@@ -86,19 +94,24 @@ fn scope_of_author(state: &State, author: &SpecAuthor, name: &str) -> Result<Mou
             Grant::new(GrantKind::Volume, name)
         };
         let command = Grants([grant].into()).command(stack);
-        return Err(Denial(format!(
-            "{deployer} wrote the spec that asks for the backup of {name}, which stack {stack} may \
-             not mount; an admin grants it with `{command}`"
-        )));
+        return Err(ProofRefusal::MountNotGranted {
+            deployer: deployer.clone(),
+            name: name.to_owned(),
+            stack: stack.clone(),
+            command,
+        });
     }
 
     if is_bind_path(name) {
+        // The grant names `/srv/shop`, and not the target of a link at that path.
         Ok(MountScope::ExactPath)
     } else if has_grant(state, stack, GrantKind::Volume, name)
         || has_grant(state, stack, GrantKind::Field, Field::VOLUME_DRIVER.name)
     {
+        // An admin has granted this volume, or volumes with any driver and options.
         Ok(MountScope::Any)
     } else {
+        // Only the prefix of `shop_db` gives the volume to the stack.
         Ok(MountScope::OwnVolume { stack: stack.clone() })
     }
 }

@@ -1,7 +1,11 @@
 //! Records the client of a request that the leader serves later, and finds what is left of its
 //! rights by then.
+//!
+//! Example: `ann` starts a restore, and an admin removes that user during the download. The next
+//! pass of the restore is refused.
 
-use crate::{Denial, Principal, PrincipalName};
+use super::refusal::ProofRefusal;
+use crate::{Principal, PrincipalName};
 use swarm_state::{LimitedClient, Requester, State};
 use swarm_types::access::{Rights, ServiceAccount};
 
@@ -23,7 +27,7 @@ pub(super) fn current_principal(
     state: &State,
     client: &LimitedClient,
     at_request: &Rights,
-) -> Result<Principal, Denial> {
+) -> Result<Principal, ProofRefusal> {
     let (name, current) = match client {
         LimitedClient::User(name) => (
             PrincipalName::User(name.clone()),
@@ -39,6 +43,6 @@ pub(super) fn current_principal(
 
     match current.and_then(|current| current.intersect(at_request)) {
         Some(rights) => Ok(Principal { name, rights, is_limited: false }),
-        None => Err(Denial(format!("{name} has asked for it, and has lost its rights since"))),
+        None => Err(ProofRefusal::RightsLost(name.to_string())),
     }
 }

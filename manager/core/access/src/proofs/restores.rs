@@ -6,6 +6,7 @@
 
 use super::{
     mounts::{MountProof, Reading, Undoing, Writing, has_grant, scope_of_authors},
+    refusal::ProofRefusal,
     requester::current_principal,
 };
 use crate::{Denial, Principal, StackNames, View};
@@ -26,7 +27,7 @@ impl MoveProof {
     /// Refuses a restore, which other clients may have started.
     pub fn new(moving: &VolumeMove, volume: &str) -> Result<Self, Denial> {
         if moving.restore.is_some() || !moving.volumes.contains(volume) {
-            return Err(Denial(format!("no admin of the cluster moves volume {volume}")));
+            return Err(ProofRefusal::NotMoved(volume.to_owned()).into());
         }
 
         Ok(Self {
@@ -69,43 +70,30 @@ pub struct RestoreProof {
 impl RestoreProof {
     /// `volume` is one of those that get files.
     pub fn new(state: &State, moving: &VolumeMove, volume: &str) -> Result<Self, Denial> {
-        let unknown = || Denial(format!("the cluster has no record of the backup for {volume}"));
-        let restore = moving.restore.as_ref().ok_or_else(unknown)?;
-        let origin = || find_origin(state, restore, volume).ok_or_else(unknown);
+        let restore = moving
+            .restore
+            .as_ref()
+            .ok_or_else(|| ProofRefusal::UnknownBackup(volume.to_owned()))?;
         let prove = |scope, origin_scope| Self {
             destination: MountProof::new(volume, moving.target, scope),
             origin_scope,
         };
 
-        let principal = match &restore.requester {
-            _ if restore.kind == RestoreKind::Recovery => {
-                return Ok(prove(recovery_scope(state, origin()?)?, MountScope::Any));
+        match find_authority(state, restore, volume)? {
+            RestoreAuthority::Admin => Ok(prove(MountScope::Any, MountScope::Any)),
+            RestoreAuthority::SpecAuthors => {
+                let origin = find_origin(state, restore, volume)?;
+                Ok(prove(recovery_scope(state, origin)?, MountScope::Any))
             }
-            Requester::Cluster => return Ok(prove(MountScope::Any, MountScope::Any)),
-            Requester::Limited { client, rights } => current_principal(state, client, rights)?,
-            // A deployer may have started it, if the stack has one.
-            Requester::Unrecorded => match state.access().policy(&origin()?.stack) {
-                Some(policy) if policy.restricted => Principal::deployer("(unknown)", &policy.name),
-                _ => return Ok(prove(MountScope::Any, MountScope::Any)),
-            },
-        };
+            RestoreAuthority::Client(principal) => {
+                let DataLocation { name: saved, stack, .. } = find_origin(state, restore, volume)?;
+                check_restoring_client(&View { state: state.clone(), principal }, moving, stack)?;
+                check_restored_name(state, stack, saved, volume)?;
 
-        let DataLocation { name: saved, stack, .. } = origin()?;
-        let view = View { state: state.clone(), principal };
-        view.principal.require(Right::Deploy)?;
-
-        // The restore stops every task that mounts one of its volumes.
-        let users = mounting_tasks(state, &moving.volumes, moving.target);
-        if !view.principal.rights.covers(Some(stack))
-            || users.iter().any(|task| !view.shows_task(task))
-        {
-            return Err(Denial(
-                "only an admin of the cluster may restore data that another stack uses".to_owned(),
-            ));
+                let scope = own_volume_scope(state, stack, volume);
+                Ok(prove(scope, own_volume_scope(state, stack, saved)))
+            }
         }
-        check_restored_name(state, stack, saved, volume)?;
-
-        Ok(prove(own_volume_scope(state, stack, volume), own_volume_scope(state, stack, saved)))
     }
 
     #[must_use]
@@ -118,6 +106,59 @@ impl RestoreProof {
     pub fn origin_scope(&self) -> &MountScope {
         &self.origin_scope
     }
+}
+
+/// Whose rights a restore has.
+enum RestoreAuthority {
+    Admin,
+    /// The authors of the services that use the data.
+    SpecAuthors,
+    /// A client that is no admin of the cluster.
+    Client(Principal),
+}
+
+fn find_authority(
+    state: &State,
+    restore: &VolumeRestore,
+    volume: &str,
+) -> Result<RestoreAuthority, ProofRefusal> {
+    // The leader brings the data back after `swarm restore`.
+    if restore.kind == RestoreKind::Recovery {
+        return Ok(RestoreAuthority::SpecAuthors);
+    }
+
+    match &restore.requester {
+        Requester::Cluster => Ok(RestoreAuthority::Admin),
+        // A deployer has run `swarm volume restore`, and may have lost rights since.
+        Requester::Limited { client, rights } => {
+            current_principal(state, client, rights).map(RestoreAuthority::Client)
+        }
+        // Release 0.2.0 has stored the request. A deployer may have sent it, if the stack has one.
+        Requester::Unrecorded => {
+            let origin = find_origin(state, restore, volume)?;
+            match state.access().policy(&origin.stack) {
+                Some(policy) if policy.restricted => {
+                    Ok(RestoreAuthority::Client(Principal::deployer("(unknown)", &policy.name)))
+                }
+                _ => Ok(RestoreAuthority::Admin),
+            }
+        }
+    }
+}
+
+/// `stack` owns the backup.
+fn check_restoring_client(view: &View, moving: &VolumeMove, stack: &str) -> Result<(), Denial> {
+    view.principal.require(Right::Deploy)?;
+
+    // The restore stops every task that mounts one of its volumes.
+    let users = mounting_tasks(&view.state, &moving.volumes, moving.target);
+    let stops_other_stack = users.iter().any(|task| !view.shows_task(task));
+    let owns_backup = view.principal.rights.covers(Some(stack));
+    if !owns_backup || stops_other_stack {
+        return Err(ProofRefusal::RestoresOtherStack.into());
+    }
+
+    Ok(())
 }
 
 /// A grant lets a stack mount a path or a foreign volume, but not replace it. `written` gets the
@@ -133,23 +174,24 @@ pub fn check_restored_name(
         return Ok(());
     }
 
-    let reason = "only an admin of the cluster may restore a bind, or a volume whose name does not \
-                  start with that of its stack";
-    Err(Denial(reason.to_owned()))
+    Err(ProofRefusal::RestoresForeignName.into())
 }
 
 fn find_origin<'a>(
     state: &'a State,
     restore: &VolumeRestore,
     volume: &str,
-) -> Option<&'a DataLocation> {
-    let snapshot = restore.snapshots.get(volume)?;
-    state.backups().sources().find(|source| source.repository == snapshot.repository)?.location()
+) -> Result<&'a DataLocation, ProofRefusal> {
+    let unknown = || ProofRefusal::UnknownBackup(volume.to_owned());
+    let snapshot = restore.snapshots.get(volume).ok_or_else(unknown)?;
+
+    let source = state.backups().sources().find(|source| source.repository == snapshot.repository);
+    source.and_then(|source| source.location()).ok_or_else(unknown)
 }
 
 /// The leader brings the data back for the services that use it, so it has the rights of their
 /// authors.
-fn recovery_scope(state: &State, origin: &DataLocation) -> Result<MountScope, Denial> {
+fn recovery_scope(state: &State, origin: &DataLocation) -> Result<MountScope, ProofRefusal> {
     let mut authors = BTreeSet::new();
     for primary in origin.slots.keys().filter_map(|name| state.service_named(name)) {
         let services = state.sidecars_of(&primary.current.spec).chain([primary]);

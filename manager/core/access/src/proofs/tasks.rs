@@ -1,5 +1,9 @@
 //! Proves that a process in a task gains nothing beyond the grants of its stack.
+//!
+//! Example: an admin's task in the stack `shop` binds the Docker socket. A deployer of `shop` sees
+//! that task, but may enter neither it nor its sidecars.
 
+use super::refusal::ProofRefusal;
 use crate::{
     Denial, Principal, View,
     admission::{AccountLimit, check_task_entry, namespace_group},
@@ -58,7 +62,7 @@ impl TaskProof {
 
     fn new(view: &View, task: &Task, accounts: AccountLimit) -> Result<Self, Denial> {
         check_task_entry(view, task, accounts)?;
-        let node = task.node_id.ok_or_else(|| Denial(format!("task {} has no node", task.id)))?;
+        let node = task.node_id.ok_or(ProofRefusal::Unassigned(task.id))?;
 
         let mut plain_volumes = PlainVolumes::default();
         if !view.principal.is_cluster_admin() {

@@ -3,7 +3,7 @@
 //! Example: the deployer `ann` deploys `shop_web`. An admin then adds an environment variable, and
 //! the spec stays that of `ann`. When the admin sets another image, the spec becomes the admin's.
 
-use super::{describe_excess, user_payloads};
+use super::{check_within_grants, user_payloads};
 use crate::{Admission, View, admission::missing_constraints, scaled_spec};
 use std::sync::Arc;
 use swarm_state::{
@@ -55,44 +55,69 @@ pub fn attribute_payload_version(
     changes.push(Change::update(Object::PayloadVersion(Arc::new(attributed))));
 }
 
-/// Returns the author that remains when an admin replaces `stored`. The admin takes a spec over
-/// with another image, or by an edit that itself exceeds the grants. Any other edit leaves a
-/// revocation in force.
+/// The author of a spec after an admin has edited it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UpdateAuthor<'a> {
+    /// No grant binds the spec.
+    Admin,
+    /// The spec stays the user data of this deployer.
+    Deployer(&'a str),
+}
+
+impl UpdateAuthor<'_> {
+    /// Returns the value for [`StoredSpec::limited_author`].
+    #[must_use]
+    pub fn into_limited_author(self) -> Option<String> {
+        match self {
+            Self::Admin => None,
+            Self::Deployer(name) => Some(name.to_owned()),
+        }
+    }
+}
+
+/// Decides whose spec it is when an admin replaces `stored`. The admin takes a spec over with
+/// another image, or by an edit that itself exceeds the grants. Any other edit leaves a revocation
+/// in force.
 ///
 /// A client keeps the deployed image while its label equals the stack file, and a deployer writes
 /// that label. So an image that contradicts the label stays user data.
 #[must_use]
-pub fn attribute_update(view: &View, stored: &StoredSpec, spec: &ServiceSpec) -> Option<String> {
-    let author = author_of_kept_image(stored, spec)?;
+pub fn attribute_update<'a>(
+    view: &View,
+    stored: &'a StoredSpec,
+    spec: &ServiceSpec,
+) -> UpdateAuthor<'a> {
+    let Some(deployer) = stored.limited_author.as_deref() else { return UpdateAuthor::Admin };
+
+    // The admin sets another image.
+    if image_of(spec) != image_of(&stored.spec) {
+        return UpdateAuthor::Admin;
+    }
 
     // The admin's stack file names one image, and the deployer has left another one running.
-    if let Some(label) = spec.labels.get(STACK_IMAGE_LABEL)
-        && let Some(image) = image_of(spec)
-        && !names_image(label, image)
-    {
-        return Some(author.to_owned());
+    if contradicts_image_label(spec) {
+        return UpdateAuthor::Deployer(deployer);
     }
 
     // The admin only scales or restarts the service.
     if scaled_spec(view, &stored.spec, spec).is_some() {
-        return Some(author.to_owned());
+        return UpdateAuthor::Deployer(deployer);
     }
 
     // The admin adds what no deployer could, such as a bind without a grant.
-    if adds_excess(view, author, &stored.spec, spec) {
-        return None;
+    if adds_excess(view, deployer, &stored.spec, spec) {
+        return UpdateAuthor::Admin;
     }
 
-    Some(author.to_owned())
+    // The admin adds what a deployer could too, such as an environment variable.
+    UpdateAuthor::Deployer(deployer)
 }
 
-/// Returns the deployer that wrote `stored`, unless `spec` has another image.
-fn author_of_kept_image<'a>(stored: &'a StoredSpec, spec: &ServiceSpec) -> Option<&'a str> {
-    if image_of(spec) != image_of(&stored.spec) {
-        return None;
+fn contradicts_image_label(spec: &ServiceSpec) -> bool {
+    match (spec.labels.get(STACK_IMAGE_LABEL), image_of(spec)) {
+        (Some(label), Some(image)) => !names_image(label, image),
+        _ => false,
     }
-
-    stored.limited_author.as_deref()
 }
 
 fn names_image(label: &str, image: &str) -> bool {
@@ -113,7 +138,7 @@ fn names_image(label: &str, image: &str) -> bool {
 fn adds_excess(view: &View, author: &str, old: &ServiceSpec, new: &ServiceSpec) -> bool {
     // A deployer cannot deploy outside a stack.
     let Some(stack) = stack_of(&new.labels) else { return true };
-    if describe_excess(&view.state, author, new).is_none() {
+    if check_within_grants(&view.state, author, new).is_ok() {
         return false;
     }
 
@@ -130,15 +155,20 @@ fn adds_excess(view: &View, author: &str, old: &ServiceSpec, new: &ServiceSpec) 
 /// Warns an admin whose edit lets the image of a deployer exceed the policy of its stack.
 #[must_use]
 pub fn describe_takeover(view: &View, stored: &StoredSpec, spec: &ServiceSpec) -> Option<String> {
-    let author = author_of_kept_image(stored, spec)?;
+    let author = stored.limited_author.as_deref()?;
     let stack = &view.state.access().restriction(&spec.labels)?.name;
 
-    // The spec stays user data, so the grants still bind it.
-    if attribute_update(view, stored, spec).is_some() {
+    // The deployer's image no longer runs.
+    if image_of(spec) != image_of(&stored.spec) {
         return None;
     }
 
-    let excess = describe_excess(&view.state, author, spec)?;
+    // The spec stays user data, so the grants still bind it.
+    if attribute_update(view, stored, spec) != UpdateAuthor::Admin {
+        return None;
+    }
+
+    let excess = check_within_grants(&view.state, author, spec).err()?;
     Some(format!(
         "the image that {author} has deployed now runs beyond the grants of stack {stack}: {excess}"
     ))

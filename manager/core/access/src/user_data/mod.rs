@@ -12,7 +12,8 @@
 mod authors;
 
 pub use authors::{
-    attribute_payload_version, attribute_update, complete_placement, describe_takeover,
+    UpdateAuthor, attribute_payload_version, attribute_update, complete_placement,
+    describe_takeover,
 };
 
 use crate::{
@@ -49,11 +50,14 @@ fn check_reload(state: &State, stored: &StoredSpec, task: &Task) -> Result<(), D
 
     let payload = user_payloads(state, &stored.spec, &stored.payload_versions).next();
     let author = match (SpecAuthor::of(state, stored), payload) {
+        // An admin wrote the spec and all of its files.
         (SpecAuthor::Admin, None) => return Ok(()),
+        // A deployer has updated a config of an admin's service.
         (SpecAuthor::Admin, Some((_, name))) => SpecAuthor::Deployer {
             name: name.to_owned(),
             stack: stack_of(&stored.spec.labels).unwrap_or_default().to_owned(),
         },
+        // A deployer wrote the spec, which names the files and the signal.
         (deployer, _) => deployer,
     };
     TaskProof::for_author(state, &author, task).map(drop)
@@ -63,7 +67,7 @@ fn check_reload(state: &State, stored: &StoredSpec, task: &Task) -> Result<(), D
 pub fn check_user_data(state: &State, stored: &StoredSpec) -> Result<(), Denial> {
     let spec = &*stored.spec;
     let Some((author, data)) = find_user_data(state, stored) else { return Ok(()) };
-    let Some(excess) = describe_excess(state, author, spec) else { return Ok(()) };
+    let Err(excess) = check_within_grants(state, author, spec) else { return Ok(()) };
 
     let (data, remedy) = match data {
         UserData::Spec => {
@@ -194,16 +198,29 @@ pub(crate) fn check_canary_quota(
 }
 
 /// Says in one line what keeps a deployer of its stack from deploying a stored spec.
-pub(crate) fn describe_excess(state: &State, author: &str, spec: &ServiceSpec) -> Option<String> {
-    let Some(stack) = stack_of(&spec.labels) else {
-        return Some("it belongs to no stack".to_owned());
-    };
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GrantExcess {
+    #[error("it belongs to no stack")]
+    NoStack,
+    #[error("{first}{more}{advice}")]
+    Violations { first: String, more: String, advice: String },
+    #[error(transparent)]
+    SidecarGroup(Denial),
+}
+
+/// Checks that `author` could deploy a stored spec now.
+pub(crate) fn check_within_grants(
+    state: &State,
+    author: &str,
+    spec: &ServiceSpec,
+) -> Result<(), GrantExcess> {
+    let stack = stack_of(&spec.labels).ok_or(GrantExcess::NoStack)?;
 
     let view = View { state: state.clone(), principal: Principal::deployer(author, stack) };
     let violations = Admission::of_stack(&view, stack).list_stored(spec);
     let Some(first) = violations.first() else {
         // The spec itself is within the grants, but it may share namespaces with one that is not.
-        return check_sidecar_group(&view, spec, None).err().map(|denial| denial.0);
+        return check_sidecar_group(&view, spec, None).map_err(GrantExcess::SidecarGroup);
     };
 
     let more = if violations.len() > 1 {
@@ -219,7 +236,7 @@ pub(crate) fn describe_excess(state: &State, author: &str, spec: &ServiceSpec) -
         format!("; an admin adds the grants with `{}`", grants.command(stack))
     };
 
-    Some(format!("{}{more}{advice}", first.message))
+    Err(GrantExcess::Violations { first: first.message.clone(), more, advice })
 }
 
 /// Returns each version with its author. `stack reset` ends the restriction of a stack, and with it

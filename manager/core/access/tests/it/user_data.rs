@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use swarm_access::{
     check_new_payload_data,
     user_data::{
-        attribute_payload_version, attribute_update, check_service_change, check_user_data,
-        describe_takeover,
+        UpdateAuthor, attribute_payload_version, attribute_update, check_service_change,
+        check_user_data, describe_takeover,
     },
 };
 use swarm_state::Service;
@@ -64,18 +64,14 @@ fn an_admin_takes_a_spec_over_with_another_image_or_a_further_excess() {
     let stored = written_by_deployer(world.store(&spec_with_revoked_bind())).current;
 
     for (pointer, value, author, has_warning) in [
-        (REPLICAS, json!(3), Some("ci"), false),
-        ("Env", json!(["A=b"]), Some("ci"), false),
-        ("Image", json!("other"), None, false),
-        ("CapabilityAdd", json!(["SYS_ADMIN"]), None, true),
+        (REPLICAS, json!(3), UpdateAuthor::Deployer("ci"), false),
+        ("Env", json!(["A=b"]), UpdateAuthor::Deployer("ci"), false),
+        ("Image", json!("other"), UpdateAuthor::Admin, false),
+        ("CapabilityAdd", json!(["SYS_ADMIN"]), UpdateAuthor::Admin, true),
     ] {
         let spec = parse(&with(spec_with_revoked_bind(), pointer, value));
 
-        assert_eq!(
-            attribute_update(&world.admin(), &stored, &spec).as_deref(),
-            author,
-            "{pointer}"
-        );
+        assert_eq!(attribute_update(&world.admin(), &stored, &spec), author, "{pointer}");
         assert_eq!(
             describe_takeover(&world.admin(), &stored, &spec).is_some(),
             has_warning,
