@@ -627,7 +627,7 @@ fn check_exposure(
         && !is_restore
     {
         swarm_deploy::check_project_data_kept(&old.current.spec, spec)
-            .map_err(ApiError::invalid_stack)?;
+            .map_err(|error| ApiError::invalid_stack(error.to_string()))?;
     }
 
     if step.is_some() { Ok(()) } else { crate::routes::check_service(view, spec, existing) }

@@ -18,13 +18,25 @@ const FOLDER_BYTES: i64 = 1 << 20;
 /// Each file is a mount of each container that has its bind.
 const FILE_MOUNTS_MAX: usize = 2000;
 
-/// Replaces each bind of `source`. An error says why the files cannot travel.
+/// Why the files of a bind cannot become configs.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TravelObstacle {
+    /// The client could not send them, and gives this reason.
+    #[error("{0}")]
+    NotSent(String),
+    #[error("it is an empty file that a task would fill")]
+    Placeholder,
+    #[error("the services would mount more than {FILE_MOUNTS_MAX} files")]
+    TooManyFiles,
+}
+
+/// Replaces each bind of `source`.
 pub(super) fn replace_with_configs(
     stack: &str,
     spec: &mut StackSpec,
     source: &str,
     bind: &RelativeBind,
-) -> Result<(), String> {
+) -> Result<(), TravelObstacle> {
     let containers = spec
         .services
         .iter()
@@ -33,7 +45,7 @@ pub(super) fn replace_with_configs(
         containers.map(|container| container.configs.len() + container.mounts.len()).sum();
     let uses = stack_mounts(spec).filter(|(_, mount)| mount.source == source).count();
     if present + bind.files.len() * uses > FILE_MOUNTS_MAX {
-        return Err(format!("the services would mount more than {FILE_MOUNTS_MAX} files"));
+        return Err(TravelObstacle::TooManyFiles);
     }
 
     let is_replaced = |mount: &Mount| mount.kind == MountType::Bind && mount.source == source;

@@ -38,6 +38,46 @@ enum GroupHome {
     LeftToRecords,
 }
 
+/// Why a group gets no node.
+#[derive(Debug, thiserror::Error)]
+enum HomeError {
+    #[error(
+        "node {host} may have data for {data}, and cannot be searched ({reason}); start, \
+         upgrade or remove that node, or exclude it with the constraint node.hostname!={host}"
+    )]
+    SilentNode { host: String, data: String, reason: String },
+    #[error(
+        "{data} has data on {nodes}; choose one with a constraint, or list the target in the \
+         label {SHARED_LABEL} if any will do"
+    )]
+    Ambiguous { data: String, nodes: String },
+    #[error(
+        "no node has all data and satisfies the constraints: {locations}; change the constraints, \
+         move a volume with `swarm volume move`, or copy a path and run \
+         `swarm volume adopt PATH NODE`"
+    )]
+    Scattered { locations: String },
+    #[error("the data needs one node, and none satisfies all constraints")]
+    Constrained,
+}
+
+/// The chosen node lacks a path, and no mount creates it.
+#[derive(Debug, thiserror::Error)]
+enum MissingPath {
+    #[error("the device {path} of a volume does not exist on node {host}; create that folder")]
+    Device { path: String, host: String },
+    #[error("bind {path}: node {host} lacks it, and `create_host_path` is false")]
+    Bind { path: String, host: String },
+}
+
+/// The nodes on which the users of one source may start.
+enum SourceNodes {
+    /// The source has no data yet.
+    Any,
+    /// Not empty.
+    Holders(BTreeSet<NodeId>),
+}
+
 /// Orders the nodes that could take a group. The least wins, and an earlier field weighs more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct NodeRank {
@@ -68,20 +108,26 @@ pub(super) fn choose_homes(
             }
         };
 
+        let host = inventory.state.hostname(node);
         for source in group.sources.keys() {
-            match group.describe_source(inventory, source, node) {
-                Ok(note) => plan.notes.extend(note),
-                Err(error) => plan.errors.push(error),
-            }
-
-            if !is_bind_path(source)
-                && inventory.nodes_with(source, SourceContent::Filled).contains(&node)
-            {
+            if is_bind_path(source) {
+                match group.describe_path(inventory, source, node) {
+                    Ok(note) => plan.notes.push(note),
+                    Err(error) => plan.errors.push(error.to_string()),
+                }
+            } else if inventory.nodes_with(source, SourceContent::Filled).contains(&node) {
                 reports.entry(node).or_default().push((*source).to_owned());
+
+                // The operator already knows the node of a recorded volume.
+                if !inventory.recorded_homes(source).contains(&node) {
+                    let services = group.describe();
+                    plan.notes.push(format!(
+                        "volume {source}: has data on node {host}, the node of {services}"
+                    ));
+                }
             }
         }
 
-        let host = inventory.state.hostname(node);
         for name in &group.tmpfs_users {
             plan.notes.push(format!("service {name}: shares a tmpfs, and stays on node {host}"));
         }
@@ -229,7 +275,7 @@ impl DataGroup<'_> {
         format!("{} {}", if names.len() == 1 { "service" } else { "services" }, names.join(", "))
     }
 
-    fn choose_node(&self, inventory: &Inventory<'_>) -> Result<GroupHome, String> {
+    fn choose_node(&self, inventory: &Inventory<'_>) -> Result<GroupHome, HomeError> {
         let has_only_known_volumes = self.sources.keys().all(|source| {
             !is_bind_path(source)
                 && (!inventory.recorded_homes(source).is_empty() || inventory.is_mounted(source))
@@ -249,8 +295,8 @@ impl DataGroup<'_> {
         let mut candidates = allowed.clone();
         let mut locations = Vec::new();
         for (source, is_written) in &self.sources {
-            let holders = find_holders(inventory, source, *is_written, &allowed)?;
-            if !holders.is_empty() {
+            let nodes = find_source_nodes(inventory, source, *is_written, &allowed)?;
+            if let SourceNodes::Holders(holders) = nodes {
                 candidates.retain(|node| holders.contains(node));
                 locations.push(format!("{source} is on {}", inventory.describe_nodes(&holders)));
             }
@@ -262,11 +308,8 @@ impl DataGroup<'_> {
         if candidates.len() > 1
             && let Some(source) = self.find_ambiguous_source(inventory, preferred)
         {
-            return Err(format!(
-                "{source} has data on {}; choose one with a constraint, or list the target in the \
-                 label {SHARED_LABEL} if any will do",
-                inventory.describe_nodes(&candidates)
-            ));
+            let nodes = inventory.describe_nodes(&candidates);
+            return Err(HomeError::Ambiguous { data: source.to_owned(), nodes });
         }
 
         let has_data = !locations.is_empty();
@@ -276,13 +319,9 @@ impl DataGroup<'_> {
             .min_by_key(|node| self.rank_node(inventory, *node, preferred, has_data));
         match best {
             Some(node) => Ok(GroupHome::Node(node)),
-            None if has_data => Err(format!(
-                "no node has all data and satisfies the constraints: {}; change the constraints, \
-                 move a volume with `swarm volume move`, or copy a path and run \
-                 `swarm volume adopt PATH NODE`",
-                locations.join(", ")
-            )),
-            None => Err("the data needs one node, and none satisfies all constraints".to_owned()),
+            // `/a` is on n2 and `/b` is on n3, or a constraint excludes the node of the data.
+            None if has_data => Err(HomeError::Scattered { locations: locations.join(", ") }),
+            None => Err(HomeError::Constrained),
         }
     }
 
@@ -343,27 +382,14 @@ impl DataGroup<'_> {
     }
 
     /// Returns the note for the plan.
-    fn describe_source(
+    fn describe_path(
         &self,
         inventory: &Inventory<'_>,
         source: &str,
         node: NodeId,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<String, MissingPath> {
         let host = inventory.state.hostname(node);
         let is_recorded = inventory.recorded_homes(source).contains(&node);
-
-        if !is_bind_path(source) {
-            let is_found =
-                !is_recorded && inventory.nodes_with(source, SourceContent::Filled).contains(&node);
-            if !is_found {
-                return Ok(None);
-            }
-
-            let services = self.describe();
-            return Ok(Some(format!(
-                "volume {source}: has data on node {host}, the node of {services}"
-            )));
-        }
 
         let mounts = || self.services.iter().flat_map(|spec| mounts_of(spec));
         let effect = if inventory.exists_on(source, node) || inventory.silent.contains_key(&node) {
@@ -373,30 +399,27 @@ impl DataGroup<'_> {
         } else if mounts().any(|mount| source_of(mount) == source && creates_source(mount)) {
             "is created as an empty folder"
         } else if mounts().any(|mount| bound_path(mount) == Some(source)) {
-            return Err(format!(
-                "the device {source} of a volume does not exist on node {host}; create that folder"
-            ));
+            return Err(MissingPath::Device { path: source.to_owned(), host });
         } else {
-            return Err(format!(
-                "bind {source}: node {host} lacks it, and `create_host_path` is false"
-            ));
+            return Err(MissingPath::Bind { path: source.to_owned(), host });
         };
 
         let path = inventory.project.relative_binds.get(source).map_or(source, |bind| &bind.path);
-        Ok(Some(format!("bind {path}: {effect} on node {host}, the node of {}", self.describe())))
+        Ok(format!("bind {path}: {effect} on node {host}, the node of {}", self.describe()))
     }
 }
 
-/// Returns the nodes with the data, or none for new data.
-fn find_holders(
+/// `allowed` are the nodes that satisfy the constraints of the group.
+fn find_source_nodes(
     inventory: &Inventory<'_>,
     source: &str,
     is_written: bool,
     allowed: &BTreeSet<NodeId>,
-) -> Result<BTreeSet<NodeId>, String> {
+) -> Result<SourceNodes, HomeError> {
+    // A record overrules the surveys, which also report outdated copies.
     let recorded = inventory.recorded_homes(source);
     if !recorded.is_empty() {
-        return Ok(recorded);
+        return Ok(SourceNodes::Holders(recorded));
     }
 
     let mut filled = inventory.nodes_with(source, SourceContent::Filled);
@@ -424,22 +447,21 @@ fn find_holders(
         && !is_written_and_tied
         && (filled.is_empty() || is_filled_on_folder_node)
     {
-        return Ok([node].into());
+        return Ok(SourceNodes::Holders([node].into()));
     }
 
     // A silent node does not matter if the right copy is known, or if any copy will do.
     let any_copy_will_do = !is_written && !is_relative && !filled.is_empty();
-    if deployed.is_some() || is_filled_on_folder_node || any_copy_will_do {
-        return Ok(filled);
-    }
-
+    let is_copy_known = deployed.is_some() || is_filled_on_folder_node;
     match inventory.silent.iter().find(|(node, _)| allowed.contains(node)) {
-        Some((node, reason)) => Err(format!(
-            "node {host} may have data for {source}, and cannot be searched ({reason}); start, \
-             upgrade or remove that node, or exclude it with the constraint node.hostname!={host}",
-            host = inventory.state.hostname(*node)
-        )),
-        None => Ok(filled),
+        // n3 is down at the first deployment, and Compose may have run there.
+        Some((node, reason)) if !is_copy_known && !any_copy_will_do => Err(HomeError::SilentNode {
+            host: inventory.state.hostname(*node),
+            data: source.to_owned(),
+            reason: (*reason).to_owned(),
+        }),
+        _ if filled.is_empty() => Ok(SourceNodes::Any),
+        _ => Ok(SourceNodes::Holders(filled)),
     }
 }
 

@@ -1,9 +1,13 @@
 //! Joins what the state and the nodes know about the data of a project, as far as the client may
 //! learn it.
+//!
+//! Example: the record of `shop_db` names node n1, n2 reports files in `/srv/shop`, and n3 is down.
+//! n3 is then *silent*: it may have any data. A deployer without a grant for `/srv/shop` sees that
+//! path on no node.
 
 use super::mounts::{bound_path, mounts_of, object_name, source_of, stack_mounts};
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_access::{Admission, View};
+use swarm_access::{Admission, Denial, View};
 use swarm_planner::Constraint;
 use swarm_state::{State, VolumeCopy};
 use swarm_types::{
@@ -59,6 +63,17 @@ pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<Surv
     Some(SurveyRequest { project: project.name.clone(), folder, sources, follows_links: is_admin })
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InventoryError {
+    #[error(
+        "with --compose, a stack has at most {ITEMS_MAX} each of services, mounts and \
+         constraints, and a path has at most {PATH_BYTES_MAX} bytes"
+    )]
+    TooLarge,
+    #[error(transparent)]
+    Denied(#[from] Denial),
+}
+
 pub(super) struct Inventory<'a> {
     pub(super) state: &'a State,
     pub(super) stack: &'a str,
@@ -84,10 +99,10 @@ impl<'a> Inventory<'a> {
         stack: &'a str,
         project: &'a ComposeProject,
         spec: &StackSpec,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, InventoryError> {
         check_size(project, spec)?;
         let labels = Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]);
-        let admission = Admission::of(view, &labels, None).map_err(|denial| denial.0)?;
+        let admission = Admission::of(view, &labels, None)?;
 
         let state = &view.state;
         let deployed = state
@@ -294,7 +309,7 @@ pub(super) fn owner_name(spec: &ServiceSpec) -> String {
     primary_name(&spec.labels).unwrap_or_else(|| spec.name.clone())
 }
 
-fn check_size(project: &ComposeProject, spec: &StackSpec) -> Result<(), String> {
+fn check_size(project: &ComposeProject, spec: &StackSpec) -> Result<(), InventoryError> {
     let mounts = || stack_mounts(spec).map(|(_, mount)| mount);
     let constraints = spec
         .services
@@ -324,10 +339,7 @@ fn check_size(project: &ComposeProject, spec: &StackSpec) -> Result<(), String> 
         || has_long_device
         || paths.any(|path| path.len() > PATH_BYTES_MAX)
     {
-        return Err(format!(
-            "with --compose, a stack has at most {ITEMS_MAX} each of services, mounts and \
-             constraints, and a path has at most {PATH_BYTES_MAX} bytes"
-        ));
+        return Err(InventoryError::TooLarge);
     }
 
     Ok(())

@@ -62,7 +62,7 @@ pub fn plan_project(
     let Some(project) = spec.project.take() else { return plan };
     let inventory = match Inventory::new(view, stack, &project, spec) {
         Ok(inventory) => inventory.with_surveys(surveys),
-        Err(error) => return ProjectPlan { errors: vec![error], ..plan },
+        Err(error) => return ProjectPlan { errors: vec![error.to_string()], ..plan },
     };
 
     sources::choose_sources(&inventory, spec, &mut plan);
@@ -153,9 +153,22 @@ fn make_sticky(stack: &mut StackSpec) {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "without --compose, {target} would no longer have the data in {data}; name that source in \
+     the file, or remove the service first to start without it"
+)]
+pub struct ProjectDataLeft {
+    target: String,
+    data: String,
+}
+
 /// Refuses a spec without `--compose` that would leave the data which [`plan_project`] has given to
 /// its service.
-pub fn check_project_data_kept(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), String> {
+pub fn check_project_data_kept(
+    old: &ServiceSpec,
+    new: &ServiceSpec,
+) -> Result<(), ProjectDataLeft> {
     let ends_mode =
         old.labels.contains_key(COMPOSE_LABEL) && !new.labels.contains_key(COMPOSE_LABEL);
     if !ends_mode {
@@ -165,12 +178,10 @@ pub fn check_project_data_kept(old: &ServiceSpec, new: &ServiceSpec) -> Result<(
     for claim in DataClaim::of_spec(old).filter(|claim| claim.has_home()) {
         let is_kept = mounts_of(new).any(|mount| source_of(mount) == claim.source());
         if !is_kept {
-            return Err(format!(
-                "without --compose, {} would no longer have the data in {}; name that source in \
-                 the file, or remove the service first to start without it",
-                claim.mount.target,
-                claim.source()
-            ));
+            return Err(ProjectDataLeft {
+                target: claim.mount.target.clone(),
+                data: claim.source().to_owned(),
+            });
         }
     }
 

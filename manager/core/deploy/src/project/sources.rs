@@ -5,7 +5,7 @@
 
 use super::{
     ProjectPlan,
-    files::{config_name, replace_with_configs},
+    files::{TravelObstacle, config_name, replace_with_configs},
     inventory::Inventory,
     mounts::{creates_source, mounts_mut, mounts_of, object_name, source_of, stack_mounts},
 };
@@ -26,12 +26,118 @@ struct FileSource<'a> {
     uses: Vec<(&'a ServiceSpec, &'a Mount)>,
 }
 
+/// What the nodes and the records have for a source that the stack does not mount yet.
+enum ExistingData<'a> {
+    Absent,
+    One(&'a str),
+    /// Holds the first two candidates with data.
+    Several(&'a str, &'a str),
+    /// No candidate has data, but a user had some under this name, as before `stack rm`.
+    LeftBehind(&'a str),
+}
+
+/// Why a volume or a bind of the file gets no source.
+#[derive(Debug, thiserror::Error)]
+enum SourceError {
+    #[error("both {one} and {other} have data; choose one in the file with {cure}")]
+    Ambiguous { one: String, other: String, cure: &'static str },
+    #[error(
+        "its service has data in {name}; use it with {cure} in the file, or give it up \
+         with `swarm volume forget {name}`"
+    )]
+    LeftBehind { name: String, cure: &'static str },
+    #[error(
+        "the Compose project {project} has left data in {project}_{key}; use it with \
+         COMPOSE_PROJECT_NAME={project}, or start empty with `name: {name}` in the file"
+    )]
+    OtherProject { project: String, key: String, name: String },
+    #[error(
+        "another stack writes {0}; use another folder, add `:ro`, or share it by its absolute path"
+    )]
+    OtherWriter(String),
+    #[error(
+        "cannot travel to the nodes, because {0}; deploy from a folder on a node, \
+         or put the files into the image or into a volume (`swarm volume import`)"
+    )]
+    CannotTravel(TravelObstacle),
+    #[error("this folder lacks the files that the last deployment has sent")]
+    SentFilesMissing,
+    #[error("is missing or empty, and `create_host_path` is false")]
+    NotCreated,
+    #[error(
+        "lies inside {0}, and two volumes share no files; deploy from a folder on a \
+         node, or use absolute paths"
+    )]
+    InsideVolume(String),
+}
+
 /// What a relative bind becomes.
-enum BindSource {
+enum BindSource<'a> {
     /// The client's files travel to the nodes, as read-only configs.
     Configs,
-    /// The tasks mount this path of a node, or the volume of this name.
-    Mounted(String),
+    /// The tasks bind the path in the client's folder, as in Compose.
+    Folder,
+    /// The tasks bind this path of a node. It may be in another folder than the client's.
+    ExistingPath(&'a str),
+    /// The tasks mount a volume that is named after the stack and the relative path.
+    Volume,
+}
+
+/// All that decides about one relative bind. Its *users* are the services that mount it.
+struct BindFacts<'a> {
+    /// A user mounts it without `:ro`.
+    is_written: bool,
+    /// A user and a service of another stack both write the path.
+    is_contested: bool,
+    /// A user has `create_host_path`, which is the default.
+    may_create: bool,
+    files: ClientFiles,
+    folder: ClientFolder,
+    /// A deployed user has a config from this bind.
+    has_travelled: bool,
+    /// The path that the deployed stack binds in its place, unless that path has vanished.
+    deployed_path: Option<&'a str>,
+    /// The volume of [`BindSource::Volume`] has data, or the deployed stack mounts it.
+    has_volume: bool,
+    /// The data of the nodes at this path, and at the path that Compose has mounted in its place.
+    /// Omits the data of other stacks.
+    existing: ExistingData<'a>,
+}
+
+/// What the client has at the path of the bind.
+enum ClientFiles {
+    /// The path is missing, or is an empty folder.
+    Missing,
+    /// The files can become configs.
+    Portable,
+    Unportable(TravelObstacle),
+}
+
+/// Where the folder is from which the client deploys.
+enum ClientFolder {
+    /// On a laptop. Also on a node that the constraints of a user exclude, or at a path for which
+    /// a deployer has no grant.
+    Unreachable,
+    /// On a node, where all tasks of the users can run.
+    OnNode,
+    /// On a node, but a user is global, or an earlier deployment has tied it to another node.
+    OnOtherNode,
+}
+
+/// Why a service cannot keep an anonymous volume.
+#[derive(Debug, thiserror::Error)]
+enum AnonymousVolumeError<'a> {
+    #[error(
+        "it has data in {0}; mount that as an external volume, or give it up \
+         with `swarm volume forget`"
+    )]
+    Unmounted(&'a str),
+    #[error(
+        "the anonymous volume {volume} has data for {target}, and the \
+         service has several containers; mount a named volume there, or list the path in \
+         the label {DISPOSABLE_LABEL}"
+    )]
+    SeveralContainers { volume: &'a str, target: &'a str },
 }
 
 /// A volume with a generated name, and the path at which a container has mounted it.
@@ -61,10 +167,8 @@ pub(super) fn choose_sources(
     let mut volume_paths = Vec::new();
     for (name, bind) in &project.relative_binds {
         let Some(source) = FileSource::find(inventory, &file, name) else { continue };
-        match source.replace_bind(bind, spec, &mut volume_paths) {
-            Ok(Some(note)) => plan.notes.push(format!("bind {}: {note}", bind.path)),
-            Ok(None) => {}
-            Err(error) => plan.errors.push(format!("bind {}: {error}", bind.path)),
+        if let Err(error) = source.replace_bind(bind, spec, &mut volume_paths, &mut plan.notes) {
+            plan.errors.push(format!("bind {}: {error}", bind.path));
         }
     }
 
@@ -79,7 +183,8 @@ impl<'a> FileSource<'a> {
         (!uses.is_empty()).then_some(Self { inventory, file, name, uses })
     }
 
-    fn choose_volume(&self, key: &str, notes: &mut Vec<String>) -> Result<String, String> {
+    /// Returns the name of the volume that the tasks mount for `key` of the file.
+    fn choose_volume(&self, key: &str, notes: &mut Vec<String>) -> Result<String, SourceError> {
         let inventory = self.inventory;
         let suffix = format!("_{key}");
         let of_compose = format!("{}{suffix}", inventory.project.name);
@@ -102,11 +207,16 @@ impl<'a> FileSource<'a> {
         } else if let Some(deployed) = self.find_deployed(&is_similar) {
             // An earlier deployment has taken the volume of Compose.
             deployed
-        } else if let Some(only) = self.choose_existing(&existing, &is_similar)? {
-            // The stack mounts no candidate yet, and exactly one has data.
-            only
         } else {
-            self.choose_new_volume(key)?
+            match self.judge_existing(&existing, &is_similar) {
+                // The first deployment after Compose.
+                ExistingData::One(only) => only,
+                // Both `blog_db` and `site_db` have files.
+                ExistingData::Several(one, other) => return Err(self.ambiguous(one, other)),
+                // The stack had `blog_db` before `stack rm`, and the project has another name now.
+                ExistingData::LeftBehind(name) => return Err(self.left_behind(name)),
+                ExistingData::Absent => self.choose_new_volume(key)?,
+            }
         };
 
         let has_project_name = !inventory.project.name.is_empty();
@@ -141,7 +251,7 @@ impl<'a> FileSource<'a> {
 
     /// Without its containers, nothing tells whether a project with another name came from this
     /// file. So the operator decides.
-    fn choose_new_volume(&self, key: &str) -> Result<&'a str, String> {
+    fn choose_new_volume(&self, key: &str) -> Result<&'a str, SourceError> {
         for (name, unused_key) in &self.inventory.unused_volumes {
             if unused_key.as_str() != key {
                 continue;
@@ -151,179 +261,209 @@ impl<'a> FileSource<'a> {
             if let Some(project) = project
                 && self.has_unclaimed_data(name)
             {
-                return Err(format!(
-                    "the Compose project {project} has left data in {project}_{key}; use it with \
-                     COMPOSE_PROJECT_NAME={project}, or start empty with `name: {}` in the file",
-                    self.name
-                ));
+                return Err(SourceError::OtherProject {
+                    project: project.to_owned(),
+                    key: key.to_owned(),
+                    name: self.name.to_owned(),
+                });
             }
         }
 
         Ok(self.name)
     }
 
-    /// Returns the note for the plan. `volume_paths` are the earlier sources that have become
-    /// volumes.
+    /// Edits the mounts of `spec`. `volume_paths` are the earlier sources that have become volumes.
     fn replace_bind(
         &self,
         bind: &RelativeBind,
         spec: &mut StackSpec,
         volume_paths: &mut Vec<&'a str>,
-    ) -> Result<Option<String>, String> {
+        notes: &mut Vec<String>,
+    ) -> Result<(), SourceError> {
+        let stack = self.inventory.stack;
+        let mut note = |text: String| notes.push(format!("bind {}: {text}", bind.path));
+
         let chosen = match self.choose_bind(bind)? {
-            BindSource::Configs => return self.send_as_configs(bind, spec).map(Some),
-            BindSource::Mounted(chosen) => chosen,
+            BindSource::Configs => {
+                replace_with_configs(stack, spec, self.name, bind)
+                    .map_err(SourceError::CannotTravel)?;
+                note(self.describe_configs(bind));
+                return Ok(());
+            }
+            BindSource::Folder => self.name.to_owned(),
+            BindSource::ExistingPath(path) => path.to_owned(),
+            BindSource::Volume => object_name(stack, &bind.path),
         };
-        replace_source(self.inventory.stack, spec, self.name, &chosen);
+        replace_source(stack, spec, self.name, &chosen);
 
         if is_bind_path(&chosen) {
-            if chosen == self.name {
-                return Ok(None);
+            if chosen != self.name {
+                note(format!("uses the existing path {chosen}, and not the files of this folder"));
             }
-            let note = format!("uses the existing path {chosen}, and not the files of this folder");
-            return Ok(Some(note));
+            return Ok(());
         }
 
         // `./data` has become a volume, and this bind is `./data/uploads`.
-        if let Some(parent) =
-            volume_paths.iter().find(|parent| Path::new(self.name).starts_with(parent))
-        {
-            let parent = &self.inventory.project.relative_binds[*parent].path;
-            return Err(format!(
-                "lies inside {parent}, and two volumes share no files; deploy from a folder on a \
-                 node, or use absolute paths"
-            ));
+        let path = Path::new(self.name);
+        if let Some(parent) = volume_paths.iter().find(|parent| path.starts_with(parent)) {
+            let parent = &self.inventory.project.relative_binds[*parent];
+            return Err(SourceError::InsideVolume(parent.path.clone()));
         }
         volume_paths.push(self.name);
 
-        Ok(Some(format!(
-            "becomes the volume {chosen}{}",
-            if is_filled(bind) { ", which exists, without the files of this folder" } else { "" }
-        )))
+        let warning =
+            if is_filled(bind) { ", which exists, without the files of this folder" } else { "" };
+        note(format!("becomes the volume {chosen}{warning}"));
+        Ok(())
     }
 
-    /// Returns the note for the plan.
-    fn send_as_configs(&self, bind: &RelativeBind, spec: &mut StackSpec) -> Result<String, String> {
-        let result = match self.find_obstacle(bind) {
-            Some(obstacle) => Err(obstacle),
-            None => replace_with_configs(self.inventory.stack, spec, self.name, bind),
-        };
-        if let Err(reason) = result {
-            return Err(format!(
-                "cannot travel to the nodes, because {reason}; deploy from a folder on a node, \
-                 or put the files into the image or into a volume (`swarm volume import`)"
-            ));
+    /// The first arm that matches decides.
+    fn choose_bind(&self, bind: &RelativeBind) -> Result<BindSource<'_>, SourceError> {
+        use ClientFiles::{Missing, Portable, Unportable};
+        use ClientFolder::{OnNode, OnOtherNode, Unreachable};
+
+        match self.gather_bind_facts(bind) {
+            // 1. No task writes the files, so the client has their newest version.
+
+            // `./nginx.conf:ro`, deployed from a laptop, or for a global service.
+            BindFacts {
+                is_written: false,
+                files: Portable,
+                folder: Unreachable | OnOtherNode,
+                ..
+            } => Ok(BindSource::Configs),
+            // `./nginx.conf:ro`, first deployed from a laptop, and now from a node.
+            BindFacts { is_written: false, files: Portable, has_travelled: true, .. } => {
+                Ok(BindSource::Configs)
+            }
+            // `./nginx.conf:ro` or a large `./videos:ro`, deployed from a node.
+            BindFacts {
+                is_written: false,
+                files: Portable | Unportable(_),
+                folder: OnNode | OnOtherNode,
+                ..
+            } => Ok(BindSource::Folder),
+
+            // 2. The stack keeps what an earlier deployment has chosen.
+
+            // `./data`, first deployed from `/srv/shop` on a node, and now from any folder.
+            BindFacts { deployed_path: Some(path), .. } => Ok(BindSource::ExistingPath(path)),
+            // `./data`, first deployed empty from a laptop, and now from any folder.
+            BindFacts { has_volume: true, .. } => Ok(BindSource::Volume),
+            // `./nginx.conf` without `:ro`, deployed from a laptop again.
+            BindFacts { files: Portable, folder: Unreachable, has_travelled: true, .. } => {
+                Ok(BindSource::Configs)
+            }
+
+            // 3. A node has data that the stack does not mount yet.
+
+            // Compose has filled `/srv/shop/data` on a node. The client may be anywhere.
+            BindFacts { existing: ExistingData::One(path), .. } => {
+                Ok(BindSource::ExistingPath(path))
+            }
+            // Compose mounts `/srv/old/data`, and a node has files in `/srv/shop/data` too.
+            BindFacts { existing: ExistingData::Several(one, other), .. } => {
+                Err(self.ambiguous(one, other))
+            }
+            // `stack rm` has left `/srv/old/data`, and the stack returns from another folder.
+            BindFacts { existing: ExistingData::LeftBehind(path), .. } => {
+                Err(self.left_behind(path))
+            }
+
+            // 4. No node has data for this stack.
+
+            // `./data`, and a second stack is deployed from the same folder of a node.
+            BindFacts { folder: OnNode | OnOtherNode, is_contested: true, .. } => {
+                Err(SourceError::OtherWriter(self.name.to_owned()))
+            }
+            // A new `./data`, deployed from a node.
+            BindFacts { folder: OnNode | OnOtherNode, .. } => Ok(BindSource::Folder),
+            // `./nginx.conf` without `:ro`, deployed from a laptop. The tasks cannot write it.
+            BindFacts { folder: Unreachable, files: Portable, .. } => Ok(BindSource::Configs),
+            // A large `./videos`, which only the laptop has.
+            BindFacts { folder: Unreachable, files: Unportable(obstacle), .. } => {
+                Err(SourceError::CannotTravel(obstacle))
+            }
+            // A second laptop lacks `./conf`. An empty volume would replace the deployed files.
+            BindFacts { folder: Unreachable, files: Missing, has_travelled: true, .. } => {
+                Err(SourceError::SentFilesMissing)
+            }
+            // A new `./data`, deployed from a laptop. Compose would create the folder.
+            BindFacts { folder: Unreachable, files: Missing, may_create: true, .. } => {
+                Ok(BindSource::Volume)
+            }
+            // The same with `create_host_path: false`.
+            BindFacts { folder: Unreachable, files: Missing, may_create: false, .. } => {
+                Err(SourceError::NotCreated)
+            }
         }
-
-        let count = bind.files.iter().filter(|file| file.data.is_some()).count();
-        let plural = if count == 1 { "" } else { "s" };
-        let warning = if self.is_written() { "; the tasks cannot write there" } else { "" };
-        Ok(format!("travels read-only as {count} config{plural}{warning}"))
     }
 
-    /// The first case that applies decides.
-    fn choose_bind(&self, bind: &RelativeBind) -> Result<BindSource, String> {
+    fn gather_bind_facts(&self, bind: &RelativeBind) -> BindFacts<'_> {
         let inventory = self.inventory;
-        let folder_node = self.find_folder_node();
-        let can_travel = is_filled(bind) && self.find_obstacle(bind).is_none();
-
-        // The client has the newest version of what no task writes, such as `./nginx.conf:ro`.
-        if !self.is_written() && is_filled(bind) {
-            match folder_node {
-                // Deployed from a laptop: no usable node has the folder.
-                None if can_travel => return Ok(BindSource::Configs),
-                // The files were configs before, and stay configs.
-                Some(_) if can_travel && self.has_travelled(bind) => {
-                    return Ok(BindSource::Configs);
-                }
-                // A task needs the files on another node than that of the folder.
-                Some(node) if can_travel && self.has_user_outside(node) => {
-                    return Ok(BindSource::Configs);
-                }
-                // The tasks read the folder itself, as in Compose.
-                Some(_) => return Ok(BindSource::Mounted(self.name.to_owned())),
-                // The files cannot travel, but a node may have an earlier copy.
-                None => {}
-            }
-        }
-
-        // For `./data`, the path `/srv/old/data` may be the same bind in another project folder.
-        let tail = Path::new(bind.path.trim_start_matches("./").trim_start_matches("../"));
-        let is_similar = |name: &str| {
-            let path = Path::new(name);
-            let has_tail = tail.file_name().is_none() || path.ends_with(tail);
-            let is_in_other_folder =
-                is_bind_path(name) && !path.starts_with(&inventory.project.folder);
-            name == self.name || (has_tail && is_in_other_folder)
-        };
-
-        // The stack already mounts a path, and keeps it.
-        let deployed_path = if inventory.is_mounted(self.name) {
-            Some(self.name)
-        } else {
-            self.find_deployed(&is_similar)
-        };
-        if let Some(path) = deployed_path {
-            // The operator may have moved the folder. A path that no node has stays only if a
-            // record shows data there, and the client's folder has no files.
-            let is_current =
-                !inventory.is_missing(path) || (!is_filled(bind) && inventory.has_data(path));
-            if is_current {
-                return Ok(BindSource::Mounted(path.to_owned()));
-            }
-        }
-
-        // An earlier deployment has turned the bind into a volume.
         let volume = object_name(inventory.stack, &bind.path);
-        if inventory.has_data(&volume) || inventory.is_mounted(&volume) {
-            return Ok(BindSource::Mounted(volume));
-        }
 
-        // An earlier deployment has sent the files, although the bind lacks `:ro`.
-        if folder_node.is_none() && can_travel && self.has_travelled(bind) {
-            return Ok(BindSource::Configs);
-        }
+        // A bind such as `.` has no name by which to recognize a record.
+        let tail = Path::new(bind.path.trim_start_matches("./").trim_start_matches("../"));
+        let is_similar = |name: &str| self.may_be_same_bind(tail, name);
+        let is_similar_record = |name: &str| tail.file_name().is_some() && is_similar(name);
+        let with_data = self.find_existing(self.name, &is_similar);
 
-        // A node has data at this path, or at the path that Compose has mounted. A bind such as `.`
-        // has no name by which to recognize a record.
-        let existing = self.find_existing(self.name, &is_similar);
-        let is_recorded_before = |name: &str| tail.file_name().is_some() && is_similar(name);
-        if let Some(path) = self.choose_existing(&existing, &is_recorded_before)? {
-            return Ok(BindSource::Mounted(path.to_owned()));
-        }
-
-        // The stack has no data for this bind yet.
-        match folder_node {
-            // A second stack is deployed from the same folder.
-            Some(_) if self.is_written() && inventory.has_other_writer(self.name) => Err(format!(
-                "another stack writes {}; use another folder, add `:ro`, or share it by its \
-                 absolute path",
-                self.name
-            )),
-            // Deployed on a node: the bind stays as in Compose.
-            Some(_) => Ok(BindSource::Mounted(self.name.to_owned())),
-            // Only the client has the files. `send_as_configs` refuses those that cannot travel.
-            None if is_filled(bind) => Ok(BindSource::Configs),
-            // An empty volume would take the place of the deployed files.
-            None if self.has_travelled(bind) => {
-                Err("this folder lacks the files that the last deployment has sent".to_owned())
-            }
-            // An empty or missing `./data` on a laptop, which Compose would create.
-            None if self.uses.iter().any(|(_, mount)| creates_source(mount)) => {
-                Ok(BindSource::Mounted(volume))
-            }
-            None => Err("is missing or empty, and `create_host_path` is false".to_owned()),
+        BindFacts {
+            is_written: self.is_written(),
+            is_contested: self.is_written() && inventory.has_other_writer(self.name),
+            may_create: self.uses.iter().any(|(_, mount)| creates_source(mount)),
+            files: self.classify_files(bind),
+            folder: self.locate_folder(),
+            has_travelled: self.has_travelled(bind),
+            deployed_path: self.find_deployed_path(bind, &is_similar),
+            has_volume: inventory.has_data(&volume) || inventory.is_mounted(&volume),
+            existing: self.judge_existing(&with_data, &is_similar_record),
         }
     }
 
-    /// Returns the node with the client's folder, if all users may bind the path there.
-    fn find_folder_node(&self) -> Option<NodeId> {
-        let inventory = self.inventory;
-        let node = inventory.project_node?;
+    /// For `./data`, whose `tail` is `data`, the path `/srv/old/data` may be the same bind in
+    /// another folder of the project.
+    fn may_be_same_bind(&self, tail: &Path, name: &str) -> bool {
+        let path = Path::new(name);
+        let has_tail = tail.file_name().is_none() || path.ends_with(tail);
+        let is_in_other_folder =
+            is_bind_path(name) && !path.starts_with(&self.inventory.project.folder);
 
-        let is_usable = inventory.may_read(self.name)
-            && self.uses.iter().all(|(spec, _)| inventory.allows(spec, node));
-        is_usable.then_some(node)
+        name == self.name || (has_tail && is_in_other_folder)
+    }
+
+    fn find_deployed_path(
+        &self,
+        bind: &RelativeBind,
+        is_similar: &dyn Fn(&str) -> bool,
+    ) -> Option<&'a str> {
+        let inventory = self.inventory;
+        let path = if inventory.is_mounted(self.name) {
+            self.name
+        } else {
+            self.find_deployed(is_similar)?
+        };
+
+        // The operator may have moved the folder. A path that no node has stays only if a record
+        // shows data there, and the client's folder has no files.
+        let is_current =
+            !inventory.is_missing(path) || (!is_filled(bind) && inventory.has_data(path));
+        is_current.then_some(path)
+    }
+
+    fn locate_folder(&self) -> ClientFolder {
+        let inventory = self.inventory;
+        let Some(node) = inventory.project_node else { return ClientFolder::Unreachable };
+
+        let is_allowed = self.uses.iter().all(|(spec, _)| inventory.allows(spec, node));
+        if !is_allowed || !inventory.may_read(self.name) {
+            ClientFolder::Unreachable
+        } else if self.has_user_outside(node) {
+            ClientFolder::OnOtherNode
+        } else {
+            ClientFolder::OnNode
+        }
     }
 
     /// Whether a user is global, or is tied to another node.
@@ -338,10 +478,9 @@ impl<'a> FileSource<'a> {
         self.uses.iter().any(|(_, mount)| !mount.read_only)
     }
 
-    /// Says why the files cannot travel as configs.
-    fn find_obstacle(&self, bind: &RelativeBind) -> Option<String> {
-        if let Some(obstacle) = &bind.obstacle {
-            return Some(obstacle.clone());
+    fn classify_files(&self, bind: &RelativeBind) -> ClientFiles {
+        if let Some(reason) = &bind.obstacle {
+            return ClientFiles::Unportable(TravelObstacle::NotSent(reason.clone()));
         }
 
         // The operator has run `touch acme.json`, and a config would be read-only.
@@ -349,10 +488,10 @@ impl<'a> FileSource<'a> {
             file.path.is_empty() && file.data.as_ref().is_some_and(|data| data.is_empty())
         });
         if is_empty_file && self.is_written() {
-            return Some("it is an empty file that a task would fill".to_owned());
+            return ClientFiles::Unportable(TravelObstacle::Placeholder);
         }
 
-        None
+        if bind.files.is_empty() { ClientFiles::Missing } else { ClientFiles::Portable }
     }
 
     /// Whether a deployed service has a config from this bind.
@@ -375,6 +514,14 @@ impl<'a> FileSource<'a> {
                 config.config_name == config_name(self.inventory.stack, bind, &file)
             })
         })
+    }
+
+    fn describe_configs(&self, bind: &RelativeBind) -> String {
+        let count = bind.files.iter().filter(|file| file.data.is_some()).count();
+        let plural = if count == 1 { "" } else { "s" };
+        let warning = if self.is_written() { "; the tasks cannot write there" } else { "" };
+
+        format!("travels read-only as {count} config{plural}{warning}")
     }
 
     /// Whether no other mount of the file names it.
@@ -433,22 +580,16 @@ impl<'a> FileSource<'a> {
         })
     }
 
-    /// Refuses to guess between two sources, and to ignore a record that `stack rm` has left.
-    fn choose_existing<'n>(
-        &self,
+    /// `existing` are the candidates with data.
+    fn judge_existing<'n>(
+        &'n self,
         existing: &BTreeSet<&'n str>,
         is_similar: &dyn Fn(&str) -> bool,
-    ) -> Result<Option<&'n str>, String> {
+    ) -> ExistingData<'n> {
         let inventory = self.inventory;
-        let cure = if is_bind_path(self.name) { "an absolute path" } else { "`name`" };
-
-        match Vec::from_iter(existing)[..] {
-            [only] => return Ok(Some(*only)),
-            [one, other, ..] => {
-                return Err(format!(
-                    "both {one} and {other} have data; choose one in the file with {cure}"
-                ));
-            }
+        match Vec::from_iter(existing.iter().copied())[..] {
+            [only] => return ExistingData::One(only),
+            [one, other, ..] => return ExistingData::Several(one, other),
             [] => {}
         }
 
@@ -466,13 +607,22 @@ impl<'a> FileSource<'a> {
         });
 
         match left_behind {
-            Some(record) => Err(format!(
-                "its service has data in {name}; use it with {cure} in the file, or give it up \
-                 with `swarm volume forget {name}`",
-                name = record.name
-            )),
-            None => Ok(None),
+            Some(record) => ExistingData::LeftBehind(&record.name),
+            None => ExistingData::Absent,
         }
+    }
+
+    fn ambiguous(&self, one: &str, other: &str) -> SourceError {
+        SourceError::Ambiguous { one: one.to_owned(), other: other.to_owned(), cure: self.cure() }
+    }
+
+    fn left_behind(&self, name: &str) -> SourceError {
+        SourceError::LeftBehind { name: name.to_owned(), cure: self.cure() }
+    }
+
+    /// Says how the file selects a source.
+    fn cure(&self) -> &'static str {
+        if is_bind_path(self.name) { "an absolute path" } else { "`name`" }
     }
 }
 
@@ -513,11 +663,8 @@ fn keep_anonymous_volumes(
     let name = &spec.name;
 
     if let Some(record) = find_unmounted_record(inventory, spec, &volumes) {
-        plan.errors.push(format!(
-            "service {name}: it has data in {}; mount that as an external volume, or give it up \
-             with `swarm volume forget`",
-            record.name
-        ));
+        let error = AnonymousVolumeError::Unmounted(&record.name);
+        plan.errors.push(format!("service {name}: {error}"));
     }
 
     let has_replicas = spec.mode.is_global()
@@ -528,11 +675,8 @@ fn keep_anonymous_volumes(
         let had_replicas =
             volumes.iter().any(|other| other.target == target && other.source != source);
         if has_replicas || had_replicas {
-            plan.errors.push(format!(
-                "service {name}: the anonymous volume {source} has data for {target}, and the \
-                 service has several containers; mount a named volume there, or list the path in \
-                 the label {DISPOSABLE_LABEL}"
-            ));
+            let error = AnonymousVolumeError::SeveralContainers { volume: source, target };
+            plan.errors.push(format!("service {name}: {error}"));
             return;
         }
 
