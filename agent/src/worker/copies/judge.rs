@@ -1,12 +1,15 @@
 //! Decides the condition of a copy from its claim and from what the host has. Performs no I/O.
+//!
+//! Example: the first check of `db_data` writes a marker. The operator later deletes the volume,
+//! and creates one with the same name. That one has no marker, so the copy is lost.
 
 use crate::executor::CopyObservation;
 use std::time::Duration;
 use swarm_types::{
     Timestamp,
-    claims::{ClaimedCopy, CopyCondition, CopyRole},
+    claims::{ClaimedCopy, CopyCondition, CopyRole, is_bind_path},
 };
-use swarm_volumes::{CopyMarker, VolumeDirectory};
+use swarm_volumes::{CopyMarker, VolumeDirectory, import_staging_name};
 
 #[derive(Debug, PartialEq)]
 pub(super) struct CopyVerdict {
@@ -14,6 +17,45 @@ pub(super) struct CopyVerdict {
     /// Must be on the disk before the condition is reported. Otherwise the next check would find a
     /// loss.
     pub(super) new_marker: Option<CopyMarker>,
+}
+
+/// Why a task must not start on a copy.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StartRefusal {
+    #[error(
+        "volume {name} has an unfinished import: wait for it, repeat it, or remove volume {staging}"
+    )]
+    Importing { name: String, staging: String },
+    /// The copy is lost or superseded.
+    #[error("{cause}: {advice}")]
+    Unusable { cause: String, advice: String },
+}
+
+/// `expects_data` tells whether the task's assignment lists the volume as existing.
+pub(super) fn judge_start(
+    claim: &ClaimedCopy,
+    observed: CopyObservation,
+    expects_data: bool,
+    host: &str,
+) -> Result<(), StartRefusal> {
+    let name = &claim.name;
+    let is_bind_with_data = is_bind_path(name)
+        && claim.role == CopyRole::Current
+        && claim.condition == CopyCondition::Present;
+    let must_exist = expects_data || is_bind_with_data;
+    let condition = judge_copy(claim, observed, true).condition;
+
+    match condition.explain(name, host) {
+        // The task needs the data, and an import has yet to install the files.
+        _ if must_exist && observed == CopyObservation::Importing => {
+            Err(StartRefusal::Importing { name: name.clone(), staging: import_staging_name(name) })
+        }
+        // A task that expects no data here may start with an empty volume.
+        Some(_) if condition == CopyCondition::Lost && !must_exist => Ok(()),
+        // The volume was deleted or has moved away: the task would run on empty or old data.
+        Some((cause, advice)) => Err(StartRefusal::Unusable { cause, advice }),
+        None => Ok(()),
+    }
 }
 
 /// `is_mounted` tells whether a task that has not ended mounts the copy.

@@ -13,7 +13,7 @@
 mod judge;
 mod monitor;
 
-use crate::executor::{CopyObservation, Executor, ExecutorError};
+use crate::executor::{Executor, ExecutorError};
 use monitor::CopyMonitor;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -84,33 +84,10 @@ impl NodeCopies {
             // The cluster has no record that the host could contradict.
             let Some(claim) = self.find_claim(task, name) else { continue };
 
-            let is_bind_with_data = is_bind_path(name)
-                && claim.role == CopyRole::Current
-                && claim.condition == CopyCondition::Present;
-            let must_exist = task.existing_volumes.contains_key(name) || is_bind_with_data;
+            let expects_data = task.existing_volumes.contains_key(name);
             let observed = self.executor.local_data().observe_copy(name).await?;
-
-            // The task needs the data, and an import has yet to install the files.
-            if must_exist && observed == CopyObservation::Importing {
-                let advice = format!(
-                    "wait for it, repeat it, or remove volume {}",
-                    swarm_volumes::import_staging_name(name)
-                );
-                return Err(ExecutorError::Rejected(format!(
-                    "volume {name} has an unfinished import: {advice}"
-                )));
-            }
-
-            // A task that expects no data here may start with an empty volume.
-            let condition = judge::judge_copy(&claim, observed, true).condition;
-            if condition == CopyCondition::Lost && !must_exist {
-                continue;
-            }
-
-            // The copy is lost or superseded: the task would run on empty or old data.
-            if let Some((cause, advice)) = condition.explain(name, host) {
-                return Err(ExecutorError::Rejected(format!("{cause}: {advice}")));
-            }
+            judge::judge_start(&claim, observed, expects_data, host)
+                .map_err(|refusal| ExecutorError::Rejected(refusal.to_string()))?;
         }
 
         Ok(())
@@ -142,7 +119,7 @@ impl NodeCopies {
 /// Returns the volumes and paths whose condition may prevent the start of the task.
 fn data_to_check(task: &AssignedTask, spec: &SharedSpec) -> BTreeSet<String> {
     let is_global = task.slot == 0;
-    let mut names = if is_global { BTreeSet::new() } else { mounted_data(task, spec, false) };
+    let mut names = if is_global { BTreeSet::new() } else { mounted_data(task, spec) };
 
     // A bind whose source the executor does not create fails by itself if its path is missing.
     names.retain(|name| !is_bind_path(name) || creates_source(spec, name));
@@ -194,28 +171,33 @@ pub(super) fn written_data(
     spec: &SharedSpec,
     view: &AgentView,
 ) -> BTreeSet<String> {
-    let mut names = mounted_data(task, spec, true);
+    let mut names = claimed_data(task, spec, |claim| claim.writes());
 
     let Some(primary) = task.primary.and_then(|id| view.tasks.get(&id)) else { return names };
     let Some(primary_spec) = view.specs.get(&primary.spec) else { return names };
 
     let shared_access = SidecarSharing::of(&spec.service_labels).volumes;
     if shared_access.is_some_and(|access| access != VolumeAccess::ReadOnly) {
-        names.extend(mounted_data(primary, primary_spec, true));
+        names.extend(claimed_data(primary, primary_spec, |claim| claim.writes()));
     }
     names
 }
 
+/// Returns the data that the task reads or writes through its own mounts.
+pub(super) fn mounted_data(task: &AssignedTask, spec: &SharedSpec) -> BTreeSet<String> {
+    claimed_data(task, spec, |_| true)
+}
+
 /// Returns the names that the planner gives the task's data. Ignores the labels, because those in a
 /// template may be outdated.
-pub(super) fn mounted_data(
+fn claimed_data(
     task: &AssignedTask,
     spec: &SharedSpec,
-    only_written: bool,
+    selects: fn(DataClaim<'_>) -> bool,
 ) -> BTreeSet<String> {
     let labels = Labels::new();
     let claims = DataClaim::of_template(&spec.template, &labels)
-        .filter(|claim| claim.has_home() && (claim.writes() || !only_written));
+        .filter(|claim| claim.has_home() && selects(*claim));
 
     claims
         .filter_map(|claim| {

@@ -1,5 +1,8 @@
 //! Checks each claimed copy when it may have changed, and publishes the conditions that the
 //! managers do not know.
+//!
+//! Example: the engine announces the removal of `db_data`. The monitor finds the copy lost, and
+//! repeats that report every two seconds until the claim from the managers shows the loss.
 
 use super::{
     NodeClaims, PendingReports,
@@ -25,7 +28,21 @@ pub(super) struct CopyMonitor {
     pub(super) claims_rx: watch::Receiver<NodeClaims>,
     pub(super) reports_tx: watch::Sender<PendingReports>,
     /// The copies that need no check while their claim and their use by a task stay the same.
-    pub(super) settled: BTreeMap<String, (ClaimedCopy, bool)>,
+    pub(super) settled: BTreeMap<String, CheckInput>,
+}
+
+#[derive(PartialEq)]
+pub(super) struct CheckInput {
+    claim: ClaimedCopy,
+    is_mounted: bool,
+}
+
+#[derive(PartialEq)]
+enum NextCheck {
+    /// After [`REPEAT_INTERVAL`].
+    Soon,
+    /// The copy is *settled*: it waits for a change, or for the next full check.
+    OnChange,
 }
 
 impl CopyMonitor {
@@ -49,9 +66,10 @@ impl CopyMonitor {
             }
 
             let claims = self.claims_rx.borrow_and_update().clone();
-            let are_all_settled = self.check_copies(&claims).await;
-            let due =
-                if are_all_settled { full_check_at } else { Instant::now() + REPEAT_INTERVAL };
+            let due = match self.check_copies(&claims).await {
+                NextCheck::Soon => Instant::now() + REPEAT_INTERVAL,
+                NextCheck::OnChange => full_check_at,
+            };
             if claims.copies.is_empty() {
                 return;
             }
@@ -82,14 +100,14 @@ impl CopyMonitor {
         }
     }
 
-    /// Returns whether all copies are settled.
-    async fn check_copies(&mut self, claims: &NodeClaims) -> bool {
+    /// Returns the earliest check that a copy needs.
+    async fn check_copies(&mut self, claims: &NodeClaims) -> NextCheck {
         let mut previous = std::mem::take(&mut self.settled);
         let mut reports = PendingReports::new();
 
         for claim in claims.copies.iter() {
             let is_mounted = claims.mounted.contains(&claim.name);
-            let input = (claim.clone(), is_mounted);
+            let input = CheckInput { claim: claim.clone(), is_mounted };
 
             // An expected copy may not exist yet, and an unchanged copy stays settled.
             let is_expected = claim.role == CopyRole::Expected;
@@ -98,21 +116,20 @@ impl CopyMonitor {
                 continue;
             }
 
-            let is_settled = match self.check_copy(claim, is_mounted, &mut reports).await {
-                Ok(is_settled) => is_settled,
+            let next_check = match self.check_copy(claim, is_mounted, &mut reports).await {
+                Ok(next_check) => next_check,
                 // The pending reports stay as they are until the engine returns.
-                Err(ExecutorError::Unreachable { .. }) => return false,
+                Err(ExecutorError::Unreachable { .. }) => return NextCheck::Soon,
                 Err(error) => {
                     tracing::warn!(
                         volume = %claim.name,
                         error = %crate::chain(&error),
                         "the condition of a volume is unknown"
                     );
-                    // After a final error, the copy waits for a change or for the next full check.
-                    !error.is_temporary()
+                    if error.is_temporary() { NextCheck::Soon } else { NextCheck::OnChange }
                 }
             };
-            if is_settled {
+            if next_check == NextCheck::OnChange {
                 self.settled.insert(claim.name.clone(), input);
             }
         }
@@ -122,16 +139,17 @@ impl CopyMonitor {
             *pending = reports;
             !pending.is_empty()
         });
-        self.settled.len() == claims.copies.len()
+
+        let are_all_settled = self.settled.len() == claims.copies.len();
+        if are_all_settled { NextCheck::OnChange } else { NextCheck::Soon }
     }
 
-    /// Returns whether the copy is settled.
     async fn check_copy(
         &self,
         claim: &ClaimedCopy,
         is_mounted: bool,
         reports: &mut PendingReports,
-    ) -> Result<bool, ExecutorError> {
+    ) -> Result<NextCheck, ExecutorError> {
         let data = self.executor.local_data();
         let observed = data.observe_copy(&claim.name).await?;
         let claim_with_pending = with_pending_condition(claim, &self.reports_tx.borrow());
@@ -147,12 +165,14 @@ impl CopyMonitor {
             let report =
                 CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition };
             reports.insert(claim.name.clone(), report);
-            return Ok(false);
+            return Ok(NextCheck::Soon);
         }
 
         // A lost or importing copy may return without an event, which matters if it is current.
         let may_return = condition == CopyCondition::Lost || observed == CopyObservation::Importing;
-        let needs_polling = claim.role == CopyRole::Current && may_return;
-        Ok(!needs_polling)
+        match claim.role {
+            CopyRole::Current if may_return => Ok(NextCheck::Soon),
+            _ => Ok(NextCheck::OnChange),
+        }
     }
 }

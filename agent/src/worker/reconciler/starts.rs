@@ -121,7 +121,7 @@ impl Reconciler {
                 if !state.is_terminal()
                     && let Some(spec) = self.view.specs.get(&task.spec)
                 {
-                    claims.mounted.extend(mounted_data(task, spec, false));
+                    claims.mounted.extend(mounted_data(task, spec));
                 }
             }
 
