@@ -18,12 +18,14 @@ const INDEX: &str = "index.html";
 fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let dist = Path::new(DIST);
+
     // Cargo runs a script again if a watched path is missing, or newer than the start of the last
     // run. A read-only tree only builds slower.
     if fs::create_dir(dist).is_ok() {
         File::open(dist)?.set_modified(UNIX_EPOCH)?;
     }
     println!("cargo::rerun-if-changed={DIST}\ncargo::rerun-if-changed={STUB}");
+
     let files = if dist.join(INDEX).exists() { list_files(dist)? } else { vec![STUB.into()] };
     let mut rows = String::new();
     for (index, file) in files.iter().enumerate() {
@@ -31,16 +33,19 @@ fn main() -> Result<(), Box<dyn Error>> {
         let content_type = content_type(path).ok_or_else(|| {
             format!("manager/build.rs has no content type for {}", path.display())
         })?;
+
         let bytes = fs::read(file)?;
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&bytes)?;
         fs::write(out.join(format!("{index}.gz")), encoder.finish()?)?;
         fs::write(out.join(index.to_string()), bytes)?;
+
         let contents =
             format!(r#"plain: include_bytes!("{index}"), gzip: include_bytes!("{index}.gz")"#);
         rows +=
             &format!("WebFile {{ path: {path:?}, content_type: {content_type:?}, {contents} }},\n");
     }
+
     Ok(fs::write(out.join("web_files.rs"), format!("[{rows}]"))?)
 }
 

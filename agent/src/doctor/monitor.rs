@@ -123,13 +123,12 @@ mod tests {
                 let due = self.monitor.record_round(&probed, &sizes);
                 if !due.is_empty() {
                     self.queries += 1;
-                    self.monitor.record_query(
-                        &due,
-                        due.iter()
-                            .filter(|_| is_connected)
-                            .map(|path| (*path, String::new()))
-                            .collect(),
-                    );
+                    let failed = if is_connected {
+                        due.iter().map(|path| (*path, String::new())).collect()
+                    } else {
+                        NamedPaths::default()
+                    };
+                    self.monitor.record_query(&due, failed);
                 }
                 self.status_changes += usize::from(before != self.monitor.failed);
                 self.probes_per_round_max = self.probes_per_round_max.max(probed.len());

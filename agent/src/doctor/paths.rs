@@ -93,8 +93,10 @@ pub(super) struct PeerPath {
 #[cfg(test)]
 impl PeerPath {
     pub(super) fn sample(remote_port: u16) -> Self {
-        let [local, remote] = [0, remote_port].map(|port| ([192, 0, 2, 1], port).into());
+        let local = ([192, 0, 2, 1], 0).into();
+        let remote = ([192, 0, 2, 1], remote_port).into();
         let node = NodeId::from_random([1; 16]);
+
         Self {
             transport: Transport::Vxlan,
             node,

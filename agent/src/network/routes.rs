@@ -26,7 +26,12 @@ pub(super) struct ContainerRoutes {
 
 impl ContainerRoutes {
     pub(super) fn addresses(&self, ipv4: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> TaskAddresses {
-        TaskAddresses { ipv4, ipv6: ipv6.zip(self.gateway_ipv6) }
+        match (ipv6, self.gateway_ipv6) {
+            (Some(address), Some(gateway)) => {
+                TaskAddresses { ipv4, ipv6: Some((address, gateway)) }
+            }
+            _ => TaskAddresses { ipv4, ipv6: None },
+        }
     }
 }
 

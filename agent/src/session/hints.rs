@@ -43,6 +43,7 @@ impl HintListener {
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) {
         let mut backoff = BIND_BACKOFF;
+
         loop {
             match self.receive().await {
                 Ok(addr) => {
@@ -54,6 +55,7 @@ impl HintListener {
                         );
                         self.hint_tx.send_replace(addr);
                     }
+
                     sleep(HINT_INTERVAL_MIN).await;
                 }
                 Err(error) => {

@@ -125,6 +125,7 @@ pub(super) async fn wait_for_end(
     let mut responded_at = Instant::now();
     while !status.phase.is_terminal() {
         tokio::time::sleep(POLL_INTERVAL).await;
+
         match cli.api.get::<Vec<VolumeMoveStatus>>(paths::LIST_VOLUME_MOVES).await {
             Ok(moves) => {
                 responded_at = Instant::now();
@@ -143,6 +144,7 @@ pub(super) async fn wait_for_end(
             }
         }
     }
+
     Ok(status)
 }
 

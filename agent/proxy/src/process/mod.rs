@@ -99,7 +99,10 @@ pub fn run(flags: &Flags) -> Result<(), StartError> {
     );
     let (predecessor, fds) = open_listeners(flags)?;
 
-    let ids = flags.uid.zip(flags.gid);
+    let ids = match (flags.uid, flags.gid) {
+        (Some(uid), Some(gid)) => Some((uid, gid)),
+        _ => None,
+    };
     privileges::drop_root(ids).map_err(StartError::Privileges)?;
 
     // Static text needs no reference count, for which all requests would contend.

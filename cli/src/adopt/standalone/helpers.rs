@@ -204,5 +204,6 @@ async fn create_helper(
         },
         "NetworkingConfig": {"EndpointsConfig": {network: {"IPAMConfig": addresses}}},
     });
+
     Ok(socket.post("/containers/create").query("name", name).json(&body).finish().await?)
 }

@@ -146,7 +146,7 @@ mod tests {
             assert_eq!(KeyRing::parse(&wrapping_keys.text()), Some(wrapping_keys.clone()));
             assert_eq!(
                 wrapping_keys.active_key(),
-                wrapping_keys.all.first().filter(|_| is_sealing)
+                if is_sealing { wrapping_keys.all.first() } else { None }
             );
         }
         for text in ["", "sealing\nx", "other\n"] {

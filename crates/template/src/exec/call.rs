@@ -161,6 +161,7 @@ impl<'t> Renderer<'t> {
         operand: &'t Operand,
     ) -> ExecResult<Item> {
         self.at(Location::Operand(operand));
+
         let item = match operand {
             Operand::Dot { .. } => dot.clone(),
             Operand::Nil { .. } => {
@@ -178,6 +179,7 @@ impl<'t> Renderer<'t> {
             }
             _ => return self.literal(expected, operand),
         };
+
         self.validate(item, expected)
     }
 

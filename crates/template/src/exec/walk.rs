@@ -181,6 +181,7 @@ impl<'t> Renderer<'t> {
 
     fn node(&mut self, dot: &Item, node: &'t Node) -> ExecResult<Flow> {
         self.at(Location::Node(node));
+
         match node {
             Node::Text { text, .. } => self.write(text)?,
             Node::Action { pipe, .. } => {
@@ -204,6 +205,7 @@ impl<'t> Renderer<'t> {
             Node::Break { .. } => return Ok(Flow::Break),
             Node::Continue { .. } => return Ok(Flow::Continue),
         }
+
         Ok(Flow::Next)
     }
 

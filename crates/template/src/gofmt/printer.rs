@@ -294,6 +294,7 @@ impl Printer {
             'U' => unicode(flags, magnitude, negative),
             _ => return self.bad_verb(Some(value), verb),
         };
+
         self.text.push_str(&text);
     }
 

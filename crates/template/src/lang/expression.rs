@@ -167,6 +167,7 @@ impl Parser<'_> {
     fn term(&mut self) -> ParseResult<Option<Operand>> {
         let token = self.next_non_space();
         let pos = token.pos;
+
         Ok(Some(match token.kind {
             Kind::Identifier => {
                 if !(self.is_function)(&token.text) {

@@ -285,6 +285,7 @@ impl Parser<'_> {
                 Node::Action { pos, pipe: self.pipeline("command", Kind::RightDelim)? }
             }
         };
+
         Ok(Item::Node(node))
     }
 

@@ -131,7 +131,8 @@ pub(crate) fn normalize_grant(grant: &Grant) -> Result<Grant, InvalidGrant> {
             (value.parse::<HostOption>().ok().map(|option| option.to_string()), "one of ")
         }
         GrantKind::Global | GrantKind::Managers | GrantKind::HostAccess => {
-            (value.is_empty().then(String::new), "no value")
+            let normal = if value.is_empty() { Some(String::new()) } else { None };
+            (normal, "no value")
         }
     };
     if let Some(value) = normal

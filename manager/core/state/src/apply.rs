@@ -300,6 +300,7 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::User(user) => Arc::make_mut(user).api.version = version,
         Object::Spec(_) | Object::ServiceHistory(_) | Object::AuditRecord(_) => {}
     }
+
     object
 }
 

@@ -415,6 +415,7 @@ impl Attachments {
         attachment: &Attachment,
     ) -> bool {
         let addresses = attachment.addresses.iter().map(IpNet::addr).collect();
+
         match managers.attach(wire_request(network, &attachment.request, addresses)).await {
             Ok(AttachResponse::Attached { task, .. }) => {
                 self.record_verification(attachment.task, task == attachment.task);

@@ -76,10 +76,9 @@ impl<'a> CostModel<'a> {
             Object::Service(service) => {
                 let may_roll_back = rollback_target(self.state, service).is_some();
                 let fallback = if may_roll_back { service.previous.as_ref() } else { None };
-                for (measure, amount) in service
-                    .active_specs()
-                    .chain(fallback)
-                    .flat_map(|stored| self.spec_cost(service, stored).0)
+                let specs = service.active_specs().chain(fallback);
+
+                for (measure, amount) in specs.flat_map(|stored| self.spec_cost(service, stored).0)
                 {
                     cost.0.insert(measure, amount.max(cost.get(measure)));
                 }
@@ -101,6 +100,7 @@ impl<'a> CostModel<'a> {
             ),
             _ => {}
         }
+
         cost
     }
 

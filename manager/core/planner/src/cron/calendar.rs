@@ -130,11 +130,19 @@ impl LocalTime {
 impl CronDateTime for LocalTime {
     fn to_civil(&self) -> CivilDateTime {
         let time = &self.zoned;
-        let [month, day, hour, minute, second] =
-            [time.month(), time.day(), time.hour(), time.minute(), time.second()]
-                .map(|part| part.unsigned_abs().into());
-        let date = CivilDate::from_parts_unchecked(time.year().into(), month, day);
-        CivilDateTime::new(date, CivilTime::from_parts_unchecked(hour, minute, second))
+        let part = |value: i8| value.unsigned_abs().into();
+
+        let date = CivilDate::from_parts_unchecked(
+            time.year().into(),
+            part(time.month()),
+            part(time.day()),
+        );
+        let time_of_day = CivilTime::from_parts_unchecked(
+            part(time.hour()),
+            part(time.minute()),
+            part(time.second()),
+        );
+        CivilDateTime::new(date, time_of_day)
     }
 
     fn civil_weekday(&self) -> Weekday {
@@ -179,10 +187,14 @@ impl CronDateTime for LocalTime {
 }
 
 fn to_datetime(civil: CivilDateTime) -> Option<DateTime> {
-    let [month, day, hour, minute, second] =
-        [civil.month(), civil.day(), civil.hour(), civil.minute(), civil.second()]
-            .map(|part| i8::try_from(part).ok());
-    DateTime::new(civil.year().try_into().ok()?, month?, day?, hour?, minute?, second?, 0).ok()
+    let year = civil.year().try_into().ok()?;
+    let month = civil.month().try_into().ok()?;
+    let day = civil.day().try_into().ok()?;
+    let hour = civil.hour().try_into().ok()?;
+    let minute = civil.minute().try_into().ok()?;
+    let second = civil.second().try_into().ok()?;
+
+    DateTime::new(year, month, day, hour, minute, second, 0).ok()
 }
 
 #[cfg(test)]
