@@ -19,15 +19,16 @@ mod files;
 mod homes;
 mod inventory;
 mod mounts;
+mod plan;
 mod sources;
 
 pub use inventory::{Surveys, survey_request};
+pub use plan::ProjectPlan;
 
 use inventory::Inventory;
 use mounts::{creates_source, mounts_of, source_of, stack_mounts};
 use std::collections::BTreeSet;
 use swarm_access::View;
-use swarm_state::Change;
 use swarm_types::{
     Mount, ServiceSpec,
     autoscale::AUTOSCALE_LABEL,
@@ -36,19 +37,6 @@ use swarm_types::{
     sidecar::primary_name,
     volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label},
 };
-
-#[derive(Debug, Default)]
-pub struct ProjectPlan {
-    /// Records the volumes that the nodes have reported, because a later search skips a node that
-    /// has failed meanwhile.
-    pub changes: Vec<Change>,
-    /// Says what each bind becomes.
-    pub notes: Vec<String>,
-    pub errors: Vec<String>,
-    /// An error that leaves the rest of the plan valid, so the operator can read that before the
-    /// downtime.
-    pub running_writer: Option<String>,
-}
 
 /// Adapts the services of `spec` to the data of its project. `surveys` respond to the
 /// [`survey_request`].

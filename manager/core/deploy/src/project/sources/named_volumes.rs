@@ -1,0 +1,102 @@
+//! Chooses the volume for a key of the file's `volumes`.
+//!
+//! Example: the stack `site` takes `blog_db` from Compose at its first deployment. It keeps that
+//! volume when the operator later deploys from a folder with another name.
+
+use super::file_source::{ExistingData, FileSource, SourceError};
+use swarm_types::claims::is_bind_path;
+
+impl<'a> FileSource<'a> {
+    /// Returns the name of the volume that the tasks mount for `key` of the file.
+    pub(super) fn choose_volume(
+        &self,
+        key: &str,
+        notes: &mut Vec<String>,
+    ) -> Result<String, SourceError> {
+        let inventory = self.inventory;
+        let suffix = format!("_{key}");
+        let of_compose = format!("{}{suffix}", inventory.project.name);
+        // Compose may have run the file under another project name, as in `other_db`.
+        let is_similar = |name: &str| {
+            let has_key = !is_bind_path(name) && name.ends_with(&suffix);
+            let is_of_this_stack = inventory.key_of(name).is_some();
+            name == of_compose || (has_key && !is_of_this_stack)
+        };
+
+        let mut existing = self.find_existing(&of_compose, &is_similar);
+        if inventory.has_data(self.name) {
+            existing.insert(self.name);
+        }
+
+        let is_deployed = inventory.is_mounted(self.name);
+        let chosen = if is_deployed {
+            // The stack already runs with its own volume.
+            self.name
+        } else if let Some(deployed) = self.find_deployed(&is_similar) {
+            // An earlier deployment has taken the volume of Compose.
+            deployed
+        } else {
+            match self.judge_existing(&existing, &is_similar) {
+                // The first deployment after Compose.
+                ExistingData::One(only) => only,
+                // Both `blog_db` and `site_db` have files.
+                ExistingData::Several(one, other) => return Err(self.ambiguous(one, other)),
+                // The stack had `blog_db` before `stack rm`, and the project has another name now.
+                ExistingData::LeftBehind(name) => return Err(self.left_behind(name)),
+                ExistingData::Absent => self.choose_new_volume(key)?,
+            }
+        };
+
+        let has_project_name = !inventory.project.name.is_empty();
+        if chosen != self.name {
+            notes.push(format!("volume {key}: uses the existing volume {chosen}"));
+        } else if !is_deployed && has_project_name && !inventory.may_read(&of_compose) {
+            notes.push(format!(
+                "volume {key}: no node was searched for Compose's volume {of_compose}; if it \
+                 exists, an admin first runs `swarm stack grant {} --volume {of_compose}`",
+                inventory.stack
+            ));
+        }
+
+        let leaves_compose_data =
+            !is_deployed && chosen != of_compose && inventory.has_data(&of_compose);
+        if leaves_compose_data && inventory.is_of_other_stack(&of_compose) {
+            notes.push(format!(
+                "volume {key}: does not use {of_compose}, which another stack has taken; \
+                 `name` selects that one"
+            ));
+        }
+
+        for name in existing.iter().filter(|name| **name != chosen) {
+            notes.push(format!(
+                "volume {key}: stays {chosen}, although {name} has data too; \
+                 `name` selects that one"
+            ));
+        }
+
+        Ok(chosen.to_owned())
+    }
+
+    /// Without its containers, nothing tells whether a project with another name came from this
+    /// file. So the operator decides.
+    fn choose_new_volume(&self, key: &str) -> Result<&'a str, SourceError> {
+        for (name, unused_key) in &self.inventory.unused_volumes {
+            if unused_key.as_str() != key {
+                continue;
+            }
+
+            let project = name.strip_suffix(key).and_then(|prefix| prefix.strip_suffix('_'));
+            if let Some(project) = project
+                && self.has_unclaimed_data(name)
+            {
+                return Err(SourceError::OtherProject {
+                    project: project.to_owned(),
+                    key: key.to_owned(),
+                    name: self.name.to_owned(),
+                });
+            }
+        }
+
+        Ok(self.name)
+    }
+}
