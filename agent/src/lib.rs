@@ -20,7 +20,6 @@
 pub mod config;
 pub mod membership;
 
-mod backend;
 mod blocking;
 mod disk;
 mod engine_error;
@@ -35,8 +34,10 @@ mod task_sockets;
 mod usage;
 mod watch_ext;
 
-pub use backend::{Endpoint, InvalidEndpoint};
+use swarm_backend as backend;
+
 pub use images::ImageExport;
+pub use swarm_backend::{Endpoint, InvalidEndpoint};
 pub use swarm_types::error_chain::{self, chain};
 
 mod doctor;

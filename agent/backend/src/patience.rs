@@ -15,16 +15,13 @@ use std::{
 };
 
 /// Ends only a request that the engine has lost.
-pub(crate) const ENGINE_REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
+pub const ENGINE_REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(15);
+pub const PING_TIMEOUT: Duration = Duration::from_secs(15);
 const PING_BYTES_MAX: usize = 4096;
 
 /// Times out only after a period of `time_limit` in which the engine has made no progress.
-pub(crate) async fn ping_engine(
-    engine: &Endpoint,
-    time_limit: Duration,
-) -> Result<(), BackendError> {
+pub async fn ping_engine(engine: &Endpoint, time_limit: Duration) -> Result<(), BackendError> {
     let mut ping = std::pin::pin!(fetch(
         engine,
         Method::GET,
@@ -72,7 +69,7 @@ fn read_work(process: &Path) -> Option<Vec<String>> {
 }
 
 /// The timers of an engine that hangs also use some CPU time, but its threads sleep.
-pub(crate) fn waits_for_cpu_or_disk(process: &Path) -> bool {
+pub fn waits_for_cpu_or_disk(process: &Path) -> bool {
     let threads = fs::read_dir(process.join("task")).into_iter().flatten().flatten();
     threads
         .filter_map(|thread| read_stat(&thread.path()))
@@ -80,7 +77,7 @@ pub(crate) fn waits_for_cpu_or_disk(process: &Path) -> bool {
 }
 
 /// Runs `request` to its end, unless the engine leaves a ping unanswered.
-pub(crate) async fn unless_engine_hangs<T>(
+pub async fn unless_engine_hangs<T>(
     engine: &Endpoint,
     request: impl Future<Output = T>,
 ) -> Result<T, BackendError> {
@@ -103,7 +100,7 @@ pub(crate) async fn unless_engine_hangs<T>(
 }
 
 /// Sends a request without a body and buffers the response.
-pub(crate) async fn fetch_from_engine(
+pub async fn fetch_from_engine(
     engine: &Endpoint,
     method: Method,
     path: &str,

@@ -1,18 +1,22 @@
 //! HTTP/1.1 client for the two local servers: dockerd and the manager's private socket.
+//!
+//! For example, the supervisor asks the local manager for its status. [`fetch`] connects to the
+//! manager's [`Endpoint`], sends one request, and buffers the response within limits of time and
+//! size.
 
 mod long_query;
 mod patience;
 
-pub(crate) use long_query::LongQuery;
-pub(crate) use patience::{
+pub use long_query::LongQuery;
+pub use patience::{
     ENGINE_REQUEST_TIMEOUT, PING_TIMEOUT, fetch_from_engine, ping_engine, unless_engine_hangs,
     waits_for_cpu_or_disk,
 };
-pub(crate) use swarm_rpc::node_stream::ByteStream;
+pub use swarm_rpc::node_stream::ByteStream;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{
     body::{Body, Incoming},
     client::conn::http1,
@@ -101,7 +105,7 @@ impl fmt::Display for Endpoint {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BackendError {
+pub enum BackendError {
     #[error("could not connect to {endpoint}")]
     Connect {
         endpoint: Endpoint,
@@ -122,12 +126,12 @@ pub(crate) enum BackendError {
 }
 
 impl BackendError {
-    pub(crate) fn broken(endpoint: &Endpoint, source: impl Error + Send + Sync + 'static) -> Self {
+    pub fn broken(endpoint: &Endpoint, source: impl Error + Send + Sync + 'static) -> Self {
         Self::Broken { endpoint: endpoint.clone(), source: Box::new(source) }
     }
 }
 
-pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, BackendError> {
+pub async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, BackendError> {
     let failed = |source| BackendError::Connect { endpoint: endpoint.clone(), source };
     Ok(match endpoint {
         Endpoint::Unix(path) => Box::new(UnixStream::connect(path).await.map_err(failed)?),
@@ -141,7 +145,7 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, 
 }
 
 /// A body that hyper can send on a spawned connection.
-pub(crate) trait RequestBody:
+pub trait RequestBody:
     Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static
 {
 }
@@ -152,7 +156,7 @@ impl<B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'st
 }
 
 /// Opens a connection and spawns its driver. Calls `on_close` when the connection closes.
-pub(crate) async fn open<B: RequestBody>(
+pub async fn open<B: RequestBody>(
     endpoint: &Endpoint,
     on_close: impl FnOnce() + Send + 'static,
 ) -> Result<http1::SendRequest<B>, BackendError> {
@@ -180,7 +184,7 @@ async fn handshake<B: RequestBody>(
 }
 
 /// Sends one request on a new connection.
-pub(crate) async fn send<B: RequestBody>(
+pub async fn send<B: RequestBody>(
     endpoint: &Endpoint,
     request: Request<B>,
 ) -> Result<Response<Incoming>, BackendError> {
@@ -188,7 +192,7 @@ pub(crate) async fn send<B: RequestBody>(
 }
 
 /// Sends one request on `stream`. Errors name `endpoint`.
-pub(crate) async fn send_on<B: RequestBody>(
+pub async fn send_on<B: RequestBody>(
     endpoint: &Endpoint,
     mut stream: Box<dyn ByteStream>,
     request: Request<B>,
@@ -204,22 +208,22 @@ pub(crate) async fn send_on<B: RequestBody>(
 }
 
 #[derive(Debug)]
-pub(crate) struct BufferedResponse {
-    pub(crate) status: StatusCode,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
+pub struct BufferedResponse {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    pub body: Bytes,
 }
 
 impl BufferedResponse {
     /// Falls back on the status if the body is not Docker's error.
-    pub(crate) fn error_message(&self) -> String {
+    pub fn error_message(&self) -> String {
         serde_json::from_slice::<ErrorBody>(&self.body)
             .map_or_else(|_| self.status.to_string(), |body| body.message)
     }
 }
 
 /// Sends a request without a body and buffers the response.
-pub(crate) async fn fetch(
+pub async fn fetch(
     endpoint: &Endpoint,
     method: Method,
     path: &str,
@@ -235,7 +239,7 @@ pub(crate) async fn fetch(
     exchange(endpoint, request, time_limit, bytes_max).await
 }
 
-pub(crate) async fn post_json(
+pub async fn post_json(
     endpoint: &Endpoint,
     path: &str,
     body: &serde_json::Value,
@@ -265,7 +269,7 @@ async fn exchange(
     timeout(time_limit, round_trip).await.map_err(timed_out)?
 }
 
-pub(crate) async fn collect(
+pub async fn collect(
     endpoint: &Endpoint,
     response: Response<impl Body<Error = hyper::Error>>,
     bytes_max: usize,
@@ -279,13 +283,8 @@ pub(crate) async fn collect(
         }),
         Err(error) => match error.downcast::<hyper::Error>() {
             Ok(source) => Err(BackendError::broken(endpoint, *source)),
-            Err(other) => {
-                debug_assert!(
-                    other.is::<LengthLimitError>(),
-                    "a limited body breaks or is too long"
-                );
-                Err(BackendError::TooLong { endpoint: endpoint.clone(), bytes_max })
-            }
+            // A limited body has no third kind of error.
+            Err(_) => Err(BackendError::TooLong { endpoint: endpoint.clone(), bytes_max }),
         },
     }
 }

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 /// A request extension with the encoded query and its question mark. The request's URI must have no
 /// query.
 #[derive(Clone)]
-pub(crate) struct LongQuery(pub(crate) String);
+pub struct LongQuery(pub String);
 
 impl LongQuery {
     /// Writes the method and path in `line_start`, then the query. The returned stream drops
