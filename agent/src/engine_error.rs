@@ -1,6 +1,7 @@
 //! The error of an operation on the container engine.
 
 use futures_util::future::BoxFuture;
+use swarm_engine::EngineError;
 
 /// Dropping the future does not cancel a request that the engine has received.
 pub type ExecutorFuture<'a, T> = BoxFuture<'a, Result<T, ExecutorError>>;
@@ -41,6 +42,21 @@ impl ExecutorError {
         match self {
             Self::Unreachable { .. } | Self::Transient { .. } | Self::DriverUnreachable(_) => true,
             Self::Rejected(_) | Self::NoImage(_) => false,
+        }
+    }
+}
+
+impl From<EngineError> for ExecutorError {
+    fn from(error: EngineError) -> Self {
+        match error {
+            EngineError::Unreachable { endpoint, source } => {
+                Self::Unreachable { host: endpoint.to_string(), source }
+            }
+            error if error.is_temporary() => Self::Transient {
+                what: "the container engine could not complete the request".into(),
+                source: Some(Box::new(error)),
+            },
+            error => Self::Rejected(error.to_string()),
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::{
     metrics::Metrics, network::Networks, streams::calls::StreamSender, task_sockets::TaskSockets,
 };
 use std::sync::Arc;
+use swarm_engine::Engine;
 use swarm_types::NodeDescription;
 use tokio::sync::watch;
 
@@ -13,6 +14,7 @@ use tokio::sync::watch;
 pub(crate) struct HostContext {
     pub(crate) config: Config,
     pub(crate) paths: Paths,
+    pub(crate) engine: Engine,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) images: Images,
     pub(crate) log_archive: LogArchive,

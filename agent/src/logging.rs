@@ -5,8 +5,7 @@ use swarm_logging::RepeatFilter;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
-const NOISY_CRATES: &str =
-    "hyper=info,h2=info,rustls=info,sled=info,tower=info,bollard=info,boringtun=off";
+const NOISY_CRATES: &str = "hyper=info,h2=info,rustls=info,sled=info,tower=info,boringtun=off";
 
 /// A second call has no effect.
 pub(crate) fn init(level: LogLevel, format: LogFormat) {

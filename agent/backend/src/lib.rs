@@ -3,15 +3,14 @@
 //! For example, the supervisor asks the local manager for its status. [`fetch`] connects to the
 //! manager's [`Endpoint`], sends one request, and buffers the response within limits of time and
 //! size.
+//!
+//! The crate knows no path. Each request to dockerd is a method of `swarm-engine`.
 
 mod long_query;
-mod patience;
+mod process;
 
 pub use long_query::LongQuery;
-pub use patience::{
-    ENGINE_REQUEST_TIMEOUT, PING_TIMEOUT, fetch_from_engine, ping_engine, unless_engine_hangs,
-    waits_for_cpu_or_disk,
-};
+pub use process::{read_work, waits_for_cpu_or_disk};
 pub use swarm_rpc::node_stream::ByteStream;
 
 use bytes::Bytes;

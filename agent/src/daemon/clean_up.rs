@@ -13,6 +13,7 @@ use crate::{
     log_files::LogArchive,
     logging,
 };
+use swarm_engine::Engine;
 use swarm_pki::CertStore;
 use swarm_types::NodeId;
 
@@ -38,8 +39,9 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
 
         let inherited = InheritedSockets::from_environment().await;
         let log_archive = LogArchive::new(paths.kept_logs.clone());
+        let engine = Engine::new(config.docker_host.clone());
         let (executor, networks, network_loops) =
-            prepare_containers(config, &paths, &lock, inherited, None, log_archive)?;
+            prepare_containers(config, &engine, &paths, &lock, inherited, None, log_archive)?;
 
         let removal = async {
             let mut errors = Vec::new();

@@ -12,11 +12,11 @@ pub use helper_table::HELPERS;
 pub use lock::LockError;
 
 use crate::{
-    Endpoint, chain,
+    Endpoint,
     config::Config,
     doctor::Doctor,
     executor::{DockerExecutor, Executor as _, job_standby},
-    gateway::{Engine, Gateway, NodeServices, Socket, VolumeGuard},
+    gateway::{Gateway, NodeServices, Socket, VolumeGuard},
     host_context::HostContext,
     images::Images,
     listener::{BindError, Listener, ServerTlsError, server_tls},
@@ -38,6 +38,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use swarm_engine::Engine;
 use swarm_files::beneath::{Directory, LinkPolicy};
 use systemd::InheritedSockets;
 use tokio::{
@@ -68,8 +69,6 @@ pub enum DaemonError {
     Bind(#[from] BindError),
     #[error(transparent)]
     Tls(#[from] ServerTlsError),
-    #[error("could not use docker-host {host}: {reason}")]
-    Engine { host: String, reason: String },
     #[error(transparent)]
     Node(#[from] NodeStartError),
     /// The loop served the API or the metrics, or watched the engine.
@@ -120,34 +119,34 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 
     HELPERS.take_over(&paths.state_dir).await;
 
-    let images = Images::new(config.docker_host.clone(), paths.state_dir.clone());
+    let engine = Engine::new(config.docker_host.clone());
+    let images = Images::new(engine.clone(), paths.state_dir.clone());
     let log_archive = LogArchive::new(paths.kept_logs.clone());
     let (executor, networks, network_loops) = prepare_containers(
         &config,
+        &engine,
         &paths,
         &lock,
         inherited,
         Some(images.clone()),
         log_archive.clone(),
     )?;
-    let engine = Engine::new(config.docker_host.clone());
 
     let loops = TaskTracker::new();
     let stop = CancellationToken::new();
-    let volumes = Volumes::new(config.docker_host.clone(), paths.state_dir.clone());
+    let volumes = Volumes::new(engine.clone(), paths.state_dir.clone());
     loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
 
     // These loops end only when `stop` is cancelled.
     let mut critical_loops = FuturesUnordered::new();
-    critical_loops.push(loops.spawn(
-        stop.clone().run_until_cancelled_owned(Arc::clone(&engine).watch_version()).map(drop),
-    ));
+    let version_loop = stop.clone().run_until_cancelled_owned(engine.monitor().watch_version());
+    critical_loops.push(loops.spawn(version_loop.map(drop)));
     let mut network_loops = loops.spawn(stop.clone().run_until_cancelled_owned(network_loops));
 
     let (description, described) = watch::channel(None);
     let description = DescriptionLoop {
         executor: Arc::clone(&executor) as _,
-        engine_disconnects_rx: engine.disconnects(),
+        engine_disconnects_rx: engine.monitor().disconnects(),
         hostname: config.hostname.clone(),
         labels: config.labels.clone(),
         generic_resources: config.generic_resources.clone(),
@@ -160,7 +159,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 
     let doctor = Arc::new(Doctor::new(
         config.hostname.clone(),
-        config.docker_host.clone(),
+        engine.clone(),
         Arc::clone(&executor) as _,
         paths.state_dir.clone(),
         paths.manager_socket.clone(),
@@ -190,6 +189,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         doctor: Arc::clone(&doctor),
         config: config.clone(),
         paths: paths.clone(),
+        engine: engine.clone(),
         executor,
         images: images.clone(),
         log_archive,
@@ -210,7 +210,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         volume_guard,
     };
     let gateway =
-        Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone(), services);
+        Gateway::new(&engine, Arc::new(node.clone()), paths.manager_socket.clone(), services);
     critical_loops.push(loops.spawn(gateway.clone().serve_node_streams(streams_rx, stop.clone())));
     for (index, listener) in listeners.into_iter().enumerate() {
         let socket = if index < config.hosts.len() { Socket::Host } else { Socket::Cluster };
@@ -254,17 +254,14 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 /// supervises the standby for jobs.
 fn prepare_containers(
     config: &Config,
+    engine: &Engine,
     paths: &Paths,
     lock: &StateLock,
     mut inherited: InheritedSockets,
     images: Option<Images>,
     log_archive: LogArchive,
 ) -> Result<(Arc<DockerExecutor>, Networks, impl Future<Output = ()> + use<>), DaemonError> {
-    let docker_host = config.docker_host.to_string();
-    let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
-    let executor =
-        DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
-            .map_err(|error| engine_error(chain(&error)))?;
+    let executor = DockerExecutor::new(engine, &driver_name(&paths.state_dir), &paths.resolvers);
     let executor =
         executor.with_task_sockets(paths.task_sockets.clone()).with_log_archive(log_archive);
     let journal = job_standby::JobJournal::new(&config.state_dir);
@@ -291,7 +288,7 @@ fn prepare_containers(
     inherited.remove_unused();
 
     let network_loops = network_loops.run(driver_socket, Arc::<DockerExecutor>::clone(&executor));
-    let standby = job_standby::supervise(journal, docker_host);
+    let standby = job_standby::supervise(journal, engine.to_string());
     let loops = futures_util::future::select(Box::pin(network_loops), Box::pin(standby));
     Ok((executor, networks, loops.map(drop)))
 }

@@ -1,12 +1,8 @@
 //! Finds the container that takes the most space on a disk. `docker system df` omits logs and
 //! binds, and has no time limit.
 
-use crate::{
-    backend::{self, Endpoint},
-    blocking::run_blocking,
-};
+use crate::blocking::run_blocking;
 use futures_util::{StreamExt as _, stream};
-use http::Method;
 use serde_json::Value;
 use std::{
     collections::VecDeque,
@@ -14,10 +10,10 @@ use std::{
     path::{Path, PathBuf},
     time::Instant,
 };
+use swarm_engine::{ContainerListing, Engine, Patience};
 use swarm_files::beneath::{Directory, Inode, LinkPolicy};
 use swarm_template::human;
 
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// A container with many files, or one whose inspection hangs, must not hide the others.
 const CONCURRENT_CONTAINERS_MAX: usize = 8;
 /// The removal of a smaller container would not help.
@@ -76,7 +72,7 @@ impl DiskUser {
 
 /// Counts only the files on the file system of `dir`, and only what it finds before the deadline.
 pub(super) async fn find_largest_user(
-    engine: &Endpoint,
+    engine: &Engine,
     dir: &Path,
     deadline: Instant,
 ) -> Option<DiskUser> {
@@ -86,7 +82,9 @@ pub(super) async fn find_largest_user(
         device: Inode::resolve(dir, LinkPolicy::All).ok()?.metadata.dev(),
         deadline,
     };
-    let Value::Array(containers) = scan.fetch("/containers/json?all=1").await? else { return None };
+    let listing = scan.engine_until_deadline()?.list_containers(ContainerListing::All, &[]);
+    // The check `engine` reports an engine that does not respond.
+    let containers = listing.json_items().await.ok()?;
 
     let users = stream::iter(containers)
         .map(|container| scan.measure_container(container))
@@ -101,7 +99,7 @@ pub(super) async fn find_largest_user(
 }
 
 struct DiskScan<'a> {
-    engine: &'a Endpoint,
+    engine: &'a Engine,
     dir: &'a Path,
     device: u64,
     deadline: Instant,
@@ -109,8 +107,8 @@ struct DiskScan<'a> {
 
 impl DiskScan<'_> {
     async fn measure_container(&self, listed: Value) -> Option<DiskUser> {
-        let path = format!("/containers/{}/json", listed["Id"].as_str()?);
-        let inspected = self.fetch(&path).await?;
+        let id = listed["Id"].as_str()?;
+        let inspected = self.engine_until_deadline()?.inspect_container(id).json().await.ok()?;
 
         // The directory of the container has the logs of all drivers that write files.
         let own_dir = ["LogPath", "HostnamePath"]
@@ -120,7 +118,9 @@ impl DiskScan<'_> {
 
         if let Some(layer) = inspected["GraphDriver"]["Data"]["UpperDir"].as_str() {
             sizes.push((Storage::WritableLayer, self.measure(layer.as_ref()).await));
-        } else if let Some(sized) = self.fetch(&format!("{path}?size=1")).await {
+        } else if let Some(engine) = self.engine_until_deadline()
+            && let Ok(sized) = engine.measure_container(id).json().await
+        {
             // The containerd store names no directory.
             sizes.push((Storage::WritableLayer, sized["SizeRw"].as_u64().unwrap_or(0)));
         }
@@ -151,12 +151,10 @@ impl DiskScan<'_> {
         })
     }
 
-    /// The check `engine` reports an engine that does not respond.
-    async fn fetch(&self, path: &str) -> Option<Value> {
+    /// Returns `None` after the deadline.
+    fn engine_until_deadline(&self) -> Option<Engine> {
         let time_limit = self.deadline.checked_duration_since(Instant::now())?;
-        let response =
-            backend::fetch(self.engine, Method::GET, path, time_limit, RESPONSE_BYTES_MAX).await;
-        serde_json::from_slice(&response.ok()?.body).ok()
+        Some(self.engine.with_patience(Patience::AtMost(time_limit)))
     }
 
     async fn measure(&self, path: &Path) -> u64 {

@@ -6,7 +6,7 @@ use super::{
     disk_usage::find_largest_user, docker_swarm::check_swarm_mode, helpers::check_helpers,
 };
 use crate::{
-    backend::{self, BackendError, Endpoint},
+    backend::BackendError,
     blocking::run_blocking,
     chain,
     executor::Executor,
@@ -15,7 +15,6 @@ use crate::{
     supervisor,
 };
 use futures_util::future::join_all;
-use http::Method;
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 use std::{
@@ -26,6 +25,7 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_dataplane::{HostForwarding, KernelFeatures, Underlay, UnexplainedForwarding};
+use swarm_engine::{Engine, EngineError, Patience};
 use swarm_pki::ClockFault;
 use swarm_template::human;
 use swarm_types::{Finding, NodeId, Severity};
@@ -44,7 +44,7 @@ const MTU_LOW: u32 = 1410;
 
 #[derive(Clone)]
 pub(super) struct HostChecks {
-    pub(super) engine: Endpoint,
+    pub(super) engine: Engine,
     pub(super) executor: Arc<dyn Executor>,
     pub(super) state_dir: PathBuf,
     pub(super) manager_socket: PathBuf,
@@ -160,19 +160,25 @@ impl HostChecks {
             ))
         };
 
-        match backend::fetch(&self.engine, Method::GET, "/info", ENGINE_TIMEOUT, INFO_BYTES_MAX)
-            .await
-        {
-            Ok(response) if !response.status.is_success() => {
-                Err(failed(format!("{} responds with {}", self.engine, response.status)))
+        let engine = self
+            .engine
+            .with_patience(Patience::AtMost(ENGINE_TIMEOUT))
+            .with_size_limit(INFO_BYTES_MAX);
+        match engine.system_info().json().await {
+            Ok(info) => Ok(info),
+            Err(EngineError::Refused { status, .. }) => {
+                Err(failed(format!("{engine} responds with {status}")))
             }
-            Ok(response) => serde_json::from_slice(&response.body)
-                .map_err(|error| failed(format!("the engine's info is invalid: {error}"))),
-            Err(error @ BackendError::Timeout { .. }) => Err(Box::new(Finding::warning(
-                "engine",
-                error.to_string(),
-                "Restart dockerd if the host is not overloaded",
-            ))),
+            Err(EngineError::Malformed(error)) => {
+                Err(failed(format!("the engine's info is invalid: {error}")))
+            }
+            Err(EngineError::Transport(error @ BackendError::Timeout { .. })) => {
+                Err(Box::new(Finding::warning(
+                    "engine",
+                    error.to_string(),
+                    "Restart dockerd if the host is not overloaded",
+                )))
+            }
             Err(error) => Err(failed(chain(&error))),
         }
     }

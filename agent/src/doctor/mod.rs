@@ -25,7 +25,7 @@ mod subnets;
 pub(crate) use managers::ManagerChecks;
 pub(crate) use member::MemberChecks;
 
-use crate::{backend::Endpoint, executor::Executor, helpers::HelperTable, network::Networks};
+use crate::{executor::Executor, helpers::HelperTable, network::Networks};
 use host::HostChecks;
 use std::{
     path::PathBuf,
@@ -33,6 +33,7 @@ use std::{
     time::SystemTime,
 };
 use swarm_dataplane::HostForwarding;
+use swarm_engine::Engine;
 use swarm_pki::ClockFault;
 use swarm_types::{Finding, NodeId};
 use tokio::sync::watch;
@@ -46,7 +47,7 @@ pub(crate) struct Doctor {
 impl Doctor {
     pub(crate) fn new(
         hostname: String,
-        engine: Endpoint,
+        engine: Engine,
         executor: Arc<dyn Executor>,
         state_dir: PathBuf,
         manager_socket: PathBuf,

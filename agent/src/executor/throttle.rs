@@ -5,9 +5,8 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
 
-use crate::{Endpoint, backend};
-use http::Method;
 use std::{sync::Arc, time::Duration};
+use swarm_engine::{Engine, Patience};
 use swarm_protocol::StartPriority;
 use tokio::{
     sync::{Mutex, Semaphore},
@@ -25,7 +24,6 @@ const PAUSE_FACTOR: u32 = 10;
 const IO_PRESSURE_PERCENT_MAX: f64 = 20.0;
 /// The disk of a database host is always busy, so that explains only a wait of this length.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(20);
-const VERSION_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Throttle {
     permits: Semaphore,
@@ -77,13 +75,16 @@ impl Throttle {
 /// Measures whether the engine could do more work. Clones share one request at a time.
 #[derive(Clone)]
 pub(super) struct LoadProbe {
-    engine: Endpoint,
+    engine: Engine,
     next_probe_at: Arc<Mutex<Instant>>,
 }
 
 impl LoadProbe {
-    pub(super) fn new(engine: Endpoint) -> Self {
-        Self { engine, next_probe_at: Arc::new(Mutex::new(Instant::now())) }
+    pub(super) fn new(engine: &Engine) -> Self {
+        Self {
+            engine: engine.with_patience(Patience::UntilLost),
+            next_probe_at: Arc::new(Mutex::new(Instant::now())),
+        }
     }
 
     /// Dropping the future does not cancel the request.
@@ -91,17 +92,10 @@ impl LoadProbe {
         let mut next_probe_at = Arc::clone(&self.next_probe_at).lock_owned().await;
         sleep_until(*next_probe_at).await;
 
-        let engine = self.engine.clone();
+        let request = self.engine.system_version().response();
         let probe = tokio::spawn(async move {
             let started_at = Instant::now();
-            let response = backend::fetch(
-                &engine,
-                Method::GET,
-                "/version",
-                backend::ENGINE_REQUEST_TIMEOUT,
-                VERSION_BYTES_MAX,
-            )
-            .await;
+            let response = request.await;
 
             *next_probe_at = Instant::now() + PAUSE_FACTOR * started_at.elapsed();
             response.is_ok() && started_at.elapsed() < IDLE_RESPONSE_MAX
@@ -149,7 +143,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_operation_keeps_its_permit_unless_the_engine_is_idle() {
-        let silent = || Some(LoadProbe::new(Endpoint::Unix("/nonexistent".into())));
+        let silent = || Some(LoadProbe::new(&Engine::at("unix:///nonexistent").unwrap()));
         assert_eq!(run_all(silent(), 180, &[First; 3]).await, [0, 180, 360]);
         assert_eq!(run_all(silent(), 900, &[First; 2]).await, [0, PERMIT_HOLD_MAX.as_secs()]);
         assert_eq!(run_all(None, 180, &[First; 3]).await, [0, 2, 4]);

@@ -31,7 +31,6 @@ mod routes;
 mod task_containers;
 
 pub use self::http::{request_reader, version};
-pub use backends::engine::{Engine, EngineInfo};
 pub(crate) use host::VolumeGuard;
 pub use router::{Gateway, NodeServices};
 pub use routes::Socket;

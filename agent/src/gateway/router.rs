@@ -1,7 +1,7 @@
 //! Finds the row of each request in the route table, and calls its handler.
 
 use super::{
-    backends::{engine::Engine, manager::ManagerClient, nodes::NodeClient},
+    backends::{engine::PassThrough as _, manager::ManagerClient, nodes::NodeClient},
     cluster::{ClusterSocket, CreationTimes, LastSurvey, NodeApi, Nodes},
     containers::ContainerApi,
     host::{HostApi, ImagePinning, VolumeGuard, accept_volume_stream, build_image},
@@ -24,6 +24,7 @@ use crate::{
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use std::{path::PathBuf, sync::Arc};
+use swarm_engine::{Engine, Patience};
 use swarm_protocol::Caller;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -43,7 +44,7 @@ pub struct NodeServices {
 }
 
 pub struct Gateway {
-    engine: Arc<Engine>,
+    engine: Engine,
     manager: ManagerClient,
     nodes: NodeClient,
     networks: NetworkApi,
@@ -71,12 +72,13 @@ struct Call<'a> {
 impl Gateway {
     #[must_use]
     pub fn new(
-        engine: Arc<Engine>,
+        engine: &Engine,
         membership: Arc<dyn Membership>,
         manager_socket: PathBuf,
         services: NodeServices,
     ) -> Arc<Self> {
         let NodeServices { networks, doctor, images, task_files, volumes, volume_guard } = services;
+        let engine = engine.with_patience(Patience::Unlimited);
         let manager = ManagerClient::new(manager_socket, membership.clone());
         let networks = NetworkApi {
             engine: engine.clone(),
@@ -171,7 +173,7 @@ impl Gateway {
             .unwrap_or_else(|error| reply::error(error.status, &error.message));
 
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            self.engine.last_info().add_default_headers(response.headers_mut());
+            self.engine.monitor().last_info().add_default_headers(response.headers_mut());
         }
 
         response
@@ -188,7 +190,7 @@ impl Gateway {
             // Only these requests wait for a probe, so that cluster requests work while the engine
             // hangs.
             Err(_) => {
-                let engine = Box::pin(self.engine.info_or_last()).await;
+                let engine = self.engine.monitor().info_or_last().await;
                 Target::of(&request, engine.oldest.min(version::OLDEST))?
             }
         };

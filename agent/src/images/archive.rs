@@ -5,7 +5,6 @@
 
 use super::{
     config::{ImageConfig, Layer, digest_of, hex_of},
-    engine::EngineImage,
     spool::LayerFile,
 };
 use serde_json::{Value, json};
@@ -13,6 +12,7 @@ use std::{
     collections::BTreeSet,
     io::{self, Read, Write},
 };
+use swarm_engine::EngineImage;
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Marks an image whose blobs in the containerd store are plain archives, because the agent loaded

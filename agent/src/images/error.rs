@@ -1,8 +1,8 @@
 //! The failures of image transfers.
 
-use crate::backend::BackendError;
 use http::StatusCode;
 use std::io;
+use swarm_engine::EngineError;
 use swarm_rpc::RpcError;
 use swarm_types::TaskStatus;
 
@@ -13,7 +13,7 @@ pub(crate) enum ImageError {
     #[error(transparent)]
     Manager(#[from] RpcError),
     #[error(transparent)]
-    EngineLost(#[from] BackendError),
+    EngineLost(EngineError),
     /// Holds the engine's text.
     #[error("{0}")]
     Engine(String),
@@ -52,6 +52,21 @@ pub(crate) enum ImageError {
         #[source]
         source: Box<Self>,
     },
+}
+
+impl From<EngineError> for ImageError {
+    fn from(error: EngineError) -> Self {
+        match error {
+            EngineError::Refused { message, .. } | EngineError::Failed(message) => {
+                Self::Engine(message)
+            }
+            EngineError::Malformed(error) => Self::Manifest(error),
+            EngineError::InvalidRequest(error) => Self::Io(io::Error::other(error)),
+            EngineError::Stalled(_)
+            | EngineError::Transport(_)
+            | EngineError::Unreachable { .. } => Self::EngineLost(error),
+        }
+    }
 }
 
 impl ImageError {

@@ -4,7 +4,6 @@ use super::{
     ImageError, Images,
     archive::{missing_layers, write_archive},
     config::{ImageConfig, Layer, hex_of},
-    engine::EngineImage,
     references::needs_agent_tag,
     resolution::{Choice, Purpose, choose_image},
     spool::{LayerFile, QUEUED_CHUNKS_MAX, blocking, write_chunks},
@@ -17,6 +16,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
+use swarm_engine::EngineImage;
 use swarm_protocol::images::{
     FindImageRequest, FindImageResponse, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind,
 };
@@ -84,7 +84,7 @@ impl Images {
             return Ok(());
         }
 
-        let Some(image) = self.engine.inspect(reference).await? else { return Ok(()) };
+        let Some(image) = self.engine.find_image(reference).await? else { return Ok(()) };
         Ok(self.fetched.add((image.id, name)).await?)
     }
 
@@ -188,7 +188,7 @@ impl Images {
 
         let needs_tag = kind == SearchKind::Pinned || needs_agent_tag(&image, name);
         if needs_tag && !image.tags().any(|present| *present == tag) {
-            self.engine.tag(&image.id, &tag).await?;
+            self.engine.tag_image(&image.id, &tag).await?;
         }
         Ok(Some(image))
     }
@@ -246,8 +246,8 @@ impl Images {
         let pinned = config.pinned_name(name);
         let present = self.keep_if_present(&pinned, request.kind).await?;
         if present.is_none() {
-            let is_containerd = self.engine.store().await?.is_containerd;
-            let present = self.engine.inspect_all().await?;
+            let is_containerd = self.engine.image_store().await?.is_containerd;
+            let present = self.engine.inspect_all_images().await?;
             let missing = missing_layers(&config, &present, is_containerd);
             self.receive_layers(request, &sources, &missing, &present, transfer).await?;
 
@@ -273,7 +273,7 @@ impl Images {
                 Some(image) => image.id,
                 None => pinned.agent_tag(),
             };
-            self.engine.tag(&reference, &name.agent_tag()).await?;
+            self.engine.tag_image(&reference, &name.agent_tag()).await?;
         }
         Ok(())
     }
@@ -464,18 +464,22 @@ impl Images {
         let written = write_chunks(archive_tx, move |output| {
             write_archive(output, &archived, &reference, files)
         });
-        let (loaded, written) = tokio::join!(self.engine.load(archive_rx), written);
+        let load = self.engine.load_image(archive_rx).into_future();
+        let (loaded, written) = tokio::join!(load, written);
 
-        let tagged = match loaded.and(written.map_err(ImageError::from)) {
-            Ok(()) => self.engine.tag(&temporary, &config.pinned_name(name).agent_tag()).await,
-            failed => failed,
+        let tag = config.pinned_name(name).agent_tag();
+        let tagged = match (loaded, written) {
+            (Err(error), _) => Err(error.into()),
+            (_, Err(error)) => Err(error.into()),
+            (Ok(()), Ok(())) => {
+                self.engine.tag_image(&temporary, &tag).await.map_err(ImageError::from)
+            }
         };
-        let removed = self.engine.remove(&temporary).await;
+        let removed = self.engine.remove_image(&temporary).if_present().await;
 
-        if tagged.is_ok() {
-            self.record_fetch(&config.pinned_name(name).agent_tag(), false).await;
-        }
-        tagged.and(removed)
+        tagged?;
+        self.record_fetch(&tag, false).await;
+        Ok(removed?)
     }
 }
 

@@ -5,8 +5,9 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
-use super::{engine::EngineImage, spool::blocking};
+use super::spool::blocking;
 use std::{collections::BTreeSet, io, path::PathBuf};
+use swarm_engine::EngineImage;
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::images::ImageName;
 use tokio::sync::Mutex;

@@ -3,7 +3,6 @@
 
 use super::{
     ImageError, Images,
-    engine::EngineImage,
     fetched::{FetchRecord, is_fetched},
 };
 use crate::{chain, disk::DiskUsage};
@@ -11,6 +10,7 @@ use std::{
     collections::BTreeSet,
     time::{Duration, SystemTime},
 };
+use swarm_engine::{ContainerListing, Engine, EngineImage};
 use swarm_protocol::images::ImageName;
 use swarm_types::Timestamp;
 
@@ -59,7 +59,7 @@ impl Images {
             return Ok(());
         }
 
-        let root = match self.engine.store().await?.root.filter(|root| root.exists()) {
+        let root = match self.engine.image_store().await?.root.filter(|root| root.exists()) {
             Some(root) => root,
             None if threshold_percent.is_none() => return Ok(()),
             None => {
@@ -77,9 +77,9 @@ impl Images {
 
         // The list precedes the question, so a task that causes a listed image is in the manager's
         // state.
-        let images = self.engine.inspect_all().await?;
+        let images = self.engine.inspect_all_images().await?;
         let needed = self.managers()?.needed(&images.iter().flat_map(names_of).collect()).await?;
-        let in_use = self.engine.image_ids_of_containers().await?;
+        let in_use = list_used_images(&self.engine).await?;
 
         let mut gone: BTreeSet<_> = records
             .iter()
@@ -106,7 +106,7 @@ impl Images {
             let references: Vec<_> = image.references().collect();
             let mut removed = Ok(());
             for reference in references.iter().copied().chain([&image.id]) {
-                removed = removed.and(self.engine.remove(reference).await);
+                removed = removed.and(self.engine.remove_image(reference).if_present().await);
             }
 
             match removed {
@@ -132,6 +132,14 @@ impl Images {
         // The operator may pull such an image later.
         Ok(self.fetched.edit(|records| records.retain(|(id, _)| !gone.contains(id))).await?)
     }
+}
+
+/// Returns the ids of the images of all containers, also of those that do not run.
+async fn list_used_images(engine: &Engine) -> Result<Vec<String>, ImageError> {
+    let containers = engine.list_containers(ContainerListing::All, &[]).json_items().await?;
+
+    let ids = containers.iter().filter_map(|container| container["ImageID"].as_str());
+    Ok(ids.map(str::to_owned).collect())
 }
 
 /// Returns the oldest image first.

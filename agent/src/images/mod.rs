@@ -19,7 +19,6 @@
 mod archive;
 mod build;
 mod config;
-mod engine;
 mod error;
 mod export;
 mod fetch;
@@ -38,12 +37,12 @@ pub(crate) use error::ImageError;
 pub use export::ImageExport;
 pub(crate) use managers::ImageRpc;
 
-use crate::{backend::Endpoint, chain};
+use crate::chain;
 use config::ImageConfig;
-use engine::ImageEngine;
 use futures_util::future::join_all;
 use resolution::{Choice, Purpose, choose_image, required_search};
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
+use swarm_engine::Engine;
 use swarm_protocol::images::{
     CredentialsRequest, FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind,
 };
@@ -52,7 +51,7 @@ use tokio::sync::watch;
 /// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Images {
-    engine: ImageEngine,
+    engine: Engine,
     /// The directory of temporary files.
     spool_dir: PathBuf,
     /// `None` outside a swarm.
@@ -73,12 +72,12 @@ impl Drop for MembershipGuard {
 }
 
 impl Images {
-    pub(crate) fn new(engine: Endpoint, state_dir: PathBuf) -> Self {
+    pub(crate) fn new(engine: Engine, state_dir: PathBuf) -> Self {
         let tag_times = Arc::new(tag_times::TagTimes::load(state_dir.join("image-tags.json")));
         let fetched = Arc::new(fetched::FetchedImages::load(state_dir.join("fetched-images.json")));
 
         Self {
-            engine: ImageEngine(engine),
+            engine,
             spool_dir: state_dir,
             managers: Arc::default(),
             outgoing: Arc::default(),
@@ -215,7 +214,7 @@ impl Images {
     /// Whether the engine lists an image under exactly this name.
     pub(crate) async fn has_name(&self, name: &ImageName) -> Result<bool, ImageError> {
         let name = name.to_string();
-        let image = self.engine.inspect(&name).await?;
+        let image = self.engine.find_image(&name).await?;
         Ok(image.is_some_and(|image| image.references().any(|reference| *reference == name)))
     }
 
@@ -231,7 +230,7 @@ impl Images {
         };
 
         let is_containerd =
-            name.digest() != Some(&image.id) && self.engine.store().await?.is_containerd;
+            name.digest() != Some(&image.id) && self.engine.image_store().await?.is_containerd;
         Ok(Some(references::container_reference(&image, name, is_containerd)))
     }
 

@@ -6,7 +6,7 @@
 //! in the container's reference. It needs the agent's tag too, because the next build may delete an
 //! image without a tag.
 
-use super::engine::EngineImage;
+use swarm_engine::EngineImage;
 use swarm_protocol::images::ImageName;
 
 pub(super) fn needs_agent_tag(image: &EngineImage, name: &ImageName) -> bool {

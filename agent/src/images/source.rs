@@ -3,21 +3,20 @@
 use super::{
     ImageError, Images,
     config::ImageConfig,
-    engine::EngineImage,
     export::ImageExport,
     layer_store::{StoredImage, StoredLayer},
     references::needs_agent_tag,
     spool::{LayerFile, QUEUED_CHUNKS_MAX, blocking, write_chunks},
 };
 use crate::{chain, session::ImageServer};
-use futures_util::{TryStreamExt as _, future::BoxFuture};
-use http_body_util::BodyExt as _;
+use futures_util::future::BoxFuture;
 use std::{
     collections::HashMap,
     io,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
+use swarm_engine::{EngineImage, ImageListing};
 use swarm_protocol::{
     images::{
         ImageCopy, ImageList, ImageManifest, ImageName, ImagePart, ImageQuery, ImageRequest,
@@ -93,7 +92,7 @@ impl ImageServer for Images {
     fn list(&self) -> BoxFuture<'static, ImageList> {
         let images = self.clone();
         Box::pin(async move {
-            let list = images.engine.list().await.inspect_err(
+            let list = images.engine.list_images(ImageListing::Final).await.inspect_err(
                 |error| tracing::warn!(error = %chain(error), "could not list the images"),
             );
             let mut list = list.unwrap_or_default();
@@ -137,7 +136,7 @@ impl Images {
         let pulled = format!("{}@", query.name.repository());
         // The containerd store lists a digest for every tag.
         let is_in_registry = image.references().any(|reference| reference.starts_with(&pulled))
-            && !self.engine.store().await?.is_containerd;
+            && !self.engine.image_store().await?.is_containerd;
         let has_name = image.references().any(|reference| *reference == query.name.to_string());
 
         Ok(Some(ImageCopy {
@@ -172,21 +171,21 @@ impl Images {
         ImageQuery { name, accepts_registry_digest, .. }: &ImageQuery,
     ) -> Result<Option<EngineImage>, ImageError> {
         if (name.digest().is_none() || *accepts_registry_digest)
-            && let Some(image) = self.engine.inspect(&name.to_string()).await?
+            && let Some(image) = self.engine.find_image(&name.to_string()).await?
         {
             return Ok(Some(image));
         }
 
-        let tagged = self.engine.inspect(&name.agent_tag()).await?;
+        let tagged = self.engine.find_image(&name.agent_tag()).await?;
         if tagged.is_some() {
             return Ok(tagged);
         }
         let Some(digest) = name.digest() else { return Ok(None) };
 
         // Only the classic store knows an image by the digest of its config.
-        match (self.engine.inspect(digest).await?, self.tag_times.pins().get(name)) {
-            (Some(image), _) if !self.engine.store().await?.is_containerd => Ok(Some(image)),
-            (_, Some(id)) => self.engine.inspect(id).await,
+        match (self.engine.find_image(digest).await?, self.tag_times.pins().get(name)) {
+            (Some(image), _) if !self.engine.image_store().await?.is_containerd => Ok(Some(image)),
+            (_, Some(id)) => Ok(self.engine.find_image(id).await?),
             _ => Ok(None),
         }
     }
@@ -213,9 +212,11 @@ impl Images {
         let needs_tag = needs_agent_tag(image, &pinned);
         let has_tag = image.tags().any(|present| *present == tag);
         match (needs_tag, has_tag) {
-            (true, false) => self.engine.tag(&image.id, &tag).await?,
+            (true, false) => self.engine.tag_image(&image.id, &tag).await?,
             // The operator has given the tag back to an earlier build.
-            (false, true) if name.digest().is_none() => self.engine.remove(&tag).await?,
+            (false, true) if name.digest().is_none() => {
+                self.engine.remove_image(&tag).if_present().await?
+            }
             _ => {}
         }
 
@@ -270,7 +271,7 @@ impl Images {
         id: &str,
         read: impl FnOnce(StoredImage) -> io::Result<T> + Send + 'static,
     ) -> Result<Option<T>, ImageError> {
-        let store = self.engine.store().await?;
+        let store = self.engine.image_store().await?;
         if store.is_containerd || store.driver != "overlay2" {
             return Ok(None);
         }
@@ -298,9 +299,7 @@ impl Images {
         };
 
         let export = cell.get_or_try_init(|| async {
-            let archive = StreamReader::new(
-                self.engine.save(id).await?.into_data_stream().map_err(io::Error::other),
-            );
+            let archive = StreamReader::new(self.engine.save_image(id).await?);
             let archive = SyncIoBridge::new(archive);
             let spool_dir = self.spool_dir.clone();
             Ok::<_, ImageError>(Arc::new(

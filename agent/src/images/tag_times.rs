@@ -11,24 +11,21 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
-use super::{
-    ImageError,
-    engine::{EngineImage, ImageEngine},
-};
+use super::ImageError;
 use crate::chain;
 use futures_util::TryStreamExt as _;
-use http_body_util::BodyExt as _;
 use serde_json::Value;
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Mutex, time::Duration};
+use swarm_engine::{Engine, EngineImage, EventQuery, ImageListing, Patience};
 use swarm_files::{Durability, EncodedRecord, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::images::ImageName;
 use swarm_types::Timestamp;
-use tokio::io::AsyncBufReadExt as _;
-use tokio_util::io::StreamReader;
 
 /// The oldest is forgotten first.
 const TAGS_MAX: usize = 1000;
 const RECONNECT_DELAY: Duration = Duration::from_secs(2);
+/// No request waits for the subscription, so it needs no pings.
+const SUBSCRIPTION_PATIENCE: Patience = Patience::AtMost(Duration::from_secs(1800));
 
 declare_record! {
     const TAG_TIMES: Record<BTreeMap<ImageName, (Timestamp, String)>> = Record {
@@ -109,24 +106,21 @@ impl TagTimes {
     }
 
     /// Gives the agent's tag to each pinned build that has lost its last tag.
-    pub(super) async fn ensure_pins_are_tagged(
-        &self,
-        engine: &ImageEngine,
-    ) -> Result<(), ImageError> {
+    pub(super) async fn ensure_pins_are_tagged(&self, engine: &Engine) -> Result<(), ImageError> {
         let mut pins = self.pins();
         pins.retain(|name, id| name.digest() == Some(id));
         if pins.is_empty() {
             return Ok(());
         }
 
-        let mut untagged = engine.list().await?.0;
+        let mut untagged = engine.list_images(ImageListing::Final).await?.0;
         untagged
             .retain(|image| image.repo_tags.iter().flatten().all(|tag| tag.starts_with("<none>")));
 
         for (name, id) in
             pins.iter().filter(|(_, id)| untagged.iter().any(|image| image.id == **id))
         {
-            engine.tag(id, &name.agent_tag()).await?;
+            engine.tag_image(id, &name.agent_tag()).await?;
         }
         Ok(())
     }
@@ -139,7 +133,7 @@ impl TagTimes {
     }
 
     /// Runs forever.
-    pub(super) async fn run(&self, engine: &ImageEngine) {
+    pub(super) async fn run(&self, engine: &Engine) {
         loop {
             if let Err(error) = self.follow_events(engine).await {
                 tracing::debug!(error = %chain(&error), "could not follow the tags of the engine");
@@ -148,14 +142,15 @@ impl TagTimes {
         }
     }
 
-    async fn follow_events(&self, engine: &ImageEngine) -> Result<(), ImageError> {
-        let events = engine.tag_events().await?.into_data_stream().map_err(io::Error::other);
-        let mut lines = StreamReader::new(events).lines();
+    async fn follow_events(&self, engine: &Engine) -> Result<(), ImageError> {
+        let query = EventQuery::remembered(&[("type", "image"), ("event", "tag")]);
+        let mut events =
+            engine.with_patience(SUBSCRIPTION_PATIENCE).events(query).json_lines().await?;
         self.ensure_pins_are_tagged(engine).await?;
 
-        while let Some(line) = lines.next_line().await? {
+        while let Some(event) = events.try_next().await? {
             let saving = self.save_lock.lock().await;
-            if let Err(error) = self.save(self.record(&serde_json::from_str(&line)?)).await {
+            if let Err(error) = self.save(self.record(&event)).await {
                 tracing::warn!(%error, "could not store the times of the image tags");
             }
             drop(saving);

@@ -115,11 +115,8 @@ impl SessionRunner {
             manager_dir: self.host.paths.manager.clone(),
             managers: self.managers.clone(),
         };
-        let sampler = UsageSampler::new(
-            worker.clone(),
-            self.host.networks.clone(),
-            self.host.config.docker_host.clone(),
-        );
+        let sampler =
+            UsageSampler::new(worker.clone(), self.host.networks.clone(), &self.host.engine);
         let allows_streams = self.host.config.remote_access;
         let session = Session {
             tunnel,

@@ -1,9 +1,8 @@
 //! Builds a usage report from two readings of the counters of the kernel and of the proxy. Nothing
 //! runs between two requests.
 
-use super::storage::EngineStorage;
+use super::storage::StorageCache;
 use crate::{
-    backend::Endpoint,
     blocking::run_blocking,
     chain,
     network::Networks,
@@ -13,6 +12,7 @@ use crate::{
 };
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_engine::Engine;
 use swarm_protocol::{
     proxy::RequestCount,
     usage::{RequestRates, ResourceUsage, UsageReport, UsageSelection, VolumeList},
@@ -33,7 +33,7 @@ const ENGINE_WAIT: Duration = Duration::from_millis(500);
 pub(crate) struct UsageSampler {
     worker: WorkerHandle,
     networks: Networks,
-    storage: Arc<EngineStorage>,
+    storage: Arc<StorageCache>,
     previous: Mutex<Counters>,
     previous_selection: Mutex<Option<(Instant, Counters)>>,
 }
@@ -54,11 +54,11 @@ struct Reading {
 }
 
 impl UsageSampler {
-    pub(crate) fn new(worker: WorkerHandle, networks: Networks, engine: Endpoint) -> Self {
+    pub(crate) fn new(worker: WorkerHandle, networks: Networks, engine: &Engine) -> Self {
         Self {
             worker,
             networks,
-            storage: Arc::new(EngineStorage::new(engine)),
+            storage: Arc::new(StorageCache::new(engine)),
             previous: Mutex::default(),
             previous_selection: Mutex::default(),
         }

@@ -1,16 +1,11 @@
 //! Caches the named volumes and the disk usage of the engine, so that a hanging engine delays no
 //! usage report.
 
-use crate::{
-    backend::{self, Endpoint},
-    blocking::run_blocking,
-    chain,
-    task_labels::LABEL_VOLUME_OWNER,
-};
-use http::Method;
+use crate::{blocking::run_blocking, chain, task_labels::LABEL_VOLUME_OWNER};
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 use std::{path::PathBuf, sync::Arc, time::Duration};
+use swarm_engine::{Engine, EngineRequest};
 use swarm_protocol::usage::{DiskUsage, NamedVolume, VolumeList};
 use swarm_types::STACK_LABEL;
 use tokio::{
@@ -22,8 +17,8 @@ use tokio::{
 const REFRESH_INTERVAL: Duration = Duration::from_secs(25);
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-pub(super) struct EngineStorage {
-    engine: Endpoint,
+pub(super) struct StorageCache {
+    engine: Engine,
     /// Locked during a refresh.
     progress: Mutex<RefreshProgress>,
     volumes: watch::Sender<Option<Arc<VolumeList>>>,
@@ -37,10 +32,10 @@ struct RefreshProgress {
     root_dir: Option<PathBuf>,
 }
 
-impl EngineStorage {
-    pub(super) fn new(engine: Endpoint) -> Self {
+impl StorageCache {
+    pub(super) fn new(engine: &Engine) -> Self {
         Self {
-            engine,
+            engine: engine.with_size_limit(RESPONSE_BYTES_MAX),
             progress: Mutex::default(),
             volumes: watch::Sender::default(),
             disk: watch::Sender::default(),
@@ -65,7 +60,7 @@ impl EngineStorage {
         }
         progress.started_at = Some(Instant::now());
 
-        let response = self.fetch("/volumes").await;
+        let response = read_or_log(self.engine.list_volumes("").json()).await;
         let list = parse_volumes(response.as_ref());
         let is_changed = self.volumes().is_none_or(|old| {
             old.volumes != list.volumes || old.is_incomplete != list.is_incomplete
@@ -75,9 +70,8 @@ impl EngineStorage {
             self.volumes.send_replace(Some(Arc::new(revised)));
         }
 
-        if progress.root_dir.is_none() && matches!(self.engine, Endpoint::Unix(_)) {
-            progress.root_dir = self
-                .fetch("/info")
+        if progress.root_dir.is_none() && self.engine.is_local() {
+            progress.root_dir = read_or_log(self.engine.system_info().json())
                 .await
                 .and_then(|info| info["DockerRootDir"].as_str().map(PathBuf::from));
         }
@@ -86,24 +80,14 @@ impl EngineStorage {
             if response.is_some() { progress.root_dir.clone() } else { progress.root_dir.take() };
         self.disk.send_replace(run_blocking(move || root_dir.and_then(observe_disk)).await);
     }
+}
 
-    async fn fetch(&self, path: &str) -> Option<Value> {
-        let response =
-            backend::fetch_from_engine(&self.engine, Method::GET, path, RESPONSE_BYTES_MAX).await;
-        let parsed = match response {
-            Ok(response) if response.status.is_success() => {
-                serde_json::from_slice(&response.body).map_err(|error| error.to_string())
-            }
-            Ok(response) => Err(response.error_message()),
-            Err(error) => Err(chain(&error)),
-        };
-
-        parsed
-            .inspect_err(|error| {
-                tracing::debug!(path, error, "could not query the engine for the usage report")
-            })
-            .ok()
+async fn read_or_log(request: EngineRequest<Value>) -> Option<Value> {
+    let result = request.await;
+    if let Err(error) = &result {
+        tracing::debug!(error = %chain(error), "could not query the engine for the usage report");
     }
+    result.ok()
 }
 
 /// The total excludes the blocks reserved for root, as the percentage of `df` does. An engine in

@@ -1,82 +1,73 @@
-//! Makes the requests of the operations on volumes to the engine. All methods block.
+//! Gives the operations on volumes what they need from this host. All methods block.
+//!
+//! They read plain JSON, so that a container in an unknown state still counts as a user of its
+//! data.
 
 use super::backups::{command_output::CommandOutput, processes::FREEZER};
-use crate::{
-    backend::{self, BackendError, BufferedResponse, Endpoint},
-    chain,
-    task_labels::LABEL_TASK_ID,
-    usage::UsageReader,
-};
-use http::{Method, StatusCode};
+use crate::{chain, task_labels::LABEL_TASK_ID, usage::UsageReader};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{io::Read, path::PathBuf, process::Command};
-use swarm_engine_api::percent_encode;
+use swarm_engine::{
+    ContainerListing, Engine, EngineError, Patience, Removal, models::VolumeCreateRequest,
+};
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels,
     claims::is_bind_path,
     deploy::{ComposeMount, SurveyRequest},
 };
-use swarm_volumes::{Container, ContainerMounts, ContainerState, Engine, EngineVolume};
+use swarm_volumes::{Container, ContainerMounts, ContainerState, EngineVolume};
 use tokio::runtime::Handle;
 
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
-
-pub(super) struct VolumeEngine {
-    pub(super) endpoint: Endpoint,
+pub(super) struct VolumeHost {
+    pub(super) engine: Engine,
     pub(super) state_dir: PathBuf,
 }
 
-impl VolumeEngine {
-    fn fetch<T: DeserializeOwned>(
+impl VolumeHost {
+    fn list_containers(
         &self,
-        method: Method,
-        path: &str,
-    ) -> Result<Option<T>, VolumeError> {
-        wait_for_json(backend::fetch_from_engine(&self.endpoint, method, path, RESPONSE_BYTES_MAX))
-    }
-
-    fn list<T: DeserializeOwned>(&self, path: &str, filters: &str) -> Result<T, VolumeError> {
-        self.fetch(Method::GET, &format!("{path}filters={}", percent_encode(filters)))?
-            .ok_or_else(invalid_response)
+        listing: ContainerListing,
+        filters: &[(&str, &str)],
+    ) -> Result<Vec<Value>, VolumeError> {
+        wait_for(self.engine.list_containers(listing, filters).json_items())
     }
 }
 
-impl Engine for VolumeEngine {
+impl swarm_volumes::Engine for VolumeHost {
     fn list_volumes(&self, filters: &str) -> Result<Vec<EngineVolume>, VolumeError> {
-        let volumes = self
-            .list::<serde_json::Map<_, _>>("/volumes?", filters)?
-            .remove("Volumes")
-            .unwrap_or_default();
-        serde_json::from_value(volumes)
-            .map(Option::unwrap_or_default)
-            .map_err(|_| invalid_response())
+        let Value::Object(mut listed) = wait_for(self.engine.list_volumes(filters).json())? else {
+            return Err(invalid_response());
+        };
+
+        let volumes: Option<_> = decode(listed.remove("Volumes").unwrap_or_default())?;
+        Ok(volumes.unwrap_or_default())
     }
 
     fn inspect_volume(&self, name: &str) -> Result<Option<EngineVolume>, VolumeError> {
-        self.fetch(Method::GET, &format!("/volumes/{}", percent_encode(name)))
+        let inspected = wait_for(self.engine.inspect_volume(name).json().optional())?;
+        inspected.map(decode).transpose()
     }
 
     fn create_volume(&self, name: &str, labels: &Labels) -> Result<EngineVolume, VolumeError> {
-        let body = json!({"Name": name, "Driver": "local", "Labels": labels});
-        wait_for_json(backend::post_json(
-            &self.endpoint,
-            "/volumes/create",
-            &body,
-            backend::ENGINE_REQUEST_TIMEOUT,
-            RESPONSE_BYTES_MAX,
-        ))?
-        .ok_or_else(invalid_response)
+        let request = VolumeCreateRequest {
+            name: Some(name.to_owned()),
+            driver: Some("local".to_owned()),
+            labels: Some(labels.clone().into_iter().collect()),
+            ..VolumeCreateRequest::default()
+        };
+
+        let creation = self.engine.with_patience(Patience::UntilLost).create_volume(&request);
+        decode(wait_for(creation.json())?)
     }
 
     fn remove_volume(&self, name: &str) -> Result<(), VolumeError> {
-        self.fetch::<Value>(Method::DELETE, &format!("/volumes/{}", percent_encode(name))).map(drop)
+        wait_for(self.engine.remove_volume(name).if_present())
     }
 
     fn list_users(&self, volume: &str) -> Result<Vec<Container>, VolumeError> {
-        let containers: Vec<Value> =
-            self.list("/containers/json?all=1&", &json!({"volume": [volume]}).to_string())?;
+        let containers = self.list_containers(ContainerListing::All, &[("volume", volume)])?;
         Ok(containers.iter().map(describe_user).collect())
     }
 
@@ -90,8 +81,8 @@ impl Engine for VolumeEngine {
 
         // A task inherits the label of the project from an image that Compose has built, but not
         // this one.
-        let containers: Vec<Value> = self
-            .list("/containers/json?all=1&", r#"{"label":["com.docker.compose.oneoff=False"]}"#)?;
+        let of_compose = [("label", "com.docker.compose.oneoff=False")];
+        let containers = self.list_containers(ContainerListing::All, &of_compose)?;
 
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let mut mounts = Vec::new();
@@ -117,20 +108,18 @@ impl Engine for VolumeEngine {
     }
 
     fn remove_container(&self, id: &str) -> Result<(), VolumeError> {
-        self.fetch::<Value>(Method::DELETE, &format!("/containers/{}", percent_encode(id)))
-            .map(drop)
+        wait_for(self.engine.remove_container(id, Removal::default()).if_present())
     }
 
     fn list_mounts(&self) -> Result<Vec<ContainerMounts>, VolumeError> {
-        let containers: Vec<Value> = self.list("/containers/json?all=1&", "")?;
+        let containers = self.list_containers(ContainerListing::All, &[])?;
         Ok(containers.iter().map(describe_mounts).collect())
     }
 
     #[expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
     fn find_cgroup(&self, id: &str) -> Result<PathBuf, VolumeError> {
-        let container: Value = self
-            .fetch(Method::GET, &format!("/containers/{}/json", percent_encode(id)))?
-            .unwrap_or_default();
+        let container =
+            wait_for(self.engine.inspect_container(id).json().optional())?.unwrap_or_default();
         let pid = container["State"]["Pid"].as_i64().unwrap_or_default();
         let found = UsageReader::new("").find_freezer(pid, id);
 
@@ -146,10 +135,8 @@ impl Engine for VolumeEngine {
     }
 
     fn run_in_task(&self, task: &str, command: &str) -> Result<Box<dyn Read + '_>, VolumeError> {
-        let containers: Vec<Value> = self.list(
-            "/containers/json?",
-            &json!({"label": [format!("{LABEL_TASK_ID}={task}")]}).to_string(),
-        )?;
+        let label = format!("{LABEL_TASK_ID}={task}");
+        let containers = self.list_containers(ContainerListing::Running, &[("label", &label)])?;
 
         let is_task = |container: &ContainerMounts| {
             container.name.ends_with(&format!(".{task}"))
@@ -162,35 +149,27 @@ impl Engine for VolumeEngine {
         };
         let container =
             containers.iter().map(describe_mounts).find(is_task).ok_or_else(has_ended)?;
-        let path = format!("/containers/{}/exec", container.id);
 
-        let create_exec = |config: &Value| {
-            let request = backend::post_json(
-                &self.endpoint,
-                &path,
-                config,
-                backend::ENGINE_REQUEST_TIMEOUT,
-                RESPONSE_BYTES_MAX,
-            );
-            let exec = wait_for_json::<Value>(request)?.ok_or_else(has_ended)?;
-            exec["Id"].as_str().map(percent_encode).ok_or_else(invalid_response)
+        let create_exec = |arguments: &[&str]| {
+            let engine = self.engine.with_patience(Patience::UntilLost);
+            let exec = wait_for(engine.create_exec(&container.id, arguments).optional())?;
+            exec.map(|exec| exec.id).ok_or_else(has_ended)
         };
-        Ok(Box::new(CommandOutput::start(&self.endpoint, command, create_exec)?))
+        Ok(Box::new(CommandOutput::start(&self.engine, command, create_exec)?))
     }
 
     fn freezer_command(&self) -> Command {
         let mut command = FREEZER.command();
-        command.arg(self.endpoint.to_string()).arg(&self.state_dir);
+        command.arg(self.engine.to_string()).arg(&self.state_dir);
         command
     }
 
     fn require_local(&self) -> Result<(), VolumeError> {
-        match self.endpoint {
-            Endpoint::Unix(_) => Ok(()),
-            Endpoint::Tcp(_) => Err(VolumeError::Refused(
-                "the agent cannot see the paths of an engine on TCP".to_owned(),
-            )),
+        if self.engine.is_local() {
+            return Ok(());
         }
+
+        Err(VolumeError::Refused("the agent cannot see the paths of an engine on TCP".to_owned()))
     }
 }
 
@@ -238,21 +217,22 @@ fn is_running(container: &Value) -> bool {
     !matches!(container["State"].as_str(), Some("created" | "exited" | "dead" | "removing"))
 }
 
-/// Blocks. Returns `None` for a missing object and for an empty response.
-fn wait_for_json<T: DeserializeOwned>(
-    request: impl Future<Output = Result<BufferedResponse, BackendError>>,
-) -> Result<Option<T>, VolumeError> {
-    let response = Handle::current()
-        .block_on(request)
-        .map_err(|error| VolumeError::Interrupted(chain(&error)))?;
-
-    match response.status {
-        StatusCode::NOT_FOUND | StatusCode::NO_CONTENT => Ok(None),
-        status if status.is_success() => {
-            serde_json::from_slice(&response.body).map_err(|_| invalid_response())
+fn wait_for<T>(
+    request: impl IntoFuture<Output = Result<T, EngineError>>,
+) -> Result<T, VolumeError> {
+    Handle::current().block_on(request.into_future()).map_err(|error| match error {
+        EngineError::Refused { .. } | EngineError::Failed(_) | EngineError::InvalidRequest(_) => {
+            VolumeError::Refused(error.to_string())
         }
-        _ => Err(VolumeError::Refused(response.error_message())),
-    }
+        EngineError::Malformed(_) => invalid_response(),
+        EngineError::Stalled(_) | EngineError::Transport(_) | EngineError::Unreachable { .. } => {
+            VolumeError::Interrupted(chain(&error))
+        }
+    })
+}
+
+fn decode<T: DeserializeOwned>(value: Value) -> Result<T, VolumeError> {
+    serde_json::from_value(value).map_err(|_| invalid_response())
 }
 
 fn invalid_response() -> VolumeError {

@@ -5,16 +5,14 @@ mod engine;
 
 pub(crate) use backups::processes::{BACKUP, FREEZER};
 
-use crate::{
-    backend::{ByteStream, Endpoint},
-    blocking::run_blocking,
-};
-use engine::VolumeEngine;
+use crate::{backend::ByteStream, blocking::run_blocking};
+use engine::VolumeHost;
 use std::{
     path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
 };
+use swarm_engine::Engine;
 use swarm_volumes::{FreezeJournal, NodeVolumes};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::io::SyncIoBridge;
@@ -33,9 +31,9 @@ pub(crate) struct Volumes {
 }
 
 impl Volumes {
-    pub(crate) fn new(endpoint: Endpoint, state_dir: PathBuf) -> Self {
+    pub(crate) fn new(engine: Engine, state_dir: PathBuf) -> Self {
         let journal = FreezeJournal::new(&state_dir);
-        let node = Arc::new(NodeVolumes::new(VolumeEngine { endpoint, state_dir }));
+        let node = Arc::new(NodeVolumes::new(VolumeHost { engine, state_dir }));
         Self {
             journal,
             node,

@@ -64,7 +64,7 @@ async fn a_replaced_engine_is_probed_and_a_missing_one_is_reported() {
     let first = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
     assert_eq!(fixture.get("/v1.52/containers/json").await.0, 200);
     assert_eq!(first.requests().last().map(String::as_str), Some("GET /v1.41/containers/json"));
-    let gone = fixture.engine.disconnects();
+    let gone = fixture.engine.monitor().disconnects();
     drop(first);
     let second = fixture.start_engine("Docker/29.0.0 (linux)", "1.52", "1.44");
     // The idle connection closes with the first engine, which invalidates the cached version.

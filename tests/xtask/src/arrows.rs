@@ -67,7 +67,7 @@ const RANDOM: &[&str] = &["rand", "rand_core", "getrandom", "fastrand", "uuid"];
 
 /// External crates, each with the only crates that may depend on it.
 const ONLY: &[(&str, &[&str])] = &[
-    ("bollard", &["swarm-agent"]),
+    ("bollard", &["swarm-engine"]),
     ("dns-update", &["swarm-dns-providers"]),
     ("instant-acme", &["swarm-acme"]),
     ("openraft", &["swarm-raftlog", "swarm-raft", "swarm-manager"]),

@@ -44,9 +44,8 @@ const FOREIGN_PHRASES: &[&str] = &[
 ];
 /// Files that name a path of the Engine API which is spelled like one of ours.
 const ENGINE_API_PATHS: &[(&str, &str)] = &[
-    ("agent/src/executor/docker/logs.rs", "/logs?"),
     ("agent/src/gateway/routes.rs", "/session/**"),
-    ("agent/src/images/build/session.rs", "/session"),
+    ("agent/engine/src/requests/build.rs", "/session"),
     ("manager/api/src/tests/port/route_table.rs", "/logs"),
 ];
 

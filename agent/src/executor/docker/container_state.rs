@@ -8,11 +8,11 @@ use crate::task_labels::{
     LABEL_CREATOR, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, creator_text,
     parse_ports,
 };
-use bollard::models::{
+use std::{collections::BTreeMap, time::Duration};
+use swarm_engine::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary,
     ContainerSummaryStateEnum, HealthStatusEnum, HealthcheckResult, PortBinding, PortMap,
 };
-use std::{collections::BTreeMap, time::Duration};
 use swarm_types::{NodeId, PortConfig, PublishMode, TaskId};
 
 /// The engine's default number of failed checks in a row that make a container unhealthy.

@@ -11,15 +11,15 @@ use crate::task_labels::{
     LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID, ports_text, stack_text,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
-use bollard::models::{
+use std::{
+    collections::HashMap,
+    path::{Path, PathBuf},
+};
+use swarm_engine::models::{
     ContainerCreateBody, EndpointSettings, HealthConfig, HostConfig, HostConfigIsolationEnum,
     HostConfigLogConfig, Mount, MountBindOptions, MountBindOptionsPropagationEnum,
     MountTmpfsOptions, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
     NetworkingConfig, PortBinding, PortMap, ResourcesUlimits,
-};
-use std::{
-    collections::HashMap,
-    path::{Path, PathBuf},
 };
 use swarm_types::{ApiVersion, DnsConfig, PortConfig, Privileges};
 

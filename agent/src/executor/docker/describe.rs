@@ -1,15 +1,13 @@
 //! Builds the node description from the engine's `/info` and `/plugins`.
 
-use super::client::{Engine, EngineClient};
 use crate::disk::DiskUsage;
-use crate::{
-    backend, blocking::run_blocking, error_chain::chain, executor::devices::observe_devices,
-};
-use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
-use http::Method;
-use serde::Deserialize;
+use crate::{blocking::run_blocking, error_chain::chain, executor::devices::observe_devices};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{collections::BTreeSet, error::Error};
+use swarm_engine::{
+    Engine, ManagedPlugin,
+    models::{GenericResourcesInner, PluginsInfo, SystemInfo},
+};
 use swarm_types::{
     EngineDescription, GenericResource, NodeDescription, NodeDevice, Platform, PluginDescription,
     Resources, TlsInfo,
@@ -17,65 +15,16 @@ use swarm_types::{
 
 /// Every node supports this driver, whether or not its engine lists it.
 const OVERLAY: &str = "overlay";
-const PLUGINS_BYTES_MAX: usize = 16 << 20;
-
-/// A plugin from `docker plugin install`. bollard's model rejects the whole list if one plugin has
-/// a setting without a value.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ManagedPlugin {
-    name: String,
-    enabled: bool,
-    config: PluginConfig,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct PluginConfig {
-    interface: PluginInterface,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct PluginInterface {
-    /// Such as `docker.volumedriver/1.0`.
-    types: Option<Vec<String>>,
-}
-
-impl ManagedPlugin {
-    /// Returns one description per capability of an enabled plugin.
-    fn descriptions(&self) -> impl Iterator<Item = PluginDescription> {
-        let types = if self.enabled { self.config.interface.types.as_ref() } else { None };
-
-        types.into_iter().flatten().filter_map(|of_type| {
-            let kind = match of_type.strip_prefix("docker.")?.split('/').next()? {
-                "volumedriver" => "Volume",
-                "logdriver" => "Log",
-                "networkdriver" => "Network",
-                "authz" => "Authorization",
-                _ => return None,
-            };
-            // The name includes the tag, as in Docker. A service may omit `:latest`.
-            Some(PluginDescription { kind: kind.into(), name: self.name.clone() })
-        })
-    }
-}
 
 /// Lists the plugins that `/info` omits. Returns none on failure; the next refresh retries.
-pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> Vec<ManagedPlugin> {
-    let request = async {
-        let path = format!("/v{}/plugins", engine.api);
-        let response =
-            backend::fetch_from_engine(&client.endpoint, Method::GET, &path, PLUGINS_BYTES_MAX)
-                .await?;
-        let plugins: Option<Vec<ManagedPlugin>> = serde_json::from_slice(&response.body)?;
-        Ok::<_, Box<dyn Error + Send + Sync>>(plugins.unwrap_or_default())
-    };
-
-    request.await.unwrap_or_else(|error| {
-        tracing::debug!(error = %chain(&*error), "could not list the engine's managed plugins");
-        Vec::new()
-    })
+pub(super) async fn managed_plugins(engine: &Engine) -> Vec<ManagedPlugin> {
+    match engine.list_plugins().await {
+        Ok(plugins) => plugins.unwrap_or_default(),
+        Err(error) => {
+            tracing::debug!(error = %chain(&error), "could not list the engine's managed plugins");
+            Vec::new()
+        }
+    }
 }
 
 /// Whether the engine's disk was full at the last observation.

@@ -1,29 +1,34 @@
 //! Requests and converts the events of a node's containers.
 
 use crate::{
-    executor::{ContainerEvent, ContainerEventKind},
+    executor::{ContainerEvent, ContainerEventKind, ExecutorError},
     task_labels::{LABEL_NODE_ID, LABEL_TASK_ID},
 };
-use bollard::{models::EventMessage, query_parameters::EventsOptionsBuilder};
-use std::collections::HashMap;
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream::BoxStream};
+use std::future::ready;
+use swarm_engine::{Engine, EventQuery, models::EventMessage};
 use swarm_types::{NodeId, TaskId};
 
-/// A new event stream starts this far in the past, which covers the time to subscribe.
-pub(super) const EVENTS_OVERLAP_S: u64 = 2;
-
 /// Filters on the server. Otherwise every health check would produce two events.
-pub(super) fn events_options(node: NodeId) -> bollard::query_parameters::EventsOptions {
-    let since = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
+pub(super) fn follow_containers(
+    engine: &Engine,
+    node: NodeId,
+) -> BoxStream<'static, Result<ContainerEvent, ExecutorError>> {
+    let label = format!("{LABEL_NODE_ID}={node}");
+    let filters = [
+        ("type", "container"),
+        ("event", "start"),
+        ("event", "die"),
+        ("event", "health_status"),
+        ("event", "destroy"),
+        ("label", label.as_str()),
+    ];
 
-    let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
-    let filters: HashMap<String, Vec<String>> = HashMap::from([
-        ("type".to_owned(), words(&["container"])),
-        ("event".to_owned(), words(&["start", "die", "health_status", "destroy"])),
-        ("label".to_owned(), vec![format!("{LABEL_NODE_ID}={node}")]),
-    ]);
-    EventsOptionsBuilder::new().since(&since.to_string()).filters(&filters).build()
+    let messages = engine.events(EventQuery::upcoming(&filters)).into_future().try_flatten_stream();
+    messages
+        .map_err(ExecutorError::from)
+        .try_filter_map(|message| ready(Ok(container_event(&message))))
+        .boxed()
 }
 
 pub(super) fn container_event(message: &EventMessage) -> Option<ContainerEvent> {

@@ -2,8 +2,8 @@
 //! health check that overlaps it may fail.
 
 use crate::{blocking::run_blocking, executor::ExecutorError};
-use bollard::models::{ContainerInspectResponse, Health, HealthStatusEnum, HealthcheckResult};
 use std::{ops::Range, time::SystemTime};
+use swarm_engine::models::{ContainerInspectResponse, Health, HealthStatusEnum, HealthcheckResult};
 use swarm_types::Timestamp;
 use swarm_volumes::FreezeJournal;
 

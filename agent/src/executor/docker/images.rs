@@ -7,17 +7,12 @@
 //! after it for a tag. The nodes of the task's service replace a registry that fails.
 
 use super::super::{ContainerConfig, ExecutorError, PullFailure};
-use super::{
-    authenticated_pull,
-    client::{Engine, EngineClient, status_of},
-};
 use crate::{
     chain,
     images::{ImageError, Images},
 };
-use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::{
-    FutureExt as _, StreamExt as _,
+    FutureExt as _,
     future::{BoxFuture, Shared, WeakShared},
 };
 use std::{
@@ -25,6 +20,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
+use swarm_engine::{Engine, EngineError};
 use swarm_metrics::{Counter, Histogram, duration_histogram};
 use swarm_protocol::images::{CredentialsRequest, FindImageRequest, ImageName, SearchKind};
 use swarm_types::{RegistryAuth, validate::ImageReference};
@@ -116,7 +112,7 @@ impl ImagePuller {
     /// are errors.
     pub(super) async fn ensure(
         &self,
-        client: &EngineClient,
+        engine: &Engine,
         config: &ContainerConfig,
     ) -> Result<Option<PullFailure>, ExecutorError> {
         let image = familiar_reference(&config.spec.image);
@@ -124,8 +120,7 @@ impl ImagePuller {
             return Ok(None); // An image id cannot be pulled.
         }
 
-        let engine = client.engine().await?;
-        let has_copy = has_copy(client, &engine, &image).await?;
+        let has_copy = has_copy(engine, &image).await?;
         let avoids_registry = image.contains('@') || config.prefer_offline_image;
         if has_copy && avoids_registry {
             return Ok(None);
@@ -144,7 +139,7 @@ impl ImagePuller {
 
         let pull = async {
             let auth = self.credentials(config).await?;
-            self.pull(client, &engine, (image.clone(), auth), has_copy).await
+            self.pull(engine, (image.clone(), auth), has_copy).await
         };
         let error = match pull.await {
             Ok(()) => return Ok(None),
@@ -247,13 +242,7 @@ impl ImagePuller {
             .map_err(|error| lookup_error(&name, error))
     }
 
-    pub(super) async fn pull(
-        &self,
-        client: &EngineClient,
-        engine: &Engine,
-        key: PullKey,
-        has_copy: bool,
-    ) -> PullResult {
+    pub(super) async fn pull(&self, engine: &Engine, key: PullKey, has_copy: bool) -> PullResult {
         let pull = {
             let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
             pulls.retain(|_, state| match state {
@@ -270,12 +259,10 @@ impl ImagePuller {
             in_progress.unwrap_or_else(|| {
                 let idle_timeout =
                     if has_copy { IDLE_TIMEOUT_WITH_COPY } else { IDLE_TIMEOUT_WITHOUT_COPY };
-                let client = client.clone();
-                let engine = engine.clone();
                 let pull: Pull = self
                     .metrics
                     .clone()
-                    .measure(pull(client, engine, key.clone(), idle_timeout))
+                    .measure(pull(engine.clone(), key.clone(), idle_timeout))
                     .boxed()
                     .shared();
                 if let Some(weak) = pull.downgrade() {
@@ -311,67 +298,28 @@ pub(super) fn lookup_error(image: &ImageName, error: ImageError) -> ExecutorErro
     }
 }
 
-pub(super) async fn has_copy(
-    client: &EngineClient,
-    engine: &Engine,
-    image: &str,
-) -> Result<bool, ExecutorError> {
-    match engine.docker().inspect_image(image).await {
-        // bollard cannot read the inspection of an image whose pull has skipped layers in the
+pub(super) async fn has_copy(engine: &Engine, image: &str) -> Result<bool, ExecutorError> {
+    match engine.inspect_image(image).await {
+        // The model cannot read the inspection of an image whose pull has skipped layers in the
         // containerd store.
-        Ok(_) | Err(bollard::errors::Error::JsonDataError { .. }) => Ok(true),
+        Ok(_) | Err(EngineError::Malformed(_)) => Ok(true),
         // The image is missing or its name is invalid. The creation of the container returns the
         // engine's message.
-        Err(error) if matches!(status_of(&error), Some(400 | 404)) => Ok(false),
-        Err(error) => Err(client.classify_error(engine, error)),
+        Err(error) if matches!(error.status(), Some(400 | 404)) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 
-/// Returns the new limit for the silence of a pull. An engine is silent while it unpacks a layer,
-/// however long its disk needs.
-pub(super) fn time_limit_after(status: Option<&str>, idle_timeout: Duration) -> Option<Duration> {
-    match status? {
-        "Extracting" => Some(crate::backend::ENGINE_REQUEST_TIMEOUT),
-        "Pull complete" => Some(idle_timeout),
-        _ => None,
-    }
-}
+async fn pull(engine: Engine, (image, auth): PullKey, idle_timeout: Duration) -> PullResult {
+    let pulled = engine.pull_image(&image, auth.as_deref()).complete(idle_timeout).await;
 
-async fn pull(
-    client: EngineClient,
-    engine: Engine,
-    (image, auth): PullKey,
-    idle_timeout: Duration,
-) -> PullResult {
-    if let Some(auth) = auth {
-        return authenticated_pull::pull(&client, &engine, &image, &auth, idle_timeout).await;
-    }
-
-    let docker = engine.slow_client(idle_timeout);
-    let options = CreateImageOptionsBuilder::new().from_image(&image).build();
-    let mut progress = std::pin::pin!(docker.create_image(Some(options), None, None));
-    let mut time_limit = idle_timeout;
-
-    loop {
-        match tokio::time::timeout(time_limit, progress.next()).await {
-            Err(_) => return Err(PullError::Stalled(idle_timeout)),
-            Ok(None) => return Ok(()),
-            Ok(Some(Ok(line))) => {
-                time_limit =
-                    time_limit_after(line.status.as_deref(), idle_timeout).unwrap_or(time_limit)
-            }
-            // The engine reports a failed download inside the progress stream.
-            Ok(Some(Err(bollard::errors::Error::DockerStreamError { error }))) => {
-                return Err(PullError::Rejected(error));
-            }
-            Ok(Some(Err(error))) => {
-                return Err(match client.classify_error(&engine, error) {
-                    ExecutorError::Rejected(text) => PullError::Rejected(text),
-                    lost => PullError::EngineLost(Arc::new(lost)),
-                });
-            }
-        }
-    }
+    pulled.map_err(|error| match error {
+        EngineError::Stalled(after) => PullError::Stalled(after),
+        // With credentials, even a 503 counts as the registry's refusal.
+        EngineError::Refused { message, .. } if auth.is_some() => PullError::Rejected(message),
+        error if error.is_temporary() => PullError::EngineLost(Arc::new(error.into())),
+        error => PullError::Rejected(error.to_string()),
+    })
 }
 
 #[cfg(test)]

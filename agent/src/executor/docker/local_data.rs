@@ -1,25 +1,18 @@
 //! Observes the engine's volumes and the host's bind sources.
 
-use super::{
-    client::{EngineClient, status_of},
-    events::EVENTS_OVERLAP_S,
-};
 use crate::{
     blocking::run_blocking,
     executor::{CopyObservation, ExecutorError, ExecutorFuture, LocalData, ProtectedVolumes},
 };
-use bollard::{models::Volume, query_parameters::EventsOptionsBuilder};
-use futures_util::{
-    FutureExt as _, StreamExt as _,
-    stream::{self, BoxStream},
-};
+use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, stream::BoxStream};
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::BTreeSet,
     io,
     path::Path,
     sync::{Arc, Mutex},
-    time::{Duration, UNIX_EPOCH},
+    time::Duration,
 };
+use swarm_engine::{Engine, EventQuery, models::Volume};
 use swarm_files::{
     beneath::{Inode, LinkPolicy},
     ignore_not_found,
@@ -53,24 +46,19 @@ const NETWORK_FILE_SYSTEMS: [u32; 10] = [
 ];
 
 pub(super) struct EngineData {
-    client: EngineClient,
+    engine: Engine,
     protected_tx: watch::Sender<ProtectedVolumes>,
     /// The paths that a thread is reading.
     busy_paths: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl EngineData {
-    pub(super) fn new(client: EngineClient) -> Self {
-        Self { client, protected_tx: watch::Sender::new(None), busy_paths: Arc::default() }
+    pub(super) fn new(engine: Engine) -> Self {
+        Self { engine, protected_tx: watch::Sender::new(None), busy_paths: Arc::default() }
     }
 
     async fn inspect_volume(&self, name: &str) -> Result<Option<Volume>, ExecutorError> {
-        let engine = self.client.engine().await?;
-        match engine.docker().inspect_volume(name).await {
-            Ok(volume) => Ok(Some(volume)),
-            Err(error) if status_of(&error) == Some(404) => Ok(None),
-            Err(error) => Err(self.client.classify_error(&engine, error)),
-        }
+        Ok(self.engine.inspect_volume(name).optional().await?)
     }
 
     async fn observe_volume(&self, name: &str) -> Result<CopyObservation, ExecutorError> {
@@ -91,7 +79,7 @@ impl EngineData {
             Some(volume) if volume.options.contains_key("device") => {
                 Ok(CopyObservation::Path { is_empty: false })
             }
-            Some(_) if !self.client.is_local() => Ok(CopyObservation::Hidden),
+            Some(_) if !self.engine.is_local() => Ok(CopyObservation::Hidden),
             Some(volume) => run_blocking(move || read_volume(&volume))
                 .await
                 .map_err(|error| check_failure(name, error)),
@@ -99,7 +87,7 @@ impl EngineData {
     }
 
     async fn observe_bind(&self, name: &str) -> Result<CopyObservation, ExecutorError> {
-        if !self.client.is_local() {
+        if !self.engine.is_local() {
             return Ok(CopyObservation::Hidden);
         }
 
@@ -150,28 +138,21 @@ impl LocalData for EngineData {
     }
 
     fn volume_changes(&self) -> BoxStream<'_, String> {
-        let since =
-            UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
-        // The event of a prune has no name.
-        let actions = Vec::from(["create", "unmount", "destroy", "prune"].map(str::to_owned));
-        let filters = HashMap::from([
-            ("type".to_owned(), vec!["volume".to_owned()]),
-            ("event".to_owned(), actions),
-        ]);
-        let options =
-            EventsOptionsBuilder::new().since(&since.to_string()).filters(&filters).build();
+        let filters = [
+            ("type", "volume"),
+            ("event", "create"),
+            ("event", "unmount"),
+            ("event", "destroy"),
+            ("event", "prune"),
+        ];
+        let request = self.engine.events(EventQuery::upcoming(&filters));
+        let events = request.into_future().try_flatten_stream();
 
-        let names = async move {
-            let Ok(engine) = self.client.engine().await else {
-                return stream::empty::<String>().boxed();
-            };
-            let events = engine.docker().events(Some(options));
-            tokio_stream::StreamExt::map_while(events, |event| {
-                Some(event.ok()?.actor.and_then(|actor| actor.id).unwrap_or_default())
-            })
-            .boxed()
-        };
-        names.flatten_stream().boxed()
+        // The event of a prune has no name.
+        tokio_stream::StreamExt::map_while(events, |event| {
+            Some(event.ok()?.actor.and_then(|actor| actor.id).unwrap_or_default())
+        })
+        .boxed()
     }
 
     fn protected_volumes(&self) -> &watch::Sender<ProtectedVolumes> {

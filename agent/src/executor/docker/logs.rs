@@ -1,38 +1,33 @@
-//! Reads the log of a container over a dedicated HTTP/1.0 connection.
+//! Reads the log of a container in chunks of complete entries.
 //!
-//! In HTTP/1.1 the engine sends each line as one HTTP chunk, and handling those would dominate the
-//! cost. HTTP/1.0 lets one read return many lines, but a truncated body looks like a complete one.
-//! At EOF the reader therefore checks that the engine responds, and that a followed container has
-//! exited.
+//! On a [`LogSocket`], a truncated body looks like a complete one. At EOF the reader therefore
+//! checks that the engine responds, and that a followed container has exited.
 
 pub(super) mod limit;
 pub(super) mod stored;
 
 use super::{
     super::{ContainerId, ExecutorError, LogChunks, Phase},
-    client::EngineClient,
     container_state,
 };
-use crate::backend::{self, ByteStream};
+use crate::backend::ByteStream;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use std::{
-    io,
     ops::Range,
     time::{Duration, Instant},
 };
+use swarm_engine::{Engine, EngineError, LogSocket};
 use swarm_protocol::{
-    ErrorBody, LogOptions,
+    LogOptions,
     logs::{CHUNK_BYTES, ENTRY_BYTES_MAX, Entry, put_entry},
 };
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::AsyncReadExt as _,
     sync::broadcast,
     time::{timeout, timeout_at},
 };
 
-/// Also limits an error body.
-const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Entries wait this long for more, so that they cross the cluster in batches.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 /// With a TTY the engine adds no framing, and splits a long line after this many bytes.
@@ -40,23 +35,21 @@ const TTY_CUT_BYTES: usize = 16 << 10;
 /// Detects a container that another client starts or removes.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Bounds the wait of a client, which can repeat its command.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const ENGINE_ERROR_PREFIX: &str = "Error grabbing logs: ";
 
 /// Waits until a container has started or never will. The engine closes the log of a container that
 /// never ran at once, even with `follow`.
 pub(super) async fn until_started(
-    client: &EngineClient,
+    engine: &Engine,
     started_or_removed: &broadcast::Sender<ContainerId>,
     id: &ContainerId,
 ) -> Result<(), ExecutorError> {
     // Subscribes before the inspection, so that no start is missed.
     let mut started_or_removed = started_or_removed.subscribe();
     loop {
-        let engine = client.engine().await?;
-        let awaits_start = client
-            .inspect_container(&engine, id.as_str())
+        let awaits_start = engine
+            .inspect_container(id.as_str())
+            .optional()
             .await?
             .is_some_and(|container| container_state::awaits_start(&container));
         if !awaits_start {
@@ -76,37 +69,22 @@ pub(super) async fn until_started(
 }
 
 pub(super) async fn read(
-    client: &EngineClient,
+    engine: &Engine,
     id: &ContainerId,
     options: &LogOptions,
 ) -> Result<LogChunks, ExecutorError> {
-    let engine = client.engine().await?;
-    let lost = |error: io::Error| client.connection_lost(&engine, Box::new(error));
-    let endpoint = client.endpoint.clone();
-    let mut socket = backend::connect(&endpoint)
-        .await
-        .map_err(|error| client.connection_lost(&engine, Box::new(error)))?;
-
-    let request = format!(
-        "GET /v{}/containers/{id}/logs?{} HTTP/1.0\r\nHost: docker\r\n\r\n",
-        engine.api,
-        query(options)
-    );
-    socket.write_all(request.as_bytes()).await.map_err(lost)?;
-
-    let mut raw = BytesMut::new();
-    let head = timeout(RESPONSE_TIMEOUT, head(&mut socket, &mut raw))
-        .await
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    match head.map_err(lost)? {
-        200 => {}
-        // The container is removed or being removed.
-        404 | 409 => return Ok(stream::empty().boxed()),
-        status => return Err(read_error(status, &mut socket, raw).await),
-    }
+    let LogSocket { socket, raw } = match engine.open_log(id.as_str(), options).await {
+        Ok(Some(opened)) => opened,
+        Ok(None) => return Ok(stream::empty().boxed()),
+        // The reader of the log sees the engine's own text.
+        Err(error @ EngineError::Refused { .. }) if error.is_temporary() => {
+            return Err(ExecutorError::Transient { what: error.to_string(), source: None });
+        }
+        Err(error) => return Err(error.into()),
+    };
 
     let log = LogStream {
-        client: client.clone(),
+        engine: engine.clone(),
         id: id.clone(),
         options: options.clone(),
         socket,
@@ -125,69 +103,8 @@ pub(super) async fn read(
     Ok(chunks.boxed())
 }
 
-fn query(options: &LogOptions) -> String {
-    let follow = u8::from(options.follow);
-    let stdout = u8::from(options.stdout);
-    let stderr = u8::from(options.stderr);
-    let details = u8::from(options.details);
-    let tail = options.tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
-    let nanos = options.since.as_nanos();
-    let since = if nanos <= 0 {
-        String::new()
-    } else {
-        format!("&since={}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000)
-    };
-
-    format!(
-        "timestamps=1&follow={follow}&stdout={stdout}&stderr={stderr}&details={details}\
-         &tail={tail}{since}"
-    )
-}
-
-/// Reads the response head and returns its status. The start of the body stays in `raw`.
-async fn head(socket: &mut Box<dyn ByteStream>, raw: &mut BytesMut) -> io::Result<u16> {
-    loop {
-        if let Some(end) = raw.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
-            let head = raw.split_to(end + 4);
-            let status = head[..]
-                .split(|byte| *byte == b' ')
-                .nth(1)
-                .and_then(|status| std::str::from_utf8(status).ok()?.parse().ok());
-            return status.ok_or_else(|| io::ErrorKind::InvalidData.into());
-        }
-
-        if raw.len() > HEAD_BYTES_MAX {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        if socket.read_buf(raw).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    }
-}
-
-async fn read_error(
-    status: u16,
-    socket: &mut Box<dyn ByteStream>,
-    mut text: BytesMut,
-) -> ExecutorError {
-    // After the timeout the partial body is used.
-    let rest = async {
-        while text.len() < HEAD_BYTES_MAX
-            && socket.read_buf(&mut text).await.is_ok_and(|read| read > 0)
-        {}
-    };
-    let _ = timeout(RESPONSE_TIMEOUT, rest).await;
-
-    let message = serde_json::from_slice::<ErrorBody>(&text)
-        .map_or_else(|_| format!("status {status}"), |refusal| refusal.message);
-    match status {
-        502..=504 => ExecutorError::Transient { what: message, source: None },
-        _ => ExecutorError::Rejected(message),
-    }
-}
-
 struct LogStream {
-    client: EngineClient,
+    engine: Engine,
     id: ContainerId,
     options: LogOptions,
     socket: Box<dyn ByteStream>,
@@ -227,7 +144,7 @@ impl LogStream {
             match read {
                 Ok(0) => self.is_eof = true,
                 Ok(_) => {}
-                Err(error) => return Err(self.connection_lost(error).await),
+                Err(error) => return Err(self.engine.report_broken_socket(error).into()),
             }
         }
     }
@@ -285,8 +202,7 @@ impl LogStream {
             return Err(truncated("the engine closed the log in the middle of an entry"));
         }
 
-        let engine = self.client.engine().await?;
-        let container = self.client.inspect_container(&engine, self.id.as_str()).await?;
+        let container = self.engine.inspect_container(self.id.as_str()).optional().await?;
         let runs = container
             .as_ref()
             .and_then(container_state::container)
@@ -296,13 +212,6 @@ impl LogStream {
             Err(truncated("the engine closed the log of a running container"))
         } else {
             Ok(())
-        }
-    }
-
-    async fn connection_lost(&mut self, error: io::Error) -> ExecutorError {
-        match self.client.engine().await {
-            Ok(engine) => self.client.connection_lost(&engine, Box::new(error)),
-            Err(error) => error,
         }
     }
 }
@@ -345,8 +254,7 @@ mod tests {
         super::{super::Executor as _, DockerExecutor, stub_dockerd::engine},
         *,
     };
-    use swarm_types::Timestamp;
-    use tokio::io::DuplexStream;
+    use tokio::io::{AsyncWriteExt as _, DuplexStream};
 
     const TIME: &str = "2026-01-02T03:04:05.000000006Z";
 
@@ -355,14 +263,14 @@ mod tests {
     }
 
     fn log(options: LogOptions) -> (DuplexStream, LogStream) {
-        let (engine, socket) = tokio::io::duplex(1 << 20);
-        let client = EngineClient::new("unix:///nonexistent/docker.sock").expect("an address");
+        let (writer, socket) = tokio::io::duplex(1 << 20);
+        let engine = Engine::at("unix:///nonexistent/docker.sock").expect("an address");
         let raw = BytesMut::new();
         let chunk = BytesMut::new();
         (
-            engine,
+            writer,
             LogStream {
-                client,
+                engine,
                 id: ContainerId::new("c"),
                 options,
                 socket: Box::new(socket),
@@ -377,27 +285,6 @@ mod tests {
         let mut out = BytesMut::new();
         put_entry(output, &[text.as_bytes()], &mut out);
         out
-    }
-
-    #[test]
-    fn log_options_become_query_parameters() {
-        assert_eq!(
-            query(&options(false)),
-            "timestamps=1&follow=0&stdout=1&stderr=1&details=0&tail=all"
-        );
-        let since = Timestamp::from_nanos(12_000_000_034);
-        let some = LogOptions {
-            follow: true,
-            stderr: true,
-            details: true,
-            tail: Some(7),
-            since,
-            ..LogOptions::default()
-        };
-        assert_eq!(
-            query(&some),
-            "timestamps=1&follow=1&stdout=0&stderr=1&details=1&tail=7&since=12.000000034"
-        );
     }
 
     #[tokio::test]
@@ -503,12 +390,12 @@ mod tests {
             }
             _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
         });
-        let client = EngineClient::new(&address).unwrap();
+        let engine = Engine::at(&address).unwrap();
         let refused =
-            read(&client, &ContainerId::new("none"), &options(false)).await.err().unwrap();
+            read(&engine, &ContainerId::new("none"), &options(false)).await.err().unwrap();
         assert!(matches!(refused, ExecutorError::Rejected(text) if text == "no reading"));
         assert_eq!(
-            read(&client, &ContainerId::new("gone"), &options(false)).await.unwrap().count().await,
+            read(&engine, &ContainerId::new("gone"), &options(false)).await.unwrap().count().await,
             0
         );
     }

@@ -1,13 +1,10 @@
 //! The [`Executor`] for Docker Engine 20.10 (API 1.41) or newer.
 //!
-//! bollard's types stay inside this module. Three properties of bollard matter:
-//! - It opens a connection per call, so calls do not block each other.
-//! - Its models reject unknown enum values, so an unreadable response is a transient error and
-//!   never fails a task.
-//! - Its models drop unknown fields, so `create_body` is tested field by field.
+//! It reads the engine's responses as [`swarm_engine::models`]. Two of their properties matter:
+//! - They reject unknown enum values, so an unreadable response is a transient error and never
+//!   fails a task.
+//! - They drop unknown fields, so `create_body` is tested field by field.
 
-mod authenticated_pull;
-mod client;
 mod container_state;
 mod create_body;
 mod create_request;
@@ -24,7 +21,6 @@ mod restricted;
 mod standalone;
 mod stop_origin;
 
-pub use client::InvalidEngineAddress;
 pub(crate) use images::PullMetrics;
 pub(crate) use mounts::files::TaskFiles;
 
@@ -42,29 +38,22 @@ use crate::{
     task_labels::{LABEL_CREATOR, LABEL_NODE_ID, LABEL_TASK_ID, creator_text},
     task_sockets::TaskSockets,
 };
-use bollard::{
-    Docker,
-    errors::Error as BollardError,
-    models::{ContainerSummary, Mount},
-    query_parameters::{
-        KillContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
-        StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
-    },
-};
-use client::{Engine, EngineClient, status_of};
 use create_request::{create_from_image, is_name_taken};
-use events::{container_event, events_options};
-use futures_util::{StreamExt as _, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
+use futures_util::{future::BoxFuture, stream::BoxStream};
 use mounts::socket_mounts::ApiSockets;
 use networks::driver_check::EngineDriver;
 use restricted::images::{ConfirmedImages, ImageSources, RestrictedImage};
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
     time::Duration,
 };
 use swarm_dataplane::{Prefix, count_transit_connections};
+use swarm_engine::{
+    Connection, ContainerListing, Engine, EngineError, InvalidEngineAddress, Patience, Removal,
+    models::{ContainerSummary, Mount},
+};
 use swarm_protocol::{LogOptions, StartPriority, images::ImageName, proxy::RoutedTask};
 use swarm_types::{MountType, NodeDescription, NodeId, TaskId};
 use tokio::{
@@ -91,7 +80,7 @@ const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(60);
 const NOTIFICATIONS_MAX: usize = 256;
 
 pub struct DockerExecutor {
-    client: EngineClient,
+    engine: Engine,
     local_data: local_data::EngineData,
     images: images::ImagePuller,
     files: Option<TaskFiles>,
@@ -119,20 +108,30 @@ pub struct DockerExecutor {
 }
 
 impl DockerExecutor {
-    /// Accepts `unix:///path` or `tcp://host:port`. Connects lazily, because the engine may start
-    /// later. `resolver_dir` receives the generated `resolv.conf` files.
+    /// Like [`Self::new`], for `unix:///path` or `tcp://host:port`.
     pub fn connect(
         docker_host: &str,
         driver: &str,
         resolver_dir: &Path,
     ) -> Result<Self, InvalidEngineAddress> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let client = EngineClient::new(docker_host)?;
-        let load = LoadProbe::new(client.endpoint.clone());
+        Ok(Self::new(&Engine::at(docker_host)?, driver, resolver_dir))
+    }
 
-        Ok(Self {
-            local_data: local_data::EngineData::new(client.clone()),
-            client,
+    /// `resolver_dir` receives the generated `resolv.conf` files.
+    #[must_use]
+    pub fn new(engine: &Engine, driver: &str, resolver_dir: &Path) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let load = LoadProbe::new(engine);
+        // The engine continues a request that its client has given up, so a repetition only adds
+        // load. No number of containers may keep the worker from listing them.
+        let engine = engine
+            .with_negotiation()
+            .with_patience(Patience::UntilLost)
+            .with_size_limit(usize::MAX);
+
+        Self {
+            local_data: local_data::EngineData::new(engine.clone()),
+            engine,
             images: images::ImagePuller::default(),
             files: None,
             task_sockets: None,
@@ -159,7 +158,7 @@ impl DockerExecutor {
             egress: OnceLock::new(),
             isolation: OnceLock::new(),
             confirmed_images: ConfirmedImages::default(),
-        })
+        }
     }
 
     /// Sets the addresses on which the agent serves the API.
@@ -216,7 +215,7 @@ impl DockerExecutor {
 
     fn image_sources(&self) -> ImageSources<'_> {
         ImageSources {
-            client: &self.client,
+            engine: &self.engine,
             images: &self.images,
             confirmed_images: &self.confirmed_images,
         }
@@ -225,7 +224,7 @@ impl DockerExecutor {
     async fn file_mounts(&self, config: &ContainerConfig) -> Result<Vec<Mount>, ExecutorError> {
         match &self.files {
             _ if config.files.is_empty() => Ok(Vec::new()),
-            Some(files) if self.client.is_local() => {
+            Some(files) if self.engine.is_local() => {
                 files.write(config.task_id, &config.files).await
             }
             _ => Err(ExecutorError::Rejected(
@@ -237,7 +236,7 @@ impl DockerExecutor {
     /// Creates a missing source on request, which Docker 20.10 cannot do. A remote engine has to
     /// check the paths itself.
     async fn ensure_bind_sources(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
-        if !self.client.is_local() {
+        if !self.engine.is_local() {
             return Ok(());
         }
 
@@ -256,29 +255,29 @@ impl DockerExecutor {
     async fn prepare_host(
         &self,
         config: &ContainerConfig,
-    ) -> Result<(Engine, create_body::NetworkSetup), ExecutorError> {
-        restricted::check_task(&self.client, config).await?;
+    ) -> Result<(Connection, create_body::NetworkSetup), ExecutorError> {
+        restricted::check_task(&self.engine, config).await?;
         self.ensure_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;
 
-        let engine = self.client.engine().await?;
-        let setup = self.ensure_network_setup(&engine, config).await?;
-        Ok((engine, setup))
+        let connection = self.engine.connect().await?;
+        let setup = self.ensure_network_setup(config).await?;
+        Ok((connection, setup))
     }
 
     async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
-        let (engine, setup) = self.prepare_host(config).await?;
+        let (connection, setup) = self.prepare_host(config).await?;
         let names = &setup.names;
 
-        let mut body = create_body::create_body(config, &setup, engine.api)?;
+        let mut body = create_body::create_body(config, &setup, connection.api)?;
         body.labels
             .get_or_insert_default()
             .insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
         restricted::restrict_body(self.image_sources(), config, &mut body).await?;
-        self.log_limit.apply(&self.client, &engine, &mut body).await?;
+        self.log_limit.apply(&self.engine, connection, &mut body).await?;
 
         if let Some(primary) = &config.primary {
-            let inspected = self.client.inspect_container(&engine, &primary.name).await?;
+            let inspected = self.engine.inspect_container(&primary.name).optional().await?;
             create_body::sidecar::join_primary(
                 &mut body,
                 config,
@@ -294,7 +293,7 @@ impl DockerExecutor {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
         }
 
-        match create_from_image(&engine, &self.images, config, body).await? {
+        match create_from_image(&self.engine, connection.api, &self.images, config, body).await? {
             Ok(created) => {
                 for warning in &created.warnings {
                     tracing::warn!(
@@ -305,20 +304,21 @@ impl DockerExecutor {
                 }
 
                 let id = ContainerId::new(created.id);
-                if engine.api < create_body::MULTI_NETWORK_CREATE_API && config.network_count() > 1
+                if connection.api < create_body::MULTI_NETWORK_CREATE_API
+                    && config.network_count() > 1
                 {
-                    let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
+                    let inspected = self.engine.inspect_container(id.as_str()).optional().await?;
                     let vanished = || ExecutorError::Transient {
                         what: format!("the container {} vanished", config.name),
                         source: None,
                     };
                     let inspected = inspected.ok_or_else(vanished)?;
-                    self.connect_remaining_networks(&engine, config, names, &inspected).await?;
+                    self.connect_remaining_networks(config, names, &inspected).await?;
                 }
                 Ok(Container { id, phase: super::Phase::Created })
             }
-            Err(error) if is_name_taken(&error) => self.adopt(config, names, &engine, error).await,
-            Err(error) => Err(match self.client.classify_error(&engine, error) {
+            Err(error) if is_name_taken(&error) => self.adopt(config, names, error).await,
+            Err(error) => Err(match ExecutorError::from(error) {
                 ExecutorError::Rejected(text) if text.contains("No such image") => {
                     ExecutorError::NoImage(text)
                 }
@@ -333,24 +333,23 @@ impl DockerExecutor {
         &self,
         config: &ContainerConfig,
         names: &[String],
-        engine: &Engine,
-        conflict: BollardError,
+        conflict: EngineError,
     ) -> Result<Container, ExecutorError> {
-        let Some(present) = self.client.inspect_container(engine, &config.name).await? else {
+        let Some(present) = self.engine.inspect_container(&config.name).optional().await? else {
             let what = format!("a container called {} is being removed", config.name);
             return Err(ExecutorError::Transient { what, source: None });
         };
         if container_state::task_of(&present) != Some(config.task_id) {
-            return Err(self.client.classify_error(engine, conflict));
+            return Err(conflict.into());
         }
 
         let gone = || ExecutorError::Transient {
             what: format!("the old container {} is being removed", config.name),
             source: None,
         };
-        self.connect_remaining_networks(engine, config, names, &present).await?;
+        self.connect_remaining_networks(config, names, &present).await?;
         let present =
-            self.client.inspect_container(engine, &config.name).await?.ok_or_else(gone)?;
+            self.engine.inspect_container(&config.name).optional().await?.ok_or_else(gone)?;
         let container = container_state::container(&present).ok_or_else(gone)?;
 
         tracing::info!(task = %config.task_id, container = ?container.id, "adopted a container");
@@ -362,15 +361,9 @@ impl DockerExecutor {
         label: String,
         filter: impl Fn(&&ContainerSummary) -> bool,
     ) -> Result<Vec<ListedContainer>, ExecutorError> {
-        let engine = self.client.unless_hanging(self.client.engine()).await?;
-        let filters = HashMap::from([("label".to_owned(), vec![label])]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+        let request = self.engine.list_containers(ContainerListing::All, &[("label", &label)]);
+        let list = self.engine.unless_hanging(request.into_future()).await?;
 
-        let list = engine
-            .docker()
-            .list_containers(Some(options))
-            .map_err(|error| self.client.classify_error(&engine, error));
-        let list = self.client.unless_hanging(list).await?;
         Ok(list.iter().filter(filter).filter_map(container_state::listed_container).collect())
     }
 
@@ -378,35 +371,18 @@ impl DockerExecutor {
         // An error means that no reader waits.
         let _ = self.started_or_removed.send(id.clone());
     }
-
-    fn ignore_not_found(
-        &self,
-        engine: &Engine,
-        result: Result<(), BollardError>,
-    ) -> Result<(), ExecutorError> {
-        match result {
-            Ok(()) => Ok(()),
-            Err(error) if status_of(&error) == Some(404) => Ok(()),
-            Err(error) => Err(self.client.classify_error(engine, error)),
-        }
-    }
 }
 
 impl Executor for DockerExecutor {
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription> {
         Box::pin(async {
-            let engine = self.client.engine().await?;
-            let info = engine
-                .docker()
-                .info()
-                .await
-                .map_err(|error| self.client.classify_error(&engine, error))?;
+            let info = self.engine.system_info().await?;
             self.live_restore.record(info.live_restore_enabled == Some(true));
 
             let devices =
-                if self.client.is_local() { describe::devices(&info).await } else { Vec::new() };
-            let disk_full = self.client.is_local() && self.disk_state.observe(&info).await;
-            let plugins = describe::managed_plugins(&self.client, &engine).await;
+                if self.engine.is_local() { describe::devices(&info).await } else { Vec::new() };
+            let disk_full = self.engine.is_local() && self.disk_state.observe(&info).await;
+            let plugins = describe::managed_plugins(&self.engine).await;
 
             let mut description = describe::description(info, &plugins);
             description.engine.disk_full = disk_full;
@@ -415,7 +391,7 @@ impl Executor for DockerExecutor {
     }
 
     fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()> {
-        Box::pin(self.client.ping(time_limit))
+        Box::pin(async move { Ok(self.engine.ping(time_limit).await?) })
     }
 
     fn watch_process(&self, container: &str, pid: i64) -> Option<BoxFuture<'static, ()>> {
@@ -425,7 +401,7 @@ impl Executor for DockerExecutor {
     }
 
     fn check_network_driver(&self, force: bool) -> ExecutorFuture<'_, ()> {
-        Box::pin(self.driver.verify(&self.client, force))
+        Box::pin(self.driver.verify(&self.engine, force))
     }
 
     fn has_live_restore(&self) -> bool {
@@ -440,7 +416,7 @@ impl Executor for DockerExecutor {
             Some(restriction) => Box::pin(async move {
                 RestrictedImage::new(self.image_sources(), config, restriction)?.ensure().await
             }),
-            None => Box::pin(self.images.ensure(&self.client, config)),
+            None => Box::pin(self.images.ensure(&self.engine, config)),
         }
     }
 
@@ -456,12 +432,12 @@ impl Executor for DockerExecutor {
         Box::pin(async move {
             let mut without_volumes = config.clone();
             without_volumes.spec.mounts.retain(|mount| mount.kind != MountType::Volume);
-            let (engine, setup) = self
+            let (connection, setup) = self
                 .prepare_host(&without_volumes)
                 .await
                 .map_err(|error| self.driver.detect_fault(error))?;
 
-            create_body::create_body(config, &setup, engine.api).map(drop)
+            create_body::create_body(config, &setup, connection.api).map(drop)
         })
     }
 
@@ -478,19 +454,17 @@ impl Executor for DockerExecutor {
         priority: StartPriority,
     ) -> ExecutorFuture<'a, ()> {
         Box::pin(self.start_throttle.run(priority, async move {
-            let engine = self.client.engine().await?;
-            let docker = engine.docker();
+            // Without an engine, the start takes no permit and reveals no files.
+            self.engine.connect().await?;
             let _permit =
-                restricted::networks::permit_start(&self.client, self.isolation.get(), task, id)
+                restricted::networks::permit_start(&self.engine, self.isolation.get(), task, id)
                     .await?;
 
-            let start = docker.start_container(id.as_str(), None::<StartContainerOptions>);
-            let started = self.start_with_files(&engine, id, start).await?;
+            let start = self.engine.start_container(id.as_str()).into_future();
+            let started = self.start_with_files(id, start).await?;
 
             self.notify_log_readers(id);
-            started.map_err(|error| {
-                self.driver.detect_fault(self.client.classify_error(&engine, error))
-            })
+            started.map_err(|error| self.driver.detect_fault(error.into()))
         }))
     }
 
@@ -513,13 +487,7 @@ impl Executor for DockerExecutor {
 
     fn stop<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()> {
         Box::pin(self.stop_throttle.run(StartPriority::First, async move {
-            let engine = self.client.engine().await?;
-            let seconds = i32::try_from(grace.as_secs()).unwrap_or(i32::MAX);
-            let options = StopContainerOptionsBuilder::new().t(seconds).build();
-
-            let docker = engine.slow_client(grace);
-            let stopped = docker.stop_container(id.as_str(), Some(options)).await;
-            self.ignore_not_found(&engine, stopped)
+            Ok(self.engine.stop_container(id.as_str(), grace).if_present().await?)
         }))
     }
 
@@ -529,32 +497,32 @@ impl Executor for DockerExecutor {
 
     fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration> {
         Box::pin(async move {
-            let inspected =
-                self.client.inspect_container(&self.client.engine().await?, id.as_str()).await?;
+            let inspected = self.engine.inspect_container(id.as_str()).optional().await?;
             Ok(inspected.as_ref().map(container_state::stop_grace).unwrap_or_default())
         })
     }
 
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
         Box::pin(self.stop_throttle.run(StartPriority::First, async move {
-            let engine = self.client.engine().await?;
+            // Without an engine, the log could not be kept.
+            self.engine.connect().await?;
             if let Some(archive) = &self.log_archive {
-                logs::stored::keep(&self.client, id, archive).await;
+                logs::stored::keep(&self.engine, id, archive).await;
             }
 
-            let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-            let docker = engine.docker();
-            let mut removed = docker.remove_container(id.as_str(), Some(options.clone())).await;
+            let removal = Removal { force: true, anonymous_volumes: true };
+            let remove = || self.engine.remove_container(id.as_str(), removal).if_present();
+            let mut removed = remove().await;
 
             // Another client is removing the container. A second request reveals whether that
             // succeeded.
-            if removed.as_ref().is_err_and(|error| status_of(error) == Some(409)) {
-                until_removed(docker, id).await;
-                removed = docker.remove_container(id.as_str(), Some(options)).await;
+            if removed.as_ref().is_err_and(|error| error.status() == Some(409)) {
+                until_removed(&self.engine, id).await;
+                removed = remove().await;
             }
 
             self.notify_log_readers(id);
-            self.ignore_not_found(&engine, removed)
+            Ok(removed?)
         }))
     }
 
@@ -587,10 +555,7 @@ impl Executor for DockerExecutor {
 
             let has_changed = directory.overwrite(task, files).await?;
             if has_changed && let Some((id, signal)) = signal {
-                let engine = self.client.engine().await?;
-                let options = KillContainerOptionsBuilder::new().signal(signal).build();
-                let sent = engine.docker().kill_container(id.as_str(), Some(options)).await;
-                self.ignore_not_found(&engine, sent)?;
+                self.engine.kill_container(id.as_str(), signal).if_present().await?;
                 tracing::info!(%task, signal, "reloaded the secrets and configs of a task");
             }
 
@@ -633,8 +598,7 @@ impl Executor for DockerExecutor {
 
     fn inspect<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Option<Container>> {
         Box::pin(async move {
-            let engine = self.client.engine().await?;
-            let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
+            let inspected = self.engine.inspect_container(id.as_str()).optional().await?;
             let Some(mut inspected) = inspected else { return Ok(None) };
 
             frozen_health::discount_checks(self.freeze_journal.as_ref(), &mut inspected).await?;
@@ -645,13 +609,9 @@ impl Executor for DockerExecutor {
             mounts::service_account::restore_socket(self, &inspected, &mut container).await?;
 
             if let super::Phase::Exited(exit) = &mut container.phase {
-                exit.stopped_by = stop_origin::observe_stop_origin(
-                    &self.client,
-                    &engine,
-                    &self.live_restore,
-                    &inspected,
-                )
-                .await?;
+                exit.stopped_by =
+                    stop_origin::observe_stop_origin(&self.engine, &self.live_restore, &inspected)
+                        .await?;
 
                 // The standby saw the job complete by itself while the agent was down.
                 if exit.stopped_by.is_some()
@@ -673,19 +633,19 @@ impl Executor for DockerExecutor {
     ) -> ExecutorFuture<'a, LogChunks> {
         Box::pin(async move {
             if options.follow {
-                logs::until_started(&self.client, &self.started_or_removed, id).await?;
+                logs::until_started(&self.engine, &self.started_or_removed, id).await?;
             }
 
             if options.is_search() {
-                logs::stored::search(&self.client, id, options).await
+                logs::stored::search(&self.engine, id, options).await
             } else {
-                logs::read(&self.client, id, options).await
+                logs::read(&self.engine, id, options).await
             }
         })
     }
 
     fn list_logs(&self, node: NodeId) -> ExecutorFuture<'_, Vec<swarm_protocol::logs::KeptLog>> {
-        Box::pin(logs::stored::list(&self.client, node))
+        Box::pin(logs::stored::list(&self.engine, node))
     }
 
     fn find(&self, task: TaskId) -> ExecutorFuture<'_, Option<Container>> {
@@ -711,25 +671,13 @@ impl Executor for DockerExecutor {
     }
 
     fn events(&self, node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>> {
-        let stream = async move {
-            let engine = self.client.engine().await?;
-            let docker = engine.docker().clone();
-            let events = docker.events(Some(events_options(node)));
-            Ok::<_, ExecutorError>(events.filter_map(move |event| {
-                let event = event.map_err(|error| self.client.classify_error(&engine, error));
-                let converted = event.map(|message| container_event(&message)).transpose();
-                std::future::ready(converted)
-            }))
-        };
-        stream.try_flatten_stream().boxed()
+        events::follow_containers(&self.engine, node)
     }
 }
 
 /// Waits with a timeout, because the engine does not report every failed removal.
-async fn until_removed(docker: &Docker, id: &ContainerId) {
-    let options = WaitContainerOptionsBuilder::new().condition("removed").build();
-    let mut ended = std::pin::pin!(docker.wait_container(id.as_str(), Some(options)));
-    let _ = timeout(REMOVAL_WAIT_MAX, ended.next()).await;
+async fn until_removed(engine: &Engine, id: &ContainerId) {
+    let _ = timeout(REMOVAL_WAIT_MAX, engine.wait_container(id.as_str(), "removed")).await;
 }
 
 #[cfg(test)]

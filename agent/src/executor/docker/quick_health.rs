@@ -5,8 +5,10 @@
 //! period its first check comes after one interval. A start period of exactly one interval
 //! therefore keeps the retries and the time until `unhealthy`.
 
-use super::client::Engine;
-use bollard::models::{ContainerCreateBody, HealthConfig};
+use swarm_engine::{
+    Engine,
+    models::{ContainerCreateBody, HealthConfig},
+};
 use swarm_types::{ApiVersion, Nanos};
 
 const START_INTERVAL_API: ApiVersion = ApiVersion::new(1, 44);
@@ -20,14 +22,15 @@ const CHECKS_PER_START_PERIOD: Nanos = 40;
 /// Leaves the body unchanged if the settings of its image are unknown.
 pub(super) async fn with_quick_health(
     engine: &Engine,
+    api: ApiVersion,
     mut body: ContainerCreateBody,
 ) -> ContainerCreateBody {
-    if engine.api < START_INTERVAL_API {
+    if api < START_INTERVAL_API {
         return body;
     }
 
     // The creation of the container reports a missing image and a lost engine.
-    let image = engine.docker().inspect_image(body.image.as_deref().unwrap_or_default()).await.ok();
+    let image = engine.inspect_image(body.image.as_deref().unwrap_or_default()).await.ok();
     // The containerd store shows an empty config for some images.
     if let Some(image) = image
         && image.os.as_ref().is_some_and(|os| !os.is_empty())

@@ -1,20 +1,20 @@
 //! Decides which standalone containers the agent starts or restarts, because its own absence has
 //! broken them.
 
-use super::{DockerExecutor, client::Engine, container_state::is_task, networks::depends_on};
+use super::{DockerExecutor, container_state::is_task, networks::depends_on};
 use crate::{
     chain,
     executor::{ExecutorError, ExecutorFuture},
     network::{NETWORK_UNAVAILABLE, StandaloneContainers},
 };
-use bollard::{
+use std::collections::BTreeSet;
+use swarm_engine::{
+    ContainerListing, PING_TIMEOUT,
     models::{
         ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummaryStateEnum,
         RestartPolicyNameEnum,
     },
-    query_parameters::ListContainersOptionsBuilder,
 };
-use std::collections::BTreeSet;
 
 /// dockerd's error for an adopted container while Docker's network is absent: during a boot, and
 /// while the host leaves Docker's swarm.
@@ -29,20 +29,14 @@ enum Fault {
 
 impl StandaloneContainers for DockerExecutor {
     fn ping(&self) -> ExecutorFuture<'_, ()> {
-        Box::pin(self.client.ping(crate::backend::PING_TIMEOUT))
+        Box::pin(async { Ok(self.engine.ping(PING_TIMEOUT).await?) })
     }
 
     fn recover<'a>(&'a self, released: &'a BTreeSet<String>) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
-            let engine = self.client.engine().await?;
-            let mut networks = self.list_networks(&engine).await?;
+            let mut networks = self.engine.list_networks().await?;
             networks.retain(|network| network.driver.as_ref() == Some(&self.driver.name));
-            let options = ListContainersOptionsBuilder::new().all(true).build();
-            let containers = engine
-                .docker()
-                .list_containers(Some(options))
-                .await
-                .map_err(|error| self.client.classify_error(&engine, error))?;
+            let containers = self.engine.list_containers(ContainerListing::All, &[]).await?;
 
             for container in containers.iter().filter(|listed| !is_task(listed)) {
                 let may_lack_network = container.state == Some(ContainerSummaryStateEnum::EXITED)
@@ -56,7 +50,7 @@ impl StandaloneContainers for DockerExecutor {
                         .any(|mount| self.api_sockets.source_of(mount).is_some());
 
                 if is_candidate && let Some(id) = &container.id {
-                    self.recover_container(&engine, id, released).await?;
+                    self.recover_container(id, released).await?;
                 }
             }
             Ok(())
@@ -67,19 +61,17 @@ impl StandaloneContainers for DockerExecutor {
 impl DockerExecutor {
     async fn recover_container(
         &self,
-        engine: &Engine,
         id: &str,
         released: &BTreeSet<String>,
     ) -> Result<(), ExecutorError> {
-        let Some(inspected) = self.client.inspect_container(engine, id).await? else {
+        let Some(inspected) = self.engine.inspect_container(id).optional().await? else {
             return Ok(());
         };
         let Some(fault) = self.fault_of(&inspected, released) else { return Ok(()) };
 
-        let docker = engine.docker();
         let result = match fault {
-            Fault::FailedStart => docker.start_container(id, None).await,
-            Fault::ReleasedAddress | Fault::StaleSocket => docker.restart_container(id, None).await,
+            Fault::FailedStart => self.engine.start_container(id).await,
+            Fault::ReleasedAddress | Fault::StaleSocket => self.engine.restart_container(id).await,
         };
 
         match result {

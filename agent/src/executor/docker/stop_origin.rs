@@ -6,19 +6,16 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's or the engine's")]
 
-use super::client::{Engine, EngineClient};
 use crate::executor::{ExecutorError, StopOrigin};
-use bollard::{
-    errors::Error as BollardError,
-    models::{ContainerInspectResponse, EventMessage},
-    query_parameters::{EventsOptionsBuilder, InspectNetworkOptions},
-};
 use futures_util::TryStreamExt as _;
 use std::{
-    collections::HashMap,
     path::Path,
     sync::atomic::{AtomicBool, AtomicI64, Ordering},
     time::{Duration, SystemTime},
+};
+use swarm_engine::{
+    Engine, EngineError, EventQuery,
+    models::{ContainerInspectResponse, EventMessage},
 };
 use swarm_types::Timestamp;
 
@@ -59,7 +56,6 @@ impl LiveRestore {
 
 /// Takes an exited container. Fails only with a temporary error.
 pub(super) async fn observe_stop_origin(
-    client: &EngineClient,
     engine: &Engine,
     live_restore: &LiveRestore,
     inspected: &ContainerInspectResponse,
@@ -69,7 +65,7 @@ pub(super) async fn observe_stop_origin(
     let Some(started_at) = parse_time(state.started_at.as_deref()) else { return Ok(None) };
     let Some(finished_at) = parse_time(state.finished_at.as_deref()) else { return Ok(None) };
 
-    let run = ContainerRun { client, engine, id, started_at, finished_at };
+    let run = ContainerRun { engine, id, started_at, finished_at };
     if run.has_ended_with_engine(live_restore).await? {
         return Ok(Some(StopOrigin::Engine));
     }
@@ -80,7 +76,6 @@ pub(super) async fn observe_stop_origin(
 }
 
 struct ContainerRun<'a> {
-    client: &'a EngineClient,
     engine: &'a Engine,
     id: &'a str,
     started_at: Timestamp,
@@ -98,18 +93,17 @@ impl ContainerRun<'_> {
         &self,
         live_restore: &LiveRestore,
     ) -> Result<bool, ExecutorError> {
-        let docker = self.engine.docker();
-        let bridge = self.unless_rejected(
-            docker.inspect_network("bridge", None::<InspectNetworkOptions>).await,
-        )?;
+        let bridge = unless_rejected(self.engine.inspect_network("bridge").await)?;
         let mut engine_started_at = bridge.and_then(|bridge| parse_time(bridge.created.as_deref()));
         if engine_started_at.is_some_and(|at| at < self.finished_at) {
             return Ok(false);
         }
 
-        let Some(info) = self.unless_rejected(docker.info().await)? else { return Ok(false) };
+        let Some(info) = unless_rejected(self.engine.system_info().await)? else {
+            return Ok(false);
+        };
         if engine_started_at.is_none()
-            && self.client.is_local()
+            && self.engine.is_local()
             && let Some(root) = info.docker_root_dir
         {
             let modified = tokio::fs::metadata(Path::new(&root).join("runtimes"))
@@ -118,7 +112,7 @@ impl ContainerRun<'_> {
             engine_started_at = modified.ok().map(Timestamp::from_system);
         }
 
-        let booted_at = if self.client.is_local() { read_boot_time() } else { None };
+        let booted_at = if self.engine.is_local() { read_boot_time() } else { None };
         let could_outlive_engine = info.live_restore_enabled == Some(true)
             && live_restore.covers(self.started_at, booted_at);
 
@@ -131,32 +125,25 @@ impl ContainerRun<'_> {
 
     /// The engine keeps only its last 256 events.
     async fn has_received_stop_signal(&self) -> Result<bool, ExecutorError> {
-        let filters = HashMap::from([
-            ("container".to_owned(), vec![self.id.to_owned()]),
-            ("event".to_owned(), vec!["kill".to_owned()]),
-        ]);
+        let filters = [("container", self.id), ("event", "kill")];
         // The response ends only at `until`.
         let until = now().min(self.finished_at.after(EVENT_DELAY_MAX));
-        let options = EventsOptionsBuilder::new()
-            .since(&unix_time(self.started_at))
-            .until(&unix_time(until))
-            .filters(&filters)
-            .build();
+        let query = EventQuery { since: self.started_at, until: Some(until), filters: &filters };
 
-        let events = self.engine.docker().events(Some(options)).try_collect::<Vec<_>>().await;
-        let events = self.unless_rejected(events)?.unwrap_or_default();
+        let events = match self.engine.events(query).await {
+            Ok(events) => events.try_collect::<Vec<_>>().await,
+            Err(error) => Err(error),
+        };
+        let events = unless_rejected(events)?.unwrap_or_default();
         Ok(events.iter().filter_map(signal_of).any(|signal| !RELOAD_SIGNALS.contains(&signal)))
     }
+}
 
-    /// A request that the engine refuses gives no evidence, and must not keep the task from ending.
-    fn unless_rejected<T>(
-        &self,
-        response: Result<T, BollardError>,
-    ) -> Result<Option<T>, ExecutorError> {
-        match response.map_err(|error| self.client.classify_error(self.engine, error)) {
-            Err(ExecutorError::Rejected(_)) => Ok(None),
-            response => response.map(Some),
-        }
+/// A request that the engine refuses gives no evidence, and must not keep the task from ending.
+fn unless_rejected<T>(response: Result<T, EngineError>) -> Result<Option<T>, ExecutorError> {
+    match response.map_err(ExecutorError::from) {
+        Err(ExecutorError::Rejected(_)) => Ok(None),
+        response => response.map(Some),
     }
 }
 
@@ -172,11 +159,6 @@ fn signal_of(event: &EventMessage) -> Option<i32> {
 
 fn parse_time(text: Option<&str>) -> Option<Timestamp> {
     Timestamp::parse(text?).ok().filter(|time| time.as_nanos() > 0)
-}
-
-fn unix_time(time: Timestamp) -> String {
-    let since_epoch = time.since(Timestamp::from_nanos(0));
-    format!("{}.{:09}", since_epoch.as_secs(), since_epoch.subsec_nanos())
 }
 
 fn now() -> Timestamp {

@@ -1,12 +1,12 @@
-use super::*;
+use super::{events::container_event, *};
 use crate::executor::ContainerEventKind;
 use crate::executor::throttle::SLOW_AFTER;
 use serde_json::json;
 
 #[test]
 fn not_every_conflict_is_about_the_name_of_a_container() {
-    let conflict = |message: &str| BollardError::DockerResponseServerError {
-        status_code: 409,
+    let conflict = |message: &str| EngineError::Refused {
+        status: http::StatusCode::CONFLICT,
         message: message.into(),
     };
     let taken = r#"Conflict. The container name "/web.1.x" is already in use by container "c0ffee". You have to remove (or rename) that container to be able to reuse that name."#;

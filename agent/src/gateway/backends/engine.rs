@@ -1,107 +1,97 @@
-//! Caches the engine's API version range and response headers.
+//! Passes the requests of clients to the engine. The gateway's own requests are methods of
+//! [`Engine`].
 
-use crate::gateway::http::version::{NEWEST, OLDEST};
-use crate::{
-    backend::{self, BackendError, BufferedResponse, Endpoint},
-    chain,
+#![expect(clippy::disallowed_methods, reason = "this is the pass-through")]
+
+use crate::backend::{self, BufferedResponse};
+use crate::gateway::http::{
+    proxy,
+    reply::{Body, parse_success},
+    status::ApiError,
+    target::Target,
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, header};
 use http_body_util::Full;
-use hyper::client::conn::http1;
-use std::{
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
-    time::Duration,
-};
-use swarm_types::ApiVersion;
-use tokio::{
-    sync::{Mutex, watch},
-    time::{sleep, timeout},
-};
+use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
+use swarm_engine::{API_VERSION, Engine, EngineError, PassThroughSocket, Patience};
+use swarm_protocol::{headers::REGISTRY_AUTH, images::ImageName};
 
-/// The docker CLI gives up on a ping after two seconds.
-const PROBE_WAIT_MAX: Duration = Duration::from_secs(1);
-const PROBE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-const VERSION_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-pub(crate) const API_VERSION: HeaderName = HeaderName::from_static("api-version");
-const BUILDER_VERSION: HeaderName = HeaderName::from_static("builder-version");
-const EXPERIMENTAL: HeaderName = HeaderName::from_static("docker-experimental");
-const OS_TYPE: HeaderName = HeaderName::from_static("ostype");
+/// The path of `target` is the client's. A handler may have edited the query and the body.
+pub(in crate::gateway) trait PassThrough {
+    /// Streams the request and its response.
+    async fn forward(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError>;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EngineInfo {
-    /// The newest API version that both the engine and the gateway support.
-    pub newest: ApiVersion,
-    pub oldest: ApiVersion,
-    /// The `Server` header.
-    server: HeaderValue,
-    /// The `/_ping` headers that clients evaluate.
-    ping: Vec<(HeaderName, HeaderValue)>,
+    /// Buffers the response.
+    async fn fetch(
+        &self,
+        method: Method,
+        target: &Target,
+        bytes: Bytes,
+    ) -> Result<BufferedResponse, ApiError>;
 }
 
-impl Default for EngineInfo {
-    /// Applies until an engine has responded.
-    fn default() -> Self {
-        Self {
-            newest: NEWEST,
-            oldest: OLDEST,
-            server: HeaderValue::from_static(concat!(
-                "Swarm/",
-                env!("CARGO_PKG_VERSION"),
-                " (linux)"
-            )),
-            ping: vec![
-                (EXPERIMENTAL, HeaderValue::from_static("false")),
-                (OS_TYPE, HeaderValue::from_static("linux")),
-            ],
-        }
+impl PassThrough for Engine {
+    async fn forward(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
+        let PassThroughSocket { endpoint, stream, prefix } =
+            self.open_pass_through(target.version).await?;
+        let uri = target.engine_uri(&prefix)?;
+
+        let response = proxy::forward_on(&endpoint, stream, request, uri).await;
+        let response = response.map_err(EngineError::Transport)?;
+
+        self.monitor().detect_replacement(response.headers());
+        Ok(response)
+    }
+
+    async fn fetch(
+        &self,
+        method: Method,
+        target: &Target,
+        bytes: Bytes,
+    ) -> Result<BufferedResponse, ApiError> {
+        let PassThroughSocket { endpoint, stream, prefix } =
+            self.open_pass_through(target.version).await?;
+        let mut request = Request::builder()
+            .method(method)
+            .header(header::HOST, "docker")
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(Full::new(bytes))
+            .expect("the parts are valid");
+        target.engine_uri(&prefix)?.apply(&mut request);
+
+        let call = async {
+            let response = backend::send_on(&endpoint, stream, request).await?;
+            backend::collect(&endpoint, response, RESPONSE_BYTES_MAX).await
+        };
+        let response = call.await.map_err(EngineError::Transport)?;
+
+        self.monitor().detect_replacement(&response.headers);
+        Ok(response)
     }
 }
 
-impl EngineInfo {
-    fn from_responses(ping: &HeaderMap, version: &Bytes) -> Self {
-        let version: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
-        let field = |name: &str| {
-            version
-                .get(name)
-                .and_then(serde_json::Value::as_str)
-                .and_then(ApiVersion::parse_lenient)
-        };
-        let from_ping = || {
-            ping.get(API_VERSION)
-                .and_then(|value| value.to_str().ok())
-                .and_then(ApiVersion::parse_lenient)
-        };
+/// Uses the credentials in the headers of the client's request. Returns `None` after any failure.
+pub(crate) async fn query_registry<T: DeserializeOwned>(
+    engine: &Engine,
+    name: &ImageName,
+    headers: &HeaderMap,
+) -> Option<T> {
+    let auth = headers.get(REGISTRY_AUTH).map(HeaderValue::as_bytes);
+    let lookup = engine.with_patience(Patience::WhileResponsive).inspect_distribution(name, auth);
 
-        let newest = field("ApiVersion").or_else(from_ping).unwrap_or(OLDEST).min(NEWEST);
-        let kept = [EXPERIMENTAL, OS_TYPE, BUILDER_VERSION];
-        Self {
-            newest,
-            oldest: field("MinAPIVersion").unwrap_or(OLDEST).min(newest),
-            server: ping.get(header::SERVER).cloned().unwrap_or_else(|| Self::default().server),
-            ping: kept
-                .into_iter()
-                .filter_map(|name| Some((name.clone(), ping.get(&name)?.clone())))
-                .collect(),
-        }
-    }
-
-    pub(crate) fn add_default_headers(&self, headers: &mut HeaderMap) {
-        let version = HeaderValue::try_from(self.newest.to_string())
-            .expect("digits and a dot are a header value");
-
-        headers.reserve(2 + self.ping.len());
-        headers.entry(API_VERSION).or_insert(version);
-        headers.entry(header::SERVER).or_insert_with(|| self.server.clone());
-        for (name, value) in self.ping.iter().filter(|(name, _)| *name != BUILDER_VERSION) {
-            headers.entry(name).or_insert_with(|| value.clone());
-        }
-    }
-
-    pub(crate) fn builder(&self) -> Option<(HeaderName, HeaderValue)> {
-        self.ping.iter().find(|(name, _)| *name == BUILDER_VERSION).cloned()
-    }
+    parse_success(&lookup.response().await.ok()?)
 }
 
 /// Removes the headers that describe a manager or another node, so that clients see one consistent
@@ -109,201 +99,4 @@ impl EngineInfo {
 pub(crate) fn remove_server_headers(headers: &mut HeaderMap) {
     headers.remove(API_VERSION);
     headers.remove(header::SERVER);
-}
-
-/// Probes the engine on first use. A disconnect invalidates the cache, because another version may
-/// return.
-#[derive(Debug)]
-pub struct Engine {
-    endpoint: Endpoint,
-    cache: RwLock<InfoCache>,
-    probe_lock: Arc<Mutex<()>>,
-    disconnects: watch::Sender<u64>,
-}
-
-#[derive(Debug, Default)]
-struct InfoCache {
-    /// `None` while no engine is connected.
-    current: Option<LiveEngine>,
-    last: Arc<EngineInfo>,
-    /// Counts the probes.
-    epoch: u64,
-}
-
-#[derive(Debug)]
-struct LiveEngine {
-    info: Arc<EngineInfo>,
-    /// The gateway detects that the engine has stopped when this idle connection closes.
-    _idle: http1::SendRequest<Full<Bytes>>,
-}
-
-impl Engine {
-    /// Does not connect yet.
-    #[must_use]
-    pub fn new(endpoint: Endpoint) -> Arc<Self> {
-        Arc::new(Self {
-            endpoint,
-            cache: RwLock::default(),
-            probe_lock: Arc::default(),
-            disconnects: watch::Sender::new(0),
-        })
-    }
-
-    pub(crate) fn endpoint(&self) -> &Endpoint {
-        &self.endpoint
-    }
-
-    #[must_use]
-    pub fn disconnects(&self) -> watch::Receiver<u64> {
-        self.disconnects.subscribe()
-    }
-
-    /// Returns the most recent information without a probe.
-    pub(crate) fn last_info(&self) -> Arc<EngineInfo> {
-        let cache = self.read();
-        Arc::clone(cache.current.as_ref().map_or(&cache.last, |current| &current.info))
-    }
-
-    /// Like [`Self::info`], for a request that must work while the engine is down or slow.
-    pub(crate) async fn info_or_last(self: &Arc<Self>) -> Arc<EngineInfo> {
-        timeout(PROBE_WAIT_MAX, self.info())
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .unwrap_or_else(|| self.last_info())
-    }
-
-    /// Probes the engine if the cache is invalid. The probe outlives its caller, because the engine
-    /// starts processes for each one.
-    pub(crate) async fn info(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
-        if let Some(info) = self.current() {
-            return Ok(info);
-        }
-
-        // Another caller may complete its probe while this one waits for the lock.
-        let one_at_a_time = Arc::clone(&self.probe_lock).lock_owned().await;
-        if let Some(info) = self.current() {
-            return Ok(info);
-        }
-
-        let engine = Arc::clone(self);
-        let probe = tokio::spawn(async move {
-            let _one_at_a_time = one_at_a_time;
-            engine.probe().await.inspect(|info| {
-                tracing::info!(
-                    endpoint = %engine.endpoint,
-                    api = %info.newest,
-                    "the engine responds"
-                );
-            })
-        });
-        probe.await.map_err(|error| BackendError::broken(&self.endpoint, error))?
-    }
-
-    /// Probes the engine after each disconnect, so that the gateway's own responses also carry its
-    /// version. Runs until dropped.
-    pub async fn watch_version(self: Arc<Self>) {
-        let mut disconnects = self.disconnects();
-        loop {
-            disconnects.borrow_and_update();
-            match self.info().await {
-                Ok(_) => {
-                    if disconnects.changed().await.is_err() {
-                        return;
-                    }
-                }
-                Err(error) => {
-                    tracing::debug!(error = %chain(&error), "the engine does not respond yet");
-                    sleep(PROBE_RETRY_INTERVAL).await;
-                }
-            }
-        }
-    }
-
-    fn current(&self) -> Option<Arc<EngineInfo>> {
-        self.read().current.as_ref().map(|current| Arc::clone(&current.info))
-    }
-
-    async fn probe(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
-        let epoch = {
-            let mut cache = self.write();
-            cache.epoch += 1;
-            cache.epoch
-        };
-
-        let engine = Arc::downgrade(self);
-        let invalidate = move || {
-            if let Some(engine) = engine.upgrade() {
-                engine.invalidate(epoch);
-            }
-        };
-        let mut sender = backend::open::<Full<Bytes>>(&self.endpoint, invalidate).await?;
-
-        let ping = self.fetch_for_probe(&mut sender, "/_ping").await?;
-        self.write().last = Arc::new(EngineInfo::from_responses(&ping.headers, &Bytes::new()));
-        let version = self.fetch_for_probe(&mut sender, "/version").await?;
-        let info = Arc::new(EngineInfo::from_responses(&ping.headers, &version.body));
-
-        let is_closed = sender.is_closed();
-        {
-            let mut cache = self.write();
-            cache.last = Arc::clone(&info);
-            cache.current = Some(LiveEngine { info: Arc::clone(&info), _idle: sender });
-        }
-        if is_closed {
-            // The close callback ran before the cache was filled.
-            self.invalidate(epoch);
-        }
-
-        Ok(info)
-    }
-
-    async fn fetch_for_probe(
-        &self,
-        sender: &mut http1::SendRequest<Full<Bytes>>,
-        path: &str,
-    ) -> Result<BufferedResponse, BackendError> {
-        let broken = |source: hyper::Error| BackendError::broken(&self.endpoint, source);
-        let request =
-            Request::builder().method(Method::GET).uri(path).header(header::HOST, "docker");
-        let request = request.body(Full::default()).expect("the paths are constants");
-
-        sender.ready().await.map_err(broken)?;
-        let response = sender.send_request(request).await.map_err(broken)?;
-        backend::collect(&self.endpoint, response, VERSION_BYTES_MAX).await
-    }
-
-    /// Does nothing if a newer probe has started since `epoch`.
-    fn invalidate(&self, epoch: u64) {
-        let previous = {
-            let mut cache = self.write();
-            if cache.epoch == epoch { cache.current.take() } else { None }
-        };
-
-        if previous.is_some() {
-            tracing::info!(endpoint = %self.endpoint, "the engine disconnected");
-            self.disconnects.send_modify(|count| *count += 1);
-        }
-    }
-
-    /// Invalidates the cache if a response has a different `Server` header.
-    pub(crate) fn detect_replacement(&self, headers: &HeaderMap) {
-        let Some(server) = headers.get(header::SERVER) else {
-            return;
-        };
-
-        if self.current().is_some_and(|info| info.server != *server) {
-            let epoch = self.read().epoch;
-            self.invalidate(epoch);
-        }
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, InfoCache> {
-        // A poisoned lock is safe to use, because every update is a single assignment.
-        self.cache.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, InfoCache> {
-        self.cache.write().unwrap_or_else(PoisonError::into_inner)
-    }
 }

@@ -2,6 +2,5 @@
 //! gateways of other nodes.
 
 pub(super) mod engine;
-mod engine_requests;
 pub(super) mod manager;
 pub(super) mod nodes;

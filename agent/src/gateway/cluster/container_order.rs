@@ -4,14 +4,11 @@
 //! A node adds the exact times to its list, and readings of its clock to the response. The cluster
 //! socket converts the times to its own.
 
-use crate::backend::BufferedResponse;
-use crate::gateway::{
-    backends::engine::Engine,
-    http::{
-        reply::{Body, parse_success, relay},
-        status::ApiError,
-    },
+use crate::gateway::http::{
+    reply::{Body, parse_success, relay},
+    status::ApiError,
 };
+use crate::{backend::BufferedResponse, chain};
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Response};
 use serde_json::Value;
@@ -20,6 +17,7 @@ use std::{
     sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
+use swarm_engine::Engine;
 use swarm_types::Timestamp;
 
 /// Holds nanoseconds. The merge removes the field.
@@ -56,7 +54,7 @@ impl CreationTimes {
     /// Completes this node's response for the cluster socket.
     pub(crate) async fn add_to(
         &self,
-        engine: &Arc<Engine>,
+        engine: &Engine,
         list: impl Future<Output = Result<BufferedResponse, ApiError>>,
     ) -> Result<Response<Body>, ApiError> {
         let start = now_nanos();
@@ -88,8 +86,8 @@ impl CreationTimes {
         Ok(response)
     }
 
-    async fn learn(&self, engine: &Arc<Engine>, id: String) {
-        match engine.inspect_container(&id).await {
+    async fn learn(&self, engine: &Engine, id: String) {
+        match engine.inspect_container(&id).response().await {
             // A container that was removed meanwhile has no time.
             Ok(response) => {
                 let inspected: Value = parse_success(&response).unwrap_or_default();
@@ -99,7 +97,7 @@ impl CreationTimes {
             }
             Err(error) => tracing::debug!(
                 container = id,
-                error = error.message,
+                error = %chain(&error),
                 "could not read the creation time"
             ),
         }

@@ -14,17 +14,16 @@ use super::{
     placement_survey::{ClusterSurvey, FetchImage, NodeSurvey, SurveyRequest},
 };
 use crate::gateway::{
-    backends::nodes::error_of,
+    backends::{engine::query_registry, nodes::error_of},
     http::{
         body,
         reply::{Body, parse_success, relay},
         status::ApiError,
-        target::{Target, parameter, percent_encoded},
+        target::{Target, parameter},
     },
     routes::FETCH_IMAGE_PATH,
 };
 use crate::{chain, images::ImageError, task_labels::LABEL_IMAGE};
-use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
@@ -246,7 +245,7 @@ impl ClusterSocket<'_> {
 
         // Another node must not decide what the name of a registry's image stands for.
         let is_in_registry = name.has_registry()
-            || self.engine.query_registry::<Value>(&name, &HeaderMap::new()).await.is_some();
+            || query_registry::<Value>(self.engine, &name, &HeaderMap::new()).await.is_some();
         if !is_in_registry {
             return located.map_err(failure);
         }
@@ -254,9 +253,7 @@ impl ClusterSocket<'_> {
         if images.locate_here(&name).await.map_err(failure)?.is_none() {
             // Compose has found the image in the cluster, and does not pull it. After a failure
             // this host still lacks the image.
-            let pull = Target::unversioned("/images/create")
-                .with_query(format!("?fromImage={}", percent_encoded(&name.to_string())));
-            self.engine.fetch(Method::POST, &pull, Bytes::new()).await?;
+            self.engine.pull_image(&name.to_string(), None).response().await?;
         }
 
         // A 404 makes the client pull the image with its credentials.

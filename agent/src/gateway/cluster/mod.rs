@@ -23,9 +23,9 @@ pub(super) use container_order::CreationTimes;
 pub(super) use nodes::Nodes;
 pub(super) use placement_survey::NodeApi;
 
-use super::{backends::engine::Engine, networks::NetworkApi, remote::RemoteAccess};
+use super::{networks::NetworkApi, remote::RemoteAccess};
 use crate::images::Images;
-use std::sync::Arc;
+use swarm_engine::Engine;
 use swarm_types::NodeId;
 use tokio::{sync::Mutex, time::Instant};
 
@@ -33,7 +33,7 @@ use tokio::{sync::Mutex, time::Instant};
 pub(crate) struct ClusterSocket<'a> {
     pub(crate) nodes: Nodes,
     pub(crate) remote: RemoteAccess<'a>,
-    pub(crate) engine: &'a Arc<Engine>,
+    pub(crate) engine: &'a Engine,
     pub(crate) networks: &'a NetworkApi,
     pub(crate) images: Option<&'a Images>,
     /// The socket places one container at a time, so that each placement sees the ones before it.

@@ -7,7 +7,7 @@ use super::{
     volumes::placeholder::{placeholder_name, requested_volume},
 };
 use crate::gateway::{
-    backends::{engine::Engine, nodes::error_of},
+    backends::nodes::error_of,
     http::{
         body,
         reply::{self, Body, parse_success},
@@ -19,8 +19,7 @@ use crate::gateway::{
     routes::SURVEY_PATH,
     task_containers::is_task,
 };
-use crate::{backend::Endpoint, chain, identity::interfaces::interfaces, images::Images};
-use bytes::Bytes;
+use crate::{chain, identity::interfaces::interfaces, images::Images};
 use futures_util::{StreamExt as _, stream};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -28,9 +27,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
+use swarm_engine::{ContainerListing, Engine, EngineRequest, ImageListing};
 use swarm_protocol::{
     images::{FindImageRequest, ImageGrant, ImageList, ImageName, SearchKind},
     node_stream::NodeSummary,
@@ -145,7 +144,7 @@ impl Nodes {
 
 /// Serves the requests that only the cluster socket of a manager sends to a node.
 pub(crate) struct NodeApi {
-    pub(crate) engine: Arc<Engine>,
+    pub(crate) engine: Engine,
     pub(crate) images: Option<Images>,
 }
 
@@ -158,10 +157,8 @@ impl NodeApi {
         let SurveyRequest { container_name, objects, compose_service, .. } =
             body::read_json(request.into_body()).await?;
 
-        let listed = self
-            .inspect_object(&Target::unversioned("/containers/json").with_query("?all=1"))
-            .await?
-            .unwrap_or_default();
+        let listing = self.engine.list_containers(ContainerListing::All, &[]);
+        let listed = read_object(listing).await?.unwrap_or_default();
 
         let mut survey = NodeSurvey::default();
         let name = Value::from(format!("/{container_name}"));
@@ -205,26 +202,20 @@ impl NodeApi {
             }
         }
 
-        let image_list = Target::unversioned("/images/json").with_query("?all=1");
-        let images = self.engine.fetch(Method::GET, &image_list, Bytes::new()).await?;
+        let images = self.engine.list_images(ImageListing::All).response().await?;
         survey.images = parse_success(&images).ok_or_else(|| error_of(&images))?;
 
         for object in objects {
             if let HostObject::Volume(name) = &object
-                && let Some(placeholder) = self
-                    .inspect_object(&Target::unversioned(format!(
-                        "/volumes/{}",
-                        placeholder_name(name)
-                    )))
-                    .await?
+                && let Some(placeholder) =
+                    read_object(self.engine.inspect_volume(&placeholder_name(name))).await?
                 && let Some(request) = requested_volume(&placeholder)
             {
                 survey.unplaced_volumes.insert(name.clone(), request);
             }
 
             if let HostObject::Volume(name) = &object
-                && let Some(volume) =
-                    self.inspect_object(&Target::unversioned(format!("/volumes/{name}"))).await?
+                && let Some(volume) = read_object(self.engine.inspect_volume(name)).await?
             {
                 let is_on_file_server =
                     ["nfs", "nfs4", "cifs"].iter().any(|kind| volume["Options"]["type"] == *kind);
@@ -266,7 +257,6 @@ impl NodeApi {
         reason = "this only observes the path that the engine resolves, and opens no file"
     )]
     async fn has_object(&self, object: &HostObject) -> Result<bool, ApiError> {
-        let inspect = async |path| self.inspect_object(&Target::unversioned(path)).await;
         // A short name may be the prefix of an unrelated id.
         let is_named = |found: &Value, name: &str| {
             found["Name"]
@@ -276,15 +266,14 @@ impl NodeApi {
         };
 
         Ok(match object {
-            HostObject::Container(name) => inspect(format!("/containers/{name}/json"))
+            HostObject::Container(name) => read_object(self.engine.inspect_container(name))
                 .await?
                 .is_some_and(|found| is_named(&found, name)),
-            HostObject::Network(name) => inspect(format!("/networks/{name}"))
+            HostObject::Network(name) => read_object(self.engine.inspect_network(name))
                 .await?
                 .is_some_and(|found| is_named(&found, name) && !is_hidden_network(&found)),
             HostObject::Path(path) => {
-                matches!(self.engine.endpoint(), Endpoint::Unix(_))
-                    && tokio::fs::symlink_metadata(path).await.is_ok()
+                self.engine.is_local() && tokio::fs::symlink_metadata(path).await.is_ok()
             }
             HostObject::Address(address) => {
                 let interfaces = interfaces().map_err(|error| {
@@ -296,15 +285,17 @@ impl NodeApi {
             HostObject::Volume(_) | HostObject::ComposeReplica(_) => false,
         })
     }
+}
 
-    /// Returns `None` for an unknown or invalid name.
-    async fn inspect_object(&self, target: &Target) -> Result<Option<Value>, ApiError> {
-        let response = self.engine.fetch(Method::GET, target, Bytes::new()).await?;
-        if response.status.is_server_error() {
-            Err(error_of(&response))
-        } else {
-            Ok(parse_success(&response))
-        }
+/// Returns `None` for an unknown or invalid name.
+async fn read_object<T: Send + 'static>(
+    request: EngineRequest<T>,
+) -> Result<Option<Value>, ApiError> {
+    let response = request.response().await?;
+    if response.status.is_server_error() {
+        Err(error_of(&response))
+    } else {
+        Ok(parse_success(&response))
     }
 }
 

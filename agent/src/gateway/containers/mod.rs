@@ -11,7 +11,7 @@ mod task_start;
 
 use self::filter::ContainerFilter;
 use super::{
-    backends::engine::Engine,
+    backends::engine::PassThrough as _,
     http::{
         filters::Filters,
         reply::{Body, parse_success},
@@ -34,12 +34,13 @@ use bytes::Bytes;
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use serde_json::{Value, value::RawValue};
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
+use swarm_engine::{ContainerListing, Engine};
 use swarm_protocol::images::ImageName;
 
 #[derive(Clone)]
 pub(crate) struct ContainerApi {
-    pub(crate) engine: Arc<Engine>,
+    pub(crate) engine: Engine,
     pub(crate) networks: NetworkApi,
     pub(crate) task_files: Option<TaskFiles>,
 }
@@ -68,8 +69,7 @@ impl ContainerApi {
             return Ok(query.to_owned());
         }
 
-        let list = Target::unversioned("/containers/json").with_query("?all=1");
-        let all = self.engine.fetch(Method::GET, &list, Bytes::new()).await?;
+        let all = self.engine.list_containers(ContainerListing::All, &[]).response().await?;
         for summary in parse_success::<Vec<Value>>(&all).unwrap_or_default() {
             let requested = summary["Labels"][LABEL_IMAGE]
                 .as_str()
@@ -114,7 +114,7 @@ impl ContainerApi {
         let mut query = target.query.clone();
         if let Some(container) = parameter(target, "container") {
             // The commit itself reports a missing container.
-            let inspection = self.engine.inspect_container(&container).await?;
+            let inspection = self.engine.inspect_container(&container).response().await?;
             let inspected: Value = serde_json::from_slice(&inspection.body).unwrap_or_default();
             if is_task(&inspected["Config"]) {
                 query = format!(

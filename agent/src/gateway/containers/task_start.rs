@@ -1,6 +1,7 @@
 //! Gives the container of a task its secrets and configs when a client starts or restarts it.
 
 use super::ContainerApi;
+use crate::gateway::backends::engine::PassThrough as _;
 use crate::gateway::http::{
     reply::{Body, parse_success},
     status::ApiError,
@@ -24,7 +25,7 @@ impl ContainerApi {
         };
 
         // The start itself reports a missing container.
-        let inspection = self.engine.inspect_container(name).await?;
+        let inspection = self.engine.inspect_container(name).response().await?;
         let inspected: Value = parse_success(&inspection).unwrap_or_default();
         let task = inspected["Config"]["Labels"][LABEL_TASK_ID]
             .as_str()

@@ -1,11 +1,11 @@
 //! Keeps a host out of a swarm while its dockerd is in swarm mode. Both swarms would claim the same
 //! ports. Only `swarm adopt` skips the check, because it hands those ports over.
 
-use crate::gateway::{backends::engine::Engine, http::status::ApiError};
-use crate::{backend, error_chain::chain, membership::NodeView};
-use http::{Method, StatusCode};
+use crate::gateway::http::status::ApiError;
+use crate::{error_chain::chain, membership::NodeView};
+use http::StatusCode;
 use serde_json::Value;
-use std::error::Error;
+use swarm_engine::{Engine, Patience};
 
 const INFO_BYTES_MAX: usize = 16 << 20;
 
@@ -19,17 +19,12 @@ pub(super) async fn reject_engine_in_swarm_mode(
         return Ok(());
     }
 
-    let endpoint = engine.endpoint();
-    let read_info = async {
-        let response =
-            backend::fetch_from_engine(endpoint, Method::GET, "/info", INFO_BYTES_MAX).await?;
-        Ok::<Value, Box<dyn Error + Send + Sync>>(serde_json::from_slice(&response.body)?)
-    };
-    match read_info.await {
-        Ok(info) => check_swarm_mode(&info["Swarm"], &endpoint.to_string()),
+    let engine = engine.with_patience(Patience::WhileResponsive).with_size_limit(INFO_BYTES_MAX);
+    match engine.system_info().json().await {
+        Ok(info) => check_swarm_mode(&info["Swarm"], &engine.to_string()),
         Err(error) => {
             tracing::warn!(
-                error = %chain(&*error),
+                error = %chain(&error),
                 "could not check whether dockerd is in swarm mode"
             );
             Ok(())

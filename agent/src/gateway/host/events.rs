@@ -2,6 +2,7 @@
 
 use super::HostApi;
 use crate::gateway::{
+    backends::engine::PassThrough as _,
     containers::EventEditor,
     http::{
         proxy,

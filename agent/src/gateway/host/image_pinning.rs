@@ -5,7 +5,11 @@
 //! as `--no-resolve-image`, therefore also hold without a registry.
 
 use crate::gateway::{
-    backends::{engine::Engine, manager::ManagerClient, nodes::read_json},
+    backends::{
+        engine::{PassThrough as _, query_registry},
+        manager::ManagerClient,
+        nodes::read_json,
+    },
     http::{
         body,
         reply::{self, Body, parse_success},
@@ -23,6 +27,7 @@ use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use swarm_engine::Engine;
 use swarm_engine_api::pinning::{DockerCli, IMAGE_POINTER, pin_image};
 use swarm_protocol::{
     Caller,
@@ -32,7 +37,7 @@ use swarm_protocol::{
 use swarm_types::{Platform, STACK_LABEL, distribution::Distribution};
 
 pub(crate) struct ImagePinning {
-    pub(crate) engine: Arc<Engine>,
+    pub(crate) engine: Engine,
     pub(crate) manager: ManagerClient,
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) images: Option<Images>,
@@ -175,7 +180,7 @@ impl ImagePinning {
             swarm_protocol::headers::REGISTRY_AUTH,
             HeaderValue::from_str(auth.header()).ok()?,
         );
-        self.engine.query_registry(name, &headers).await
+        query_registry(&self.engine, name, &headers).await
     }
 
     /// Returns what a client would get from `/distribution`.
@@ -190,7 +195,7 @@ impl ImagePinning {
             return Some(distribution);
         }
 
-        match self.engine.query_registry::<Distribution>(name, headers).await {
+        match query_registry::<Distribution>(&self.engine, name, headers).await {
             None => serde_json::from_value(self.pin_to_cluster(name).await?).ok(),
             distribution => distribution,
         }

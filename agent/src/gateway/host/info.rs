@@ -1,6 +1,7 @@
 //! Serves `/_ping` and `/info`, which combine the engine's data with this node's swarm state.
 
-use super::{Engine, HostApi};
+use super::HostApi;
+use crate::gateway::backends::engine::PassThrough as _;
 use crate::gateway::http::{
     reply::{self, Body},
     status::{self, ApiError},
@@ -11,7 +12,8 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
+use swarm_engine::Engine;
 use swarm_protocol::{ManagerPhase, ManagerStatus, NO_LEADER};
 use swarm_types::{LocalNodeState, SwarmInfo};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
@@ -31,7 +33,7 @@ const TWO_MANAGERS: &str =
 impl HostApi {
     pub(crate) async fn ping(&self, is_head: bool) -> Response<Body> {
         // A ping succeeds while the engine is down, because the rest of the API still works.
-        let info = self.engine.info_or_last().await;
+        let info = self.engine.monitor().info_or_last().await;
         let mut response = if is_head {
             reply::ok()
         } else {
@@ -56,7 +58,7 @@ impl HostApi {
         request: Request<Incoming>,
         target: &Target,
     ) -> Result<Response<Body>, ApiError> {
-        let read = read_engine_info(Arc::clone(&self.engine), request, target.clone());
+        let read = read_engine_info(self.engine.clone(), request, target.clone());
         let is_manager = self.membership.view().manager == ManagerView::Ready;
         let response =
             if is_manager { self.info_cache.read_or_recall(read).await } else { read.await? };
@@ -96,7 +98,7 @@ impl HostApi {
 }
 
 async fn read_engine_info(
-    engine: Arc<Engine>,
+    engine: Engine,
     request: Request<Incoming>,
     target: Target,
 ) -> InfoResult {

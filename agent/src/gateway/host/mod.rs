@@ -14,16 +14,14 @@ pub(super) use image_pinning::ImagePinning;
 pub(crate) use volumes::guard::VolumeGuard;
 pub(super) use volumes::stream::accept_volume_stream;
 
-use super::{
-    backends::{engine::Engine, manager::ManagerClient},
-    networks::NetworkApi,
-};
+use super::{backends::manager::ManagerClient, networks::NetworkApi};
 use crate::{doctor::Doctor, membership::Membership};
 use std::sync::Arc;
+use swarm_engine::Engine;
 
 #[derive(Clone)]
 pub(crate) struct HostApi {
-    pub(crate) engine: Arc<Engine>,
+    pub(crate) engine: Engine,
     pub(crate) manager: ManagerClient,
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) networks: NetworkApi,

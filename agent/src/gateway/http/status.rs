@@ -6,7 +6,9 @@ use crate::membership::{
     InitError, JoinError, LOCKED, LeaveError, ManagerView, NodeView, UnlockError,
     UnsupportedFeature,
 };
+use crate::{backend::BackendError, chain};
 use http::StatusCode;
+use swarm_engine::EngineError;
 use swarm_types::LocalNodeState;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +33,10 @@ const NOT_READY: &str = "This node is not a swarm manager. Manager is being prep
 pub(crate) const EXPIRED: &str = "Swarm certificates have expired. To replace them, run `swarm ca \
     --renew-expired` on a manager, or leave the swarm and join again.";
 
+pub(crate) fn invalid_path() -> ApiError {
+    ApiError::new(StatusCode::BAD_REQUEST, "invalid request path")
+}
+
 pub(crate) fn page_not_found() -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "page not found")
 }
@@ -52,6 +58,44 @@ pub(crate) fn no_manager(view: &NodeView) -> ApiError {
         _ => WORKER,
     };
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
+}
+
+/// Also logs an engine that does not respond.
+impl From<EngineError> for ApiError {
+    fn from(error: EngineError) -> Self {
+        match error {
+            EngineError::Transport(error) => engine_failure(&error),
+            // The gateway never negotiates, so a ping has timed out.
+            EngineError::Unreachable { .. } => Self::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the node's Docker daemon does not respond",
+            ),
+            EngineError::Refused { status, message } => Self::new(status, message),
+            EngineError::InvalidRequest(_) => invalid_path(),
+            EngineError::Failed(_) | EngineError::Stalled(_) | EngineError::Malformed(_) => {
+                Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+            }
+        }
+    }
+}
+
+fn engine_failure(error: &BackendError) -> ApiError {
+    tracing::warn!(error = %chain(error), "the engine does not respond");
+
+    match error {
+        BackendError::Connect { endpoint, .. } => ApiError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!(
+                "Cannot connect to the Docker daemon at {endpoint}. Is the docker daemon running?"
+            ),
+        ),
+        BackendError::Broken { endpoint, .. }
+        | BackendError::Timeout { endpoint, .. }
+        | BackendError::TooLong { endpoint, .. } => ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("the Docker daemon at {endpoint} did not complete the request: {error}"),
+        ),
+    }
 }
 
 impl From<UnsupportedVersion> for ApiError {

@@ -4,9 +4,12 @@
 //! path, and encodes that path again for the backend. Otherwise `/swarm%2Finit` would match no
 //! route here and reach dockerd's own swarm mode.
 
-use super::{status::ApiError, version};
+use super::{
+    status::{ApiError, invalid_path},
+    version,
+};
 use crate::backend::LongQuery;
-use http::{HeaderValue, Request, StatusCode, Uri};
+use http::{HeaderValue, Request, Uri};
 use swarm_engine_api::{decode_path, encode_path};
 use swarm_protocol::headers;
 use swarm_types::ApiVersion;
@@ -52,7 +55,7 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn of<B>(request: &Request<B>, oldest: ApiVersion) -> Result<Self, ApiError> {
         let uri = request.uri();
-        let decoded = decode_path(uri.path()).ok_or_else(invalid)?;
+        let decoded = decode_path(uri.path()).ok_or_else(invalid_path)?;
         let versioned = version::split(&decoded, oldest)?;
 
         let long_query =
@@ -89,18 +92,14 @@ impl Target {
         }
 
         let uri = self.uri("", "")?;
-        let query = self.query[1..].parse().map_err(|_| invalid())?;
+        let query = self.query[1..].parse().map_err(|_| invalid_path())?;
         Ok(BackendUri::LongForManager(uri, query))
     }
 
     fn uri(&self, prefix: &str, query: &str) -> Result<Uri, ApiError> {
         let path = encode_path(&self.path);
-        format!("{prefix}{path}{query}").parse().map_err(|_| invalid())
+        format!("{prefix}{path}{query}").parse().map_err(|_| invalid_path())
     }
-}
-
-fn invalid() -> ApiError {
-    ApiError::new(StatusCode::BAD_REQUEST, "invalid request path")
 }
 
 /// Whether dockerd turns the connection of a `POST` into a raw stream even without an `Upgrade`
@@ -123,6 +122,7 @@ pub(crate) fn parameter(target: &Target, name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use http::StatusCode;
 
     fn read(uri: &str) -> Result<(Option<String>, String, String), StatusCode> {
         let target = Target::of(&Request::get(uri).body(()).expect("a URI"), version::OLDEST)

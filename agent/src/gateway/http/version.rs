@@ -51,12 +51,6 @@ fn prefix(path: &str) -> Option<(&str, &str)> {
     is_version.then_some((version, path))
 }
 
-/// Returns the version in the engine's range that is closest to `requested`.
-#[must_use]
-pub fn clamp(requested: ApiVersion, oldest: ApiVersion, newest: ApiVersion) -> ApiVersion {
-    requested.max(oldest).min(newest)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,13 +86,5 @@ mod tests {
                 format!("client version {new} is too new. Maximum supported API version is 1.56");
             assert_eq!(text(&format!("/v{new}/info")), too_new);
         }
-    }
-
-    #[test]
-    fn versions_are_clamped_to_the_range_of_the_engine() {
-        let version = |minor| ApiVersion { major: 1, minor };
-        assert_eq!(clamp(version(56), version(12), version(41)), version(41));
-        assert_eq!(clamp(version(24), version(44), version(52)), version(44));
-        assert_eq!(clamp(version(40), version(12), version(41)), version(40));
     }
 }

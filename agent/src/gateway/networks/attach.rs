@@ -12,6 +12,7 @@ use super::{
     volumes_from::resolve_volumes_from,
 };
 use crate::gateway::{
+    backends::engine::PassThrough as _,
     http::{
         body,
         reply::{Body, parse_success, relay},
@@ -24,12 +25,12 @@ use crate::network::{
     AttachRequest, ContainerDns, LABEL_RESOLVER, NetworkSetupError, Networks, OPTION_CONTAINER,
     RESOLV_CONF,
 };
-use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeSet, net::IpAddr};
 use swarm_dataplane::dns::EMBEDDED_RESOLVER;
+use swarm_engine::JsonBody;
 use swarm_protocol::NodeNetwork;
 use swarm_types::{ContainerSpec, DnsConfig};
 
@@ -157,7 +158,7 @@ impl NetworkApi {
             return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
         };
 
-        let inspection = self.engine.inspect_container(&container).await?;
+        let inspection = self.engine.inspect_container(&container).response().await?;
         if !inspection.status.is_success() {
             return Ok(relay(inspection));
         }
@@ -196,19 +197,19 @@ impl NetworkApi {
         } else {
             with_driver_options(endpoint, attachment)
         };
-        let body =
-            Bytes::from(json!({"Container": container, "EndpointConfig": endpoint}).to_string());
+        let body = json!({"Container": container, "EndpointConfig": endpoint});
+        let body = JsonBody(body.to_string().into());
 
-        let connect = target.at(format!("/networks/{}/connect", reservation.name));
-        let disconnect = target.at(format!("/networks/{}/disconnect", reservation.name));
-        let mut response = self.engine.fetch(Method::POST, &connect, body.clone()).await?;
+        let connect = || self.engine.connect_network(&reservation.name, body.clone());
+        let mut response = connect().in_version(target.version).response().await?;
 
         // Docker replaces the settings of a stopped container on a cluster network. For a backing
         // network the engine only validated them.
         if present.is_object() && !is_running {
-            for step in [&disconnect, &connect] {
+            let disconnect = self.engine.disconnect_network(&reservation.name, body.clone());
+            for step in [disconnect, connect()] {
                 if response.status.is_success() {
-                    response = self.engine.fetch(Method::POST, step, body.clone()).await?;
+                    response = step.in_version(target.version).response().await?;
                 }
             }
         }
@@ -225,7 +226,8 @@ impl NetworkApi {
     ) -> Result<Response<Body>, ApiError> {
         let bytes = body::read(request.into_body()).await?;
         let config = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
-        let inspection = self.engine.inspect_container(&text(&config["Container"])).await?;
+        let inspection =
+            self.engine.inspect_container(&text(&config["Container"])).response().await?;
         let inspected: Value = parse_success(&inspection).unwrap_or_default();
         let is_connected =
             |name: &str| inspected["NetworkSettings"]["Networks"].get(name).is_some();
@@ -240,13 +242,15 @@ impl NetworkApi {
 
         let best_match =
             matching.max_by_key(|backing| (is_named(backing), is_connected(&backing.engine_name)));
-        let target = match best_match {
+        let response = match best_match {
             Some(backing) if !is_connected(requested) => {
-                target.at(format!("/networks/{}/disconnect", backing.engine_name))
+                let disconnect =
+                    self.engine.disconnect_network(&backing.engine_name, JsonBody(bytes));
+                disconnect.in_version(target.version).response().await?
             }
-            _ => target.clone(),
+            _ => self.engine.fetch(Method::POST, target, bytes).await?,
         };
-        Ok(relay(self.engine.fetch(Method::POST, &target, bytes).await?))
+        Ok(relay(response))
     }
 
     /// Resolves a name or id to a cluster network. Returns `None` if it matches a local engine
@@ -256,8 +260,7 @@ impl NetworkApi {
         networks: &Networks,
         requested: &str,
     ) -> Result<Option<NodeNetwork>, ApiError> {
-        let inspection = Target::unversioned(format!("/networks/{requested}"));
-        let engine = self.engine.fetch(Method::GET, &inspection, Bytes::new()).await?;
+        let engine = self.engine.inspect_network(requested).response().await?;
         let inspected: Value = parse_success(&engine).unwrap_or_default();
         let backing = BackingNetwork::of(&inspected);
 

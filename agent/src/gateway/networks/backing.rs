@@ -4,13 +4,13 @@
 //! Clients never see it. It can outlive its cluster network, so it never decides what a name means.
 
 use super::NetworkApi;
-use crate::gateway::http::{status::ApiError, target::Target};
+use crate::gateway::http::status::ApiError;
 use crate::{
     error_chain::chain,
     network::{LABEL_NODE_LOCAL, Networks, OPTION_NETWORK},
 };
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde::Deserialize as _;
 use serde_json::Value;
 use swarm_types::{Ipam, Network, SCOPE_SWARM};
@@ -85,8 +85,7 @@ impl NetworkApi {
     }
 
     pub(crate) async fn engine_networks(&self) -> Result<Vec<Value>, ApiError> {
-        let list = Target::unversioned("/networks");
-        let response = self.engine.fetch(Method::GET, &list, Bytes::new()).await?;
+        let response = self.engine.list_networks().response().await?;
         read_list(&response.body)
     }
 

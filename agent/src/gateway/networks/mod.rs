@@ -16,7 +16,7 @@ pub(super) use attach::networks_of;
 
 use self::backing::{is_hidden_network, read_list};
 use super::{
-    backends::{engine::Engine, manager::ManagerClient},
+    backends::{engine::PassThrough as _, manager::ManagerClient},
     http::{
         filters::Filters,
         reply::{self, Body, parse_success, relay},
@@ -31,6 +31,7 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
+use swarm_engine::{Engine, models::NetworkCreateRequest};
 use swarm_protocol::Caller;
 use swarm_protocol::NetworkView;
 use swarm_types::{
@@ -62,7 +63,7 @@ enum NetworkOwner {
 
 #[derive(Clone)]
 pub(crate) struct NetworkApi {
-    pub(crate) engine: Arc<Engine>,
+    pub(crate) engine: Engine,
     pub(crate) manager: ManagerClient,
     pub(crate) membership: Arc<dyn Membership>,
     /// Without it, standalone containers cannot attach to cluster networks.
@@ -221,8 +222,8 @@ impl NetworkApi {
         for backing in backings {
             cluster.network = backing.node_local.unwrap_or(cluster.network);
             // The list omits the attached containers.
-            let inspection = target.at(format!("/networks/{}", backing.engine_id));
-            let response = self.engine.fetch(Method::GET, &inspection, Bytes::new()).await?;
+            let inspection = self.engine.inspect_network(&backing.engine_id);
+            let response = inspection.in_version(target.version).response().await?;
             let inspected: Value = parse_success(&response).unwrap_or_default();
             containers.extend(inspected["Containers"].as_object().cloned().unwrap_or_default());
             cluster.network.containers = if containers.is_empty() {
@@ -320,13 +321,15 @@ impl NetworkApi {
             return Ok(());
         }
 
-        let probe = json!({
-            "Name": "swarm-scope-probe",
-            "Driver": driver,
-            "Scope": "local",
-            "Ingress": true,
-        });
-        let response = self.engine.fetch(Method::POST, target, probe.to_string().into()).await?;
+        let probe = NetworkCreateRequest {
+            name: "swarm-scope-probe".to_owned(),
+            driver: Some(driver.to_owned()),
+            scope: Some("local".to_owned()),
+            ingress: Some(true),
+            ..NetworkCreateRequest::default()
+        };
+        let response =
+            self.engine.create_network(&probe).in_version(target.version).response().await?;
         match explain_global_plugin(driver, &String::from_utf8_lossy(&response.body)) {
             Some(text) => Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text)),
             None => Ok(()),

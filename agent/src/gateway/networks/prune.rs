@@ -10,6 +10,7 @@ use super::{
     backing::{BACKING_NETWORK_LABEL, is_hidden_network, is_of_docker_swarm, read_list},
     is_predefined,
 };
+use crate::gateway::backends::engine::PassThrough as _;
 use crate::gateway::http::{
     filters::{Filters, has_all},
     reply::{self, Body, relay},
@@ -110,15 +111,16 @@ impl NetworkApi {
         target: &Target,
     ) -> Result<Vec<Value>, ApiError> {
         let until = parse_until(filters, Timestamp::from_system(SystemTime::now()))?;
-        let listed = self.engine.fetch(Method::GET, &target.at("/networks"), Bytes::new()).await?;
+        let listed = self.engine.list_networks().in_version(target.version).response().await?;
 
         let mut removed = Vec::new();
         for network in
             read_list(&listed.body)?.iter().filter(|network| is_selected(filters, network, until))
         {
-            let path = format!("/networks/{}", network["Id"].as_str().unwrap_or_default());
+            let id = network["Id"].as_str().unwrap_or_default();
             // The engine refuses to remove a network that is in use.
-            let removal = self.engine.fetch(Method::DELETE, &target.at(path), Bytes::new()).await?;
+            let removal =
+                self.engine.remove_network(id).in_version(target.version).response().await?;
             if removal.status.is_success() {
                 removed.push(network["Name"].clone());
             }

@@ -4,16 +4,16 @@
 //! lists the others in the request instead.
 
 use crate::gateway::{
-    backends::engine::Engine,
     http::{reply::parse_success, status::ApiError},
     task_containers::edit_inspection,
 };
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
+use swarm_engine::Engine;
 
 /// Returns whether it changed the create request.
 pub(super) async fn resolve_volumes_from(
-    engine: &Arc<Engine>,
+    engine: &Engine,
     config: &mut Value,
 ) -> Result<bool, ApiError> {
     let mut sources = Vec::new();
@@ -21,7 +21,8 @@ pub(super) async fn resolve_volumes_from(
     for entry in items(&config["HostConfig"]["VolumesFrom"]).filter_map(Value::as_str) {
         let (name, mode) = entry.split_once(':').unwrap_or((entry, ""));
         // The engine reports a missing container.
-        let Some(mut source) = parse_success::<Value>(&engine.inspect_container(name).await?)
+        let Some(mut source) =
+            parse_success::<Value>(&engine.inspect_container(name).response().await?)
         else {
             return Ok(false);
         };

@@ -162,7 +162,7 @@ impl RemoteAccess<'_> {
         &self,
         name: &str,
     ) -> Result<Option<ContainerLocation>, ApiError> {
-        let response = self.containers.engine.inspect_container(name).await?;
+        let response = self.containers.engine.inspect_container(name).response().await?;
         if response.status == StatusCode::NOT_FOUND {
             return self.find_container(name).await;
         }

@@ -10,18 +10,16 @@ mod session;
 use super::{ImageError, Images, config::ImageConfig};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use http_body_util::BodyExt as _;
 use progress::BuildProgress;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::io;
-use swarm_engine_api::percent_encode;
+use swarm_engine::EngineStream;
 use swarm_protocol::images::{FindImageRequest, ImageName, SearchKind};
 use swarm_types::{
     Platform,
     deploy::{BuildEvent, BuildRequest, BuiltImage},
 };
-use tokio::{io::AsyncBufReadExt as _, sync::mpsc};
-use tokio_util::io::StreamReader;
+use tokio::sync::mpsc;
 
 const SHARING_IS_OFF: &str =
     "--image-sharing is off in this swarm, so the image runs only on the manager that builds it";
@@ -44,12 +42,12 @@ pub(crate) async fn build_and_pin(
     }
 
     let session_id = format!("{:032x}", rand::random::<u128>());
-    let query = engine_query(tags, &request, &session_id);
-    let _session = session::open(&images.engine.0, &session_id, request).await?;
-    let response = images.engine.build(&query, context_rx).await?;
-    let id = follow_build(response, events_tx).await?;
+    let build = images.engine.build_image(tags, &request, &session_id, context_rx);
+    // The session must exist before the build is sent.
+    let _session = session::open(&images.engine, &session_id, request).await?;
+    let id = follow_build(build.await?, events_tx).await?;
 
-    let image = images.engine.inspect(&id).await?.ok_or(ImageError::Missing(id))?;
+    let image = images.engine.find_image(&id).await?.ok_or(ImageError::Missing(id))?;
     let mut digest = String::new();
     for tag in tags {
         digest = ImageConfig::parse(images.pin_image(&image, tag).await?)?.digest;
@@ -57,54 +55,15 @@ pub(crate) async fn build_and_pin(
     Ok(BuiltImage { digest, platform: Platform { architecture: image.architecture, os: image.os } })
 }
 
-fn engine_query(tags: &[ImageName], request: &BuildRequest, session_id: &str) -> String {
-    let BuildRequest {
-        dockerfile,
-        args,
-        labels,
-        target,
-        network,
-        platform,
-        extra_hosts,
-        cache_from,
-        no_cache,
-        pull,
-        ..
-    } = request;
-
-    let mut pairs = vec![
-        // Version 2 is BuildKit.
-        ("version", "2".to_owned()),
-        ("session", session_id.to_owned()),
-        ("dockerfile", dockerfile.clone()),
-        ("buildargs", json!(args).to_string()),
-        ("labels", json!(labels).to_string()),
-        ("target", target.clone()),
-        ("networkmode", network.clone()),
-        ("platform", platform.clone()),
-        ("cachefrom", json!(cache_from).to_string()),
-        ("nocache", no_cache.to_string()),
-        ("pull", pull.to_string()),
-    ];
-    pairs.extend(tags.iter().map(|tag| ("t", tag.to_string())));
-    pairs.extend(extra_hosts.iter().map(|host| ("extrahosts", host.clone())));
-
-    Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))))
-        .join("&")
-}
-
 /// Returns the engine's id of the image. The engine responds with 200 before it knows the result.
 async fn follow_build(
-    response: hyper::body::Incoming,
+    mut messages: EngineStream<Value>,
     events_tx: &mpsc::Sender<BuildEvent>,
 ) -> Result<String, ImageError> {
-    let mut lines =
-        StreamReader::new(response.into_data_stream().map_err(io::Error::other)).lines();
     let mut progress = BuildProgress::default();
     let mut id = None;
 
-    while let Some(line) = lines.next_line().await? {
-        let message: Value = serde_json::from_str(&line)?;
+    while let Some(message) = messages.try_next().await? {
         if let Some(error) = message["errorDetail"]["message"].as_str() {
             return Err(ImageError::Engine(error.to_owned()));
         }

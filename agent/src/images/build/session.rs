@@ -4,14 +4,11 @@
 //! registry that asks for authentication.
 
 use super::messages::CredentialsResponse;
-use crate::{
-    backend::{self, Endpoint},
-    images::ImageError,
-};
+use crate::images::ImageError;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
-use http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Empty, Limited, StreamBody};
+use http::{HeaderMap, HeaderName, Request, Response, header};
+use http_body_util::{BodyExt as _, Limited, StreamBody};
 use hyper::{
     body::{Body, Frame, Incoming},
     server::conn::http2,
@@ -19,16 +16,15 @@ use hyper::{
 };
 use hyper_util::rt::TokioExecutor;
 use prost::Message as _;
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{convert::Infallible, io, sync::Arc};
+use swarm_engine::{Engine, EngineError};
 use swarm_types::{deploy::BuildRequest, framing::Framing};
-use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 const CHECK_HEALTH: &str = "/grpc.health.v1.Health/Check";
 const GET_CREDENTIALS: &str = "/moby.filesync.v1.Auth/Credentials";
 const GET_SECRET: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
 
-const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A call holds a host name or an id.
 const CALL_BYTES_MAX: usize = 64 << 10;
 /// A flag for compression and the length precede each message.
@@ -46,30 +42,18 @@ enum GrpcStatus {
 
 /// The session lasts until the handle is dropped.
 pub(super) async fn open(
-    engine: &Endpoint,
+    engine: &Engine,
     id: &str,
     build: BuildRequest,
 ) -> Result<AbortOnDropHandle<()>, ImageError> {
-    let mut request = Request::post("/session")
-        .header(header::HOST, "docker")
-        .header(header::CONNECTION, "Upgrade")
-        .header(header::UPGRADE, "h2c")
-        .header("x-docker-expose-session-uuid", id);
-    for method in [CHECK_HEALTH, GET_CREDENTIALS, GET_SECRET] {
-        request = request.header("x-docker-expose-session-grpc-method", method);
-    }
-    let request = request.body(Empty::<Bytes>::new()).expect("the parts are valid");
+    let opened = engine.open_build_session(id, &[CHECK_HEALTH, GET_CREDENTIALS, GET_SECRET]).await;
+    let connection = opened.map_err(|error| match error {
+        EngineError::Refused { status, .. } => ImageError::Engine(format!(
+            "the engine refuses a BuildKit session with status {status}"
+        )),
+        error => error.into(),
+    })?;
 
-    let response =
-        timeout(OPEN_TIMEOUT, backend::send(engine, request)).await.map_err(io::Error::from)??;
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(ImageError::Engine(format!(
-            "the engine refuses a BuildKit session with status {}",
-            response.status()
-        )));
-    }
-
-    let connection = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
     let build = Arc::new(build);
     let service = service_fn(move |call| serve_call(call, Arc::clone(&build)));
     let served = http2::Builder::new(TokioExecutor::new()).serve_connection(connection, service);

@@ -5,21 +5,16 @@
 //! command, and then waits until the agent closes its input. The engine cannot kill a command, so
 //! that shell also ends one that still runs then (`run_dump.sh`).
 
-use crate::{
-    backend::{self, Endpoint},
-    chain,
-};
-use bytes::{Buf as _, Bytes, BytesMut};
+use crate::chain;
+use bytes::{Buf as _, BytesMut};
 use futures_util::StreamExt as _;
-use http::{Request, header};
-use http_body_util::Full;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use serde_json::{Value, json};
 use std::{
     io::{self, Read},
     time::Duration,
 };
+use swarm_engine::Engine;
 use swarm_protocol::volumes::VolumeError;
 use swarm_rpc::EngineOutputDecoder;
 use swarm_types::framing::Framing;
@@ -48,38 +43,19 @@ pub(in crate::volumes) struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// `create_exec` returns the ID of a new exec with the given settings. Blocks.
+    /// `create_exec` returns the ID of a new exec with the given arguments. Blocks.
     pub(in crate::volumes) fn start(
-        engine: &Endpoint,
+        engine: &Engine,
         command: &str,
-        create_exec: impl FnOnce(&Value) -> Result<String, VolumeError>,
+        create_exec: impl FnOnce(&[&str]) -> Result<String, VolumeError>,
     ) -> Result<Self, VolumeError> {
         let marker = format!("{:032x}", rand::random::<u128>());
         let arguments = ["sh", "-c", SCRIPT, "sh", command, &marker];
-        let id = create_exec(&json!({
-            "Cmd": arguments,
-            "AttachStdin": true,
-            "AttachStdout": true,
-            "AttachStderr": true,
-        }))?;
+        let id = create_exec(&arguments)?;
 
-        let request = Request::post(format!("/exec/{id}/start"))
-            .header(header::HOST, "localhost")
-            .header(header::CONTENT_TYPE, "application/json")
-            .header(header::CONNECTION, "Upgrade")
-            .header(header::UPGRADE, "tcp")
-            .body(Full::<Bytes>::from("{}"))
-            .expect("the ID is encoded");
-        let stream = Handle::current().block_on(async {
-            let response = backend::unless_engine_hangs(engine, backend::send(engine, request))
-                .await
-                .flatten();
-            hyper::upgrade::on(response.map_err(|error| chain(&error))?)
-                .await
-                .map_err(|error| chain(&error))
-        });
-        let stream = stream.map_err(|cause| {
-            VolumeError::Interrupted(format!("could not start the dump command: {cause}"))
+        let stream = Handle::current().block_on(engine.start_exec(&id).into_future());
+        let stream = stream.map_err(|error| {
+            VolumeError::Interrupted(format!("could not start the dump command: {}", chain(&error)))
         })?;
 
         let frames = FramedRead::new(TokioIo::new(stream), EngineOutputDecoder(FRAMING));

@@ -1,11 +1,11 @@
 //! The two helper processes of a backup.
 
 use crate::{
-    backend::Endpoint,
     helpers::{Helper, HelperError, Lifetime, Locator, Program, Starter},
-    volumes::engine::VolumeEngine,
+    volumes::engine::VolumeHost,
 };
 use std::{ffi::OsString, io, path::Path};
+use swarm_engine::Engine;
 
 /// Makes and holds the frozen copies of one backup.
 pub(crate) const FREEZER: Helper = Helper {
@@ -28,12 +28,12 @@ pub(crate) const BACKUP: Helper = Helper {
 
 fn run_freezer(arguments: &[OsString]) -> Result<(), HelperError> {
     let [docker_host, state_dir] = arguments else { return Err(HelperError::Arguments) };
-    let endpoint = Endpoint::parse(&docker_host.to_string_lossy(), 0).map_err(io::Error::other)?;
-    let engine = VolumeEngine { endpoint, state_dir: state_dir.into() };
+    let engine = Engine::at(&docker_host.to_string_lossy()).map_err(io::Error::other)?;
+    let host = VolumeHost { engine, state_dir: state_dir.into() };
 
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let _context = runtime.enter();
-    swarm_volumes::run_freezer(&engine, Path::new(state_dir)).map_err(io::Error::other)?;
+    swarm_volumes::run_freezer(&host, Path::new(state_dir)).map_err(io::Error::other)?;
     Ok(())
 }

@@ -12,12 +12,13 @@ use std::{
 };
 use swarm_agent::{
     Endpoint,
-    gateway::{Engine, Gateway, NodeServices, Socket},
+    gateway::{Gateway, NodeServices, Socket},
     listener::Listener,
     membership::{
         InitError, JoinError, LeaveError, Membership, MembershipFuture, NodeView, UnlockError,
     },
 };
+use swarm_engine::Engine;
 use swarm_protocol::{ManagerStatus, headers};
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -77,7 +78,7 @@ pub(crate) struct Fixture {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) socket: PathBuf,
     pub(crate) node: Arc<FakeNode>,
-    pub(crate) engine: Arc<Engine>,
+    pub(crate) engine: Engine,
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) stop: CancellationToken,
 }
@@ -89,7 +90,7 @@ impl Fixture {
         let node = Arc::new(FakeNode::default());
         let engine = Engine::new(Endpoint::Unix(dir.path().join("docker.sock")));
         let gateway = Gateway::new(
-            Arc::clone(&engine),
+            &engine,
             Arc::clone(&node) as Arc<dyn Membership>,
             dir.path().join("manager.sock"),
             NodeServices::default(),

@@ -166,10 +166,7 @@ async fn everything_in_a_template_reaches_the_container() {
     let volume = volume.name.clone().expect("named");
     let docker = fixture.docker.clone();
     fixture.close().await;
-    docker
-        .remove_volume(&volume, None::<bollard::query_parameters::RemoveVolumeOptions>)
-        .await
-        .expect("a named volume stays");
+    docker.remove_volume(&volume).await.expect("a named volume stays");
 }
 
 #[tokio::test]

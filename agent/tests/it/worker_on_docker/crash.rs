@@ -121,7 +121,7 @@ async fn an_agent_that_stops_in_order_leaves_its_containers() {
     let after = fixture.reaches(one.id, TaskState::Running).await;
     assert_eq!(after, before, "nothing is new, not even the time");
     let id = before.container_status.expect("the status has a container").container_id;
-    fixture.docker.kill_container(&id, None).await.expect("kills");
+    fixture.docker.kill_container(&id, "KILL").await.expect("kills");
     assert_eq!(fixture.reaches(one.id, TaskState::Failed).await.err, "task: non-zero exit (137)");
     fixture.close().await;
 }

@@ -1,8 +1,6 @@
 //! Restarts the engine under a worker.
 
 use super::fixture::{Fixture, spec, start_host, task};
-use bollard::query_parameters::{KillContainerOptionsBuilder, WaitContainerOptions};
-use futures_util::StreamExt as _;
 use std::{sync::Arc, time::Instant};
 use swarm_protocol::AssignedTask;
 use swarm_types::TaskState;
@@ -69,18 +67,9 @@ async fn an_interrupted_program_does_not_complete_although_it_exits_with_0() {
     }
     fixture.worker.shutdown().await;
     for (id, signal) in containers.iter().zip(["TERM", "TERM", "USR1"]) {
-        fixture
-            .docker
-            .kill_container(id, Some(KillContainerOptionsBuilder::new().signal(signal).build()))
-            .await
-            .expect("signals");
-        fixture
-            .docker
-            .wait_container(id, None::<WaitContainerOptions>)
-            .next()
-            .await
-            .expect("a response")
-            .expect("exits with 0");
+        fixture.docker.kill_container(id, signal).await.expect("signals");
+        let exit = fixture.docker.wait_container(id, "not-running").await.expect("a response");
+        assert_eq!(exit.status_code, 0);
     }
     fixture.restart().await;
     assert!(

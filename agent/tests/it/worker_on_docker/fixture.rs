@@ -1,12 +1,6 @@
 //! Runs a worker on a real engine.
 
-use bollard::{
-    API_DEFAULT_VERSION, Docker,
-    models::{ContainerInspectResponse, ContainerSummary},
-    query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder},
-};
 use std::{
-    collections::HashMap,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -15,12 +9,17 @@ use swarm_agent::{
     executor::DockerExecutor,
     worker::{WorkerConfig, WorkerHandle},
 };
+use swarm_engine::{
+    ContainerListing, Engine,
+    models::{ContainerInspectResponse, ContainerSummary},
+};
 use swarm_protocol::{AssignedTask, Assignment, Generation, PayloadDelta, SharedSpec};
 use swarm_testkit::{BUSYBOX, Testbed};
 use swarm_types::{
     ContainerSpec, EndpointSpec, NodeId, PortConfig, SpecId, TaskId, TaskSpec, TaskState,
     TaskStatus,
 };
+use tokio::process::Command;
 
 /// A loaded two-core machine has needed a tenth of this time.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -30,7 +29,7 @@ pub(crate) fn start_host() -> Testbed {
 }
 
 pub(crate) struct Fixture {
-    pub(crate) docker: Docker,
+    pub(crate) docker: Engine,
     pub(crate) worker: WorkerHandle,
     pub(crate) node_id: NodeId,
     pub(crate) dir: PathBuf,
@@ -48,10 +47,16 @@ impl Fixture {
         Self { _testbed: Some(testbed), ..fixture }
     }
 
+    /// Runs the docker CLI, for a request that the agent never sends.
+    pub(crate) async fn run_docker(&self, args: &[&str]) {
+        let output = Command::new("docker").args(["-H", &self.host]).args(args).output().await;
+        let output = output.expect("docker runs");
+        assert!(output.status.success(), "docker {args:?}: {output:?}");
+    }
+
     /// Uses the records in `dir`, which may come from an earlier process.
     pub(crate) async fn at(host: &str, seed: u8, dir: &Path) -> Self {
-        let docker = Docker::connect_with_unix(host, 120, API_DEFAULT_VERSION).expect("connects");
-        let docker = docker.negotiate_version().await.expect("the engine responds");
+        let docker = Engine::at(host).expect("a good address");
         let node_id = NodeId::from_random([seed; 16]);
         let worker = open(host, node_id, dir, true).await;
         let generation = worker.generation().index;
@@ -114,7 +119,7 @@ impl Fixture {
 
     pub(crate) async fn inspect(&self, status: &TaskStatus) -> ContainerInspectResponse {
         let id = &status.container_status.as_ref().expect("it has a container").container_id;
-        let inspected = self.docker.inspect_container(id, None::<InspectContainerOptions>).await;
+        let inspected = self.docker.inspect_container(id).await;
         inspected.expect("the container is there")
     }
 
@@ -148,11 +153,9 @@ async fn open(
     WorkerHandle::open(config, Arc::new(executor)).await.expect("opens")
 }
 
-async fn list_own(docker: &Docker, node_id: NodeId) -> Vec<ContainerSummary> {
+async fn list_own(docker: &Engine, node_id: NodeId) -> Vec<ContainerSummary> {
     let label = format!("com.docker.swarm.node.id={node_id}");
-    let filters = HashMap::from([("label".to_owned(), vec![label])]);
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    docker.list_containers(Some(options)).await.expect("lists")
+    docker.list_containers(ContainerListing::All, &[("label", &label)]).await.expect("lists")
 }
 
 pub(crate) fn spec(seed: u8, script: &str) -> SharedSpec {

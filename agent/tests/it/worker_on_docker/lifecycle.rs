@@ -2,6 +2,7 @@
 
 use super::fixture::{Fixture, desired, spec, spec_of, task, with_ports};
 use std::time::{Duration, Instant};
+use swarm_engine::Removal;
 use swarm_types::{
     ContainerSpec, HealthConfig, Mount, MountType, PortConfig, PublishMode, TaskState,
 };
@@ -54,11 +55,10 @@ async fn exits_and_kills_have_dockers_texts() {
         let running = fixture.reaches(tasks[n].id, TaskState::Running).await;
         let id = running.container_status.expect("the status has a container").container_id;
         if remove {
-            let options =
-                bollard::query_parameters::RemoveContainerOptionsBuilder::new().force(true).build();
-            fixture.docker.remove_container(&id, Some(options)).await.expect("removes");
+            let removal = Removal { force: true, ..Removal::default() };
+            fixture.docker.remove_container(&id, removal).await.expect("removes");
         } else {
-            fixture.docker.kill_container(&id, None).await.expect("kills");
+            fixture.docker.kill_container(&id, "KILL").await.expect("kills");
         }
         let failed = fixture.reaches(tasks[n].id, TaskState::Failed).await;
         assert_eq!(failed.err, "task: non-zero exit (137)");
@@ -129,14 +129,15 @@ async fn a_paused_task_keeps_running_and_the_kernel_is_named_for_its_kill() {
         .container_status
         .expect("it has a container")
         .container_id;
-    fixture.docker.pause_container(&id).await.expect("pauses");
+    fixture.run_docker(&["pause", &id]).await;
     // A restarted worker inspects each container at once.
     fixture.restart().await;
     fixture.assign(vec![checked, hungry], tasks.to_vec()).await;
     let killed = fixture.reaches(tasks[1].id, TaskState::Failed).await;
     assert_eq!(killed.err, "task: non-zero exit (137)");
     assert!(killed.cause.expect("it has a cause").oom_killed);
-    fixture.docker.unpause_container(&id).await.expect("the container is still paused");
+    // This fails unless the container is still paused.
+    fixture.run_docker(&["unpause", &id]).await;
     fixture.reaches(tasks[0].id, TaskState::Running).await;
     fixture.close().await;
 }
@@ -234,11 +235,7 @@ async fn an_image_on_the_host_needs_no_registry() {
     let mut fixture = Fixture::new(112).await;
     fixture.restart_with(false).await;
     // A documentation address never responds. On some hosts the connection hangs.
-    let options = bollard::query_parameters::TagImageOptionsBuilder::new()
-        .repo("192.0.2.1:5000/app")
-        .tag("1")
-        .build();
-    fixture.docker.tag_image(swarm_testkit::BUSYBOX, Some(options)).await.expect("tags");
+    fixture.docker.tag_image(swarm_testkit::BUSYBOX, "192.0.2.1:5000/app:1").await.expect("tags");
     let container = ContainerSpec {
         image: "192.0.2.1:5000/app:1".into(),
         args: super::fixture::shell("exec sleep 600"),

@@ -1,7 +1,7 @@
 //! Adds the devices and the privileges of a task to the body of `POST /containers/create`. Performs
 //! no I/O.
 
-use bollard::models::{ContainerCreateBody, DeviceMapping, DeviceRequest};
+use swarm_engine::models::{ContainerCreateBody, DeviceMapping, DeviceRequest};
 use swarm_types::host_access::{CUSTOM_SECCOMP, HostSettings};
 
 /// The docker CLI translates this option itself, and the engine rejects it.

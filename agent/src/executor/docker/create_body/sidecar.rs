@@ -8,10 +8,10 @@ use crate::{
     },
     network::RESOLV_CONF,
 };
-use bollard::models::{
+use std::path::Path;
+use swarm_engine::models::{
     ContainerCreateBody, ContainerInspectResponse, Mount, MountType, MountVolumeOptions,
 };
-use std::path::Path;
 use swarm_types::sidecar::VolumeAccess;
 
 /// Also adds the mounts that the primary's template does not name: its anonymous volumes, and its

@@ -4,11 +4,10 @@
 //! The engine shows its default options only in a container. The agent therefore creates an empty
 //! one, once per connection.
 
-use super::super::client::{Engine, EngineClient, status_of};
 use crate::{chain, executor::ExecutorError};
-use bollard::{
+use swarm_engine::{
+    Connection, Engine, Removal,
     models::{ContainerCreateBody, HostConfig, HostConfigLogConfig},
-    query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptions},
 };
 use tokio::sync::Mutex;
 
@@ -33,15 +32,15 @@ impl LogLimit {
     /// override the operator's.
     pub(in crate::executor::docker) async fn apply(
         &self,
-        client: &EngineClient,
         engine: &Engine,
+        connection: Connection,
         body: &mut ContainerCreateBody,
     ) -> Result<(), ExecutorError> {
         let mut cached = self.of_engine.lock().await;
         let of_engine = match &*cached {
-            Some((serial, defaults)) if *serial == engine.serial => defaults.clone(),
-            _ => match self.observe_defaults(client, engine).await {
-                Ok(defaults) => cached.insert((engine.serial, defaults)).1.clone(),
+            Some((serial, defaults)) if *serial == connection.serial => defaults.clone(),
+            _ => match self.observe_defaults(engine).await {
+                Ok(defaults) => cached.insert((connection.serial, defaults)).1.clone(),
                 Err(error @ ExecutorError::Unreachable { .. }) => return Err(error),
                 Err(error) => {
                     tracing::warn!(
@@ -59,19 +58,9 @@ impl LogLimit {
 
     async fn observe_defaults(
         &self,
-        client: &EngineClient,
         engine: &Engine,
     ) -> Result<HostConfigLogConfig, ExecutorError> {
-        let docker = engine.docker();
-        let remove = async || match docker
-            .remove_container(&self.probe_name, None::<RemoveContainerOptions>)
-            .await
-        {
-            Err(error) if status_of(&error) != Some(404) => {
-                Err(client.classify_error(engine, error))
-            }
-            _ => Ok(()),
-        };
+        let remove = || engine.remove_container(&self.probe_name, Removal::default()).if_present();
 
         // A crash may have left the container behind.
         remove().await?;
@@ -83,13 +72,9 @@ impl LogLimit {
             host_config: Some(host_config),
             ..ContainerCreateBody::default()
         };
-        let options = CreateContainerOptionsBuilder::new().name(&self.probe_name).build();
-        docker
-            .create_container(Some(options), body)
-            .await
-            .map_err(|error| client.classify_error(engine, error))?;
+        engine.create_container(&self.probe_name, &body).await?;
 
-        let inspected = client.inspect_container(engine, &self.probe_name).await;
+        let inspected = engine.inspect_container(&self.probe_name).optional().await;
         remove().await?;
 
         let defaults = inspected?.and_then(|container| container.host_config?.log_config);

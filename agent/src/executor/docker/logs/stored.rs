@@ -2,7 +2,7 @@
 //! `json-file` directly, because the engine needs ten microseconds per line. They ask the engine
 //! for other drivers, for compressed files, and if the files are out of reach.
 
-use super::{super::client::EngineClient, limit::JSON_FILE, read};
+use super::{limit::JSON_FILE, read};
 use crate::{
     blocking::run_blocking,
     chain,
@@ -13,7 +13,6 @@ use crate::{
     },
     task_labels::{LABEL_NODE_ID, LABEL_STACK, LABEL_TASK_ID, parse_stack},
 };
-use bollard::{models::ContainerInspectResponse, query_parameters::ListContainersOptionsBuilder};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
     collections::HashMap,
@@ -21,6 +20,7 @@ use std::{
     io::Cursor,
     time::{Duration, SystemTime},
 };
+use swarm_engine::{ContainerListing, Engine, models::ContainerInspectResponse};
 use swarm_protocol::{LogOptions, logs::KeptLog};
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 use tokio::time::timeout;
@@ -36,21 +36,21 @@ const KEEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A followed search has two parts, which meet at the newest existing entry.
 pub(in crate::executor::docker) async fn search(
-    client: &EngineClient,
+    engine: &Engine,
     id: &ContainerId,
     options: &LogOptions,
 ) -> Result<LogChunks, ExecutorError> {
     if !options.follow {
-        return search_existing(client, id, options).await;
+        return search_existing(engine, id, options).await;
     }
 
     let all = LogOptions { since: Timestamp::default(), ..options.clone() };
     let followed =
-        read(client, id, &LogOptions { tail: Some(FOLLOW_OVERLAP_LINES), ..all.clone() }).await?;
+        read(engine, id, &LogOptions { tail: Some(FOLLOW_OVERLAP_LINES), ..all.clone() }).await?;
 
     // The engine counts both streams for the tail.
     let last = LogOptions { follow: false, tail: Some(1), stdout: true, stderr: true, ..all };
-    let last = read(client, id, &last).await?.try_collect::<Vec<_>>().await?.concat();
+    let last = read(engine, id, &last).await?.try_collect::<Vec<_>>().await?.concat();
     let Some(newest) =
         timed_entries(&last).filter_map(|(_, time, _)| Timestamp::parse(time).ok()).max()
     else {
@@ -58,7 +58,7 @@ pub(in crate::executor::docker) async fn search(
     };
 
     let earlier = LogOptions { follow: false, until: newest, ..options.clone() };
-    let existing = search_existing(client, id, &earlier).await?;
+    let existing = search_existing(engine, id, &earlier).await?;
     let later = LogOptions {
         since: options.since.max(newest.after(Duration::from_nanos(1))),
         ..options.clone()
@@ -67,22 +67,21 @@ pub(in crate::executor::docker) async fn search(
 }
 
 async fn search_existing(
-    client: &EngineClient,
+    engine: &Engine,
     id: &ContainerId,
     options: &LogOptions,
 ) -> Result<LogChunks, ExecutorError> {
     let filter = &EntryFilter::new(options)?;
-    let Some(container) = &client.inspect_container(&client.engine().await?, id.as_str()).await?
-    else {
+    let Some(container) = &engine.inspect_container(id.as_str()).optional().await? else {
         return Ok(stream::empty().boxed());
     };
 
     read_tail(options.tail, || async move {
-        Ok(match open_files(client, container, u64::MAX).await {
+        Ok(match open_files(engine, container, u64::MAX).await {
             Some(lines) => read_json_lines(lines, filter.clone()),
             None => {
                 let whole = LogOptions { tail: None, tty: has_tty(container), ..options.clone() };
-                let chunks = read(client, id, &whole).await?;
+                let chunks = read(engine, id, &whole).await?;
                 filter_chunks(chunks, filter.clone())
             }
         })
@@ -92,11 +91,11 @@ async fn search_existing(
 
 /// Only logs a failure, because the container must be removed anyway.
 pub(in crate::executor::docker) async fn keep(
-    client: &EngineClient,
+    engine: &Engine,
     id: &ContainerId,
     archive: &LogArchive,
 ) {
-    let kept = timeout(KEEP_TIMEOUT, try_keep(client, id, archive)).await;
+    let kept = timeout(KEEP_TIMEOUT, try_keep(engine, id, archive)).await;
     if let Err(error) = kept.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         tracing::warn!(
             container = ?id,
@@ -107,15 +106,15 @@ pub(in crate::executor::docker) async fn keep(
 }
 
 async fn try_keep(
-    client: &EngineClient,
+    engine: &Engine,
     id: &ContainerId,
     archive: &LogArchive,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let container = client.inspect_container(&client.engine().await?, id.as_str()).await?;
+    let container = engine.inspect_container(id.as_str()).optional().await?;
     let Some(container) = &container else { return Ok(()) };
     let Some(task) = describe_task(container) else { return Ok(()) };
 
-    if let Some(lines) = open_files(client, container, KEPT_BYTES_PER_LOG).await {
+    if let Some(lines) = open_files(engine, container, KEPT_BYTES_PER_LOG).await {
         return Ok(archive.keep(task, lines).await?);
     }
 
@@ -126,7 +125,7 @@ async fn try_keep(
         tty: has_tty(container),
         ..LogOptions::default()
     };
-    let mut chunks = match read(client, id, &options).await {
+    let mut chunks = match read(engine, id, &options).await {
         Err(ExecutorError::Rejected(text)) if text.contains("does not support reading") => {
             return Ok(());
         }
@@ -162,17 +161,11 @@ fn describe_task(container: &ContainerInspectResponse) -> Option<EndedTask> {
 }
 
 pub(in crate::executor::docker) async fn list(
-    client: &EngineClient,
+    engine: &Engine,
     node: NodeId,
 ) -> Result<Vec<KeptLog>, ExecutorError> {
-    let engine = client.engine().await?;
-    let filters = HashMap::from([("label".to_owned(), vec![format!("{LABEL_NODE_ID}={node}")])]);
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let listed = engine
-        .docker()
-        .list_containers(Some(options))
-        .await
-        .map_err(|error| client.classify_error(&engine, error))?;
+    let label = format!("{LABEL_NODE_ID}={node}");
+    let listed = engine.list_containers(ContainerListing::All, &[("label", &label)]).await?;
 
     // The engine lists the newest container first.
     Ok(listed
@@ -201,7 +194,7 @@ fn has_tty(container: &ContainerInspectResponse) -> bool {
 
 /// Returns `None` if the engine must read the log.
 async fn open_files(
-    client: &EngineClient,
+    engine: &Engine,
     container: &ContainerInspectResponse,
     bytes_max: u64,
 ) -> Option<JsonLines> {
@@ -210,7 +203,7 @@ async fn open_files(
     let file_count = option("max-file").map_or(Some(1), |count| count.parse().ok())?;
     let is_plain =
         log.typ.as_deref() == Some(JSON_FILE) && matches!(option("compress"), None | Some("false"));
-    if !client.is_local() || !is_plain || file_count > FILES_MAX {
+    if !engine.is_local() || !is_plain || file_count > FILES_MAX {
         return None;
     }
     let path = container.log_path.clone()?;

@@ -20,7 +20,6 @@
 )]
 
 use crate::executor::{ExecutorError, TaskFile};
-use bollard::models::{Mount, MountType};
 use nix::{
     fcntl::OFlag,
     sys::stat::{Mode, SFlag, mknod},
@@ -35,6 +34,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
+use swarm_engine::models::{Mount, MountType};
 use swarm_files::ignore_not_found;
 use swarm_pki::tmpfs;
 use swarm_types::TaskId;

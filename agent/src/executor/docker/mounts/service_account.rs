@@ -9,8 +9,8 @@ use crate::{
     },
     task_sockets::TaskSockets,
 };
-use bollard::models::{ContainerInspectResponse, Mount, MountType};
 use std::{io, path::Path};
+use swarm_engine::models::{ContainerInspectResponse, Mount, MountType};
 use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
 
 pub(crate) fn socket_mount(
@@ -19,7 +19,7 @@ pub(crate) fn socket_mount(
 ) -> Result<Option<Mount>, ExecutorError> {
     match &executor.task_sockets {
         _ if !config.has_service_account => Ok(None),
-        Some(sockets) if executor.client.is_local() => {
+        Some(sockets) if executor.engine.is_local() => {
             sockets
                 .ensure_listening(config.task_id, config.stack.as_deref(), false)
                 .map_err(|error| transient("create", error))?;

@@ -10,8 +10,8 @@ use crate::{
     executor::{Container, Health, Phase, docker::container_state},
     socket_file::is_same_file,
 };
-use bollard::models::{ContainerInspectResponse, MountPoint};
 use std::path::{Path, PathBuf};
+use swarm_engine::models::{ContainerInspectResponse, MountPoint};
 
 /// The Unix sockets on which the agent serves the API.
 #[derive(Default)]

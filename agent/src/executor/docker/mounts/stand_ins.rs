@@ -3,9 +3,9 @@
 
 use crate::executor::{
     Container, ContainerId, ExecutorError, Health, Phase,
-    docker::{DockerExecutor, TaskFiles, client::Engine, container_state::task_of},
+    docker::{DockerExecutor, TaskFiles, container_state::task_of},
 };
-use bollard::models::ContainerInspectResponse;
+use swarm_engine::models::ContainerInspectResponse;
 
 impl DockerExecutor {
     pub(crate) fn task_files(&self) -> Option<TaskFiles> {
@@ -14,7 +14,6 @@ impl DockerExecutor {
 
     pub(in crate::executor::docker) async fn start_with_files<T>(
         &self,
-        engine: &Engine,
         id: &ContainerId,
         start: impl Future<Output = T>,
     ) -> Result<T, ExecutorError> {
@@ -22,7 +21,8 @@ impl DockerExecutor {
             return Ok(start.await);
         };
 
-        match self.client.inspect_container(engine, id.as_str()).await?.as_ref().and_then(task_of) {
+        let inspected = self.engine.inspect_container(id.as_str()).optional().await?;
+        match inspected.as_ref().and_then(task_of) {
             Some(task) => files.reveal_during(task, start).await,
             None => Ok(start.await),
         }

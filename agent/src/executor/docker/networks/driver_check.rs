@@ -1,8 +1,11 @@
 //! Checks that the engine can call the agent's network driver.
 
-use crate::executor::{ExecutorError, docker::client::EngineClient};
-use bollard::models::{Ipam, NetworkCreateRequest};
+use crate::executor::ExecutorError;
 use std::sync::atomic::{AtomicBool, Ordering};
+use swarm_engine::{
+    Engine,
+    models::{Ipam, NetworkCreateRequest},
+};
 
 /// The agent's network driver, as the engine knows it.
 pub(crate) struct EngineDriver {
@@ -17,16 +20,11 @@ impl EngineDriver {
 
     /// Requests a network that the driver rejects. The call therefore reaches the driver, but
     /// creates no object and no event.
-    pub(crate) async fn verify(
-        &self,
-        client: &EngineClient,
-        force: bool,
-    ) -> Result<(), ExecutorError> {
+    pub(crate) async fn verify(&self, engine: &Engine, force: bool) -> Result<(), ExecutorError> {
         if !force && self.is_verified.load(Ordering::Relaxed) {
             return Ok(());
         }
 
-        let engine = client.engine().await?;
         let request = NetworkCreateRequest {
             name: format!("driver-check-{}", self.name),
             driver: Some(self.name.clone()),
@@ -34,8 +32,8 @@ impl EngineDriver {
             ..NetworkCreateRequest::default()
         };
 
-        let created = engine.docker().create_network(request).await;
-        match created.map_err(|error| self.detect_fault(client.classify_error(&engine, error))) {
+        let created = engine.create_network(&request).await;
+        match created.map_err(|error| self.detect_fault(error.into())) {
             Err(error) if error.is_temporary() => Err(error),
             _ => {
                 self.is_verified.store(true, Ordering::Relaxed);

@@ -3,13 +3,10 @@
 
 use crate::{
     blocking::run_blocking,
-    executor::{
-        ContainerConfig, ExecutorError,
-        docker::{DockerExecutor, client::Engine},
-    },
+    executor::{ContainerConfig, ExecutorError, docker::DockerExecutor},
 };
-use bollard::models::{Ipam, IpamConfig, Network, NetworkCreateRequest};
 use swarm_dataplane::EgressBridge;
+use swarm_engine::models::{Ipam, IpamConfig, Network, NetworkCreateRequest};
 
 /// Marks the bridges that a leave removes. The value is the name of the agent's driver.
 const LABEL_EGRESS: &str = "com.docker.swarm.network.egress";
@@ -17,7 +14,6 @@ const LABEL_EGRESS: &str = "com.docker.swarm.network.egress";
 /// Returns the network that replaces the engine's default for this container.
 pub(super) async fn ensure_egress(
     executor: &DockerExecutor,
-    engine: &Engine,
     config: &ContainerConfig,
 ) -> Result<Option<String>, ExecutorError> {
     let Some(egress) = executor.egress.get().cloned() else { return Ok(None) };
@@ -34,7 +30,7 @@ pub(super) async fn ensure_egress(
     let _guard = executor.network_lock.lock().await;
     // An existing bridge may have settings of the operator. `swarm doctor` names one that lacks
     // IPv6.
-    let present = executor.list_networks(engine).await?;
+    let present = executor.engine.list_networks().await?;
     let exists = present.iter().any(|network| network.name.as_deref() == Some(bridge.network));
     if !exists {
         let option = |(name, value): (&str, &str)| {
@@ -54,11 +50,7 @@ pub(super) async fn ensure_egress(
             ..NetworkCreateRequest::default()
         };
 
-        engine
-            .docker()
-            .create_network(request)
-            .await
-            .map_err(|error| executor.client.classify_error(engine, error))?;
+        executor.engine.create_network(&request).await?;
     }
 
     if bridge == EgressBridge::DEFAULT { Ok(Some(bridge.network.into())) } else { Ok(None) }

@@ -11,7 +11,6 @@ pub(super) mod node_local;
 
 use super::{
     DockerExecutor,
-    client::Engine,
     container_state::is_task,
     create_body::{NetworkSetup, endpoints},
     restricted::networks::{HOST_NETWORK, hostname_scope},
@@ -25,21 +24,20 @@ use crate::{
     },
     task_labels::LABEL_TASK_ID,
 };
-use bollard::{
-    errors::Error::DockerResponseServerError,
-    models::{
-        ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary,
-        ContainerSummaryStateEnum, Ipam, Network, NetworkConnectRequest, NetworkCreateRequest,
-        NetworkDisconnectRequest,
-    },
-    query_parameters::{ListContainersOptionsBuilder, ListNetworksOptions},
-};
 use node_local::LABEL_OWNER;
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
     path::PathBuf,
     sync::Mutex,
     time::Duration,
+};
+use swarm_engine::{
+    ContainerListing, EngineError,
+    models::{
+        ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary,
+        ContainerSummaryStateEnum, Ipam, Network, NetworkConnectRequest, NetworkCreateRequest,
+        NetworkDisconnectRequest,
+    },
 };
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::NodeNetwork;
@@ -71,11 +69,10 @@ impl DockerExecutor {
     #[expect(clippy::disallowed_methods, reason = "only root writes these directories")]
     pub(super) async fn ensure_network_setup(
         &self,
-        engine: &Engine,
         config: &ContainerConfig,
     ) -> Result<NetworkSetup, ExecutorError> {
-        let names = self.ensure_networks(engine, config).await?;
-        let default_network = egress::ensure_egress(self, engine, config).await?;
+        let names = self.ensure_networks(config).await?;
+        let default_network = egress::ensure_egress(self, config).await?;
         let Some(first) = config.attachments.first() else {
             return Ok(NetworkSetup { names, default_network, ..NetworkSetup::default() });
         };
@@ -156,7 +153,6 @@ impl DockerExecutor {
     /// Returns the names of the engine networks in the order of the attachments.
     async fn ensure_networks(
         &self,
-        engine: &Engine,
         config: &ContainerConfig,
     ) -> Result<Vec<String>, ExecutorError> {
         let mut names = Vec::new();
@@ -166,13 +162,13 @@ impl DockerExecutor {
 
         // The engine allows duplicate names, so creations are serialized.
         let _guard = self.network_lock.lock().await;
-        let present = self.list_networks(engine).await?;
+        let present = self.engine.list_networks().await?;
 
         for Attachment { network, name, internal, .. } in &config.attachments {
             let stack = hostname_scope(config, *network);
             let desired =
                 DesiredNetwork { id: *network, name, internal: *internal, node_local: None, stack };
-            names.push(self.ensure_one(engine, desired, &present).await?);
+            names.push(self.ensure_one(desired, &present).await?);
         }
 
         for attachment in &config.node_local {
@@ -184,14 +180,13 @@ impl DockerExecutor {
                 node_local: Some(network),
                 stack: None,
             };
-            names.push(self.ensure_one(engine, desired, &present).await?);
+            names.push(self.ensure_one(desired, &present).await?);
         }
         Ok(names)
     }
 
     async fn ensure_one(
         &self,
-        engine: &Engine,
         desired: DesiredNetwork<'_>,
         present: &[Network],
     ) -> Result<String, ExecutorError> {
@@ -206,17 +201,17 @@ impl DockerExecutor {
         match ours.and_then(|network| network.name.clone()) {
             Some(name) => Ok(name),
             None if desired.node_local.is_some() => {
-                self.remove_predecessors(engine, desired.name, present).await;
-                let remaining = self.list_networks(engine).await?;
-                self.create_uniquely_named(engine, desired, &remaining).await
+                self.remove_predecessors(desired.name, present).await;
+                let remaining = self.engine.list_networks().await?;
+                self.create_uniquely_named(desired, &remaining).await
             }
-            None => self.create_uniquely_named(engine, desired, present).await,
+            None => self.create_uniquely_named(desired, present).await,
         }
     }
 
     /// A removed node-local network of the same name would keep its subnet and its parent interface
     /// from the new one.
-    async fn remove_predecessors(&self, engine: &Engine, name: &str, present: &[Network]) {
+    async fn remove_predecessors(&self, name: &str, present: &[Network]) {
         let namesakes = present.iter().filter(|network| {
             network.name.as_deref().and_then(|name| name.split('.').next()) == Some(name)
         });
@@ -224,7 +219,7 @@ impl DockerExecutor {
             .filter_map(|network| self.as_managed(network))
             .filter(|managed| managed.is_node_local)
         {
-            if let Err(error) = engine.docker().remove_network(&old.id).await {
+            if let Err(error) = self.engine.remove_network(&old.id).await {
                 tracing::info!(
                     network = name,
                     %error,
@@ -236,7 +231,6 @@ impl DockerExecutor {
 
     async fn create_uniquely_named(
         &self,
-        engine: &Engine,
         desired: DesiredNetwork<'_>,
         present: &[Network],
     ) -> Result<String, ExecutorError> {
@@ -248,53 +242,44 @@ impl DockerExecutor {
 
         // A worker of Docker's swarm creates an overlay only when a task needs it, and then needs
         // its name.
-        if is_name_free && !self.is_in_swarm_mode(engine, present).await? {
-            let id = self.create_network(engine, &desired, desired.name).await?;
+        if is_name_free && !self.is_in_swarm_mode(present).await? {
+            let id = self.create_network(&desired, desired.name).await?;
             // Another agent may have created the same name concurrently. The engine then resolves
             // neither network by name.
-            if !self.list_networks(engine).await?.iter().any(|network| is_other(network, &id)) {
+            if !self.engine.list_networks().await?.iter().any(|network| is_other(network, &id)) {
                 return Ok(desired.name.to_owned());
             }
-            engine
-                .docker()
-                .remove_network(&id)
-                .await
-                .map_err(|error| self.client.classify_error(engine, error))?;
+            self.engine.remove_network(&id).await?;
         }
 
         // A local network, a removed cluster network, Docker's swarm or another agent has the name,
         // so ours gets a unique suffix.
         let stack = desired.stack.map(|stack| format!(".{stack}")).unwrap_or_default();
         let name = format!("{}.{}.{}{stack}", desired.name, self.driver.name, desired.id);
-        self.create_network(engine, &desired, &name).await?;
+        self.create_network(&desired, &name).await?;
         Ok(name)
     }
 
     /// Avoids `/info`, which runs several programs and would delay the first task of each network.
-    async fn is_in_swarm_mode(
-        &self,
-        engine: &Engine,
-        present: &[Network],
-    ) -> Result<bool, ExecutorError> {
+    async fn is_in_swarm_mode(&self, present: &[Network]) -> Result<bool, ExecutorError> {
         if present.iter().any(|network| network.scope.as_deref() == Some(SCOPE_SWARM)) {
             return Ok(true);
         }
 
-        match engine.docker().inspect_swarm().await {
+        match self.engine.inspect_swarm().await {
             Ok(_) => Ok(true),
             // A worker and a locked manager respond with the same status as an engine outside a
             // swarm, but with other advice.
-            Err(DockerResponseServerError { status_code, message }) => {
-                Ok(status_code == 503 && !message.contains("swarm init"))
+            Err(EngineError::Refused { status, message }) => {
+                Ok(status == 503 && !message.contains("swarm init"))
             }
-            Err(error) => Err(self.client.classify_error(engine, error)),
+            Err(error) => Err(error.into()),
         }
     }
 
     /// Returns the id of the new network.
     async fn create_network(
         &self,
-        engine: &Engine,
         desired: &DesiredNetwork<'_>,
         name: &str,
     ) -> Result<String, ExecutorError> {
@@ -302,7 +287,7 @@ impl DockerExecutor {
             Some(network) => node_local::create_request(
                 network,
                 &self.driver.name,
-                &self.list_networks(engine).await?,
+                &self.engine.list_networks().await?,
             )?,
             None => NetworkCreateRequest {
                 driver: Some(self.driver.name.clone()),
@@ -324,11 +309,11 @@ impl DockerExecutor {
         }
 
         let driver = request.driver.clone().unwrap_or_default();
-        let created = engine.docker().create_network(request).await.map_err(|error| {
+        let created = self.engine.create_network(&request).await.map_err(|error| {
             let refusal = crate::engine_error::explain_global_plugin(&driver, &error.to_string());
             match refusal {
                 Some(text) => ExecutorError::Rejected(text),
-                None => self.client.classify_error(engine, error),
+                None => error.into(),
             }
         });
         Ok(created?.id)
@@ -337,7 +322,6 @@ impl DockerExecutor {
     /// Does nothing if the container has already run.
     pub(super) async fn connect_remaining_networks(
         &self,
-        engine: &Engine,
         config: &ContainerConfig,
         names: &[String],
         present: &ContainerInspectResponse,
@@ -356,35 +340,22 @@ impl DockerExecutor {
             }
             let request =
                 NetworkConnectRequest { container: id.clone(), endpoint_config: Some(endpoint) };
-            engine
-                .docker()
-                .connect_network(&name, request)
-                .await
-                .map_err(|error| self.client.classify_error(engine, error))?;
+            self.engine.connect_network(&name, request.into()).await?;
         }
         Ok(())
     }
 
     /// Returns whether no standalone container depends on the network. With `evict`, disconnects
     /// the running ones and returns true.
-    async fn release_network(
-        &self,
-        engine: &Engine,
-        id: &str,
-        evict: bool,
-    ) -> Result<bool, ExecutorError> {
-        let networks = self.list_networks(engine).await?;
+    async fn release_network(&self, id: &str, evict: bool) -> Result<bool, ExecutorError> {
+        let networks = self.engine.list_networks().await?;
         let Some(network) = networks.iter().find(|network| network.id.as_deref() == Some(id))
         else {
             return Ok(true);
         };
 
-        let options = ListContainersOptionsBuilder::new().all(!evict).build();
-        let containers = engine
-            .docker()
-            .list_containers(Some(options))
-            .await
-            .map_err(|error| self.client.classify_error(engine, error))?;
+        let listing = if evict { ContainerListing::Running } else { ContainerListing::All };
+        let containers = self.engine.list_containers(listing, &[]).await?;
         let mut dependents = containers.iter().filter(|container| depends_on(container, network));
         if !evict {
             return Ok(dependents.next().is_none());
@@ -402,20 +373,9 @@ impl DockerExecutor {
                 "disconnecting a container from a cluster network that this host removes"
             );
             let request = NetworkDisconnectRequest { container, force: Some(true) };
-            self.ignore_not_found(engine, engine.docker().disconnect_network(id, request).await)?;
+            self.engine.disconnect_network(id, request.into()).if_present().await?;
         }
         Ok(true)
-    }
-
-    pub(super) async fn list_networks(
-        &self,
-        engine: &Engine,
-    ) -> Result<Vec<Network>, ExecutorError> {
-        engine
-            .docker()
-            .list_networks(None::<ListNetworksOptions>)
-            .await
-            .map_err(|error| self.client.classify_error(engine, error))
     }
 
     /// Returns `None` unless this agent has created the network.
@@ -438,7 +398,6 @@ impl DockerExecutor {
 impl TaskNamespaces for DockerExecutor {
     fn observe_namespace(&self, task: TaskId) -> ExecutorFuture<'_, Option<PathBuf>> {
         Box::pin(async move {
-            let engine = self.client.engine().await?;
             // The list has the newest container first. The containers of a committed image inherit
             // the label.
             let Some(listed) = self.list(format!("{LABEL_TASK_ID}={task}"), |_| true).await?.pop()
@@ -446,7 +405,7 @@ impl TaskNamespaces for DockerExecutor {
                 return Ok(None);
             };
             let Some(inspected) =
-                self.client.inspect_container(&engine, listed.id.as_str()).await?
+                self.engine.inspect_container(listed.id.as_str()).optional().await?
             else {
                 return Ok(None);
             };
@@ -473,8 +432,7 @@ impl TaskNamespaces for DockerExecutor {
 impl EngineNetworks for DockerExecutor {
     fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks> {
         Box::pin(async {
-            let engine = self.client.engine().await?;
-            let present = self.list_networks(&engine).await?;
+            let present = self.engine.list_networks().await?;
             let egress_bridges = egress::select_egress_bridges(self, &present);
             let networks: Vec<_> =
                 present.iter().filter_map(|network| self.as_managed(network)).collect();
@@ -482,12 +440,7 @@ impl EngineNetworks for DockerExecutor {
                 return Ok(ObservedNetworks { egress_bridges, ..ObservedNetworks::default() });
             }
 
-            let options = ListContainersOptionsBuilder::new().all(true).build();
-            let containers = engine
-                .docker()
-                .list_containers(Some(options))
-                .await
-                .map_err(|error| self.client.classify_error(&engine, error))?;
+            let containers = self.engine.list_containers(ContainerListing::All, &[]).await?;
 
             // The engine still lists the endpoints of containers that exited while it was down.
             let ended = |state| {
@@ -512,16 +465,11 @@ impl EngineNetworks for DockerExecutor {
     /// for that lock.
     fn has_busy_container(&self) -> ExecutorFuture<'_, bool> {
         Box::pin(async {
-            let engine = self.client.engine().await?;
-            let options = ListContainersOptionsBuilder::new().all(true).build();
-            let list = engine.docker().list_containers(Some(options)).await;
-            let containers = list.map_err(|error| self.client.classify_error(&engine, error))?;
+            let containers = self.engine.list_containers(ContainerListing::All, &[]).await?;
 
             for id in containers.into_iter().filter_map(|container| container.id) {
-                let Ok(inspected) =
-                    tokio::time::timeout(BUSY_AFTER, self.client.inspect_container(&engine, &id))
-                        .await
-                else {
+                let inspection = self.engine.inspect_container(&id).optional();
+                let Ok(inspected) = tokio::time::timeout(BUSY_AFTER, inspection).await else {
                     return Ok(true);
                 };
                 inspected?;
@@ -532,9 +480,8 @@ impl EngineNetworks for DockerExecutor {
 
     fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> ExecutorFuture<'a, String> {
         Box::pin(async move {
-            let engine = self.client.engine().await?;
             let _guard = self.network_lock.lock().await;
-            let present = self.list_networks(&engine).await?;
+            let present = self.engine.list_networks().await?;
 
             let desired = DesiredNetwork {
                 id: network.id,
@@ -543,7 +490,7 @@ impl EngineNetworks for DockerExecutor {
                 node_local: network.node_local(),
                 stack: None,
             };
-            self.ensure_one(&engine, desired, &present).await
+            self.ensure_one(desired, &present).await
         })
     }
 
@@ -558,15 +505,15 @@ impl EngineNetworks for DockerExecutor {
         evict: bool,
     ) -> ExecutorFuture<'a, bool> {
         Box::pin(async move {
-            let engine = self.client.engine().await?;
             // The lock excludes a concurrent creation that is about to reuse this network.
             let _guard = self.network_lock.lock().await;
             // The order matters: `is_needed` stays true until the engine lists the new container.
-            if is_needed() || !self.release_network(&engine, id, evict).await? {
+            if is_needed() || !self.release_network(id, evict).await? {
                 return Ok(false);
             }
 
-            self.ignore_not_found(&engine, engine.docker().remove_network(id).await).map(|()| true)
+            self.engine.remove_network(id).if_present().await?;
+            Ok(true)
         })
     }
 }

@@ -9,11 +9,11 @@ use crate::{
     executor::ExecutorError,
     network::{LABEL_NODE_LOCAL, OPTION_ADDRESS},
 };
-use bollard::models::{
+use std::{collections::HashMap, net::IpAddr, path::PathBuf};
+use swarm_engine::models::{
     ContainerInspectResponse, EndpointSettings, Ipam, IpamConfig, Network as EngineNetwork,
     NetworkCreateRequest,
 };
-use std::{collections::HashMap, net::IpAddr, path::PathBuf};
 use swarm_types::Network;
 
 /// Holds the driver name of the agent that created the network, because several agents can share an

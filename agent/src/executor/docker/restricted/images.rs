@@ -12,27 +12,22 @@
 
 use super::grant_hint::grant_hint;
 use crate::{
-    backend,
     blocking::run_blocking,
     chain,
     executor::{
         ContainerConfig, ExecutorError, PullFailure,
-        docker::client::EngineClient,
         docker::images::{ImagePuller, PullError, has_copy, lookup_error},
     },
 };
-use bytes::Bytes;
-use http::{Request, header};
-use http_body_util::Empty;
 use serde::{Deserialize, Serialize};
 use std::{path::PathBuf, time::Duration};
+use swarm_engine::Engine;
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::{
-    headers::REGISTRY_AUTH,
     images::{FindImageRequest, ImageName, SearchKind},
     restriction::{Restriction, may_use_image_copy},
 };
-use swarm_types::{RegistryAuth, access::GrantKind, distribution::Distribution};
+use swarm_types::{access::GrantKind, distribution::Distribution};
 use tokio::{sync::Mutex, time::timeout};
 
 /// An unreachable registry delays a task with a confirmed image by this time.
@@ -108,7 +103,7 @@ impl ConfirmedImages {
 
 #[derive(Clone, Copy)]
 pub(in crate::executor::docker) struct ImageSources<'a> {
-    pub(crate) client: &'a EngineClient,
+    pub(crate) engine: &'a Engine,
     pub(crate) images: &'a ImagePuller,
     pub(crate) confirmed_images: &'a ConfirmedImages,
 }
@@ -235,13 +230,11 @@ impl<'a> RestrictedImage<'a> {
 
     /// Returns the reference of the last confirmation, if the engine still has that image.
     async fn confirmed(&self) -> Result<Option<String>, ExecutorError> {
-        let client = self.sources.client;
         let Some(pinned) = self.sources.confirmed_images.get(self.stack, &self.name).await else {
             return Ok(None);
         };
 
-        let engine = client.engine().await?;
-        let is_present = has_copy(client, &engine, &pinned).await?;
+        let is_present = has_copy(self.sources.engine, &pinned).await?;
         Ok(is_present.then_some(pinned))
     }
 
@@ -265,17 +258,21 @@ impl<'a> RestrictedImage<'a> {
 
     /// The inner result is the registry's.
     async fn pull(&self, time_limit: Duration) -> Result<Result<(), PullError>, ExecutorError> {
-        let ImageSources { client, images, confirmed_images } = self.sources;
-        let engine = client.engine().await?;
+        let ImageSources { engine, images, confirmed_images } = self.sources;
+        // A slow negotiation must not count as a registry that stalls.
+        engine.connect().await?;
         let auth = match images.credentials(self.config).await {
             Ok(auth) => auth,
             Err(error) => return Ok(Err(error)),
         };
 
-        let Ok(response) = timeout(time_limit, self.query_registry(auth.as_deref())).await else {
+        let header = auth.as_deref().map(|auth| auth.header().as_bytes());
+        let lookup =
+            engine.with_size_limit(RESPONSE_BYTES_MAX).inspect_distribution(&self.name, header);
+        let Ok(response) = timeout(time_limit, lookup.response()).await else {
             return Ok(Err(PullError::Stalled(time_limit)));
         };
-        let response = response.map_err(|error| client.connection_lost(&engine, error))?;
+        let response = response?;
 
         let pinned = match serde_json::from_slice::<Distribution>(&response.body) {
             Ok(distribution) if response.status.is_success() => {
@@ -289,9 +286,8 @@ impl<'a> RestrictedImage<'a> {
         };
         let pinned = if self.name.digest().is_some() { self.name.clone() } else { pinned };
 
-        if !has_copy(client, &engine, &pinned.to_string()).await?
-            && let Err(error) =
-                images.pull(client, &engine, (pinned.to_string(), auth), false).await
+        if !has_copy(engine, &pinned.to_string()).await?
+            && let Err(error) = images.pull(engine, (pinned.to_string(), auth), false).await
         {
             return Ok(Err(error));
         }
@@ -300,21 +296,5 @@ impl<'a> RestrictedImage<'a> {
             .insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned })
             .await;
         Ok(Ok(()))
-    }
-
-    async fn query_registry(
-        &self,
-        auth: Option<&RegistryAuth>,
-    ) -> Result<backend::BufferedResponse, Box<dyn std::error::Error + Send + Sync>> {
-        let endpoint = self.sources.client.endpoint.clone();
-        let mut request = Request::get(format!("/distribution/{}/json", self.name))
-            .header(header::HOST, "docker");
-        if let Some(auth) = auth {
-            request = request.header(REGISTRY_AUTH, auth.header());
-        }
-        let request = request.body(Empty::<Bytes>::new())?;
-
-        let response = backend::send(&endpoint, request).await?;
-        Ok(backend::collect(&endpoint, response, RESPONSE_BYTES_MAX).await?)
     }
 }

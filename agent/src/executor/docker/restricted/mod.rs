@@ -12,21 +12,20 @@ mod mounts;
 pub(super) mod networks;
 mod settings;
 
-use super::client::EngineClient;
 use crate::{
     executor::{ContainerConfig, ExecutorError},
     task_labels::LABEL_IMAGE,
 };
-use bollard::models::ContainerCreateBody;
+use swarm_engine::{Engine, models::ContainerCreateBody};
 
 /// Checks the networks and the mounts. For a task that is not restricted, checks only that it gets
 /// no volume of a restricted stack.
 pub(super) async fn check_task(
-    client: &EngineClient,
+    engine: &Engine,
     config: &ContainerConfig,
 ) -> Result<(), ExecutorError> {
     if let Some(restriction) = &config.restriction {
-        if !client.is_local() {
+        if !engine.is_local() {
             return Err(ExecutorError::Rejected(
                 "a restricted stack needs an engine on the agent's own host".into(),
             ));
@@ -34,7 +33,7 @@ pub(super) async fn check_task(
         networks::check_networks(config, restriction)?;
     }
 
-    mounts::ensure_mounts(client, config).await
+    mounts::ensure_mounts(engine, config).await
 }
 
 /// Sets the image that a restricted task may run, and overrides the settings that it must not
@@ -47,10 +46,8 @@ pub(super) async fn restrict_body(
     let Some(restriction) = &config.restriction else { return Ok(()) };
 
     let reference = images::RestrictedImage::new(sources, config, restriction)?.reference().await?;
-    let engine = sources.client.engine().await?;
     let probe = format!("{}.image", config.name);
-    let image = image_settings::read_image_settings(engine.docker(), &reference, &probe).await;
-    let image = image.map_err(|error| sources.client.classify_error(&engine, error))?;
+    let image = image_settings::read_image_settings(sources.engine, &reference, &probe).await?;
 
     let requested = body.image.replace(reference).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), requested);

@@ -4,11 +4,14 @@
 use super::{binds::check_bind, grant_hint::grant_hint};
 use crate::{
     blocking::run_blocking,
-    executor::{ContainerConfig, ExecutorError, docker::client::EngineClient},
+    executor::{ContainerConfig, ExecutorError},
     task_labels::LABEL_VOLUME_OWNER,
 };
-use bollard::models::{Volume, VolumeCreateRequest};
 use std::path::Path;
+use swarm_engine::{
+    Engine,
+    models::{Volume, VolumeCreateRequest},
+};
 use swarm_protocol::restriction::{Restriction, has_stack_prefix, is_system_path};
 use swarm_types::{
     Labels, Mount, MountType,
@@ -21,7 +24,7 @@ const LOCAL_DRIVER: &str = "local";
 /// Also creates the stack's volumes. The engine responds to that with the existing volume, so no
 /// other stack can come in between.
 pub(super) async fn ensure_mounts(
-    client: &EngineClient,
+    engine: &Engine,
     config: &ContainerConfig,
 ) -> Result<(), ExecutorError> {
     // The primary of a sidecar may be older than the restriction, so that no check has seen its
@@ -50,9 +53,7 @@ pub(super) async fn ensure_mounts(
         if let Some(claim) =
             VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref())
         {
-            let engine = client.engine().await?;
-            let volume = engine.docker().create_volume(claim.request.clone()).await;
-            let volume = volume.map_err(|error| client.classify_error(&engine, error))?;
+            let volume = engine.create_volume(&claim.request).await?;
             claim.check(&volume).map_err(ExecutorError::Rejected)?;
         }
     }

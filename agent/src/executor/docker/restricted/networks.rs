@@ -2,9 +2,10 @@
 
 use super::grant_hint::grant_hint;
 use crate::{
-    executor::{ContainerConfig, ContainerId, ExecutorError, docker::client::EngineClient},
+    executor::{ContainerConfig, ContainerId, ExecutorError},
     network::{OPTION_ADDRESS, StartPermit, TaskIsolation},
 };
+use swarm_engine::Engine;
 use swarm_protocol::restriction::Restriction;
 use swarm_types::{NetworkId, TaskId, access::GrantKind};
 
@@ -59,7 +60,7 @@ pub(crate) fn hostname_scope(config: &ContainerConfig, network: NetworkId) -> Op
 
 /// Returns `None` for an executor without cluster networks.
 pub(in crate::executor::docker) async fn permit_start(
-    client: &EngineClient,
+    engine: &Engine,
     isolation: Option<&TaskIsolation>,
     task: TaskId,
     id: &ContainerId,
@@ -68,7 +69,7 @@ pub(in crate::executor::docker) async fn permit_start(
 
     let mut joins_any_bridge = true;
     if isolation.restriction(task)?.is_some() {
-        let inspected = client.inspect_container(&client.engine().await?, id.as_str()).await?;
+        let inspected = engine.inspect_container(id.as_str()).optional().await?;
         let mode = inspected
             .as_ref()
             .and_then(|inspected| inspected.host_config.as_ref()?.network_mode.as_ref());

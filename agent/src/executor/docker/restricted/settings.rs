@@ -1,7 +1,7 @@
 //! Overrides the defaults of the engine and of the image that would give a restricted container
 //! rights. Does no I/O.
 
-use bollard::models::{ContainerCreateBody, ImageConfig};
+use swarm_engine::models::{ContainerCreateBody, ImageConfig};
 
 /// NVIDIA's runtime reads these variables as root on the host.
 const RUNTIME_VARIABLES: [&str; 2] = ["NVIDIA_", "DOCKER_RESOURCE_"];

@@ -9,7 +9,7 @@ use super::{
     placement_survey::{ClusterSurvey, NodeSurvey, SurveyRequest},
 };
 use crate::gateway::{
-    backends::nodes::error_of,
+    backends::{engine::PassThrough as _, nodes::error_of},
     http::{
         body,
         reply::{self, Body, parse_success, relay},

@@ -8,13 +8,12 @@ use crate::{
     blocking::run_blocking,
     executor::ProtectedVolumes,
     gateway::{
-        backends::{engine::Engine, nodes::error_of},
+        backends::{engine::PassThrough as _, nodes::error_of},
         http::{
             filters::{Filters, has_all},
             reply::{self, Body, parse_success, relay},
             status::ApiError,
             target::Target,
-            version,
         },
     },
 };
@@ -25,9 +24,9 @@ use serde_json::{Map, Value, json};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
-    sync::Arc,
     time::{Duration, Instant},
 };
+use swarm_engine::Engine;
 use swarm_protocol::volumes::replaced_volume_origin;
 use swarm_types::ApiVersion;
 use swarm_volumes::{LABEL_DESTINATION, measure_volume};
@@ -68,7 +67,7 @@ impl VolumeGuard {
     /// volume.
     pub(in crate::gateway) async fn remove(
         &self,
-        engine: &Arc<Engine>,
+        engine: &Engine,
         request: Request<Incoming>,
         target: &Target,
         name: &str,
@@ -79,7 +78,7 @@ impl VolumeGuard {
         }
 
         // A protected name may have no volume on this node. The engine then responds as usual.
-        let inspection = engine.fetch(Method::GET, &target.with_query(""), Bytes::new()).await?;
+        let inspection = engine.inspect_volume(name).in_version(target.version).response().await?;
         if inspection.status == StatusCode::NOT_FOUND {
             return engine.forward(request, target).await;
         }
@@ -94,7 +93,7 @@ impl VolumeGuard {
 
     pub(in crate::gateway) async fn prune(
         &self,
-        engine: &Arc<Engine>,
+        engine: &Engine,
         request: Request<Incoming>,
         target: &Target,
     ) -> Result<Response<Body>, ApiError> {
@@ -120,11 +119,11 @@ impl VolumeGuard {
             return Ok(relay(validated));
         }
 
-        let info = engine.info_or_last().await;
-        let api = version::clamp(target.version.unwrap_or(info.newest), info.oldest, info.newest);
+        let info = engine.monitor().info_or_last().await;
+        let api = info.closest_version(target.version.unwrap_or(info.newest));
         let unused =
-            target.at("/volumes").with_query(Filters::default().query_with("dangling", "true"));
-        let response = engine.fetch(Method::GET, &unused, Bytes::new()).await?;
+            engine.list_volumes(r#"{"dangling":{"true":true}}"#).in_version(target.version);
+        let response = unused.response().await?;
         let listed: Value = parse_success(&response).ok_or_else(|| error_of(&response))?;
 
         let mut deleted = Vec::new();
@@ -141,13 +140,11 @@ impl VolumeGuard {
             .await
             .unwrap_or_default();
 
-            let removal =
-                target.at(format!("/volumes/{}", volume["Name"].as_str().unwrap_or_default()));
+            let name = volume["Name"].as_str().unwrap_or_default();
+            let removal = engine.remove_volume(name).in_version(target.version);
             // A claim may have arrived during the measurement. The engine refuses to remove a
             // volume that is in use.
-            if !self.protects(&volume)
-                && engine.fetch(Method::DELETE, &removal, Bytes::new()).await?.status.is_success()
-            {
+            if !self.protects(&volume) && removal.response().await?.status.is_success() {
                 deleted.push(volume["Name"].clone());
                 reclaimed = reclaimed.saturating_add(bytes);
             }

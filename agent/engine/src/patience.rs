@@ -4,31 +4,62 @@
 //! A slow host needs minutes for one container. The engine continues a request that its client has
 //! given up, so a repetition only adds load. A ping takes no lock and starts no process.
 
-#![expect(clippy::disallowed_methods, reason = "these files are the kernel's or the engine's")]
+#![expect(clippy::disallowed_methods, reason = "this file is the engine's")]
 
-use super::{BackendError, BufferedResponse, Endpoint, fetch};
+use futures_util::future::BoxFuture;
 use http::Method;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, path::PathBuf, time::Duration};
+use swarm_backend::{BackendError, Endpoint, fetch, read_work, waits_for_cpu_or_disk};
 
 /// Ends only a request that the engine has lost.
-pub const ENGINE_REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 pub const PING_TIMEOUT: Duration = Duration::from_secs(15);
 const PING_BYTES_MAX: usize = 4096;
+pub(crate) const PING_PATH: &str = "/_ping";
+
+/// How long a request waits for its response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Patience {
+    /// Until the engine leaves a ping unanswered, and at most an hour.
+    WhileResponsive,
+    /// An hour, even if the engine hangs. It may still carry out the request.
+    UntilLost,
+    AtMost(Duration),
+    /// For the work of a client, which gives up by itself.
+    Unlimited,
+}
+
+impl Patience {
+    /// Completes when the caller gives up its request.
+    pub(crate) fn run_out(self, engine: &Endpoint) -> BoxFuture<'_, BackendError> {
+        Box::pin(async move {
+            match self {
+                Self::WhileResponsive => tokio::select! {
+                    biased;
+                    error = time_out(engine, REQUEST_TIMEOUT) => error,
+                    error = until_hanging(engine) => error,
+                },
+                Self::UntilLost => time_out(engine, REQUEST_TIMEOUT).await,
+                Self::AtMost(time_limit) => time_out(engine, time_limit).await,
+                Self::Unlimited => std::future::pending().await,
+            }
+        })
+    }
+}
+
+async fn time_out(engine: &Endpoint, after: Duration) -> BackendError {
+    tokio::time::sleep(after).await;
+    BackendError::Timeout { endpoint: engine.clone(), after }
+}
 
 /// Times out only after a period of `time_limit` in which the engine has made no progress.
-pub async fn ping_engine(engine: &Endpoint, time_limit: Duration) -> Result<(), BackendError> {
-    let mut ping = std::pin::pin!(fetch(
-        engine,
-        Method::GET,
-        "/_ping",
-        ENGINE_REQUEST_TIMEOUT,
-        PING_BYTES_MAX
-    ));
+pub(crate) async fn ping_engine(
+    engine: &Endpoint,
+    time_limit: Duration,
+) -> Result<(), BackendError> {
+    let mut ping =
+        std::pin::pin!(fetch(engine, Method::GET, PING_PATH, REQUEST_TIMEOUT, PING_BYTES_MAX));
     let process = find_process(engine);
     let observe_work = || read_work(process.as_ref()?);
 
@@ -56,32 +87,20 @@ fn find_process(engine: &Endpoint) -> Option<PathBuf> {
     Some(format!("/proc/{pid}").into())
 }
 
-/// Returns the fields that follow the name of the command. The first one is the state.
-fn read_stat(process: &Path) -> Option<Vec<String>> {
-    let stat = fs::read_to_string(process.join("stat")).ok()?;
-    let (_, fields) = stat.rsplit_once(") ")?;
-    Some(fields.split(' ').map(str::to_owned).collect())
-}
-
-/// Returns the counters of page faults and of CPU time.
-fn read_work(process: &Path) -> Option<Vec<String>> {
-    Some(read_stat(process)?.get(7..15)?.to_vec())
-}
-
-/// The timers of an engine that hangs also use some CPU time, but its threads sleep.
-pub fn waits_for_cpu_or_disk(process: &Path) -> bool {
-    let threads = fs::read_dir(process.join("task")).into_iter().flatten().flatten();
-    threads
-        .filter_map(|thread| read_stat(&thread.path()))
-        .any(|stat| matches!(stat[0].as_str(), "R" | "D"))
-}
-
 /// Runs `request` to its end, unless the engine leaves a ping unanswered.
-pub async fn unless_engine_hangs<T>(
+pub(crate) async fn unless_engine_hangs<T>(
     engine: &Endpoint,
     request: impl Future<Output = T>,
 ) -> Result<T, BackendError> {
-    let hangs = async {
+    tokio::select! {
+        biased;
+        response = request => Ok(response),
+        error = until_hanging(engine) => Err(error),
+    }
+}
+
+fn until_hanging(engine: &Endpoint) -> BoxFuture<'_, BackendError> {
+    Box::pin(async move {
         loop {
             tokio::time::sleep(PING_INTERVAL).await;
             if let Err(error @ BackendError::Timeout { .. }) =
@@ -90,30 +109,14 @@ pub async fn unless_engine_hangs<T>(
                 return error;
             }
         }
-    };
-
-    tokio::select! {
-        biased;
-        response = request => Ok(response),
-        error = hangs => Err(error),
-    }
-}
-
-/// Sends a request without a body and buffers the response.
-pub async fn fetch_from_engine(
-    engine: &Endpoint,
-    method: Method,
-    path: &str,
-    bytes_max: usize,
-) -> Result<BufferedResponse, BackendError> {
-    unless_engine_hangs(engine, fetch(engine, method, path, ENGINE_REQUEST_TIMEOUT, bytes_max))
-        .await?
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::FutureExt as _;
+    use std::path::Path;
 
     /// This process stands in for the engine.
     #[tokio::test(start_paused = true)]
