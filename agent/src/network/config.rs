@@ -59,7 +59,7 @@ impl MemberConfig {
         });
 
         let startable = view.tasks.values().filter(|task| {
-            task.desired_state <= TaskState::Complete
+            task.desired_state.is_desired()
                 || matches!(task.recorded_state, TaskState::Complete | TaskState::Failed)
         });
         let task_networks = startable

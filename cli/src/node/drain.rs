@@ -173,7 +173,7 @@ pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliRe
             .iter()
             .filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
         let (waiting, stopping): (Vec<&Task>, Vec<&Task>) =
-            remaining.partition(|task| task.desired_state < TaskState::Shutdown);
+            remaining.partition(|task| task.desired_state.is_desired());
 
         let text =
             format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());

@@ -1,6 +1,6 @@
 //! Waits until the services of a group run in the target swarm.
 
-use super::orchestrator::{Orchestrator, is_desired, is_running};
+use super::orchestrator::{Orchestrator, is_live, is_running};
 use crate::error::{CliError, CliResult};
 use crate::wait::{REQUEST_TIMEOUT, poll};
 use futures_util::future::join_all;
@@ -36,11 +36,10 @@ pub(super) async fn await_start(
     let mut started_at = None;
     poll(timeout, async || {
         let mut tasks = target.tasks(&stored).await?;
-        tasks.retain(|task| is_desired(task) || task.created_at >= stored.updated_at);
+        tasks.retain(|task| is_live(task) || task.created_at >= stored.updated_at);
 
         let has_enough = |state| {
-            let reached =
-                tasks.iter().filter(|task| is_desired(task) && task.status.state >= state);
+            let reached = tasks.iter().filter(|task| is_live(task) && task.status.state >= state);
             reached.count() as u64 >= required
         };
         let has_exited = tasks
@@ -91,8 +90,7 @@ pub(super) async fn has_given_up(
     service: &ServiceRecord,
 ) -> CliResult<bool> {
     let tasks = poll(REQUEST_TIMEOUT, async || target.tasks_by_name(&service.name).await).await?;
-    let remaining =
-        tasks.iter().filter(|task| task.desired_state < TaskState::Shutdown).count() as u64;
+    let remaining = tasks.iter().filter(|task| task.desired_state.is_desired()).count() as u64;
 
     // A program that has completed must not run again.
     let has_failed = tasks

@@ -336,23 +336,24 @@ fn may_start_container(task: &DockerTask, side: Side) -> bool {
     let is_starting = task.node_id.is_some() && task.status.state < TaskState::Running;
     match side {
         Side::Docker => is_starting || may_be_replaced(task),
-        Side::Swarm => is_starting || is_desired(task),
+        Side::Swarm => is_starting || is_live(task),
     }
 }
 
 /// Docker restarts a task that has ended until it has changed its desired state, even if the
 /// service has no replicas.
 fn may_be_replaced(task: &DockerTask) -> bool {
-    task.desired_state < TaskState::Shutdown
+    task.desired_state.is_desired()
 }
 
-pub(super) fn is_desired(task: &DockerTask) -> bool {
-    task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal()
+/// Whether the task is desired and has not ended.
+pub(super) fn is_live(task: &DockerTask) -> bool {
+    task.desired_state.is_desired() && !task.status.state.is_terminal()
 }
 
 /// A task with a health check runs only once it is healthy.
 pub(super) fn is_running(task: &DockerTask) -> bool {
-    is_desired(task) && task.status.state == TaskState::Running
+    is_live(task) && task.status.state == TaskState::Running
 }
 
 #[cfg(test)]

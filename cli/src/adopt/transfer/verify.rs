@@ -1,6 +1,6 @@
 //! Checks a service right before it stops, and finds the nodes that have its data.
 
-use super::orchestrator::{Orchestrator, is_desired};
+use super::orchestrator::{Orchestrator, is_live};
 use crate::adopt::cluster;
 use crate::error::CliResult;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ pub(super) async fn verify_service(
     let mut service = record.clone();
     let verified = async {
         if service.concurrency == Concurrency::Idle
-            && source.tasks_by_name(&service.name).await?.iter().any(is_desired)
+            && source.tasks_by_name(&service.name).await?.iter().any(is_live)
         {
             return Err(format!(
                 "it has started a task in {}: wait until the task ends, or stop it",
@@ -48,7 +48,7 @@ async fn verify_in_docker(docker: Orchestrator<'_>, service: &ServiceRecord) -> 
     }
 
     let tasks = docker.tasks(&stored).await?;
-    let desired = tasks.iter().filter(|task| is_desired(task));
+    let desired = tasks.iter().filter(|task| is_live(task));
     for (slot, node) in desired.filter_map(|task| Some((task.slot, task.node_id?))) {
         // A slot above the number of replicas has another number in our cluster.
         let keeps_number = (1..=service.replicas).contains(&slot);
@@ -85,7 +85,7 @@ async fn locate_in_swarm(swarm: Orchestrator<'_>, service: &mut ServiceRecord) -
     let tasks = swarm.tasks(&stored).await?;
     let mut slots: BTreeMap<u64, NodeId> = tasks
         .iter()
-        .filter(|task| is_desired(task))
+        .filter(|task| is_live(task))
         .filter_map(|task| Some((task.slot, task.node_id?)))
         .collect();
 

@@ -46,7 +46,7 @@ impl FailureCounter {
         for task in tasks.iter().filter(|task| task.job_iteration == iteration) {
             let slot = slot_of(task);
             deleted.remove(&task.id);
-            if is_desired(task) {
+            if task.desired_state.is_desired() {
                 self.desired.insert(task.id, slot);
             }
             if is_failure(task) && self.failed.entry(slot).or_default().insert(task.id) {
@@ -54,7 +54,9 @@ impl FailureCounter {
             }
 
             let entry = newest.entry(slot).or_insert(task);
-            *entry = std::cmp::max_by_key(*entry, task, |task| (is_desired(task), task.created_at));
+            *entry = std::cmp::max_by_key(*entry, task, |task| {
+                (task.desired_state.is_desired(), task.created_at)
+            });
         }
 
         if is_updating(service) {
@@ -70,7 +72,7 @@ impl FailureCounter {
         let policy = service.spec.task_template.restart_policy.as_ref();
         let attempts = policy.and_then(|policy| policy.max_attempts).unwrap_or_default();
         let (slot, reason) = newest.into_iter().find_map(|(slot, task)| {
-            if is_failure(task) && !is_desired(task) {
+            if is_failure(task) && !task.desired_state.is_desired() {
                 return Some((slot, NOT_RESTARTED.to_owned()));
             }
 
@@ -110,10 +112,6 @@ pub(super) fn may_exit(service: &Service) -> bool {
         || service.spec.labels.keys().any(|name| swarm_types::is_request_label(name));
 
     runs_once_or_periodically && !serves_requests
-}
-
-pub(super) fn is_desired(task: &Task) -> bool {
-    task.desired_state < TaskState::Shutdown
 }
 
 /// Only the task of a job is meant to complete.

@@ -88,9 +88,8 @@ impl SlotWait {
     }
 
     fn check_slot(&mut self, service: &Service, tasks: &[&Task]) -> SlotState {
-        let newest = tasks
-            .iter()
-            .max_by_key(|task| (task.desired_state <= TaskState::Running, task.created_at));
+        let newest =
+            tasks.iter().max_by_key(|task| (task.desired_state.is_desired(), task.created_at));
         let Some(newest) = newest.filter(|task| task.desired_state != TaskState::Remove) else {
             return SlotState::Works;
         };

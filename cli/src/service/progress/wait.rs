@@ -1,7 +1,7 @@
 //! Polls the API until a service has converged.
 
 use super::canary::observe_canary;
-use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, is_desired, is_updating};
+use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, is_updating};
 use super::message::ProgressMessage;
 use super::obstacles::{read_obstacles, wait_for_dependencies};
 use super::screen::Screen;
@@ -294,7 +294,7 @@ impl<'a> ServiceWait<'a> {
         let skips_stopped =
             service.spec.mode.global.is_some() && obstacles.is_some() && !has_exited;
         let tracked = if skips_stopped {
-            &Vec::from_iter(tasks.iter().filter(|task| is_desired(task)).cloned())
+            &Vec::from_iter(tasks.iter().filter(|task| task.desired_state.is_desired()).cloned())
         } else {
             &tasks
         };

@@ -55,6 +55,13 @@ impl TaskState {
         self >= Self::Complete
     }
 
+    /// Whether a task with this *desired* state should run, now or after a wait. The task of a job
+    /// has the desired state `complete`.
+    #[must_use]
+    pub fn is_desired(self) -> bool {
+        self < Self::Shutdown
+    }
+
     /// Whether `by` may move a task's observed state from `self` to `next`. States only go forward.
     #[must_use]
     pub fn allows(self, next: Self, by: Actor) -> bool {

@@ -158,7 +158,7 @@ impl Principal {
     fn of_task(state: &State, id: TaskId) -> Option<Self> {
         // The desired state counts too, because a node may never report the end of a task.
         let task = state.task(id).filter(|task| {
-            task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete
+            task.status.state <= TaskState::Running && task.desired_state.is_desired()
         })?;
         let service = &state.service(task.service_id?)?.current.spec;
 

@@ -315,9 +315,9 @@ fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amou
         let replicas = count_tasks(state, spec).saturating_add(extra_run_tasks(state, service));
         let current = task_usage(Some(policy), &spec.task_template, resource);
 
-        let live = state.tasks_of_service(service.id).filter(|task| {
-            task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal()
-        });
+        let live = state
+            .tasks_of_service(service.id)
+            .filter(|task| task.desired_state.is_desired() && !task.status.state.is_terminal());
         let old = live
             .filter(|task| task.spec != service.current.template)
             .filter_map(|task| state.spec(task.spec));
@@ -415,9 +415,9 @@ fn extra_run_tasks(state: &State, service: &Service) -> u64 {
 
     let spec = &service.current.spec;
     let of_run = count_tasks(state, spec);
-    let open = state.task_counts(service.id).filter(|(class, _)| {
-        class.desired <= TaskState::Complete && class.observed != TaskState::Complete
-    });
+    let open = state
+        .task_counts(service.id)
+        .filter(|(class, _)| class.desired.is_desired() && class.observed != TaskState::Complete);
     let open_tasks: u64 = open.map(|(_, count)| count).sum();
     let of_all_runs = of_run.saturating_mul(SchedulePolicy::of(spec).runs_max());
 

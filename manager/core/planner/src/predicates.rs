@@ -11,10 +11,9 @@ use swarm_types::{
 /// The status message of a task that the planner rejected because it no longer fits its node.
 pub(crate) const ENFORCER_MESSAGE: &str = "task rejected by constraint enforcer";
 
-/// Whether the desired state is before `shutdown`, regardless of the observed state. Job tasks have
-/// the desired state `complete`.
+/// Asks [`TaskState::is_desired`] about a stored task. Its observed state does not matter.
 pub fn is_desired(task: &Task) -> bool {
-    task.desired_state <= TaskState::Complete
+    task.desired_state.is_desired()
 }
 
 /// Whether the task is desired and has not ended.

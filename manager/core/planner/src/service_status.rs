@@ -32,9 +32,9 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
     if service.schedule.is_some() {
         // Runs may overlap, and an idle job desires no task.
         let live = || {
-            state.task_counts(service.id).filter(|(class, _)| {
-                class.desired <= TaskState::Complete && !class.observed.is_terminal()
-            })
+            state
+                .task_counts(service.id)
+                .filter(|(class, _)| class.desired.is_desired() && !class.observed.is_terminal())
         };
         let running_tasks = live()
             .filter(|(class, _)| class.observed == TaskState::Running)

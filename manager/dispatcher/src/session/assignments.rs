@@ -213,8 +213,7 @@ impl SentAssignments {
         // A task that is shut down before it has a container needs nothing.
         let needs = |t: &&AssignedTask| {
             t.recorded_state <= TaskState::Running
-                && (t.desired_state <= TaskState::Complete
-                    || t.recorded_state > TaskState::Preparing)
+                && (t.desired_state.is_desired() || t.recorded_state > TaskState::Preparing)
         };
         let live: BTreeSet<SpecId> = desired.values().filter(needs).map(|t| t.spec).collect();
         let needed = live
@@ -276,14 +275,14 @@ impl SentAssignments {
                 task.primary.and_then(|id| state.task(id)).filter(|primary| primary.awaits_sidecar);
             let serves = task.recorded_state == TaskState::Running
                 && (primary.is_some() || task.attachments.iter().any(|a| a.node_local.is_none()));
-            let is_stopping = task.desired_state > TaskState::Complete;
+            let is_stopping = !task.desired_state.is_desired();
             if !serves || !is_stopping || self.drained.contains(&task.id) {
                 continue;
             }
 
             let version = state.task(task.id).map_or(0, |t| t.version.index);
             let was_running = match self.tasks.get(&task.id) {
-                Some((desired_state, _)) => *desired_state <= TaskState::Complete,
+                Some((desired_state, _)) => desired_state.is_desired(),
                 None => self.generation.is_none() && version > self.initial_index,
             };
             if !was_running {

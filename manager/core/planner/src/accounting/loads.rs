@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{IdMap, Node, Task};
-use swarm_types::{GenericResource, NodeId, ServiceId, SpecId, TaskState};
+use swarm_types::{GenericResource, NodeId, ServiceId, SpecId};
 
 #[derive(Debug, Default)]
 pub(crate) struct Loads {
@@ -90,7 +90,7 @@ impl Footprint {
             return None;
         }
 
-        let desired = task.desired_state <= TaskState::Complete;
+        let desired = task.desired_state.is_desired();
         Some(Self {
             node,
             spec: task.spec,

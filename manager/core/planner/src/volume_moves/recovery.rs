@@ -220,7 +220,9 @@ impl<'a> MissingCopy<'a> {
         let obstacle = match restore_command(state, name, home) {
             None => RecoveryObstacle::NoBackup { host, name },
             // The operator has cancelled the restore, or scaling has removed the slot.
-            Some(command) if recovery.is_manual || !users.iter().any(UsingSlot::is_desired) => {
+            Some(command)
+                if recovery.is_manual || !users.iter().any(UsingSlot::is_within_replicas) =>
+            {
                 RecoveryObstacle::AwaitsOperator { host, name, command }
             }
             Some(_) if state.volumes().active_moves().count() >= CONCURRENT_RESTORES_MAX => {

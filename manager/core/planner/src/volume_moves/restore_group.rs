@@ -36,7 +36,7 @@ pub(super) struct UsingSlot<'a> {
 
 impl UsingSlot<'_> {
     /// The first slot of a service without replicas counts.
-    pub(super) fn is_desired(&self) -> bool {
+    pub(super) fn is_within_replicas(&self) -> bool {
         self.number <= replicas(self.service).max(1)
     }
 }
@@ -238,7 +238,8 @@ impl<'a> RestoreGroup<'a> {
 
     /// Returns a model of each task that the target must run.
     pub(super) fn successors(self, names: &BTreeSet<String>) -> Vec<Task> {
-        let users = names.iter().flat_map(|name| self.users(name)).filter(UsingSlot::is_desired);
+        let users =
+            names.iter().flat_map(|name| self.users(name)).filter(UsingSlot::is_within_replicas);
         let slots =
             BTreeMap::from_iter(users.map(|user| ((user.service.id, user.number), user.spec)));
 

@@ -182,7 +182,7 @@ impl Task {
     pub fn can_serve(&self) -> bool {
         self.status.state == TaskState::Running
             && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
-            && (self.desired_state <= TaskState::Complete
+            && (self.desired_state.is_desired()
                 || self.deferred_stop() == Some(DeferredStop::Serving))
     }
 

@@ -371,7 +371,7 @@ fn puller(state: &State, caller: NodeId, name: &ImageName) -> Option<NodeId> {
                 (TaskState::Assigned..=TaskState::Preparing).contains(&task.status.state);
             specs.contains_key(&task.spec)
                 && is_preparing
-                && task.desired_state <= TaskState::Complete
+                && task.desired_state.is_desired()
                 && task.node_id.is_some_and(can_pull)
         });
     tasks.min_by_key(|task| (task.created_at, task.id))?.node_id
