@@ -51,10 +51,11 @@ pub(crate) fn check_tasks(state: &State) -> Result<(), String> {
         state.tasks_of_service(service.id).filter(|task| task.desired_state <= TaskState::Running)
     };
     if let Some(task) = desired().find(|task| {
-        service.canary.is_some() && !task.canary && task.spec == service.current.template
+        service.canary.is_some() && !task.is_canary() && task.spec == service.current.template
     }) {
         return Err(format!("replica {} has the spec of a canary that is not promoted", task.id));
     }
-    let slots: BTreeSet<_> = desired().filter(|task| task.canary).map(|task| task.slot).collect();
+    let slots: BTreeSet<_> =
+        desired().filter(|task| task.is_canary()).map(|task| task.slot).collect();
     if slots.len() > 2 { Err(format!("the canary has the slots {slots:?}")) } else { Ok(()) }
 }

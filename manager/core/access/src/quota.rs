@@ -350,7 +350,7 @@ pub(crate) fn rollback_target<'a>(state: &State, service: &'a Service) -> Option
 
     let mut tasks = state
         .tasks_of_service(service.id)
-        .filter(|task| !task.replaced && task.desired_state <= TaskState::Shutdown);
+        .filter(|task| task.is_staying() || task.is_stopped_for_good());
     let is_possible = match service.update.as_ref().map(|update| update.state) {
         Some(UpdateState::Updating) => true,
         Some(UpdateState::Paused | UpdateState::RollbackStarted | UpdateState::RollbackPaused) => {
@@ -434,9 +434,9 @@ fn held_canaries(state: &State, service: &Service) -> u64 {
 
     let count_max =
         usize::try_from(CanaryPolicy::of(&service.current.spec).count).unwrap_or(usize::MAX);
-    let tasks = state
-        .tasks_of_service(service.id)
-        .filter(|task| task.canary && !task.replaced && task.desired_state < TaskState::Remove);
+    let tasks = state.tasks_of_service(service.id).filter(|task| {
+        task.is_canary() && !task.has_given_up_slot() && task.desired_state < TaskState::Remove
+    });
     tasks.filter(|task| task.spec == service.current.template).take(count_max).count() as u64
 }
 

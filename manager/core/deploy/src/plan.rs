@@ -171,7 +171,7 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
 fn count_outdated(state: &State, new: &Service) -> u64 {
     let tasks = state
         .tasks_of_service(new.id)
-        .filter(|task| is_desired(task) && !task.canary && !is_up_to_date(state, task));
+        .filter(|task| is_desired(task) && !task.is_canary() && !is_up_to_date(state, task));
 
     // The node identifies the slot of a global service.
     let slots: BTreeSet<_> =

@@ -268,7 +268,7 @@ fn explain_phase(state: &State, task: &Task, now: Timestamp) -> Reason {
         }
         _ => match waiting_reason(task, now) {
             Some("restart_delay") => Reason::new("the task waits for its restart delay", ""),
-            Some("predecessor") if task.predecessor.is_some() => {
+            Some("predecessor") if task.awaits_predecessor() => {
                 Reason::new("the task waits until the previous one has stopped", "")
             }
             _ => Reason::default(),

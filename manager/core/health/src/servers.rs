@@ -6,7 +6,7 @@ use swarm_types::{access::stack_of, deploy::DependencyCondition, is_request_labe
 /// Whether a task that has completed for good leaves its service without a needed task.
 pub(crate) fn is_missed(state: &State, task: &Task) -> bool {
     let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
-    if service.job.is_some() || task.replaced {
+    if service.job.is_some() || task.has_given_up_slot() {
         return false;
     }
 

@@ -74,7 +74,7 @@ impl Phase {
             _ if !is_desired(task) => Self::Stopping,
             TaskState::Running => Self::Running,
             _ if !is_on_node(task)
-                || (task.start_after.is_some() && task.desired_state < TaskState::Running) =>
+                || (task.has_restart_delay() && task.desired_state < TaskState::Running) =>
             {
                 Self::Waiting
             }
@@ -93,9 +93,11 @@ pub fn slot_key(task: &Task) -> SlotKey {
 /// Returns the desired tasks, and the newest task of each slot whose restart policy allows no
 /// successor.
 pub fn slot_holders<'a>(tasks: &[&'a Arc<Task>]) -> Vec<&'a Arc<Task>> {
-    let is_final = |task: &Task| !task.replaced && task.desired_state == TaskState::Shutdown;
-    let mut newest: IdMap<_, _> =
-        tasks.iter().filter(|task| is_final(task)).map(|task| (slot_key(task), *task)).collect();
+    let mut newest: IdMap<_, _> = tasks
+        .iter()
+        .filter(|task| task.is_stopped_for_good())
+        .map(|task| (slot_key(task), *task))
+        .collect();
     for task in tasks {
         if let Some(other) = newest.get_mut(&slot_key(task)) {
             *other = std::cmp::max_by_key(*other, task, |task| slot_rank(task));
@@ -106,7 +108,7 @@ pub fn slot_holders<'a>(tasks: &[&'a Arc<Task>]) -> Vec<&'a Arc<Task>> {
         .iter()
         .copied()
         .filter(|task| is_desired(task))
-        .chain(newest.into_values().filter(|task| is_final(task)))
+        .chain(newest.into_values().filter(|task| task.is_stopped_for_good()))
         .collect()
 }
 
@@ -180,8 +182,8 @@ fn is_blocked(state: &State, task: &Task, now: Timestamp) -> bool {
     }
 
     // A stopping task may still hold the port or the memory that its successor needs.
-    let predecessor = task.predecessor().and_then(|predecessor| state.task(predecessor.task));
-    let is_certain = is_unschedulable(task) && !task.by_update && predecessor.is_none();
+    let predecessor = task.awaited_task().and_then(|id| state.task(id));
+    let is_certain = is_unschedulable(task) && !task.is_part_of_update() && predecessor.is_none();
     if is_certain {
         return true;
     }
@@ -225,7 +227,10 @@ fn is_restarting(task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool
 }
 
 fn restart_delay(task: &Task, ended: &Task) -> Duration {
-    task.start_after.or(task.running_since).unwrap_or(task.updated_at).since(ended.updated_at)
+    task.delayed_until(ended.updated_at)
+        .or(task.running_since)
+        .unwrap_or(task.updated_at)
+        .since(ended.updated_at)
 }
 
 /// Returns the newest task of each slot that ended by itself and was replaced. The completion of a
@@ -258,7 +263,7 @@ pub struct SpecComparisons {
 
 impl SpecComparisons {
     pub fn is_up_to_date(&mut self, state: &State, task: &Task) -> bool {
-        if task.canary {
+        if task.is_canary() {
             return true; // The planner stops an outdated one at once.
         }
         if task.job_iteration.is_some() {

@@ -248,19 +248,18 @@ fn task_of(
     let container =
         ContainerStatus { container_id: request.container.clone(), ..ContainerStatus::default() };
 
-    Task {
-        node_id: Some(node),
-        status: TaskStatus {
+    Task::new(TaskId::from_random(ids.random()), spec, now).with(|task| {
+        task.node_id = Some(node);
+        task.status = TaskStatus {
             timestamp: now,
             state: TaskState::Running,
             message: "attached".to_owned(),
             container_status: Some(container),
             ..TaskStatus::default()
-        },
-        running_since: Some(now),
-        attachments: [attachment].into(),
-        ..Task::new(TaskId::from_random(ids.random()), spec, now)
-    }
+        };
+        task.running_since = Some(now);
+        task.attachments = [attachment].into();
+    })
 }
 
 /// Orphans the attachments of lost nodes and deletes orphaned attachments. Returns the time of the
@@ -279,11 +278,10 @@ pub(crate) fn reap_attachments(
             let node = task.node_id.and_then(|id| state.node(id)).map(|n| &**n);
             match orphan_decision(node, now) {
                 OrphanDecision::Orphan(message) => {
-                    let task = Task {
-                        status: orphaned_status(task, message, now),
-                        updated_at: now,
-                        ..(**task).clone()
-                    };
+                    let task = Task::clone(task).with(|copy| {
+                        copy.status = orphaned_status(task, message, now);
+                        copy.updated_at = now;
+                    });
                     changes.push(Change::update(Object::Task(Arc::new(task))));
                 }
                 OrphanDecision::RecheckAt(at) => {

@@ -9,8 +9,8 @@
 
 use crate::{plan::CHANGES_PER_PASS_MAX, predicates::is_unplaced, slots::ServiceView};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_state::{Change, NodeFailure, Object, Predecessor, Rollout, Service, State, Task};
-use swarm_types::{ServiceId, TaskStatus, Timestamp};
+use swarm_state::{Change, Object, Rollout, Service, State, Task};
+use swarm_types::{ServiceId, Timestamp};
 
 /// A skew up to this value is not corrected. It extends each running delay by at most the same
 /// time.
@@ -128,10 +128,9 @@ impl Correction {
             older = created_at;
 
             if task_written_at(task) > self.now {
-                changes.push(Change::update(Object::Task(Arc::new(Task {
-                    created_at,
-                    ..self.correct_task(task)
-                }))));
+                changes.push(Change::update(Object::Task(Arc::new(
+                    self.correct_task(task).with(|task| task.created_at = created_at),
+                ))));
             }
         }
     }
@@ -144,22 +143,17 @@ impl Correction {
             task.status.timestamp
         };
 
-        Task {
-            updated_at: self.correct(task.updated_at),
-            running_since: task.running_since.map(|at| self.correct(at)),
-            start_after: task.start_after.map(|at| self.correct(at)),
-            predecessor: task.predecessor().map(|predecessor| {
-                Box::new(Predecessor { until: self.correct(predecessor.until), ..predecessor })
-            }),
-            drain_deadline: task.drain_deadline.map(|at| self.correct(at)),
-            restarts: task.restarts.iter().map(|at| self.correct(*at)).collect(),
-            failures: task
-                .failures
-                .iter()
-                .map(|failure| NodeFailure { at: self.correct(failure.at), ..*failure })
-                .collect(),
-            status: TaskStatus { timestamp, ..task.status.clone() },
-            ..task.clone()
+        let mut corrected = task.clone();
+        corrected.status.timestamp = timestamp;
+        corrected.updated_at = self.correct(task.updated_at);
+        corrected.running_since = task.running_since.map(|at| self.correct(at));
+        corrected.correct_deadlines(|at| self.correct(at));
+        for at in &mut corrected.restarts {
+            *at = self.correct(*at);
         }
+        for failure in &mut corrected.failures {
+            failure.at = self.correct(failure.at);
+        }
+        corrected
     }
 }

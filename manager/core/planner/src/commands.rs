@@ -230,8 +230,10 @@ pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     let Some(node) = state.node(id) else { return Vec::new() };
 
     let orphans = state.tasks_of_node(id).filter(|t| is_on_node(t)).map(|task| {
-        let status = orphaned_status(task, NODE_DELETED, now);
-        Change::update(Object::Task(Arc::new(Task { status, updated_at: now, ..(**task).clone() })))
+        let mut orphan = Task::clone(task);
+        orphan.status = orphaned_status(task, NODE_DELETED, now);
+        orphan.updated_at = now;
+        Change::update(Object::Task(Arc::new(orphan)))
     });
     let mut changes: Vec<Change> = orphans.take(ORPHANS_PER_REMOVAL_MAX).collect();
     changes.push(Change::delete(&Object::Node(Arc::clone(node))));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
     Availability, EndpointSpec, Labels, NodeId, NodeState, PortConfig, PublishMode, ROUTE_LABEL,
-    ServiceSpec, SharedSpec, TaskSpec, TaskState, placement::TaskMoveState,
+    ServiceSpec, SharedSpec, TaskSpec, TaskState,
 };
 
 /// The status message of a task that the planner rejected because it no longer fits its node.
@@ -28,13 +28,13 @@ pub(crate) fn is_unplaced(task: &Task) -> bool {
 
 /// Whether the task's predecessor keeps running until this task is ready.
 pub(crate) fn awaits_handover(task: &Task) -> bool {
-    is_live(task) && task.predecessor().is_some_and(|predecessor| predecessor.until.is_zero())
+    is_live(task) && task.handover_source().is_some()
 }
 
 /// Returns the live predecessor that stops as soon as `task` is ready.
 pub(crate) fn task_to_replace<'t>(tasks: &'t [Arc<Task>], task: &Task) -> Option<&'t Arc<Task>> {
-    let predecessor = task.predecessor().filter(|predecessor| predecessor.until.is_zero())?;
-    tasks.iter().find(|t| t.id == predecessor.task && is_live(t))
+    let source = task.handover_source()?;
+    tasks.iter().find(|t| t.id == source && is_live(t))
 }
 
 /// Whether the task is assigned to a node and has not ended.
@@ -73,22 +73,9 @@ pub(crate) fn is_end_unconfirmed(task: &Task) -> bool {
 /// Whether the task belongs to the running update, and not to an earlier one with the same
 /// template.
 pub(crate) fn is_created_by_update(task: &Task, service: &Service) -> bool {
-    task.by_update
+    task.is_part_of_update()
         && task.spec == service.current.template
         && service.rollout.as_ref().is_some_and(|rollout| task.created_at >= rollout.started)
-}
-
-pub(crate) fn relocation_state(task: &Task) -> Option<TaskMoveState> {
-    task.relocation.as_ref().map(|relocation| relocation.state)
-}
-
-pub(crate) fn has_open_relocation(task: &Task) -> bool {
-    relocation_state(task).is_some_and(|state| !state.is_final())
-}
-
-/// Whether a drain or a relocation keeps the task only until its successor runs or is ready.
-pub(crate) fn is_draining(task: &Task) -> bool {
-    task.replaced && task.drain_deadline.is_some() && is_desired(task)
 }
 
 /// Whether the node's availability is `drain` and the node is not down.

@@ -1,14 +1,14 @@
 //! Indexes the tasks of a service by slot. A slot is one replica: its current task and the history
 //! of that task.
 
-use crate::predicates::{awaits_handover, has_open_relocation, is_desired, is_unplaced};
+use crate::predicates::{awaits_handover, is_desired, is_unplaced};
 use smallvec::SmallVec;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_state::{DeferredStop, Task};
-use swarm_types::{NodeId, TaskId, TaskState};
+use swarm_state::Task;
+use swarm_types::{NodeId, TaskId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum SlotKey {
@@ -50,9 +50,7 @@ impl Occupancy {
         }
 
         match tasks.last() {
-            Some(newest) if newest.desired_state == TaskState::Shutdown && !newest.replaced => {
-                Self::Exhausted
-            }
+            Some(newest) if newest.is_stopped_for_good() => Self::Exhausted,
             _ => Self::Free,
         }
     }
@@ -144,16 +142,14 @@ impl ServiceView {
         self.taken = self.taken + usize::from(is_taken) - usize::from(was_taken);
 
         let tasks = slot.tasks();
-        let has_handover = tasks
-            .iter()
-            .any(|t| awaits_handover(t) || t.deferred_stop() == Some(DeferredStop::Serving));
+        let has_handover = tasks.iter().any(|t| awaits_handover(t) || t.serves_after_return());
         let is_failing = tasks.last().is_some_and(|t| !t.failures.is_empty());
         set_membership(&mut self.unplaced, key, tasks.iter().any(|t| is_unplaced(t)));
         set_membership(&mut self.failing, key, is_failing);
         set_membership(&mut self.handovers, key, has_handover);
-        set_membership(&mut self.canaries, key, tasks.last().is_some_and(|t| t.canary));
-        set_membership(&mut self.relocations, key, tasks.iter().any(|t| has_open_relocation(t)));
-        set_membership(&mut self.awaiting_sidecars, key, tasks.iter().any(|t| t.awaits_sidecar));
+        set_membership(&mut self.canaries, key, tasks.last().is_some_and(|t| t.is_canary()));
+        set_membership(&mut self.relocations, key, tasks.iter().any(|t| t.has_open_relocation()));
+        set_membership(&mut self.awaiting_sidecars, key, tasks.iter().any(|t| t.awaits_sidecar()));
 
         if slot.tasks.is_empty() {
             match key {

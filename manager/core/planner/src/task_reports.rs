@@ -91,7 +91,7 @@ fn record(
 
     // The agent does not know that the task was shut down. After a reboot it would report a
     // failure.
-    if to.is_terminal() && task.deferred_stop.take().is_some() {
+    if to.is_terminal() && task.release_stop() {
         task.status = TaskStatus {
             state: TaskState::Shutdown,
             message: "shutdown".into(),

@@ -33,7 +33,7 @@ pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
         Some(TaskError::Volume) => "volume",
         Some(TaskError::Network) => "network",
         _ if state < TaskState::Assigned => "scheduling",
-        _ if task.start_after.is_some_and(|start| start > now) => "restart_delay",
+        _ if task.delayed_until(now).is_some() => "restart_delay",
         _ if state == task.desired_state => "predecessor",
         _ if state < TaskState::Ready => "preparing",
         _ => "starting",
@@ -45,7 +45,11 @@ pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
 #[must_use]
 pub fn is_restart(old: &Task, new: &Task) -> bool {
     let is_completed_job = new.job_iteration.is_some() && new.status.state == TaskState::Complete;
-    is_desired(old) && !is_desired(new) && new.replaced && ended_by_itself(new) && !is_completed_job
+    is_desired(old)
+        && !is_desired(new)
+        && new.has_given_up_slot()
+        && ended_by_itself(new)
+        && !is_completed_job
 }
 
 #[cfg(test)]
@@ -81,7 +85,9 @@ mod tests {
             );
             (task.status.state, task.desired_state, task.status.err) =
                 (state, desired_state, err.to_owned());
-            task.start_after = is_delayed.then_some(Timestamp::from_nanos(2));
+            if is_delayed {
+                task.delay_start(Timestamp::from_nanos(2));
+            }
             assert_eq!(waiting_reason(&task, now), expected);
         }
     }

@@ -58,7 +58,7 @@ pub use change::{Batch, Change, Conflict, Entry, Guard, Key, Object, Table};
 pub use collections::id_map::{IdHasher, IdMap};
 pub use objects::*;
 pub use payloads::{CurrentVersion, PayloadVersion, VersionContent};
-pub use relocation::{RebalanceMove, Relocation};
+pub use relocation::RebalanceMove;
 pub use requirement::{Feature, NewerState, Requirement};
 pub use schedule::{RunLimits, ScheduleState};
 pub use service_history::{ServiceHistory, ServiceRevision};

@@ -7,12 +7,12 @@ use swarm_types::{NodeId, placement::TaskMoveState};
 /// The old task holds the record until it gives up its slot. Its successor then holds it, in the
 /// state `moved`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Relocation {
-    pub state: TaskMoveState,
+pub(crate) struct Relocation {
+    pub(crate) state: TaskMoveState,
     /// `None` if the task leaves a node that a `swarm.placement` label forbids.
-    pub rebalance: Option<RebalanceMove>,
+    pub(crate) rebalance: Option<RebalanceMove>,
     /// Why the move failed or was cancelled.
-    pub error: String,
+    pub(crate) error: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -214,7 +214,7 @@ fn affects_node(old: &Task, new: &Task) -> bool {
     };
     key(old) != key(new)
         || old.attachments != new.attachments
-        || old.deferred_stop != new.deferred_stop
+        || old.deferred_stop() != new.deferred_stop()
 }
 
 /// The full table of a network, or the data path addresses of all nodes, at a log index.

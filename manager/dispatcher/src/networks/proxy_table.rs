@@ -153,7 +153,7 @@ impl ProxyTable {
 
         let readiness = if task.is_in_service() {
             Readiness::InService
-        } else if (task.by_update || task.drain_deadline.is_some())
+        } else if (task.is_part_of_update() || task.is_part_of_move())
             && task.desired_state <= TaskState::Running
         {
             Readiness::Expected
@@ -187,7 +187,7 @@ impl ProxyTable {
 fn affected_canary(event: &Event) -> Option<ServiceId> {
     match event.new.as_ref().or(event.old.as_ref())? {
         Object::Service(service) => Some(service.id),
-        Object::Task(task) if task.canary => task.service_id,
+        Object::Task(task) if task.is_canary() => task.service_id,
         _ => None,
     }
 }

@@ -271,8 +271,10 @@ impl SentAssignments {
         for task in desired.values_mut() {
             // A sidecar may serve the connections of its primary, which leaves the load balancer
             // for the sidecar's update.
-            let primary =
-                task.primary.and_then(|id| state.task(id)).filter(|primary| primary.awaits_sidecar);
+            let primary = task
+                .primary
+                .and_then(|id| state.task(id))
+                .filter(|primary| primary.awaits_sidecar());
             let serves = task.recorded_state == TaskState::Running
                 && (primary.is_some() || task.attachments.iter().any(|a| a.node_local.is_none()));
             let is_stopping = !task.desired_state.is_desired();

@@ -3,7 +3,7 @@
 use super::world::{Agent, World, node, node_state, put, task, world};
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{FromAgent, FromManager};
-use swarm_state::{Batch, Change, Object, Task};
+use swarm_state::{Batch, Change, Object};
 use swarm_types::{Actor, NodeState, SharedSpec, SpecId};
 
 /// Gives node 1 a task with a template of 10 MiB for each number.
@@ -14,7 +14,8 @@ async fn put_large_tasks(world: &World, numbers: std::ops::Range<u8>) {
             service_labels: [("text".into(), "x".repeat(10 << 20))].into(),
             ..swarm_fixtures::spec(id)
         };
-        let task = Task { spec: id, ..task(number, node(1)) };
+        let mut task = task(number, node(1));
+        task.spec = id;
         put(
             &world.store,
             Actor::Planner,

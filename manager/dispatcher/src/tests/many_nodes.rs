@@ -9,7 +9,7 @@ use std::{
 };
 use swarm_planner::CHANGES_PER_PASS_MAX;
 use swarm_protocol::{FromAgent, FromManager};
-use swarm_state::{Object, Task};
+use swarm_state::Object;
 use swarm_types::{Actor, NodeId, TaskId};
 use tokio::time::{Instant, sleep};
 
@@ -33,9 +33,9 @@ async fn connect_all(world: &World) -> Vec<Agent> {
 async fn a_full_plan_wakes_its_sessions_in_steps() {
     let world = world().await;
     let mut agents = connect_all(&world).await;
-    let numbered = |number: usize| Task {
-        id: TaskId::from_random((number as u128).to_be_bytes()),
-        ..task(0, node(number % NODES))
+    let numbered = |number: usize| {
+        task(0, node(number % NODES))
+            .with(|task| task.id = TaskId::from_random((number as u128).to_be_bytes()))
     };
     put(
         &world.store,
@@ -83,9 +83,9 @@ async fn a_full_plan_waits_for_the_queued_reports() {
             .map(|agent| agent.send(FromAgent::Statuses { seq: 1, reports: Vec::new() })),
     )
     .await;
-    let numbered = |number: usize| Task {
-        id: TaskId::from_random((number as u128).to_be_bytes()),
-        ..task(0, node(number % NODES))
+    let numbered = |number: usize| {
+        task(0, node(number % NODES))
+            .with(|task| task.id = TaskId::from_random((number as u128).to_be_bytes()))
     };
     put(
         &world.store,

@@ -437,10 +437,9 @@ async fn long_task_errors_are_truncated() {
 async fn put_full_plan(world: &world::World, number: u8) {
     let numbered = |index: usize| {
         let id = TaskId::from_random((u128::from(number) << 64 | index as u128).to_be_bytes());
-        Object::Task(Arc::new(swarm_state::Task {
-            id,
-            ..task(0, node(if index == 0 { 1 } else { 2 }))
-        }))
+        Object::Task(Arc::new(
+            task(0, node(if index == 0 { 1 } else { 2 })).with(|task| task.id = id),
+        ))
     };
     put(
         &world.store,

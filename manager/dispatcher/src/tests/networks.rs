@@ -20,10 +20,8 @@ async fn two_tasks_on_a_network(world: &World) -> swarm_types::NetworkId {
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(network))]).await;
     for n in [1, 2] {
         let addresses = vec![format!("10.0.1.{}/24", n + 1).parse().expect("an address")];
-        let mut task = Task {
-            attachments: [swarm_state::Attachment { network: id, addresses }].into(),
-            ..task(n, node(n))
-        };
+        let mut task = task(n, node(n));
+        task.attachments = [swarm_state::Attachment { network: id, addresses }].into();
         task.status.state = TaskState::Running;
         put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task))]).await;
     }
@@ -55,13 +53,11 @@ async fn a_task_in_service_has_names_of_its_own() {
     let hostname = "kafka-{{.Task.Slot}}.{{.Service.Name}}".to_owned();
     spec.template.container_spec =
         Some(swarm_types::ContainerSpec { hostname, ..Default::default() });
-    let mut third = Task {
-        id: TaskId::from_random([3; 16]),
-        spec: spec.id,
-        service_id: Some(service),
-        slot: 7,
-        ..(**first).clone()
-    };
+    let mut third = (**first).clone();
+    third.id = TaskId::from_random([3; 16]);
+    third.spec = spec.id;
+    third.service_id = Some(service);
+    third.slot = 7;
     third.attachments = [swarm_state::Attachment {
         network,
         addresses: vec!["10.0.1.9/24".parse().expect("an address")],
@@ -101,7 +97,9 @@ async fn stop_tasks(world: &World, tasks: &[u8]) {
     let state = world.store.state();
     let stopped = |n: &u8| {
         let task = state.task(TaskId::from_random([*n; 16])).expect("is stored");
-        Object::Task(Arc::new(Task { desired_state: TaskState::Shutdown, ..(**task).clone() }))
+        Object::Task(Arc::new(
+            Task::clone(task).with(|task| task.desired_state = TaskState::Shutdown),
+        ))
     };
     put(&world.store, Actor::Planner, tasks.iter().map(stopped).collect()).await;
 }
@@ -143,15 +141,16 @@ async fn an_updated_sidecar_stops_after_its_primary_has_left_the_load_balancer()
     let stored = |n: u8| {
         Task::clone(world.store.state().task(TaskId::from_random([n; 16])).expect("is stored"))
     };
-    let mut sidecar = Task { primary: Some(Box::new(stored(1).id)), ..task(3, node(1)) };
+    let mut sidecar = task(3, node(1));
+    sidecar.primary = Some(Box::new(stored(1).id));
     sidecar.status.state = TaskState::Running;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(sidecar))]).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     let first = agent.receive_assignment().await;
     agent.send(FromAgent::Applied { generation: first.generation }).await;
     let changed = [
-        Task { awaits_sidecar: true, ..stored(1) },
-        Task { desired_state: TaskState::Shutdown, ..stored(3) },
+        stored(1).with(Task::begin_sidecar_wait),
+        stored(3).with(|task| task.desired_state = TaskState::Shutdown),
     ];
     put(&world.store, Actor::Planner, changed.map(|task| Object::Task(Arc::new(task))).into())
         .await;

@@ -103,11 +103,10 @@ pub(crate) fn stored_node(id: NodeId) -> Object {
 
 pub(crate) fn task(n: u8, on: NodeId) -> Task {
     let status = TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() };
-    Task {
-        node_id: Some(on),
-        status,
-        ..swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(), at())
-    }
+    swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(), at()).with(|task| {
+        task.node_id = Some(on);
+        task.status = status;
+    })
 }
 
 pub(crate) async fn world() -> World {

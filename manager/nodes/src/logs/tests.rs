@@ -11,7 +11,7 @@ use swarm_protocol::{
     FrameDecoder, LogCommand, LogMessage, LogOptions, TaskLog, encode,
     logs::{CHUNK_BYTES, Entry, put_entry},
 };
-use swarm_state::{Batch, Change, Object, State, Task};
+use swarm_state::{Batch, Change, Object, State};
 use swarm_store::testing::LocalLog;
 use swarm_types::{
     Actor, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
@@ -106,9 +106,11 @@ impl World {
             container_status: Some(ContainerStatus::default()),
             ..TaskStatus::default()
         };
-        let new =
+        let mut stored =
             swarm_fixtures::task(task(n), SpecId::from_random([1; 16]), Timestamp::from_nanos(1));
-        let stored = Task { service_id: Some(service()), node_id: Some(node(on)), status, ..new };
+        stored.service_id = Some(service());
+        stored.node_id = Some(node(on));
+        stored.status = status;
         self.put(Object::Task(Arc::new(stored))).await;
     }
 

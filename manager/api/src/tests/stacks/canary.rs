@@ -102,10 +102,9 @@ async fn a_promoted_canary_task_counts_until_a_rollback_ends_it() {
     );
     let id = world.task(1, stored(&world, "shop_x").id, 3, Some(2)).await;
     world
-        .put(Object::Task(Arc::new(Task {
-            canary: true,
-            ..Task::clone(world.store.state().task(id).unwrap())
-        })))
+        .put(Object::Task(Arc::new(
+            Task::clone(world.store.state().task(id).unwrap()).with(|task| task.become_canary()),
+        )))
         .await;
     allowed(deployer.post("/swarm/services/shop_x/promote", &Value::Null).await);
     denied(deployer.scale("shop_x", 3).await, "--replicas 4");

@@ -11,7 +11,7 @@ use swarm_planner::{
 };
 use swarm_state::{
     BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, Batch, Change, Object, Requester,
-    RestoreKind, State, Task, VolumeMove,
+    RestoreKind, State, VolumeMove,
 };
 use swarm_types::{
     Actor, ContainerSpec, IdSource, Mount, MountType, NodeId, PayloadId, RELOAD_LABEL, STACK_LABEL,
@@ -165,12 +165,11 @@ impl Cluster {
         let id = TaskId::from_random(self.ids.random());
         let mut task = swarm_fixtures::task(id, service.current.template, NOW);
         task.status.state = TaskState::Running;
-        self.put(Object::Task(Arc::new(Task {
-            service_id: Some(service.id),
-            node_id: Some(node()),
-            primary: primary.map(Box::new),
-            ..task
-        })));
+        self.put(Object::Task(Arc::new(task.with(|task| {
+            task.service_id = Some(service.id);
+            task.node_id = Some(node());
+            task.primary = primary.map(Box::new);
+        }))));
         id
     }
 

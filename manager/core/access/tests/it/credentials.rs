@@ -6,7 +6,7 @@ use swarm_access::{
     Denial, InvalidCredential, Principal, View, check_promotion, plan_origin, plan_suspension,
 };
 use swarm_protocol::Subject;
-use swarm_state::{BrowserSession, Change, Object, SessionIssuer, SessionStage, Task};
+use swarm_state::{BrowserSession, Change, Object, SessionIssuer, SessionStage};
 use swarm_types::{
     BrowserSessionId, CredentialId, TaskState, UserId, Version,
     access::{
@@ -170,6 +170,6 @@ fn a_task_loses_rights_with_its_service_and_gains_none() {
         assert_eq!(log_in(&world, subject).unwrap().rights.role, role);
     }
 
-    world.put(Object::Task(Task { desired_state: TaskState::Shutdown, ..task }.into()));
+    world.put(Object::Task(task.with(|task| task.desired_state = TaskState::Shutdown).into()));
     assert_eq!(log_in(&world, subject), Err(InvalidCredential::ServiceAccount));
 }

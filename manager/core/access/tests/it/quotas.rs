@@ -3,7 +3,7 @@
 use crate::world::{REPLICAS, World, assert_denied, named, service, sidecar, with};
 use serde_json::{Value, json};
 use swarm_access::{Denial, View, check_quota};
-use swarm_state::{Object, Task};
+use swarm_state::Object;
 use swarm_types::TaskState;
 
 fn check_write(world: &World, view: &View, spec: &Value) -> Result<bool, Denial> {
@@ -116,6 +116,6 @@ fn a_lower_limit_frees_the_quota_only_when_the_old_task_stops() {
     world.store(&with(service("shop_x"), "/TaskTemplate/Resources/Limits/MemoryBytes", 10 << 20));
     assert_denied(check_scaling(&world, "shop_y", 2), "needs 1546MiB");
 
-    world.put(Object::Task(Task { desired_state: TaskState::Shutdown, ..task }.into()));
+    world.put(Object::Task(task.with(|task| task.desired_state = TaskState::Shutdown).into()));
     check_scaling(&world, "shop_y", 2).unwrap();
 }

@@ -212,10 +212,9 @@ pub(super) fn stop_job_retries(observed: &Observation<'_>) -> Vec<Change> {
     let retries = observed.unready.iter().filter(|task| !is_under_way(task));
     retries
         .map(|&task| {
-            Change::update(Object::Task(Arc::new(Task {
-                desired_state: TaskState::Shutdown,
-                ..task.clone()
-            })))
+            Change::update(Object::Task(Arc::new(
+                task.clone().with(|task| task.desired_state = TaskState::Shutdown),
+            )))
         })
         .collect()
 }
@@ -225,6 +224,6 @@ pub(super) fn stop_job_retries(observed: &Observation<'_>) -> Vec<Change> {
 fn is_under_way(task: &Task) -> bool {
     may_execute(task)
         && (task.failures.is_empty()
-            || task.start_after.is_some()
+            || task.has_restart_delay()
             || task.status.state >= TaskState::Starting)
 }

@@ -134,7 +134,9 @@ impl<'a> Observation<'a> {
         };
 
         let desired = tasks.iter().filter(|task| is_desired(task)).max_by_key(|task| runs(task));
-        let Some(&task) = desired.or(tasks.last().filter(|task| !task.replaced)) else { return };
+        let Some(&task) = desired.or(tasks.last().filter(|task| !task.has_given_up_slot())) else {
+            return;
+        };
 
         // While a periodic task waits for its next start, its last run stands for the slot.
         let last_run = tasks.iter().copied().rfind(|task| ended_by_itself(task));
@@ -160,7 +162,7 @@ impl<'a> Observation<'a> {
             }
 
             let is_complete_for_good = is_complete(task) && !is_periodic;
-            let is_first_attempt = task.failures.is_empty() && task.start_after.is_none();
+            let is_first_attempt = task.failures.is_empty() && !task.has_restart_delay();
             if is_complete_for_good || is_first_attempt {
                 self.progressed_at = self.progressed_at.max(ready_at);
             }

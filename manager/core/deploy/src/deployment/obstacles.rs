@@ -70,7 +70,7 @@ fn find_dead_slots(state: &State, service: &Service) -> Vec<DeadSlot> {
     let numbers = BTreeSet::from_iter(
         holders
             .iter()
-            .filter(|task| !task.canary && task.primary().is_none())
+            .filter(|task| !task.is_canary() && task.primary().is_none())
             .map(|task| task.slot),
     );
     let has_surplus = spec.mode.replicated.is_some() && numbers.len() as u64 > replicas(service);
@@ -88,7 +88,7 @@ fn find_dead_slots(state: &State, service: &Service) -> Vec<DeadSlot> {
         .map(|task| DeadSlot {
             service: spec.name.clone(),
             last_task: task.id,
-            is_canary: task.canary,
+            is_canary: task.is_canary(),
         })
         .collect()
 }
@@ -175,7 +175,7 @@ fn judge_dependency(
     let observed = Observation::of(state, service, Timestamp::default());
     // The task of an update may be the cure, or may wait for the place of its predecessor.
     let is_stuck = |task: &&Task| {
-        !task.by_update
+        !task.is_part_of_update()
             && (is_unschedulable(task)
                 || observed.crashed_at.is_some() && task.status.state < TaskState::Starting)
     };

@@ -368,7 +368,7 @@ fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
         _ => exhausted
             .into_iter()
             .map(|task| {
-                Change::update(Object::Task(Arc::new(Task { replaced: true, ..task.clone() })))
+                Change::update(Object::Task(Arc::new(task.clone().with(Task::give_up_slot))))
             })
             .collect(),
     }

@@ -48,7 +48,9 @@ fn a_task_without_a_node_is_an_error_at_once_except_in_an_update() {
     for (by_update, first_report) in [(false, OUTAGE), (true, "")] {
         let (world, _) = world_with_task(TaskState::Pending, |task| {
             task.node_id = None;
-            task.by_update = by_update;
+            if by_update {
+                task.join_update();
+            }
             task.status.err = "no suitable node (insufficient resources on 2 nodes)".into();
         });
 
@@ -63,7 +65,7 @@ fn a_crash_loop_lasts_until_the_task_has_run_twice_as_long_as_its_predecessor() 
         task.running_since = Some(START);
         task.updated_at = at(20);
         task.desired_state = TaskState::Shutdown;
-        task.replaced = true;
+        task.give_up_slot();
     });
 
     world.add_task(&web, TaskState::Running, |task| {

@@ -90,13 +90,7 @@ impl Footprint {
             return None;
         }
 
-        let desired = task.desired_state.is_desired();
-        Some(Self {
-            node,
-            spec: task.spec,
-            service: task.service_id,
-            staying: desired && !task.replaced,
-        })
+        Some(Self { node, spec: task.spec, service: task.service_id, staying: task.is_staying() })
     }
 }
 

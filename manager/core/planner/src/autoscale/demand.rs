@@ -106,7 +106,8 @@ impl SlotUsage {
         now: Timestamp,
     ) -> Self {
         let mut slots = Self::default();
-        for task in state.tasks_of_service(service.id).filter(|task| is_live(task) && !task.canary)
+        for task in
+            state.tasks_of_service(service.id).filter(|task| is_live(task) && !task.is_canary())
         {
             if is_unschedulable(task) {
                 slots.unschedulable.insert(task.slot);

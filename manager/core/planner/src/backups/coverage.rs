@@ -517,7 +517,7 @@ fn locate(state: &State, name: String, node: NodeId, uses: &[DataUse<'_>]) -> Da
     for DataUse { user, .. } in uses {
         let spec = &user.owner(state).current.spec;
         let lasts =
-            user.slot > 0 && !spec.mode.is_job() && user.task.is_none_or(|task| !task.canary);
+            user.slot > 0 && !spec.mode.is_job() && user.task.is_none_or(|task| !task.is_canary());
         slots.entry(spec.name.clone()).or_default().extend(lasts.then_some(user.slot));
     }
 

@@ -61,7 +61,7 @@ pub fn canary_tasks<'a>(
 ) -> impl Iterator<Item = &'a Task> + use<'a> {
     let tasks = state.tasks_of_service(service.id).map(|task| &**task);
     tasks.filter(|task| {
-        task.canary && task.desired_state < TaskState::Remove && has_current_spec(state, task)
+        task.is_canary() && task.desired_state < TaskState::Remove && has_current_spec(state, task)
     })
 }
 

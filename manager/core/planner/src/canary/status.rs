@@ -60,7 +60,7 @@ pub fn canary_status(
     };
 
     let stable_tasks =
-        state.tasks_of_service(service.id).map(|task| &**task).filter(|task| !task.canary);
+        state.tasks_of_service(service.id).map(|task| &**task).filter(|task| !task.is_canary());
     Some(CanaryStatus {
         stable: group(
             service.stable()?,

@@ -147,13 +147,15 @@ pub(super) fn misplaced_slots(pass: &ServicePass<'_, '_>) -> BTreeMap<SlotKey, T
         conflicting_services(pass, node).into_iter().filter_map(due_for).min()
     };
 
-    let tasks = state.tasks_of_service(pass.id).filter(|task| is_live(task) && !task.replaced);
+    let tasks =
+        state.tasks_of_service(pass.id).filter(|task| is_live(task) && !task.is_being_replaced());
     tasks.filter_map(|task| Some((SlotKey::of(task), due(task.node_id?)?))).collect()
 }
 
 /// Returns `None` while no task of the service runs.
 fn stable_since(state: &State, service: ServiceId) -> Option<Timestamp> {
-    let running = state.tasks_of_service(service).filter(|task| is_live(task) && !task.replaced);
+    let running =
+        state.tasks_of_service(service).filter(|task| is_live(task) && !task.is_being_replaced());
     running
         .filter_map(|task| {
             task.running_since
@@ -188,12 +190,11 @@ pub(super) fn hold_pending_tasks(pass: &mut ServicePass<'_, '_>) {
         {
             pass.remove(key, &task);
             pass.create(key, |new| {
-                *new = Task {
-                    id: new.id,
-                    version: new.version,
-                    attachments: Default::default(),
-                    ..(*task).clone()
-                }
+                *new = (*task).clone().with(|task| {
+                    task.id = new.id;
+                    task.version = new.version;
+                    task.attachments = Default::default();
+                })
             });
         }
     }

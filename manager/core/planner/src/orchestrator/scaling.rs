@@ -97,8 +97,12 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) 
         let predecessor =
             if is_edited || slot.is_some() { stopping_predecessor(pass, key) } else { None };
         pass.create(key, |task| {
-            task.predecessor = predecessor.map(Box::new);
-            task.canary = is_canary;
+            task.wait_for(predecessor);
+            if is_canary {
+                task.become_canary();
+            } else {
+                task.become_replica();
+            }
         });
         missing -= 1;
     }

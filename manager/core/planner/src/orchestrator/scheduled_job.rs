@@ -140,8 +140,8 @@ fn renew_unplaced(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     pass.remove(key, task);
     pass.create(key, |new| {
         new.job_iteration = task.job_iteration;
-        new.start_after = task.start_after;
-        new.predecessor.clone_from(&task.predecessor);
+        new.inherit_restart_delay(task);
+        new.inherit_predecessor(task);
     });
 }
 
@@ -181,13 +181,19 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     }
 
     let is_delayed = ended_by_itself(task) && !rules.delay.is_zero();
-    let start_after = if is_delayed { Some(pass.planning.now.after(rules.delay)) } else { None };
-    let predecessor = stopping_predecessor(pass, key).or(task.predecessor());
+    let delay_end = pass.planning.now.after(rules.delay);
+    let stopping = stopping_predecessor(pass, key);
     let (_, failures) = inherited_history(pass, task);
     pass.create(key, |new| {
         new.job_iteration = task.job_iteration;
-        new.start_after = start_after;
-        new.predecessor = predecessor.map(Box::new);
+        if is_delayed {
+            new.delay_start(delay_end);
+        }
+        if stopping.is_some() {
+            new.wait_for(stopping);
+        } else {
+            new.inherit_predecessor(task);
+        }
         new.failures = failures.into();
     });
 }
@@ -298,7 +304,7 @@ fn start_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
         for key in unstarted.into_iter().take(usize::try_from(free).unwrap_or(usize::MAX)) {
             pass.create(key, |task| {
                 task.job_iteration = Some(iteration_of(number));
-                task.predecessor = stopping.map(Box::new);
+                task.wait_for(stopping);
             });
         }
     }
@@ -308,7 +314,7 @@ fn start_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
             .tasks(key)
             .iter()
             .filter(|task| is_live(task))
-            .filter_map(|task| Some(task.predecessor()?.until))
+            .filter_map(|task| task.predecessor_deadline())
             .max();
         match held_until {
             Some(until) if stopping.is_some() && pass.planning.now < until => {

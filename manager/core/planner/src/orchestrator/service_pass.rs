@@ -24,7 +24,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{Service, State, Task};
-use swarm_types::{NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_types::{NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, Timestamp};
 
 /// The part of a pass that concerns one service. Its accessors include the decisions of the pass.
 pub(crate) struct ServicePass<'w, 'a> {
@@ -141,7 +141,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
     }
 
     pub(crate) fn is_canary(&self, key: SlotKey) -> bool {
-        self.tasks(key).last().is_some_and(|task| task.canary)
+        self.tasks(key).last().is_some_and(|task| task.is_canary())
     }
 
     /// Returns the occupied slots of the stored canary tasks.
@@ -184,7 +184,9 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let now = self.planning.now;
         self.edit(key, task, |task| {
             task.desired_state = task.desired_state.max(TaskState::Shutdown);
-            task.replaced |= frees_slot;
+            if frees_slot {
+                task.give_up_slot();
+            }
             end_if_unplaced(task, now);
         });
     }
@@ -227,24 +229,19 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             SlotKey::Primary(_) => (0, None),
         };
         let now = self.planning.now;
-        let mut task = Task {
-            service_id: Some(self.id),
-            slot,
-            node_id,
-            status: TaskStatus {
-                timestamp: now,
-                state: TaskState::Pending,
-                ..TaskStatus::default()
-            },
-            desired_state: self.target_state(),
-            canary: self.is_canary(key),
-            job_iteration: self.service().job.map(|job| job.job_iteration),
-            ..Task::new(
-                TaskId::from_random(self.planning.ids.random()),
-                self.service().current.template,
-                now,
-            )
-        };
+        let id = TaskId::from_random(self.planning.ids.random());
+
+        let mut task = Task::new(id, self.service().current.template, now);
+        task.service_id = Some(self.id);
+        task.slot = slot;
+        task.node_id = node_id;
+        task.status.timestamp = now;
+        task.status.state = TaskState::Pending;
+        task.desired_state = self.target_state();
+        task.job_iteration = self.service().job.map(|job| job.job_iteration);
+        if self.is_canary(key) {
+            task.become_canary();
+        }
 
         finish(&mut task);
         if let Some(primary) = self.primary(key) {
@@ -253,7 +250,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         self.planning.expect_changes(self.sidecar_count);
         task.spec = self.service().spec_for(&task).template;
 
-        if task.by_update
+        if task.is_part_of_update()
             && let Some(rollout) = &self.service().rollout
         {
             // An update recognizes its tasks by their creation time, and the leader that started it
@@ -261,8 +258,8 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             task.created_at = task.created_at.max(rollout.started);
         }
 
-        let must_wait = task.start_after.is_some()
-            || task.predecessor.is_some()
+        let must_wait = task.has_restart_delay()
+            || task.awaits_predecessor()
             || awaits_displaced_task(self, &task);
         if must_wait {
             task.desired_state = TaskState::Ready;
@@ -278,7 +275,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
 
     /// Whether the task belongs to an update that is being rolled back.
     pub(crate) fn is_rolled_back(&self, task: &Task) -> bool {
-        is_rolling_back(&self.service()) && task.by_update && self.is_outdated(task)
+        is_rolling_back(&self.service()) && task.is_part_of_update() && self.is_outdated(task)
     }
 
     /// Whether an update must replace the task.

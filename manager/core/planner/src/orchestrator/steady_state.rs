@@ -5,7 +5,7 @@ use super::{
     affinity::admits_global_task, orphans, reaper, service_pass::ServicePass, slot::reconcile_slot,
 };
 use crate::{
-    predicates::{has_open_relocation, is_desired, is_on_node, is_ready},
+    predicates::{is_desired, is_on_node, is_ready},
     slots::SlotKey,
     specs::template::violates_own_placement,
 };
@@ -38,7 +38,7 @@ fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     if service.rollout.is_some() || exceeds_history {
         return false;
     }
-    if tasks.iter().any(|task| has_open_relocation(task)) {
+    if tasks.iter().any(|task| task.has_open_relocation()) {
         return false;
     }
 
@@ -53,8 +53,8 @@ fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     let is_current = is_desired(task)
         && task.desired_state == TaskState::Running
         && !task.status.state.is_terminal()
-        && !task.replaced
-        && !task.canary
+        && !task.is_being_replaced()
+        && !task.is_canary()
         && task.spec == service.spec_for(task).template;
     let awaits_scheduler = !pass.is_global && task.node_id.is_none();
     is_current && (is_well_placed(pass, task) || awaits_scheduler)

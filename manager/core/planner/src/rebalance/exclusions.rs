@@ -2,7 +2,7 @@
 
 use crate::{
     accounting::affinities::Affinities,
-    predicates::{has_open_relocation, is_live, is_on_node},
+    predicates::{is_live, is_on_node},
     service_status::replicas,
     volumes::mounts::has_anonymous_data,
 };
@@ -58,9 +58,9 @@ pub(super) fn exclusion_reason(
         state.tasks_of_service(service.id).filter(|task| is_live(task) && is_on_node(task));
     let is_unsettled = placed.any(|task| {
         task.status.state != TaskState::Running
-            || task.replaced
-            || task.canary
-            || has_open_relocation(task)
+            || task.is_being_replaced()
+            || task.is_canary()
+            || task.has_open_relocation()
     });
     if is_unsettled { Some("some of its tasks are starting or moving".to_owned()) } else { None }
 }

@@ -10,9 +10,9 @@
 mod exclusions;
 mod search;
 
-use crate::predicates::{has_open_relocation, is_live, relocation_state};
+use crate::predicates::is_live;
 use std::sync::Arc;
-use swarm_state::{Change, Object, RebalanceMove, Relocation, State, Task};
+use swarm_state::{Change, Object, RebalanceMove, State, Task};
 use swarm_types::{
     TaskId, Timestamp,
     placement::{Rebalance, SkippedService, TaskMove, TaskMoveState},
@@ -56,16 +56,10 @@ impl RebalancePlan {
 
     fn marked_tasks(&self, state: &State) -> impl Iterator<Item = Task> {
         self.moves.iter().filter_map(|(id, planned)| {
-            let task = state
-                .task(*id)
-                .filter(|task| is_live(task) && !task.replaced && !has_open_relocation(task))?;
-            Some(Task {
-                relocation: Some(Box::new(Relocation {
-                    rebalance: Some(*planned),
-                    ..Relocation::default()
-                })),
-                ..(**task).clone()
-            })
+            let task = state.task(*id).filter(|task| {
+                is_live(task) && !task.is_being_replaced() && !task.has_open_relocation()
+            })?;
+            Some(Task::clone(task).with(|task| task.queue_relocation(*planned)))
         })
     }
 }
@@ -74,15 +68,14 @@ impl RebalancePlan {
 #[must_use]
 pub fn cancel_rebalance(state: &State, now: Timestamp) -> Vec<Change> {
     let cancel = |mut task: Task| {
-        let relocation = task.relocation.get_or_insert_default();
-        relocation.state = TaskMoveState::Cancelled;
-        "the operator has cancelled the rebalance".clone_into(&mut relocation.error);
+        let reason = "the operator has cancelled the rebalance".to_owned();
+        task.abort_relocation(TaskMoveState::Cancelled, reason);
         update(task, now)
     };
 
     state
         .tasks()
-        .filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting))
+        .filter(|task| task.relocation_state() == Some(TaskMoveState::Waiting))
         .map(|task| cancel((**task).clone()))
         .collect()
 }
@@ -90,15 +83,13 @@ pub fn cancel_rebalance(state: &State, now: Timestamp) -> Vec<Change> {
 /// Describes the last rebalance that had moves. A move leaves the list when its task is deleted.
 #[must_use]
 pub fn rebalance_status(state: &State) -> Rebalance {
-    let tasks: Vec<_> = state
-        .tasks()
-        .filter_map(|task| Some((task.relocation.as_ref()?.rebalance?.planned_at, task)))
-        .collect();
+    let tasks: Vec<_> =
+        state.tasks().filter_map(|task| Some((task.rebalance_move()?.planned_at, task))).collect();
     let last = tasks.iter().map(|(planned_at, _)| *planned_at).max();
 
     let shown = tasks
         .into_iter()
-        .filter(|(planned_at, task)| Some(*planned_at) == last || has_open_relocation(task));
+        .filter(|(planned_at, task)| Some(*planned_at) == last || task.has_open_relocation());
     Rebalance {
         moves: sorted(shown.filter_map(|(_, task)| describe_move(state, task))),
         ..Rebalance::default()
@@ -106,12 +97,11 @@ pub fn rebalance_status(state: &State) -> Rebalance {
 }
 
 fn update(task: Task, now: Timestamp) -> Change {
-    Change::update(Object::Task(Arc::new(Task { updated_at: now, ..task })))
+    Change::update(Object::Task(Arc::new(task.with(|task| task.updated_at = now))))
 }
 
 fn describe_move(state: &State, task: &Task) -> Option<TaskMove> {
-    let relocation = task.relocation.as_ref()?;
-    let RebalanceMove { from, to, .. } = relocation.rebalance?;
+    let RebalanceMove { from, to, .. } = task.rebalance_move()?;
     let service = state.service(task.service_id?)?;
 
     Some(TaskMove {
@@ -120,8 +110,8 @@ fn describe_move(state: &State, task: &Task) -> Option<TaskMove> {
         slot: task.slot,
         from: state.hostname(from),
         to: state.hostname(to),
-        state: relocation.state,
-        error: relocation.error.clone(),
+        state: task.relocation_state()?,
+        error: task.relocation_error().to_owned(),
     })
 }
 

@@ -182,7 +182,7 @@ impl<'a> MovableService<'a> {
 /// job ends.
 fn as_counted(task: &Arc<Task>) -> Arc<Task> {
     let is_ranked = task.primary().is_none() && task.job_iteration.is_none();
-    if is_ranked { Arc::clone(task) } else { Arc::new(Task { replaced: true, ..(**task).clone() }) }
+    if is_ranked { Arc::clone(task) } else { Arc::new(Task::clone(task).with(Task::give_up_slot)) }
 }
 
 fn task_count(loads: &Loads, node: NodeId) -> u32 {

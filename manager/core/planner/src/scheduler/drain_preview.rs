@@ -3,7 +3,7 @@
 use super::{affinity::placement_order, filters::PlacementRequest, volumes::choose_node};
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
-    predicates::{is_draining, is_live},
+    predicates::is_live,
     specs::template::Templates,
     volumes::{binding::Binding, records::VolumeRecords},
 };
@@ -42,7 +42,7 @@ pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome
         .for_each(|task| loads.replace(None, Some(task), &templates));
 
     let mut tasks: Vec<_> =
-        state.tasks_of_node(drained).filter(|task| is_live(task) && !is_draining(task)).collect();
+        state.tasks_of_node(drained).filter(|task| is_live(task) && !task.is_draining()).collect();
     tasks.sort_by_key(|task| {
         (task.service_id.map(|id| (placement_order(id, &loads), id)), task.slot, task.id)
     });
@@ -74,7 +74,11 @@ fn place_successor(
     let spec = service.spec_for(task).template;
     let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
     let records = VolumeRecords::new(state);
-    let binding = records.binding(&Task { node_id: None, spec, ..task.clone() }, templates);
+    let mut successor = task.clone();
+    successor.node_id = None;
+    successor.spec = spec;
+
+    let binding = records.binding(&successor, templates);
     if let Binding::Node { volume, .. } = &binding {
         return Some(DrainOutcome::Waits(format!("volume {volume} is on this node")));
     }
@@ -85,8 +89,8 @@ fn place_successor(
             Err(reason) => return Some(DrainOutcome::Waits(reason)),
         };
 
-    let successor =
-        Task { node_id: Some(node), spec, generic_resources: generic.into(), ..task.clone() };
+    successor.node_id = Some(node);
+    successor.generic_resources = generic.into();
     loads.replace(None, Some(&successor), templates);
     request.sidecars.add_loads(&successor, loads, templates);
     Some(DrainOutcome::Moves(node))

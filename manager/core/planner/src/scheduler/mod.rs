@@ -200,7 +200,7 @@ fn place_tasks(
         tasks.into_iter().partition(|(_, task)| task.node_id.is_some());
     // A task that an update stops frees its node for its own successor, not for a slot that waited
     // before.
-    free.sort_by_key(|(_, task)| !task.by_update);
+    free.sort_by_key(|(_, task)| !task.is_part_of_update());
 
     for (key, task) in preset {
         let Some(node) = task.node_id else { continue };
@@ -393,7 +393,9 @@ fn place_sidecars(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey,
         task.status.state = TaskState::Pending;
         // If both services change at once, these may be the only new tasks that the sidecar's
         // update can judge.
-        task.by_update = pass.service(sidecar.id).is_some_and(|sidecar| sidecar.rollout.is_some());
+        if pass.service(sidecar.id).is_some_and(|sidecar| sidecar.rollout.is_some()) {
+            task.join_update();
+        }
         attach(&mut task, &primary);
 
         pass.create(sidecar.id, SlotKey::Primary(id), task.clone());
@@ -427,9 +429,11 @@ fn keep_pending(
         return;
     }
 
-    let is_awaited = task.by_update && !is_new_in_idle_slot(pass, service, key, task);
+    let is_awaited = task.is_part_of_update() && !is_new_in_idle_slot(pass, service, key, task);
     pass.edit(service, key, task.id, |task| {
-        task.by_update = is_awaited;
+        if !is_awaited {
+            task.leave_update();
+        }
         task.status.state = TaskState::Pending;
         task.status.timestamp = now;
         WAITING.clone_into(&mut task.status.message);

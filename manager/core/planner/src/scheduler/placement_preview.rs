@@ -156,11 +156,9 @@ impl PlacementPreview<'_> {
         let missing = concurrent_tasks(service)? - kept.len();
         for slot in slots.take(missing.min(*placements_left / cost)) {
             *placements_left -= cost;
-            let mut task = Task {
-                service_id: Some(service.id),
-                slot,
-                ..Task::new(TaskId::from_random([0; 16]), spec, service.updated_at)
-            };
+            let mut task = Task::new(TaskId::from_random([0; 16]), spec, service.updated_at);
+            task.service_id = Some(service.id);
+            task.slot = slot;
             task.job_iteration = service.job.map(|job| job.job_iteration);
             for name in slot_data(state, spec, slot) {
                 records.edit(&name);
@@ -172,12 +170,9 @@ impl PlacementPreview<'_> {
             match choose_node(records, binding, None, &request, loads, &BTreeSet::new()) {
                 Ok((node, generic)) => {
                     records.record_placement(&task, node, service.updated_at);
-                    task = Task {
-                        node_id: Some(node),
-                        desired_state: TaskState::Running,
-                        generic_resources: generic.into(),
-                        ..task
-                    };
+                    task.node_id = Some(node);
+                    task.desired_state = TaskState::Running;
+                    task.generic_resources = generic.into();
                     task.status.state = TaskState::Assigned;
                     loads.replace(None, Some(&task), templates);
                     request.sidecars.add_loads(&task, loads, templates);

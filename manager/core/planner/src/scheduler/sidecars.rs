@@ -68,12 +68,10 @@ impl<'a> SidecarTemplates<'a> {
                 .and_then(|node| request.check(node, loads).ok())
                 .unwrap_or_default()
                 .into();
-            let task = Task {
-                service_id: Some(request.service),
-                spec: request.template.spec.id,
-                generic_resources,
-                ..primary.clone()
-            };
+            let mut task = primary.clone();
+            task.service_id = Some(request.service);
+            task.spec = request.template.spec.id;
+            task.generic_resources = generic_resources;
             loads.replace(None, Some(&task), templates);
         }
     }

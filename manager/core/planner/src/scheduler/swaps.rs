@@ -67,7 +67,7 @@ fn blocked_replacement<'a>(
     templates: &'a Templates,
 ) -> Option<(NodeId, Replacement<'a>)> {
     // A task that still waits for its restart delay stops no predecessor.
-    let new = tasks.iter().find(|t| is_handover_blocked(t) && t.start_after.is_none())?;
+    let new = tasks.iter().find(|t| is_handover_blocked(t) && !t.has_restart_delay())?;
     let old = task_to_replace(tasks, new)?;
     let template: &Template = templates.get(new.spec)?;
 
@@ -124,11 +124,9 @@ fn fit_together(
         let Ok(generic_resources) = replacement.request.check(node, &loads) else {
             return Vec::new();
         };
-        let mut placed = Task {
-            node_id: Some(node),
-            generic_resources: generic_resources.into(),
-            ..(**replacement.new).clone()
-        };
+        let mut placed = (**replacement.new).clone();
+        placed.node_id = Some(node);
+        placed.generic_resources = generic_resources.into();
         placed.status.state = TaskState::Assigned;
         loads.replace(None, Some(&placed), templates);
         replacement.request.sidecars.add_loads(&placed, &mut loads, templates);

@@ -170,15 +170,13 @@ pub(super) fn returning_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) -
             && let Some(template) = pass.template(task.spec)
             && will_fit(pass, &PlacementRequest::of(state, service, template), &task, node)
         {
-            let mut load = Task {
-                node_id: Some(node),
-                replaced: true,
-                ..Task::new(task.id, task.spec, pass.now)
-            };
+            let mut load = Task::new(task.id, task.spec, pass.now);
+            load.node_id = Some(node);
+            load.give_up_slot();
             load.status.state = TaskState::Assigned;
             returning.extend(
                 sidecars_of(state, service)
-                    .map(|sidecar| Task { spec: sidecar.current.template, ..load.clone() }),
+                    .map(|sidecar| load.clone().with(|task| task.spec = sidecar.current.template)),
             );
             returning.push(load);
         }
@@ -296,8 +294,9 @@ impl<'a> TargetCheck<'a> {
             }
         })?;
 
-        let mut placed =
-            Task { node_id: Some(node.id()), generic_resources: generic.into(), ..task.clone() };
+        let mut placed = task.clone();
+        placed.node_id = Some(node.id());
+        placed.generic_resources = generic.into();
         placed.status.state = TaskState::Assigned;
         self.loads.replace(None, Some(&placed), &self.templates);
         request.sidecars.add_loads(&placed, &mut self.loads, &self.templates);

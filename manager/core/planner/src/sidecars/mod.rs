@@ -68,7 +68,9 @@ pub(crate) fn attach(task: &mut Task, primary: &Task) {
     task.slot = primary.slot;
     task.node_id = primary.node_id;
     task.desired_state = task.desired_state.min(primary.desired_state);
-    task.by_update &= primary.start_after.is_none();
+    if primary.has_restart_delay() {
+        task.leave_update();
+    }
 }
 
 /// Returns the slots whose task must leave its node because a sidecar does not fit there, each with

@@ -41,7 +41,7 @@ fn mark_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) {
     let mut decisions = Vec::new();
     for (key, _) in view.slots() {
         for task in
-            pass.tasks(service, key).iter().filter(|task| task.can_serve() || task.awaits_sidecar)
+            pass.tasks(service, key).iter().filter(|task| task.can_serve() || task.awaits_sidecar())
         {
             let starting = Vec::from_iter(
                 sidecars.iter().filter_map(|sidecar| starting_sidecar(pass, *sidecar, task)),
@@ -49,15 +49,18 @@ fn mark_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) {
             has_complete_group |= task.can_serve() && starting.is_empty();
 
             // The mark outlasts the restarts of a new sidecar that fails.
-            let awaits = starting.iter().any(|sidecar| sidecar.by_update || task.awaits_sidecar)
-                && is_balanced(pass, task);
-            decisions.push((key, task.id, task.awaits_sidecar, awaits));
+            let awaits =
+                starting.iter().any(|sidecar| sidecar.is_part_of_update() || task.awaits_sidecar())
+                    && is_balanced(pass, task);
+            decisions.push((key, task.id, task.awaits_sidecar(), awaits));
         }
     }
 
     for (key, id, awaited, awaits) in decisions {
-        if awaited != (awaits && has_complete_group) {
-            pass.edit(service, key, id, |task| task.awaits_sidecar = !awaited);
+        match (awaited, awaits && has_complete_group) {
+            (false, true) => pass.edit(service, key, id, Task::begin_sidecar_wait),
+            (true, false) => pass.edit(service, key, id, Task::end_sidecar_wait),
+            _ => {}
         }
     }
 }

@@ -17,8 +17,8 @@ pub fn is_up_to_date(state: &State, task: &Task) -> bool {
     // The clients count these tasks against the replicas, so a sidecar counts only beside a
     // replica.
     let is_replica =
-        |id| state.task(id).is_some_and(|primary| !primary.canary && is_desired(primary));
-    !task.canary && task.primary().is_none_or(is_replica) && has_current_spec(state, task)
+        |id| state.task(id).is_some_and(|primary| !primary.is_canary() && is_desired(primary));
+    !task.is_canary() && task.primary().is_none_or(is_replica) && has_current_spec(state, task)
 }
 
 /// Whether the task has the current spec of its service, or one that an update would not replace it

@@ -223,10 +223,11 @@ fn moving_group(
         }
     }
 
-    let model = |(service, slot, spec)| Task {
-        service_id: Some(service),
-        slot,
-        ..Task::new(TaskId::from_random([0; 16]), spec, now)
+    let model = |(service, slot, spec)| {
+        Task::new(TaskId::from_random([0; 16]), spec, now).with(|task| {
+            task.service_id = Some(service);
+            task.slot = slot;
+        })
     };
     Ok((volumes, slots.into_iter().map(model).collect()))
 }

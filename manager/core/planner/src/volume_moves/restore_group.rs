@@ -243,10 +243,11 @@ impl<'a> RestoreGroup<'a> {
         let slots =
             BTreeMap::from_iter(users.map(|user| ((user.service.id, user.number), user.spec)));
 
-        let model = |((service, slot), spec)| Task {
-            service_id: Some(service),
-            slot,
-            ..Task::new(TaskId::from_random([0; 16]), spec, Timestamp::default())
+        let model = |((service, slot), spec)| {
+            Task::new(TaskId::from_random([0; 16]), spec, Timestamp::default()).with(|task| {
+                task.service_id = Some(service);
+                task.slot = slot;
+            })
         };
         slots.into_iter().map(model).collect()
     }

@@ -255,7 +255,7 @@ impl VolumeRecords<'_> {
 impl SlotRequest<'_, '_> {
     fn bind(&self, names: &BTreeSet<String>, volumes: &[&Volume]) -> Binding {
         let spec = &self.owner.current.spec;
-        if self.task.canary
+        if self.task.is_canary()
             && let Some(name) = self.written.first()
         {
             return Binding::Blocked(VolumeObstacle::Canary { volume: name.clone() });

@@ -171,7 +171,7 @@ pub fn mounting_tasks<'a>(
 
 /// The tasks of a job or a canary have no data of their own.
 pub(crate) fn lasting_slot(task: &Task) -> Option<u64> {
-    (task.job_iteration.is_none() && !task.canary).then_some(task.slot)
+    (task.job_iteration.is_none() && !task.is_canary()).then_some(task.slot)
 }
 
 /// Whether the label `false` accepts that a task starts without its data.

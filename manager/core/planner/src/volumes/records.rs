@@ -229,9 +229,8 @@ impl<'a> VolumeRecords<'a> {
     pub(crate) fn record_slot(&mut self, tasks: &[Arc<Task>], now: Timestamp) -> bool {
         // The sidecars of two tasks in one slot would take the record from each other.
         let follows_slot = |task: &Task| {
-            task.primary().is_none_or(|id| {
-                self.state.task(id).is_some_and(|primary| is_desired(primary) && !primary.replaced)
-            })
+            task.primary()
+                .is_none_or(|id| self.state.task(id).is_some_and(|primary| primary.is_staying()))
         };
         let newest = tasks
             .iter()
@@ -453,7 +452,7 @@ impl<'a> VolumeRecords<'a> {
         task: &Task,
         node: NodeId,
     ) -> Option<NodeId> {
-        if accepts_loss(owner) || task.canary {
+        if accepts_loss(owner) || task.is_canary() {
             return None;
         }
 

@@ -29,7 +29,7 @@ fn versions(world: &mut World) -> String {
             .spec(task.spec)
             .and_then(|spec| spec.template.container_spec.as_ref())
             .expect("a container");
-        container.image.replace("image:", if task.canary { "*" } else { "" })
+        container.image.replace("image:", if task.is_canary() { "*" } else { "" })
     });
     Vec::from_iter(versions).join(" ")
 }
@@ -38,7 +38,7 @@ fn replica_ids(world: &World) -> BTreeSet<TaskId> {
     world
         .state
         .tasks()
-        .filter(|task| !task.canary && is_desired(task))
+        .filter(|task| !task.is_canary() && is_desired(task))
         .map(|task| task.id)
         .collect()
 }

@@ -416,7 +416,7 @@ fn a_drain_does_not_wait_for_the_delay_of_an_update() {
     }
     assert_eq!((world.spread("web")[2], world.running("web")), (0, 6));
     assert_eq!(
-        world.state.tasks().filter(|task| task.by_update).count(),
+        world.state.tasks().filter(|task| task.is_part_of_update()).count(),
         3,
         "the update judges them, and the other slots wait"
     );

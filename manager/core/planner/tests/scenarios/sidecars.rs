@@ -162,8 +162,9 @@ fn an_update_of_a_sidecar_follows_its_policy_and_keeps_the_primaries() {
     world.update("log", |spec| spec.update_config = Some(policy));
     world.image("log", "image:2");
     assert_eq!(world.step().matches("prepare log").count(), 2);
-    let new =
-        Task::clone(world.state.tasks().find(|task| task.by_update).expect("the update has begun"));
+    let new = Task::clone(
+        world.state.tasks().find(|task| task.is_part_of_update()).expect("the update has begun"),
+    );
     world.report_task(&new, TaskState::Rejected);
     world.settle_for(20);
     assert_eq!(world.update_status("log"), "rollback_completed: rollback completed");
@@ -327,6 +328,6 @@ fn a_task_serves_again_without_its_sidecar_or_as_the_last_one() {
         assert_eq!(serving(&world).len(), 1);
         change(&mut world);
         world.step();
-        assert!(world.state.tasks().all(|task| !task.awaits_sidecar));
+        assert!(world.state.tasks().all(|task| !task.awaits_sidecar()));
     }
 }

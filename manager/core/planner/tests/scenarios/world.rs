@@ -543,14 +543,14 @@ impl World {
             (true, TaskState::Running | TaskState::Complete) => format!("start {name} on {node}"),
             (true, TaskState::Shutdown) => format!("stop {name} on {node}"),
             (true, TaskState::Remove) => format!("remove {name} on {node}"),
-            _ if old.deferred_stop != new.deferred_stop => {
+            _ if old.deferred_stop() != new.deferred_stop() => {
                 format!(
                     "{} {name} on {node}",
                     if new.is_in_service() { "serve" } else { "release" }
                 )
             }
-            _ if old.replaced != new.replaced => {
-                format!("{} {name}", if new.replaced { "supersede" } else { "keep" })
+            _ if old.has_given_up_slot() != new.has_given_up_slot() => {
+                format!("{} {name}", if new.has_given_up_slot() { "supersede" } else { "keep" })
             }
             _ => format!("wait {name}: {}", new.status.err),
         }

@@ -140,7 +140,7 @@ impl Service {
     #[must_use]
     pub fn spec_for(&self, task: &Task) -> &StoredSpec {
         match self.stable() {
-            Some(stable) if !task.canary => stable,
+            Some(stable) if !task.is_canary() => stable,
             _ => &self.current,
         }
     }

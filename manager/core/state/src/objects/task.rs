@@ -9,6 +9,8 @@ use swarm_types::{
 use thin_vec::ThinVec;
 
 /// A stored task. To stay small it refers to its template by id, and an empty list takes one word.
+///
+/// The private fields are its *marks*. `task_marks.rs` has their questions and transitions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Task {
     pub id: TaskId,
@@ -30,10 +32,10 @@ pub struct Task {
     pub desired_state: TaskState,
     /// The end of the restart delay. The desired state stays `ready` until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start_after: Option<Timestamp>,
+    pub(super) start_after: Option<Timestamp>,
     /// The desired state stays `ready` until the predecessor has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub predecessor: Option<Box<Predecessor>>,
+    pub(super) predecessor: Option<Box<Predecessor>>,
     /// The task in whose network namespace a sidecar runs. Both have the same slot and the same
     /// node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -41,9 +43,9 @@ pub struct Task {
     /// Set on the old task and its successors during a drain or a relocation of the slot. Until
     /// this time the old task may keep running, and the move counts against the parallelism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drain_deadline: Option<Timestamp>,
+    pub(super) drain_deadline: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub relocation: Option<Box<crate::Relocation>>,
+    pub(super) relocation: Option<Box<crate::relocation::Relocation>>,
     /// The slot's restarts with this template, oldest first, including the one that created this
     /// task. Holds at most `max_attempts` entries.
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
@@ -56,19 +58,19 @@ pub struct Task {
     /// ended task without this flag keeps its slot, because the restart policy allows no
     /// replacement.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub replaced: bool,
+    pub(super) replaced: bool,
     /// Whether an update created the task and therefore monitors it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub by_update: bool,
+    pub(super) by_update: bool,
     /// Whether this is an extra task of a canary. Its slot counts as no replica.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub canary: bool,
+    pub(super) canary: bool,
     /// Whether the task gets no new connections, because an update replaces one of its sidecars.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub awaits_sidecar: bool,
+    pub(super) awaits_sidecar: bool,
     /// Read it with [`Task::deferred_stop`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub deferred_stop: Option<DeferredStop>,
+    pub(super) deferred_stop: Option<DeferredStop>,
     /// The leader's time of the first `running` report. An update's monitor period counts from
     /// here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -153,37 +155,16 @@ impl Task {
         }
     }
 
+    /// Returns the task after an edit. The private marks rule out `Task { slot: 3, ..other }`.
     #[must_use]
-    pub fn predecessor(&self) -> Option<Predecessor> {
-        self.predecessor.as_deref().copied()
+    pub fn with(mut self, edit: impl FnOnce(&mut Self)) -> Self {
+        edit(&mut self);
+        self
     }
 
     #[must_use]
     pub fn primary(&self) -> Option<TaskId> {
         self.primary.as_deref().copied()
-    }
-
-    /// Returns `None` once the task has ended or is being removed.
-    #[must_use]
-    pub fn deferred_stop(&self) -> Option<DeferredStop> {
-        let awaits_stop =
-            self.status.state == TaskState::Running && self.desired_state == TaskState::Shutdown;
-        if awaits_stop { self.deferred_stop } else { None }
-    }
-
-    /// Whether DNS, the load balancers and the proxies send new connections to the task.
-    #[must_use]
-    pub fn is_in_service(&self) -> bool {
-        self.can_serve() && !self.awaits_sidecar
-    }
-
-    /// Like [`Self::is_in_service`], regardless of the sidecars.
-    #[must_use]
-    pub fn can_serve(&self) -> bool {
-        self.status.state == TaskState::Running
-            && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
-            && (self.desired_state.is_desired()
-                || self.deferred_stop() == Some(DeferredStop::Serving))
     }
 
     /// Returns the host-mode ports that the agent reported. While the list is empty, the ports of

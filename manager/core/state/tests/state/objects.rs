@@ -61,11 +61,10 @@ pub(crate) fn service(number: u8, name: &str, template: SpecId) -> Service {
 }
 
 pub(crate) fn task(number: u8, service: ServiceId, spec: SpecId) -> Task {
-    Task {
-        service_id: Some(service),
-        slot: u64::from(number),
-        ..swarm_fixtures::task(id(number), spec, Timestamp::from_nanos(1))
-    }
+    swarm_fixtures::task(id(number), spec, Timestamp::from_nanos(1)).with(|task| {
+        task.service_id = Some(service);
+        task.slot = u64::from(number);
+    })
 }
 
 pub(crate) fn cluster() -> Cluster {
@@ -99,10 +98,9 @@ impl Fixture {
             Change::create(Object::Node(Arc::new(node(1)))),
             Change::create(Object::Spec(Arc::new(spec(1, "web")))),
             Change::create(Object::Service(Arc::new(service(1, "web", first)))),
-            Change::create(Object::Task(Arc::new(Task {
-                node_id: Some(node_id),
-                ..task(1, web, first)
-            }))),
+            Change::create(Object::Task(Arc::new(
+                task(1, web, first).with(|task| task.node_id = Some(node_id)),
+            ))),
         ];
         let applied = state.apply(1, vec![batch(Actor::Operator, changes)]);
         assert_eq!(applied.results, [Ok(Version { index: 1 })]);

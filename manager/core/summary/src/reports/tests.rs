@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
 use swarm_protocol::usage::{NamedVolume, RequestRates, VolumeList};
-use swarm_state::{Batch, Change, Object, Task};
+use swarm_state::{Batch, Change, Object};
 use swarm_types::{Actor, Mount, MountType, STACK_LABEL, SpecId, TaskId};
 
 /// Service N has task N1 on node 1 and task N2 on node 2. Only node 1 runs a proxy.
@@ -37,12 +37,11 @@ fn state_with(services: &[(u8, &str)]) -> State {
         objects.extend([1, 2].map(|n| {
             let new =
                 swarm_fixtures::task(TaskId::from_random([number * 10 + n; 16]), spec.id, now);
-            Object::Task(Arc::new(Task {
-                service_id: Some(id),
-                node_id: Some(node(n)),
-                slot: n.into(),
-                ..new
-            }))
+            Object::Task(Arc::new(new.with(|task| {
+                task.service_id = Some(id);
+                task.node_id = Some(node(n));
+                task.slot = n.into();
+            })))
         }));
     }
     let mut state = State::default();

@@ -68,11 +68,12 @@ fn payload(n: u8) -> Object {
 
 /// Task `n` on node `on`, with the template `spec`.
 fn task(n: u8, on: u8, spec: u8, observed: TaskState) -> Task {
-    Task {
-        node_id: Some(node(on)),
-        status: TaskStatus { state: observed, ..TaskStatus::default() },
-        ..swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(spec), Timestamp::default())
-    }
+    swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(spec), Timestamp::default()).with(
+        |task| {
+            task.node_id = Some(node(on));
+            task.status = TaskStatus { state: observed, ..TaskStatus::default() };
+        },
+    )
 }
 
 /// Returns the secrets that the next assignment adds and removes.
@@ -202,8 +203,8 @@ fn a_node_gets_only_the_versions_of_its_tasks() {
         payload_versions: [(secret(1).to_string(), 2)].into(),
         ..first.specs[0].clone()
     };
-    let moved =
-        Task { spec: reloaded.id, ..Task::clone(world.state.task(first.tasks[0].id).unwrap()) };
+    let mut moved = Task::clone(world.state.task(first.tasks[0].id).unwrap());
+    moved.spec = reloaded.id;
     world
         .put(Actor::Planner, vec![Object::Spec(Arc::new(reloaded)), Object::Task(Arc::new(moved))]);
     let Assignment { tasks, payloads, .. } = assign(&mut world);

@@ -12,7 +12,7 @@ use crate::{
         },
         service_pass::ServicePass,
     },
-    predicates::{has_open_relocation, is_desired, may_run_tasks},
+    predicates::{is_desired, may_run_tasks},
     slots::SlotKey,
 };
 use swarm_state::Task;
@@ -56,6 +56,6 @@ pub(crate) fn reconcile_task(
 fn has_lost_node(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     task.node_id.is_some()
         && !may_run_tasks(pass.planning.node(task.node_id).map(|node| &**node))
-        && !has_open_relocation(task)
+        && !task.has_open_relocation()
         && !may_outstay_drain(pass, task)
 }

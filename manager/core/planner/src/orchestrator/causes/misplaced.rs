@@ -11,7 +11,6 @@ use crate::{
         },
         service_pass::ServicePass,
     },
-    predicates::relocation_state,
     sidecars::outgrown_slots,
     specs::defaults::FAILURE_WINDOW,
 };
@@ -30,7 +29,7 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
     let mut replacements = Vec::new();
     for (key, due) in misplaced {
         let Some(task) = movable_task(pass, key) else { continue };
-        let due = match relocation_state(&task) {
+        let due = match task.relocation_state() {
             Some(TaskMoveState::Waiting) => continue,
             Some(TaskMoveState::Failed) => due.max(task.updated_at.after(FAILURE_WINDOW)),
             _ => due,

@@ -11,7 +11,7 @@ use crate::{
         },
         service_pass::ServicePass,
     },
-    predicates::{is_desired, is_draining},
+    predicates::is_desired,
     slots::SlotKey,
 };
 use std::{cmp::Reverse, sync::Arc};
@@ -44,7 +44,7 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
 
         let tasks = pass.tasks(key);
         let running = tasks.iter().find(|task| {
-            is_desired(task) && !is_draining(task) && task.status.state == TaskState::Running
+            is_desired(task) && !task.is_draining() && task.status.state == TaskState::Running
         });
         let urgency = if running.is_some_and(|task| may_outstay_drain(pass, task)) {
             Urgency::Eviction
@@ -90,7 +90,7 @@ pub(crate) fn remaining_work(
     let tasks = pass.tasks(key);
     let is_current = |task: &Task| task.spec == service.current.template;
     let is_outdated = |task: &Task| !is_current(task) && pass.is_outdated(task);
-    let desired = || tasks.iter().filter(|task| is_desired(task) && !is_draining(task));
+    let desired = || tasks.iter().filter(|task| is_desired(task) && !task.is_draining());
 
     let last = tasks.last()?;
     let is_unstarted = if desired().next().is_some() {

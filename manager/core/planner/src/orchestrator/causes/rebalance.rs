@@ -3,13 +3,12 @@
 use crate::{
     orchestrator::{
         replacement::{
-            relocation::{movable_task, rebalance_move},
+            relocation::movable_task,
             request::{OnFailure, Replacement, Urgency},
             settings::{UpdateSettings, is_stop_first_singleton},
         },
         service_pass::ServicePass,
     },
-    predicates::relocation_state,
     slots::SlotKey,
 };
 use swarm_types::placement::TaskMoveState;
@@ -23,13 +22,13 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
 
     let replace = |key: &SlotKey| {
         let task = movable_task(pass, *key)
-            .filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting))?;
+            .filter(|task| task.relocation_state() == Some(TaskMoveState::Waiting))?;
         Some(Replacement {
             key: *key,
             urgency: Urgency::Optional,
             parallelism: UpdateSettings::of(&service).parallelism,
             start_first: !is_stop_first_singleton(&service),
-            on_failure: OnFailure::KeepOld(Some(rebalance_move(&task)?)),
+            on_failure: OnFailure::KeepOld(Some(task.rebalance_move()?)),
         })
     };
     pass.view.into_iter().flat_map(|view| view.relocations()).filter_map(replace).collect()

@@ -32,15 +32,16 @@ pub(crate) fn defer_if_node_is_down(pass: &mut ServicePass<'_, '_>, key: SlotKey
         && !pass.is_job
         && should_restart(pass, task)
     {
-        pass.edit(key, task.id, |task| task.deferred_stop = Some(DeferredStop::NodeDown));
+        pass.edit(key, task.id, |task| task.defer_stop(DeferredStop::NodeDown));
     }
 }
 
 pub(crate) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     for task in pass.tasks(key).iter().filter(|task| task.deferred_stop().is_some()) {
-        let next = plan_deferral(pass, key, task);
-        if next != task.deferred_stop {
-            pass.edit(key, task.id, |task| task.deferred_stop = next);
+        match plan_deferral(pass, key, task) {
+            next if next == task.deferred_stop() => {}
+            Some(next) => pass.edit(key, task.id, |task| task.defer_stop(next)),
+            None => pass.edit(key, task.id, |task| _ = task.release_stop()),
         }
     }
 }
@@ -52,8 +53,8 @@ fn plan_deferral(
     task: &Task,
 ) -> Option<DeferredStop> {
     let node = pass.planning.node(task.node_id)?.clone();
-    let awaits_update = task.deferred_stop == Some(DeferredStop::Serving)
-        && UpdateSettings::of(&pass.service()).start_first;
+    let awaits_update =
+        task.serves_after_return() && UpdateSettings::of(&pass.service()).start_first;
     let may_stay = node.api.spec.availability != Availability::Drain
         && (awaits_update || !pass.is_outdated(task))
         && pass.template_for(task).fits(&node);
@@ -131,5 +132,5 @@ fn may_run_twice(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     }
 
     // The task of a rival service may wait for the end of this one.
-    !task.canary && pass.planning.loads.affinities.rules(pass.id).is_none()
+    !task.is_canary() && pass.planning.loads.affinities.rules(pass.id).is_none()
 }

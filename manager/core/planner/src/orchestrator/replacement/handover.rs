@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     orchestrator::{affinity::awaits_displaced_task, service_pass::ServicePass},
-    predicates::{awaits_handover, is_draining, is_live, is_unschedulable, task_to_replace},
+    predicates::{awaits_handover, is_live, is_unschedulable, task_to_replace},
     scheduler::filters::PlacementRequest,
     sidecars::sidecar_tasks,
     slots::SlotKey,
@@ -32,9 +32,9 @@ pub(crate) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
 
     if let SlotPhase::Abandoned(old) = SlotPhase::of(&pass.tasks(key))
-        && old.drain_deadline.is_none_or(|until| until <= pass.planning.now)
+        && old.moving_until(pass.planning.now).is_none()
     {
-        pass.edit(key, old.id, |task| task.replaced = false);
+        pass.edit(key, old.id, Task::reclaim_slot);
     }
 
     if may_start {
@@ -43,14 +43,14 @@ pub(crate) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 }
 
 fn try_stop_old_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, new: &Task) {
-    let is_delayed = new.start_after.is_some_and(|after| pass.planning.now < after);
+    let is_delayed = new.delayed_until(pass.planning.now).is_some();
     if !is_live(new) || is_delayed || !is_ready_for_handover(pass, new, old) {
         return;
     }
 
     if try_reserve_downtime(pass, old) {
         pass.stop(key, old.id, true);
-    } else if new.by_update && !is_draining(old) && blocks_down_slot(pass, new) {
+    } else if new.is_part_of_update() && !old.is_draining() && blocks_down_slot(pass, new) {
         // A slot that is down may need this task's node, while this task waits for that slot to
         // run. Removing the task ends that deadlock. The update creates another successor later.
         pass.remove(key, new);
@@ -65,9 +65,7 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         }
 
         if awaits_handover(&task) {
-            if let Some(after) = task.start_after
-                && pass.planning.now < after
-            {
+            if let Some(after) = task.delayed_until(pass.planning.now) {
                 pass.recheck_at(after, key);
                 continue;
             }
@@ -76,19 +74,15 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             }
 
             let predecessor = stopping_predecessor(pass, key);
-            pass.edit(key, task.id, |task| task.predecessor = predecessor.map(Box::new));
-            Arc::make_mut(&mut task).predecessor = predecessor.map(Box::new);
+            pass.edit(key, task.id, |task| task.wait_for(predecessor));
+            Arc::make_mut(&mut task).wait_for(predecessor);
         }
 
         match waits_until(pass, key, &task) {
             Some(at) => pass.recheck_at(at, key),
             None if awaits_displaced_task(pass, &task) => {}
             None if awaits_former_writer(pass, &task) => {}
-            None => pass.edit(key, task.id, |task| {
-                task.desired_state = target_state;
-                task.start_after = None;
-                task.predecessor = None;
-            }),
+            None => pass.edit(key, task.id, |task| task.start(target_state)),
         }
     }
 }
@@ -106,7 +100,8 @@ pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey
         is_live(t) && is_unschedulable(t) && !awaits_handover(t) && !pass.is_outdated(t)
     };
     let Some(new) = tasks.iter().find(is_blocked) else { return };
-    let Some(old) = tasks.iter().find(|t| is_live(t) && t.replaced && t.id != new.id) else {
+    let Some(old) = tasks.iter().find(|t| is_live(t) && t.is_being_replaced() && t.id != new.id)
+    else {
         return;
     };
 
@@ -121,9 +116,9 @@ pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey
     // The desired state of a task cannot go back to `ready`, so another task takes its place.
     pass.remove(key, new);
     pass.create(key, |task| {
-        task.predecessor = Some(Box::new(running_predecessor(old)));
-        task.by_update = true;
-        task.start_after = new.start_after;
+        task.wait_for(Some(running_predecessor(old)));
+        task.join_update();
+        task.inherit_restart_delay(new);
         task.restarts = new.restarts.clone();
         task.failures = new.failures.clone();
     });

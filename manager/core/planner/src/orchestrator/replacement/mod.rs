@@ -5,7 +5,7 @@
 //! the new one starts. A task that has ended needs no budget: `restart.rs` replaces it at once.
 //!
 //! Invariant: the marks on the two tasks are the whole state of a replacement, so a new leader
-//! continues it.
+//! continues it. `task_marks.rs` of the crate `state` has their questions and transitions.
 
 pub(crate) mod deferred_stop;
 pub(crate) mod handover;

@@ -13,8 +13,7 @@ use crate::{
     orchestrator::service_pass::ServicePass,
     plan::Progress,
     predicates::{
-        has_open_relocation, is_desired, is_drained, is_draining, is_live, is_unschedulable,
-        may_run_tasks, task_to_replace,
+        is_desired, is_drained, is_live, is_unschedulable, may_run_tasks, task_to_replace,
     },
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
@@ -30,14 +29,15 @@ pub(crate) fn advance_move(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 
     let tasks = pass.tasks(key);
     let Some((old, new)) = SlotPhase::of(&tasks).pair() else { return };
-    if !is_live(old) || has_open_relocation(old) {
+    if !is_live(old) || old.has_open_relocation() {
         return;
     }
 
     let new = new.map(|new| &**new);
     if may_outstay_drain(pass, old) {
         advance_eviction(pass, key, old, new.filter(|new| is_live(new)));
-    } else if is_draining(old) && may_run_tasks(pass.planning.node(old.node_id).map(|node| &**node))
+    } else if old.is_draining()
+        && may_run_tasks(pass.planning.node(old.node_id).map(|node| &**node))
     {
         cancel_eviction(pass, key, old, new);
     }
@@ -54,20 +54,20 @@ pub(crate) fn may_outstay_drain(pass: &ServicePass<'_, '_>, task: &Task) -> bool
 }
 
 fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, new: Option<&Task>) {
-    if !is_draining(old) {
+    if !old.is_draining() {
         // An update has created the successor already.
         let until = pass.planning.now.after(PROGRESS_DEADLINE);
         if new.is_some() {
             pass.edit(key, old.id, |task| {
-                task.replaced = true;
-                task.drain_deadline = Some(until);
+                task.give_up_slot();
+                task.join_move(until);
             });
         }
         return;
     }
 
     let until = old
-        .drain_deadline
+        .moving_until(pass.planning.now)
         .unwrap_or_default()
         .max(pass.planning.leader_since.after(PROGRESS_DEADLINE));
     match new {
@@ -83,7 +83,7 @@ fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, ne
 /// Keeps a task whose node is no longer drained, unless its successor already runs.
 fn cancel_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, new: Option<&Task>) {
     if pass.is_outdated(old) {
-        pass.edit(key, old.id, |task| task.drain_deadline = None);
+        pass.edit(key, old.id, Task::leave_move);
     } else if new.is_some_and(|new| new.status.state == TaskState::Running) {
         pass.stop(key, old.id, true);
     } else {
@@ -124,25 +124,26 @@ pub(crate) fn stop_superseded_tasks(
     if kept.status.state != TaskState::Running
         && let Some(old) = tasks.iter().find(|t| runs(t))
     {
-        return pass.edit(key, kept.id, |task| {
-            task.predecessor = Some(Box::new(running_predecessor(old)))
-        });
+        return pass.edit(key, kept.id, |task| task.wait_for(Some(running_predecessor(old))));
     }
 
     for task in tasks.iter().filter(|t| is_desired(t) && t.id != kept.id) {
         pass.stop(key, task.id, true);
     }
 
-    let predecessor = if kept.desired_state == TaskState::Ready {
-        kept.predecessor().or_else(|| stopping_predecessor(pass, key))
-    } else {
-        None
-    };
-    if kept.replaced || predecessor != kept.predecessor() {
-        pass.edit(key, kept.id, |task| {
-            task.replaced = false;
-            task.predecessor = predecessor.map(Box::new);
-        });
+    // Only a task that has yet to start has a predecessor.
+    let is_waiting = kept.desired_state == TaskState::Ready;
+    if !is_waiting && kept.awaits_predecessor() {
+        pass.edit(key, kept.id, |task| task.wait_for(None));
+    } else if is_waiting
+        && !kept.awaits_predecessor()
+        && let Some(stopping) = stopping_predecessor(pass, key)
+    {
+        pass.edit(key, kept.id, |task| task.wait_for(Some(stopping)));
+    }
+
+    if kept.is_being_replaced() {
+        pass.edit(key, kept.id, Task::reclaim_slot);
     }
 }
 
@@ -158,7 +159,7 @@ pub(crate) fn stop_duplicate_tasks(
         let tasks = pass.tasks(key);
         let running = || {
             tasks.iter().filter(|t| {
-                is_desired(t) && !is_draining(t) && t.status.state == TaskState::Running
+                is_desired(t) && !t.is_draining() && t.status.state == TaskState::Running
             })
         };
         if running().count() <= 1 {
@@ -183,7 +184,7 @@ pub(crate) fn stop_duplicate_tasks(
         }
 
         running().filter(|t| t.id != kept.id).for_each(|task| pass.stop(key, task.id, true));
-        pass.edit(key, kept.id, |task| task.replaced = false);
+        pass.edit(key, kept.id, Task::reclaim_slot);
     }
 
     Progress::Complete

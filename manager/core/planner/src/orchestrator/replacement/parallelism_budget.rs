@@ -14,8 +14,7 @@ use super::{
 use crate::{
     orchestrator::{eligibility::is_excluded, service_pass::ServicePass},
     predicates::{
-        ended_by_itself, is_created_by_update, is_desired, is_draining, is_live, is_on_node,
-        is_unschedulable, relocation_state,
+        ended_by_itself, is_created_by_update, is_desired, is_live, is_on_node, is_unschedulable,
     },
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
@@ -87,8 +86,9 @@ fn held_urgency(
     let mut held = None;
     for task in tasks.iter() {
         let is_starting = is_live(task) && task.status.state < TaskState::Running;
-        let is_of_update = is_updating && task.by_update && task.spec == service.current.template;
-        let is_moved = relocation_state(task) == Some(Moved);
+        let is_of_update =
+            is_updating && task.is_part_of_update() && task.spec == service.current.template;
+        let is_moved = task.relocation_state() == Some(Moved);
         let done_at = match task.running_since {
             Some(since) => Some(since),
             None if task.status.state.is_terminal() => Some(task.updated_at),
@@ -97,7 +97,8 @@ fn held_urgency(
         let delay_end = done_at.map(|at| at.after(settings.delay));
 
         // The replacement is under way.
-        if has_node && (is_starting || is_draining(task)) && wait_until(pass, task.drain_deadline) {
+        let move_end = task.moving_until(pass.planning.now);
+        if has_node && (is_starting || task.is_draining()) && wait_until(pass, move_end) {
             held = Some(Urgency::Eviction);
         }
         if is_of_update && is_starting {
@@ -115,7 +116,7 @@ fn held_urgency(
             held = held.max(Some(Urgency::Optional));
         }
 
-        if relocation_state(task) == Some(Moving) || is_moved && is_starting && is_on_node(task) {
+        if task.relocation_state() == Some(Moving) || is_moved && is_starting && is_on_node(task) {
             held = held.max(Some(Urgency::Optional));
         }
     }
@@ -170,7 +171,7 @@ pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option
         state => !state.is_terminal(),
     });
     let is_deliberate =
-        new.by_update || (new.drain_deadline.is_some() || was_stopped) && !is_unschedulable(new);
+        new.is_part_of_update() || (new.is_part_of_move() || was_stopped) && !is_unschedulable(new);
 
     let until = new.created_at.after(PROGRESS_DEADLINE);
     if !is_deliberate || pass.planning.now >= until {

@@ -36,7 +36,7 @@ impl<'t> SlotPhase<'t> {
         let runs = |task: &Task| task.status.state == TaskState::Running;
         match (desired.next(), desired.next_back()) {
             (None, _) => Self::Empty,
-            (Some(only), None) if only.replaced => Self::Abandoned(only),
+            (Some(only), None) if only.is_being_replaced() => Self::Abandoned(only),
             (Some(only), None) if runs(only) => Self::Steady(only),
             (Some(_), None) => Self::Starting,
             (Some(old), Some(new)) if runs(new) => Self::Monitoring { old, new },

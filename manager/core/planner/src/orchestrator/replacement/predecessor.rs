@@ -68,13 +68,11 @@ pub(crate) fn waits_until(
     task: &Task,
 ) -> Option<Timestamp> {
     let now = pass.planning.now;
-    if let Some(after) = task.start_after
-        && now < after
-    {
+    if let Some(after) = task.delayed_until(now) {
         return Some(after);
     }
 
-    let predecessor = task.predecessor().filter(|predecessor| !predecessor.until.is_zero())?;
+    let deadline = task.predecessor_deadline()?;
     let timeout = pass
         .tasks(key)
         .iter()
@@ -83,6 +81,6 @@ pub(crate) fn waits_until(
         .max()?;
 
     // The agent may have learned of the stop only from this leader.
-    let until = predecessor.until.max(pass.planning.leader_since.after(timeout));
+    let until = deadline.max(pass.planning.leader_since.after(timeout));
     if now < until { Some(until) } else { None }
 }

@@ -11,20 +11,17 @@ use super::{
 };
 use crate::{
     orchestrator::{affinity::conflicting_services, service_pass::ServicePass},
-    predicates::{
-        has_open_relocation, is_desired, is_live, is_on_node, is_unplaced, is_unschedulable,
-        may_run_tasks, relocation_state,
-    },
+    predicates::{is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
     scheduler::filters::{FilterFailures, PlacementRequest},
     sidecars::outgrown_slots,
     slots::SlotKey,
     specs::defaults::{PROGRESS_DEADLINE, UPDATE_MONITOR, duration},
 };
 use std::sync::Arc;
-use swarm_state::{RebalanceMove, Relocation, Task};
+use swarm_state::{RebalanceMove, Task};
 use swarm_types::{
     NodeId, NodeState, Timestamp,
-    placement::TaskMoveState::{self, Cancelled, Failed, Moved, Waiting},
+    placement::TaskMoveState::{self, Cancelled, Failed, Waiting},
 };
 
 const SERVICE_CHANGED: &str = "the service has changed";
@@ -44,10 +41,11 @@ enum RelocationStep {
 /// Completes or ends the slot's relocation.
 pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let tasks = pass.tasks(key);
-    let Some(old) = tasks.iter().find(|task| has_open_relocation(task)) else { return };
+    let Some(old) = tasks.iter().find(|task| task.has_open_relocation()) else { return };
 
-    if relocation_state(old) == Some(Waiting) {
-        let has_service_changed = rebalance_move(old)
+    if old.relocation_state() == Some(Waiting) {
+        let has_service_changed = old
+            .rebalance_move()
             .is_some_and(|planned| pass.service().spec_version.index > planned.planned_at);
         if has_service_changed {
             end(pass, key, old, Cancelled, SERVICE_CHANGED.to_owned());
@@ -71,11 +69,9 @@ pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
                 pass.stop(key, old.id, true);
             }
 
-            let record =
-                Relocation { state: Moved, rebalance: rebalance_move(old), error: String::new() };
-            pass.edit(key, old.id, |task| task.relocation = None);
+            pass.edit(key, old.id, Task::forget_relocation);
             if let Some(new) = successor {
-                pass.edit(key, new.id, |task| task.relocation = Some(Box::new(record)));
+                pass.edit(key, new.id, |task| task.complete_relocation(old));
             }
         }
         RelocationStep::End(state, error) => {
@@ -109,7 +105,7 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
 
     // The operator waits for the result of a rebalance, so a move that stops first still has to see
     // its new task run.
-    let has_stopped_first = rebalance_move(old).is_some()
+    let has_stopped_first = old.rebalance_move().is_some()
         && !is_desired(old)
         && is_stop_first_singleton(&pass.service());
     if !has_stopped_first && (!is_live(old) || !has_usable_node(pass, old)) {
@@ -139,7 +135,7 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
     } else {
         let timeout = UpdateSettings::of(&service).progress_timeout;
         // Outside a rebalance, the task may have waited long for its node.
-        let since = if rebalance_move(old).is_some() { new.created_at } else { new.updated_at };
+        let since = if old.rebalance_move().is_some() { new.created_at } else { new.updated_at };
         let error = format!("the new task did not run within {} s: {detail}", timeout.as_secs());
         (since, timeout, End(Failed, error))
     };
@@ -196,7 +192,7 @@ pub(crate) fn confirm_target(
 fn may_fit_later(pass: &ServicePass<'_, '_>, id: NodeId) -> bool {
     let state = pass.planning.state;
     let is_leaving =
-        |task: &Arc<Task>| is_on_node(task) && (!is_desired(task) || has_open_relocation(task));
+        |task: &Arc<Task>| is_on_node(task) && (!is_desired(task) || task.has_open_relocation());
     let node = state.node(id).filter(|node| may_run_tasks(Some(node)));
     node.is_some_and(|node| {
         node.api.status.state != NodeState::Ready || state.tasks_of_node(id).any(is_leaving)
@@ -210,12 +206,7 @@ fn end(
     state: TaskMoveState,
     error: String,
 ) {
-    let record = Relocation { state, rebalance: rebalance_move(task), error };
-    pass.edit(key, task.id, |task| task.relocation = Some(Box::new(record)));
-}
-
-pub(crate) fn rebalance_move(task: &Task) -> Option<RebalanceMove> {
-    task.relocation.as_ref()?.rebalance
+    pass.edit(key, task.id, |task| task.abort_relocation(state, error));
 }
 
 fn has_usable_node(pass: &ServicePass<'_, '_>, task: &Task) -> bool {

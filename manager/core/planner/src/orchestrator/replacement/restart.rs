@@ -4,7 +4,7 @@
 use super::predecessor::{running_predecessor, stopping_predecessor};
 use crate::{
     orchestrator::service_pass::ServicePass,
-    predicates::{ended_by_itself, is_draining, is_live, is_misassigned, task_to_replace},
+    predicates::{ended_by_itself, is_live, is_misassigned, task_to_replace},
     slots::SlotKey,
     specs::{defaults::FAILURE_WINDOW, template::RestartRules},
 };
@@ -71,7 +71,7 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     let tasks = pass.tasks(key);
     let has_successor = tasks
         .iter()
-        .any(|t| t.id != task.id && is_live(t) && !is_draining(t) && !pass.is_outdated(t));
+        .any(|t| t.id != task.id && is_live(t) && !t.is_draining() && !pass.is_outdated(t));
     let predecessor = task_to_replace(&tasks, task).map(|old| running_predecessor(old));
     let rolled_back = pass.is_rolled_back(task);
 
@@ -100,17 +100,26 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     // An update waits for the replacement of its task if that task lost its node before it ran. A
     // rollback waits for the replacement of the task that caused it.
     let by_update = rolled_back
-        || caused_by_node && same_template && task.by_update && task.running_since.is_none();
-    let drain_deadline =
-        task.drain_deadline.filter(|until| now < *until && task.running_since.is_none());
+        || caused_by_node
+            && same_template
+            && task.is_part_of_update()
+            && task.running_since.is_none();
+    let move_deadline = if task.running_since.is_none() { task.moving_until(now) } else { None };
 
     pass.create(key, |new| {
-        new.drain_deadline = drain_deadline;
-        new.start_after = if delay.is_zero() { None } else { Some(now.after(delay)) };
-        new.predecessor = predecessor.map(Box::new);
+        new.wait_for(predecessor);
         new.restarts = restarts.into();
         new.failures = failures.into();
-        new.by_update = by_update;
+
+        if !delay.is_zero() {
+            new.delay_start(now.after(delay));
+        }
+        if let Some(deadline) = move_deadline {
+            new.join_move(deadline);
+        }
+        if by_update {
+            new.join_update();
+        }
     });
 }
 

@@ -13,8 +13,8 @@ use crate::{
     specs::defaults::PROGRESS_DEADLINE,
 };
 use std::sync::Arc;
-use swarm_state::{Relocation, Task};
-use swarm_types::{TaskState, placement::TaskMoveState};
+use swarm_state::Task;
+use swarm_types::TaskState;
 
 /// Creates the successor. The most advanced task of the slot stays until the successor runs or is
 /// ready, and the others stop.
@@ -23,19 +23,15 @@ pub(crate) fn begin(
     Replacement { key, start_first, on_failure, .. }: Replacement,
 ) {
     let now = pass.planning.now;
-    let (deadline, relocation) = match on_failure {
+    let (deadline, target) = match on_failure {
         OnFailure::FailUpdate => (None, None),
         OnFailure::Retry => (Some(now.after(PROGRESS_DEADLINE)), None),
         OnFailure::KeepOld(rebalance) => {
             let settings = UpdateSettings::of(&pass.service());
-            let relocation =
-                Relocation { state: TaskMoveState::Moving, rebalance, error: String::new() };
             let deadline = now.after(settings.progress_timeout.saturating_add(settings.monitor));
-            (Some(deadline), Some(Box::new(relocation)))
+            (Some(deadline), rebalance.map(|planned| planned.to))
         }
     };
-    let target =
-        relocation.as_ref().and_then(|relocation| relocation.rebalance).map(|planned| planned.to);
 
     let tasks = pass.tasks(key);
     // With stop-first, only a running task is worth keeping while the new one pulls its image. A
@@ -52,10 +48,13 @@ pub(crate) fn begin(
     }
     if let Some(old) = old {
         pass.edit(key, old.id, |task| {
-            // Spreading no longer counts the task.
-            task.replaced = true;
-            task.drain_deadline = deadline.or(task.drain_deadline);
-            task.relocation = relocation.or(task.relocation.take());
+            task.give_up_slot();
+            if let Some(deadline) = deadline {
+                task.join_move(deadline);
+            }
+            if let OnFailure::KeepOld(rebalance) = on_failure {
+                task.begin_relocation(rebalance);
+            }
         });
     }
 
@@ -66,11 +65,16 @@ pub(crate) fn begin(
     let (restarts, failures) = old.map(|old| inherited_history(pass, old)).unwrap_or_default();
     pass.create(key, |new| {
         new.node_id = target.or(new.node_id);
-        new.predecessor = predecessor.map(Box::new);
-        new.by_update = on_failure == OnFailure::FailUpdate;
-        new.drain_deadline = deadline;
+        new.wait_for(predecessor);
         new.restarts = restarts.into();
         new.failures = failures.into();
+
+        if on_failure == OnFailure::FailUpdate {
+            new.join_update();
+        }
+        if let Some(deadline) = deadline {
+            new.join_move(deadline);
+        }
     });
 }
 
@@ -78,13 +82,13 @@ pub(crate) fn begin(
 /// stopping.
 pub(crate) fn fill(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let predecessor = stopping_predecessor(pass, key);
-    pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
+    pass.create(key, |task| task.wait_for(predecessor));
 }
 
 /// Makes the old task the slot's own again. The caller stops the successor.
 pub(super) fn keep(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task) {
     pass.edit(key, old.id, |task| {
-        task.replaced = false;
-        task.drain_deadline = None;
+        task.reclaim_slot();
+        task.leave_move();
     });
 }

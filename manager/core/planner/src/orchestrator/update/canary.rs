@@ -34,7 +34,8 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
 
     // The restart policy has refused to replace a task that is not desired and keeps its slot.
-    let has_ended = if is_desired(&task) { ended_by_itself(&task) } else { !task.replaced };
+    let has_ended =
+        if is_desired(&task) { ended_by_itself(&task) } else { !task.has_given_up_slot() };
     let reason = if has_ended {
         early_exit_reason(&task)
     } else if settings.is_overdue(&task, pass.planning) {
@@ -72,7 +73,7 @@ pub(crate) fn stop_surplus(pass: &mut ServicePass<'_, '_>) {
         } else if keeps_history(pass, key) {
             tasks
                 .iter()
-                .filter(|task| is_desired(task) || !task.replaced)
+                .filter(|task| is_desired(task) || !task.has_given_up_slot())
                 .for_each(|task| pass.stop(key, task.id, true));
         } else {
             pass.remove_all(key);

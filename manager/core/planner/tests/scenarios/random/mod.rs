@@ -552,7 +552,7 @@ proptest! {
             }
             let planned = chaos.world.step();
             log.push_str(&format!("{step:?}\n{planned}"));
-            let desired = || chaos.world.state.tasks().filter(|t| !t.canary && t.desired_state <= TaskState::Running);
+            let desired = || chaos.world.state.tasks().filter(|t| !t.is_canary() && t.desired_state <= TaskState::Running);
             let slots: BTreeSet<u64> = desired().map(|t| t.slot).collect();
             let service = chaos.world.get("web");
             prop_assert_eq!(slots.len() as u64, swarm_planner::replicas(service));

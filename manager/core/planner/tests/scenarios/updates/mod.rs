@@ -136,7 +136,7 @@ fn start_first_keeps_the_old_task_when_the_new_one_fails() {
     world.settle_for(6);
     assert_eq!(world.update_status("web"), "rollback_completed: rollback completed");
     assert_eq!((world.running("web"), updated(&world, "web")), (2, 2));
-    assert!(!world.newest("web.1").replaced);
+    assert!(!world.newest("web.1").has_given_up_slot());
 }
 
 #[test]

@@ -282,10 +282,11 @@ async fn a_tag_that_a_worker_has_built_is_reported_and_not_saved() {
     let tasks = state.specs().map(|spec| {
         swarm_fixtures::task(swarm_types::TaskId::from_random(rand::random()), spec.id, NOW)
     });
-    let tasks = tasks.map(|task| swarm_state::Task {
-        node_id: Some(node(2)),
-        desired_state: swarm_types::TaskState::Running,
-        ..task
+    let tasks = tasks.map(|task| {
+        task.with(|task| {
+            task.node_id = Some(node(2));
+            task.desired_state = swarm_types::TaskState::Running;
+        })
     });
     let changes = tasks.map(|task| Change::create(Object::Task(task.into()))).collect();
     state.apply(2, vec![Batch { by: Actor::Planner, guards: vec![], changes }]);
