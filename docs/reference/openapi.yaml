@@ -5553,6 +5553,11 @@ components:
           items:
             $ref: '#/components/schemas/UnmetDependency'
           type: array
+        MayExit:
+          description: Whether a task of the current spec may exit with 0. A manager of 0.2.0 omits this.
+          type:
+          - boolean
+          - 'null'
         RejectedPayloads:
           description: The ids of the secrets and configs whose current version a rollback has rejected.
           items:

@@ -201,6 +201,50 @@ fn a_dead_slot_ends_the_wait() {
 }
 
 #[test]
+fn an_update_guesses_about_an_exit_with_0_only_if_the_manager_does_not_answer() {
+    for (condition, obstacles, code) in [
+        ("any", json!({"MayExit": true}), 0),
+        ("none", json!({"MayExit": false}), 1),
+        ("none", json!({}), 0),
+        ("any", json!({}), 1),
+    ] {
+        let service = json!({
+            "ID": id('s'), "Version": {"Index": 1},
+            "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
+            "Spec": {"Name": "web", "TaskTemplate": {"RestartPolicy": {"Condition": condition}}},
+            "UpdateStatus": {"State": "completed"},
+        });
+        let extra = [("/web", service), ("/obstacles", obstacles)];
+        let daemon =
+            daemon_with(&extra, "ready", "active", |_| vec![task(11, "complete", "shutdown")]);
+
+        let run = daemon.run("service update --label-add a=1 web");
+
+        assert_eq!(run.code, code, "{condition}: {run:?}");
+    }
+}
+
+#[test]
+fn an_exit_after_docker_stop_fails_an_update_although_the_service_may_exit() {
+    let service = json!({
+        "ID": id('s'), "Version": {"Index": 1},
+        "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
+        "Spec": {"Name": "web", "TaskTemplate": {"RestartPolicy": {"Condition": "none"}}},
+        "UpdateStatus": {"State": "completed"},
+    });
+    let extra = [("/web", service), ("/obstacles", json!({"MayExit": true}))];
+    let daemon = daemon_with(&extra, "ready", "active", |_| {
+        let mut stopped = task(11, "complete", "shutdown");
+        stopped["Status"]["Cause"] = json!({"ClientStopped": true});
+        vec![stopped]
+    });
+
+    let run = daemon.run("service update --label-add a=1 web");
+
+    assert_eq!(run.code, 1, "{run:?}");
+}
+
+#[test]
 fn a_global_service_needs_no_task_on_a_node_that_it_has_left() {
     let service = json!({"ID": id('s'), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
         "Spec": {"Name": "web", "Mode": {"Global": {}}, "UpdateConfig": {"Monitor": 1}}});

@@ -1,9 +1,7 @@
 //! Detects that the tasks of a service keep failing, and describes a failed task.
 
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_types::{
-    NodeId, RestartCondition, Service, Task, TaskId, TaskState, UpdateState, Version,
-};
+use swarm_types::{NodeId, Service, Task, TaskId, TaskState, UpdateState, Version};
 
 /// The slot of a replicated task, or the node of a global one.
 type SlotKey = (u64, Option<NodeId>);
@@ -101,20 +99,7 @@ pub(crate) fn is_updating(service: &Service) -> bool {
     })
 }
 
-/// Whether the tasks are meant to exit with 0, once or periodically.
-pub(super) fn may_exit(service: &Service) -> bool {
-    const PERIOD_MIN_NANOS: i64 = 60_000_000_000;
-    let policy = service.spec.task_template.restart_policy.as_ref();
-    let runs_once_or_periodically = policy.is_some_and(|policy| {
-        policy.condition != RestartCondition::Any || policy.delay >= Some(PERIOD_MIN_NANOS)
-    });
-    let serves_requests = !service.endpoint.ports.is_empty()
-        || service.spec.labels.keys().any(|name| swarm_types::is_request_label(name));
-
-    runs_once_or_periodically && !serves_requests
-}
-
-/// Only the task of a job is meant to complete.
+/// The wait needs running tasks, except for a job. It has ended before if they exit as intended.
 fn has_failed(task: &Task) -> bool {
     if task.desired_state == TaskState::Remove {
         return false;

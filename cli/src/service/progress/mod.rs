@@ -6,6 +6,7 @@
 //! dependencies, in `obstacles`. No other part has I/O or a clock.
 
 mod canary;
+mod clean_exit;
 mod failures;
 mod job;
 mod message;

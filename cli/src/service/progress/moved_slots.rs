@@ -1,8 +1,8 @@
 //! Waits until the slots that a drain or a move has stopped run again, with their sidecars.
 
 use super::{
-    failures::may_exit,
-    obstacles::{START_TIMEOUT, wait_for_dependencies},
+    clean_exit::may_exit,
+    obstacles::{START_TIMEOUT, read_obstacles, wait_for_dependencies},
     slots::is_healthy,
     tracker::MONITOR,
 };
@@ -67,9 +67,17 @@ impl SlotWait {
 
             let filters = Filters::from_flags(&[format!("service={}", service.id)]);
             let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
+            let has_exit = tasks.iter().any(|task| task.status.state == TaskState::Complete);
+            let is_exit_intended = if has_exit {
+                let obstacles = read_obstacles(service.id.as_str(), cli).await?;
+                may_exit(service, obstacles.as_ref())
+            } else {
+                false
+            };
+
             for slot in numbers {
                 let slot_tasks = Vec::from_iter(tasks.iter().filter(|task| task.slot == *slot));
-                match self.check_slot(service, &slot_tasks) {
+                match self.check_slot(service, &slot_tasks, is_exit_intended) {
                     SlotState::Works => {}
                     SlotState::Starting(state) => {
                         starting = Some(CliError::new(format!("{name}.{slot} {state}")))
@@ -87,7 +95,12 @@ impl SlotWait {
         }
     }
 
-    fn check_slot(&mut self, service: &Service, tasks: &[&Task]) -> SlotState {
+    fn check_slot(
+        &mut self,
+        service: &Service,
+        tasks: &[&Task],
+        is_exit_intended: bool,
+    ) -> SlotState {
         let newest =
             tasks.iter().max_by_key(|task| (task.desired_state.is_desired(), task.created_at));
         let Some(newest) = newest.filter(|task| task.desired_state != TaskState::Remove) else {
@@ -100,12 +113,12 @@ impl SlotWait {
             .iter()
             .filter(|task| task.status.state.is_terminal())
             .max_by_key(|task| task.created_at);
-        let has_completed = may_exit(service)
+        let has_completed = is_exit_intended
             && last_end.is_some_and(|task| task.status.state == TaskState::Complete);
         let failed = tasks.iter().filter(|task| self.awaited.contains(&task.id)).find(|task| {
             match task.status.state {
                 TaskState::Failed | TaskState::Rejected => true,
-                TaskState::Complete => !may_exit(service),
+                TaskState::Complete => !is_exit_intended,
                 state => state < TaskState::Assigned && !task.status.err.is_empty() && is_late,
             }
         });

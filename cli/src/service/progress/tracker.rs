@@ -1,11 +1,7 @@
 //! Decides whether a service has converged, and which progress messages to display.
 
 use super::slots::{BARS_MAX, is_healthy, is_running, line, representatives};
-use super::{
-    failures::{is_updating, may_exit},
-    job,
-    message::ProgressMessage,
-};
+use super::{failures::is_updating, job, message::ProgressMessage};
 use crate::error::CliError;
 use crate::wording::reword_update_message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,9 +159,6 @@ impl Tracker {
         if mode.is_job() {
             return self.job(service, tasks, active, out);
         }
-        if has_exited_as_intended(service, tasks) {
-            return PollOutcome::Finished;
-        }
 
         let converged = if mode.global.is_some() {
             self.global(tasks, active, out)
@@ -306,16 +299,6 @@ impl Tracker {
             format!("{prefix}{running} out of {desired} tasks"),
         )
     }
-}
-
-/// Whether an update has completed with tasks that have run and exited with 0.
-pub(super) fn has_exited_as_intended(service: &Service, tasks: &[Task]) -> bool {
-    let has_state = |state| tasks.iter().any(|task| task.status.state == state);
-    service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Completed)
-        && may_exit(service)
-        && has_state(TaskState::Complete)
-        && !has_state(TaskState::Failed)
-        && !has_state(TaskState::Rejected)
 }
 
 #[cfg(test)]

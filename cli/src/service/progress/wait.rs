@@ -1,12 +1,13 @@
 //! Polls the API until a service has converged.
 
 use super::canary::observe_canary;
+use super::clean_exit::has_exited_as_intended;
 use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, is_updating};
 use super::message::ProgressMessage;
 use super::obstacles::{read_obstacles, wait_for_dependencies};
 use super::screen::Screen;
 use super::slots::is_running;
-use super::tracker::{PollOutcome, Tracker, has_exited_as_intended};
+use super::tracker::{PollOutcome, Tracker};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_raw};
@@ -288,18 +289,20 @@ impl<'a> ServiceWait<'a> {
             .map(|node| node.id.to_string())
             .collect();
 
-        let has_exited = has_exited_as_intended(service, &tasks);
+        let has_exited = has_exited_as_intended(service, &tasks, obstacles.as_ref());
         // A node that a global service has left keeps its last task. The manager tells it from a
         // dead slot.
-        let skips_stopped =
-            service.spec.mode.global.is_some() && obstacles.is_some() && !has_exited;
+        let skips_stopped = service.spec.mode.global.is_some() && obstacles.is_some();
         let tracked = if skips_stopped {
             &Vec::from_iter(tasks.iter().filter(|task| task.desired_state.is_desired()).cloned())
         } else {
             &tasks
         };
-        let outcome =
-            self.tracker.observe_tasks(self.name, service, tracked, &active, now, messages);
+        let outcome = if has_exited {
+            PollOutcome::Finished
+        } else {
+            self.tracker.observe_tasks(self.name, service, tracked, &active, now, messages)
+        };
 
         if now >= RELOAD_TIMEOUT
             && let Some(task) = tasks.iter().find(|task| task.status.has_failed_reload())
@@ -310,11 +313,12 @@ impl<'a> ServiceWait<'a> {
             ))));
         }
 
+        // A task that was meant to exit has not failed, and its slot is not dead.
+        if has_exited {
+            return Ok(outcome);
+        }
+
         let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else {
-            // A slot whose task was meant to exit is not dead.
-            if has_exited {
-                return Ok(outcome);
-            }
             return Ok(self.report_dead_slot(obstacles, false).await?.unwrap_or(outcome));
         };
 

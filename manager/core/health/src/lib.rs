@@ -17,8 +17,8 @@
 mod reference;
 mod usage;
 
+mod clean_exit;
 mod reasons;
-mod servers;
 mod slots;
 mod tally;
 
@@ -37,12 +37,12 @@ pub use backups::{
     check_missing_backups, describe_backup_run, describe_backup_settings, list_backups,
     redact_backup_error, shows_backup_source,
 };
+pub use clean_exit::{CleanExit, awaited_conditions, is_stopped_by_client};
 pub use observations::{LoginFailure, LoginOwner, Observations, SlowBackup};
 pub use problem::{Problem, StartTimes};
 pub use reasons::{Reason, explain_cause, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
 pub use rules::{find_problems, nodes::merge_nodes};
-pub use servers::{awaited_conditions, is_stopped_by_client, must_keep_running};
 pub use slots::{
     Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_holders,
     slot_key, slot_rank,

@@ -1,6 +1,6 @@
 //! Decides the phase of a task, and whether a fault keeps its slot from running.
 
-use crate::servers::is_missed;
+use crate::clean_exit::{CleanExit, is_missed};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{
@@ -16,8 +16,6 @@ pub(crate) const PROBATION_MIN: Duration = Duration::from_secs(15);
 const PROBATION_MAX: Duration = Duration::from_secs(300);
 /// One end after a longer run is no crash loop.
 const SHORT_RUN: Duration = Duration::from_secs(60);
-/// A service that exits with code 0 and waits this long for its restart is a periodic job.
-const PERIODIC_DELAY: Duration = Duration::from_secs(30);
 /// A normal update or image transfer may give a task an error for this long.
 const ERROR_GRACE: Duration = Duration::from_secs(10);
 /// The planner stops a task and creates its successor at nearly the same time.
@@ -155,7 +153,9 @@ impl Fault {
             _ if !is_desired(task) => (FaultKind::NotRestarted, task),
             TaskState::Failed | TaskState::Rejected => (FaultKind::Restarting, task),
             _ if is_blocked(state, task, now) => (FaultKind::Blocked, task),
-            _ if is_restarting(task, ended, now) => (FaultKind::Restarting, ended.unwrap_or(task)),
+            _ if is_restarting(state, task, ended, now) => {
+                (FaultKind::Restarting, ended.unwrap_or(task))
+            }
             _ if is_slow_start(task, now) && task.status.err.is_empty() => (FaultKind::Slow, task),
             _ => return None,
         };
@@ -194,12 +194,12 @@ fn is_blocked(state: &State, task: &Task, now: Timestamp) -> bool {
 
 /// Whether the task repeats one that ended by itself, and has not yet run twice as long as that
 /// one.
-fn is_restarting(task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool {
+fn is_restarting(state: &State, task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool {
     let ended_at = match ended {
-        // The task is the next run of a periodic job.
+        // The task is the next run of a program that may exit.
         Some(ended)
             if ended.status.state == TaskState::Complete
-                && restart_delay(task, ended) >= PERIODIC_DELAY =>
+                && !CleanExit::of_task(state, ended).is_fault() =>
         {
             None
         }
@@ -224,13 +224,6 @@ fn is_restarting(task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool
         .map_or(Duration::ZERO, |start| ended_at.since(start));
     let may_be_loop = last_run < SHORT_RUN || task.failures.len() > 1;
     may_be_loop && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)
-}
-
-fn restart_delay(task: &Task, ended: &Task) -> Duration {
-    task.delayed_until(ended.updated_at)
-        .or(task.running_since)
-        .unwrap_or(task.updated_at)
-        .since(ended.updated_at)
 }
 
 /// Returns the newest task of each slot that ended by itself and was replaced. The completion of a

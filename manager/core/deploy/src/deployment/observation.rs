@@ -1,21 +1,18 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
 use std::{collections::BTreeMap, time::Duration};
-use swarm_health::{Reason, awaited_conditions, is_stopped_by_client, must_keep_running};
+use swarm_health::{CleanExit, Reason, awaited_conditions, is_stopped_by_client};
 use swarm_planner::{
     ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints,
     replicas,
 };
 use swarm_state::{Node, Service, State, Task};
-use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp};
+use swarm_types::{Availability, NodeId, NodeState, TaskState, Timestamp};
 
 /// A slot with this many failures is in a crash loop.
 const CRASH_LOOP_FAILURES: usize = 3;
 /// Docker's default.
 const MONITOR: Duration = Duration::from_secs(5);
-/// A service with at least this restart delay is periodic, as for a nightly backup. Its tasks are
-/// meant to exit.
-const PERIOD_MIN: Duration = Duration::from_secs(60);
 /// A program that has run this long is a server, whatever its spec says.
 const SERVER_UPTIME_MIN: Duration = Duration::from_secs(600);
 
@@ -116,19 +113,15 @@ impl<'a> Observation<'a> {
     fn add_slot(&mut self, state: &State, tasks: &[&'a Task], since: Timestamp) {
         let is_job = self.service.job.is_some();
         let policy = self.service.current.spec.task_template.restart_policy.as_ref();
-        let delay = Duration::from_nanos(
-            policy.and_then(|policy| policy.delay).unwrap_or(0).unsigned_abs(),
-        );
-        let is_periodic = !is_job && delay >= PERIOD_MIN;
 
-        let service = self.service;
-        let may_exit = || {
-            policy.is_some_and(|policy| policy.condition != RestartCondition::Any)
-                && !must_keep_running(state, service)
-        };
-        let is_complete = |task: &Task| {
-            task.status.state == TaskState::Complete && (is_job || is_periodic || may_exit())
-        };
+        let has_exit = tasks.iter().any(|task| task.status.state == TaskState::Complete);
+        // The rule walks the dependencies of the whole stack, and few slots need it.
+        let clean_exit =
+            if has_exit { Some(CleanExit::of_service(state, self.service)) } else { None };
+        let may_exit = clean_exit.is_some_and(|exit| !exit.is_fault());
+        let is_periodic = clean_exit == Some(CleanExit::EndOfPeriod);
+
+        let is_complete = |task: &Task| task.status.state == TaskState::Complete && may_exit;
         let runs = |task: &Task| {
             !is_job && is_desired(task) && task.is_in_service() && !task.status.has_failed_reload()
         };

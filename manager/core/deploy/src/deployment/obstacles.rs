@@ -5,7 +5,7 @@ use super::{observation::Observation, waiting::has_begun};
 use crate::history::revision_of;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_access::View;
-use swarm_health::slot_holders;
+use swarm_health::{CleanExit, slot_holders};
 use swarm_planner::{is_desired, is_unschedulable, is_up_to_date, replicas};
 use swarm_state::{Service, StackRevision, State, Task};
 use swarm_types::{
@@ -42,6 +42,7 @@ pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> Service
             .collect(),
         dependencies: find_unmet_dependencies(view, service, now),
         rejected_payloads: payloads.filter(is_rejected).map(|id| id.payload.to_string()).collect(),
+        may_exit: Some(!CleanExit::of_service(state, service).is_fault()),
     }
 }
 

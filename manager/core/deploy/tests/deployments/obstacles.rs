@@ -1,5 +1,9 @@
 use crate::world::World;
-use swarm_types::{Availability, NodeState, TaskState};
+use swarm_types::{Availability, NodeState, TaskState, deploy::ServiceObstacles};
+
+fn no_obstacles() -> ServiceObstacles {
+    ServiceObstacles { may_exit: Some(false), ..ServiceObstacles::default() }
+}
 
 /// Returns the messages that fail a command on `web`.
 fn failures(world: &World) -> String {
@@ -16,7 +20,7 @@ fn failures(world: &World) -> String {
 fn a_dependency_must_work_also_behind_a_migration() {
     let deployed =
         World::deployed("db=1 on-failure; migrate=1 job healthy:db; web=1 completed:migrate");
-    assert_eq!(deployed.obstacles("web"), Default::default());
+    assert_eq!(deployed.obstacles("web"), no_obstacles());
     for (change, expected) in [
         ("db=1 x0", "has no replicas"),
         ("db=bad", "does not run"),
@@ -49,7 +53,7 @@ fn a_starting_dependency_is_awaited() {
     world.run_for(30);
     assert!(world.obstacles("web").dependencies[0].is_starting);
     world.run_for(60);
-    assert_eq!(world.obstacles("web"), Default::default());
+    assert_eq!(world.obstacles("web"), no_obstacles());
 }
 
 #[test]
@@ -58,9 +62,9 @@ fn only_a_required_server_of_the_deployed_spec_counts() {
         "cache=1; off=1 x0; init=brief once; web=1 wanted:cache started:off started:init",
     );
     world.remove("cache");
-    assert_eq!(world.obstacles("web"), Default::default());
+    assert_eq!(world.obstacles("web"), no_obstacles());
     assert!(world.deploy("db=unhealthy once; web=2 healthy:db").starts_with("failed"));
-    assert_eq!(world.obstacles("web"), Default::default());
+    assert_eq!(world.obstacles("web"), no_obstacles());
 }
 
 #[test]

@@ -164,6 +164,21 @@ fn an_exit_with_0_is_a_success_only_for_a_program_that_need_not_run() {
 }
 
 #[test]
+fn a_waiting_command_gets_the_rule_of_the_verdict_for_an_exit_with_0() {
+    for (file, may_exit) in [
+        ("db=brief on-failure; web=1 started:db", true),
+        ("db=brief on-failure; web=1 healthy:db", false),
+    ] {
+        let mut world = World::new();
+
+        let verdict = world.deploy(file);
+
+        assert_eq!(verdict == "succeeded", may_exit, "{file}");
+        assert_eq!(world.obstacles("db").may_exit, Some(may_exit), "{file}");
+    }
+}
+
+#[test]
 fn the_verdict_checks_a_finished_step_again() {
     let mut world = World::deployed("db=1; web=1");
     world.start("db=1; web=2 healthy:db", Service);

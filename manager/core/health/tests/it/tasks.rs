@@ -1,9 +1,9 @@
 //! Tests the check `tasks`, its causes, and the health of a service.
 
 use crate::world::{DAY, START, World, at};
-use swarm_health::{Health, Tally};
+use swarm_health::{CleanExit, Health, Tally};
 use swarm_state::{Object, Service, Task};
-use swarm_types::{TaskState, UpdateState, UpdateStatus};
+use swarm_types::{RestartCondition, TaskState, UpdateState, UpdateStatus};
 
 const OUTAGE: &str = "Error tasks: shop_web runs 0 of 1 task";
 
@@ -84,11 +84,37 @@ fn a_final_exit_with_zero_is_a_fault_only_for_a_server() {
         let mut world = World::new();
         let web = world.add_service("shop_web", |spec| {
             spec.labels.insert(label.into(), "a.test".into());
+            spec.task_template.restart_policy.get_or_insert_default().condition =
+                RestartCondition::OnFailure;
         });
 
         world.add_task(&web, TaskState::Complete, |task| task.desired_state = TaskState::Shutdown);
 
         assert_eq!(world.report(0), report);
+    }
+}
+
+#[test]
+fn the_meaning_of_an_exit_with_zero_depends_on_the_restart_policy_and_the_clients() {
+    for (condition, delay_seconds, label, expected) in [
+        (RestartCondition::Any, 59, "team", CleanExit::Fault),
+        (RestartCondition::Any, 60, "team", CleanExit::EndOfPeriod),
+        (RestartCondition::Any, 60, "swarm.route", CleanExit::EndOfPeriod),
+        (RestartCondition::None, 5, "team", CleanExit::Completion),
+        (RestartCondition::OnFailure, 5, "swarm.route", CleanExit::Fault),
+        (RestartCondition::OnFailure, 60, "swarm.route", CleanExit::Fault),
+    ] {
+        let mut world = World::new();
+        let web = world.add_service("shop_web", |spec| {
+            spec.labels.insert(label.into(), "a.test".into());
+            let policy = spec.task_template.restart_policy.get_or_insert_default();
+            policy.condition = condition;
+            policy.delay = Some(delay_seconds * 1_000_000_000);
+        });
+
+        let meaning = CleanExit::of_service(&world.state, &web);
+
+        assert_eq!(meaning, expected, "{condition} {delay_seconds} {label}");
     }
 }
 

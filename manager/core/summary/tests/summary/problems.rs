@@ -214,9 +214,9 @@ fn only_a_failure_of_a_job_is_a_problem() {
     world.deploy(
         "d",
         "exit",
-        json!({"TaskTemplate": {"RestartPolicy": {"Delay": 40_000_000_000_u64}}}),
+        json!({"TaskTemplate": {"RestartPolicy": {"Delay": 60_000_000_000_u64}}}),
     );
-    assert_eq!(world.run(50), [""]);
+    assert_eq!(world.run(70), [""]);
     assert_eq!(health(&world)[..3], ["complete | 3 | 3", "complete | 2 | 2", "complete | 0 | 1"]);
     world.deploy("a", "crash", json!({"Mode": {"ReplicatedJob": {}}, "TaskTemplate": once}));
     world.run(5);
