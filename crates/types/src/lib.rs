@@ -41,6 +41,7 @@ pub mod read_limit;
 pub mod registries;
 mod responses;
 pub mod standalone;
+pub mod status_text;
 pub mod validate;
 
 pub use api_version::{ApiVersion, InvalidVersion};

@@ -60,6 +60,14 @@ pub fn truncate_status_text(text: &mut String) {
     text.shrink_to_fit();
 }
 
+/// Returns an error as the record of a move or a backup stores it.
+#[must_use]
+pub fn printable(error: &str) -> String {
+    /// A node writes a part of the error.
+    const ERROR_CHARS_MAX: usize = 1000;
+    error.chars().take(ERROR_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

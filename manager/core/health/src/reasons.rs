@@ -5,12 +5,14 @@ use crate::{
     usage::limits,
 };
 use swarm_access::View;
-use swarm_planner::{
-    Filter, SLOW_START, TaskError, is_slow_start, last_awaited_backup, waiting_reason,
-};
+use swarm_planner::{SLOW_START, is_slow_start, last_awaited_backup, waiting_reason};
 use swarm_state::{State, Task};
 use swarm_template::{ellipsis, human};
-use swarm_types::{GenericResource, Resources, TaskSpec, TaskState, Timestamp, access::Right};
+use swarm_types::{
+    GenericResource, Resources, TaskSpec, TaskState, Timestamp,
+    access::Right,
+    status_text::{Filter, TaskError},
+};
 
 const READ_LOG: &str = "Read the log of the task.";
 const CHECK_HEALTH: &str = "Read the log of the task, and check the command of the health check.";
@@ -36,7 +38,9 @@ impl Reason {
     pub fn of(state: &State, task: &Task, now: Timestamp) -> Self {
         let text = &task.status.err;
         let template = state.spec(task.spec).map(|spec| &spec.template);
-        let Some(error) = TaskError::of(task) else { return explain_phase(state, task, now) };
+        let Some(error) = TaskError::of(&task.status) else {
+            return explain_phase(state, task, now);
+        };
 
         let cause = task.status.cause.as_deref();
         let oom_killed = cause.is_some_and(|cause| cause.oom_killed);

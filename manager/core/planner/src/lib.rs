@@ -54,7 +54,6 @@ mod accounting;
 mod dirty_set;
 mod predicates;
 mod slots;
-mod status_text;
 mod waiting;
 
 pub use accounting::affinities::unresolved_affinities;
@@ -113,7 +112,6 @@ pub use specs::constraint::{Constraint, ConstraintError, is_spread_descriptor, p
 pub use specs::defaults::insert_defaults;
 pub use specs::spec_diff::{has_current_spec, is_up_to_date};
 pub use specs::template::PREFERENCES_MAX;
-pub use status_text::{Filter, TaskError, has_failed_update};
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
 pub use volume_moves::moves::{cancel_move, end_copy_pass, start_move};
 pub use volume_moves::recovery::{advance_data_recovery, plan_data_recovery};

@@ -1,12 +1,9 @@
 //! Classifies waiting and restarted tasks for the metrics, the doctor and the web UI.
 
-use crate::{
-    predicates::{ended_by_itself, is_desired},
-    status_text::TaskError,
-};
+use crate::predicates::{ended_by_itself, is_desired};
 use std::time::Duration;
 use swarm_state::Task;
-use swarm_types::{TaskState, Timestamp};
+use swarm_types::{TaskState, Timestamp, status_text::TaskError};
 
 /// A task without an error counts as waiting after this time in one state.
 pub const SLOW_START: Duration = Duration::from_secs(60);
@@ -28,7 +25,7 @@ pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
         return None;
     }
 
-    Some(match TaskError::of(task) {
+    Some(match TaskError::of(&task.status) {
         Some(TaskError::NoNode(filter)) => filter.label(),
         Some(TaskError::Volume) => "volume",
         Some(TaskError::Network) => "network",

@@ -7,9 +7,11 @@ use super::{
     waiting::{DeploymentView, has_failed, is_open},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_planner::{ended_by_itself, has_failed_update};
+use swarm_planner::ended_by_itself;
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
-use swarm_types::{RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase};
+use swarm_types::{
+    RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase, status_text::has_failed_update,
+};
 
 /// Many programs exit until their database accepts connections. A crash loop counts only this long
 /// after the last other service has started.
@@ -165,7 +167,8 @@ impl Judge<'_> {
         step.message = service.update.iter().map(|update| &*update.message).collect();
         step.failed_task = failed
             .max_by_key(|task| {
-                let is_cause = service.update.iter().any(|update| has_failed_update(task, update));
+                let is_cause =
+                    service.update.iter().any(|update| has_failed_update(task.id, update));
                 (is_cause, task.updated_at)
             })
             .map(|task| task.id);

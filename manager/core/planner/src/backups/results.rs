@@ -9,13 +9,13 @@ use super::{
     sources::SourceDrafts,
     steps::{BackupStep, StepAction, VERIFICATION_PARTS},
 };
-use crate::{clock_skew::SKEW_MAX, status_text::printable};
+use crate::clock_skew::SKEW_MAX;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{
     BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables,
     Change, Cluster, Object, Requester, SavedImage, State,
 };
-use swarm_types::Timestamp;
+use swarm_types::{Timestamp, limits::printable};
 
 #[derive(Debug, Clone, Default)]
 pub struct StepOutput {

@@ -8,10 +8,9 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Canary, Change, Object, Service, State, StoredSpec, Task};
-use swarm_types::{Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryPolicy};
-
-/// Begins the message of an automatic rollback.
-pub(crate) const ROLLED_BACK: &str = "canary rolled back";
+use swarm_types::{
+    Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryPolicy, status_text::ROLLED_BACK,
+};
 
 /// Completes `updated`, which is `old` with a new spec. A restart, a new placement and a service
 /// without replicas start no canary.

@@ -16,7 +16,7 @@ mod status;
 
 pub use checks::{CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update};
 pub use commands::promote_canary;
-pub(crate) use commands::{ROLLED_BACK, continue_or_start_canary, roll_back_canary};
+pub(crate) use commands::{continue_or_start_canary, roll_back_canary};
 pub use judge::{CanaryJudge, ProxyReport};
 pub use status::canary_status;
 

@@ -10,7 +10,7 @@ use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     plan::CHANGES_PER_PASS_MAX,
     predicates::{is_live, is_on_node, is_ready},
-    scheduler::filters::{Filter, FilterFailures, PlacementRequest},
+    scheduler::filters::{FilterFailures, PlacementRequest},
     specs::template::Templates,
 };
 use smallvec::SmallVec;
@@ -19,7 +19,9 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{RebalanceMove, Service, State, Task};
-use swarm_types::{NodeId, TaskId, placement::SkippedService, sidecar::is_sidecar};
+use swarm_types::{
+    NodeId, TaskId, placement::SkippedService, sidecar::is_sidecar, status_text::Filter,
+};
 
 /// The moves fit into one batch.
 const STEPS_MAX: usize = CHANGES_PER_PASS_MAX;

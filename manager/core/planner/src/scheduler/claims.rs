@@ -3,20 +3,19 @@
 //! Without a claim, the service that happens to be created first would spread over all nodes and
 //! keep the other from running. Each pass derives the claims anew.
 
-use super::{
-    affinity::has_staying_task,
-    filters::{Filter, PlacementRequest},
-};
+use super::{affinity::has_staying_task, filters::PlacementRequest};
 use crate::{
     accounting::loads::Loads,
     predicates::{is_live, is_unplaced},
     specs::template::Templates,
-    status_text::is_rejected_by,
     volumes::{binding::Binding, mounts::has_anonymous_data, records::VolumeRecords},
 };
 use std::collections::BTreeSet;
 use swarm_state::{State, Task};
-use swarm_types::{NodeId, ServiceId};
+use swarm_types::{
+    NodeId, ServiceId,
+    status_text::{Filter, is_rejected_by},
+};
 
 /// Returns whether the claims have changed.
 pub(crate) fn claim_nodes(
@@ -44,7 +43,9 @@ fn claim_of(
     loads.affinities.rules(service)?;
 
     let is_kept_out = |task: &Task| {
-        is_unplaced(task) && task.node_id.is_none() && is_rejected_by(task, Filter::NeverWith)
+        is_unplaced(task)
+            && task.node_id.is_none()
+            && is_rejected_by(&task.status, Filter::NeverWith)
     };
     let task = state.tasks_of_service(service).find(|task| is_kept_out(task))?;
 

@@ -1,7 +1,6 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
 use super::{affinity, sidecars::SidecarTemplates};
-pub(crate) use crate::status_text::Filter;
 use crate::{
     accounting::{
         devices::{DeviceShortage, claim_devices},
@@ -9,13 +8,14 @@ use crate::{
     },
     predicates::is_ready,
     specs::template::Template,
-    status_text::{FILTERS, NO_NODE},
 };
 use std::{collections::BTreeSet, net::IpAddr};
 use swarm_state::{Node, State};
 use swarm_types::{
-    GenericResource, NetworkId, NodeId, Platform, ServiceId, host_access::HostSettings,
+    GenericResource, NetworkId, NodeId, Platform, ServiceId,
+    host_access::HostSettings,
     sidecar::is_sidecar,
+    status_text::{FILTERS, Filter, NO_NODE},
 };
 
 /// The requirements of a group of identical tasks.
@@ -251,50 +251,10 @@ impl FilterFailures {
     }
 }
 
-impl Filter {
-    /// Names the filter in the metrics.
-    pub(crate) fn label(self) -> &'static str {
-        match self {
-            Self::Ready => "no_ready_node",
-            Self::Resource => "resources",
-            Self::Plugin => "plugin",
-            Self::Constraint => "constraint",
-            Self::Platform => "platform",
-            Self::DiskFull => "disk_full",
-            Self::CdiEngine | Self::MissingDevice | Self::DeviceInUse => "device",
-            Self::OutdatedAgent | Self::HostAddress | Self::HostPort => "host_port",
-            Self::MaxReplicas => "max_replicas",
-            Self::With => "with",
-            Self::NeverWith => "never_with",
-        }
-    }
-
-    /// Says why one node is rejected.
-    pub(super) fn describe(self) -> &'static str {
-        match self {
-            Self::With => "must run with a service that is missing there",
-            Self::NeverWith => "must never run with a service that is present there",
-            _ => self.phrase(),
-        }
-    }
-
-    fn explain(self, count: u32, partners: &str, rivals: &str) -> String {
-        let phrase = self.phrase();
-        let nodes = if count == 1 { "node" } else { "nodes" };
-        match self {
-            Self::Ready => format!("{count} {nodes} {phrase}"),
-            Self::MaxReplicas => phrase.to_owned(),
-            Self::With => format!("{phrase} {partners}, missing on {count} {nodes}"),
-            Self::NeverWith => format!("{phrase} {rivals}, present on {count} {nodes}"),
-            _ => format!("{phrase} on {count} {nodes}"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::TaskError;
+    use swarm_types::status_text::TaskError;
 
     #[test]
     fn reasons_use_dockers_texts_and_are_sorted_by_frequency() {

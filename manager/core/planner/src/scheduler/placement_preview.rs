@@ -5,7 +5,7 @@ use super::{
     NodeSource,
     affinity::placement_order,
     claims::node_to_claim,
-    filters::{Filter, FilterFailures, PlacementRequest},
+    filters::{FilterFailures, PlacementRequest},
     volumes::choose_node,
 };
 use crate::{
@@ -26,7 +26,10 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Node, Service, State, Task};
-use swarm_types::{NodeId, ServiceId, TaskId, TaskState, claims::DataClaim, sidecar::is_sidecar};
+use swarm_types::{
+    NodeId, ServiceId, TaskId, TaskState, claims::DataClaim, sidecar::is_sidecar,
+    status_text::Filter,
+};
 
 /// Bounds the time of a preview. Further tasks count as fitting.
 const PLACEMENTS_MAX: usize = 20_000;

@@ -1,17 +1,19 @@
 //! Records by how much a pending task misses the node that comes closest to its reservations.
 
-use super::filters::{Filter, PlacementRequest};
+use super::filters::PlacementRequest;
 use crate::{
     accounting::loads::NodeLoad,
     plan::{CHANGES_PER_PASS_MAX, Progress},
     planning_pass::PlanningPass,
     specs::template::GenericRequest,
-    status_text::is_rejected_by,
     volumes::binding::Binding,
 };
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::Task;
-use swarm_types::{GenericResource, Resources, ServiceId, TaskCause};
+use swarm_types::{
+    GenericResource, Resources, ServiceId, TaskCause,
+    status_text::{Filter, is_rejected_by},
+};
 
 /// A shortage may change with every other task. It causes a write of its own at most this often.
 const SHORTAGE_PERIOD: Duration = Duration::from_secs(30);
@@ -25,7 +27,7 @@ pub(super) fn record_shortages(
     let mut shortages = BTreeMap::new();
     for (key, task) in pass.unplaced(service) {
         let mut shortage = Resources::default();
-        if is_rejected_by(&task, Filter::Resource) {
+        if is_rejected_by(&task.status, Filter::Resource) {
             let binding = pass.volumes.binding(&task, pass.templates);
             let group = (task.spec, task.node_id, binding.home());
             shortage.clone_from(shortages.entry(group).or_insert_with(|| {

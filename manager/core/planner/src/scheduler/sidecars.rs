@@ -1,6 +1,6 @@
 //! Adds the requirements of its sidecars to those of a task.
 
-use super::filters::{Filter, PlacementRequest};
+use super::filters::PlacementRequest;
 use crate::{
     accounting::loads::{Loads, NodeLoad},
     sidecars::sidecars_of,
@@ -8,7 +8,7 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_state::{Node, State, Task};
-use swarm_types::ServiceId;
+use swarm_types::{ServiceId, status_text::Filter};
 
 #[derive(Debug, Clone)]
 pub(crate) struct SidecarTemplates<'a> {

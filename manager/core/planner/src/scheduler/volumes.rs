@@ -2,7 +2,7 @@
 
 use super::{
     ASSIGNED, Group, NodeSource, assign, failing_nodes,
-    filters::{Filter, FilterFailures, PlacementRequest},
+    filters::{FilterFailures, PlacementRequest},
     keep_pending,
     rank::NodeChoice,
 };
@@ -23,7 +23,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{Node, State, Task};
-use swarm_types::{NodeId, ServiceId, TaskId, TaskState, claims::DataClaim};
+use swarm_types::{NodeId, ServiceId, TaskId, TaskState, claims::DataClaim, status_text::Filter};
 
 /// Returns the tasks that no volume binds. The others are placed one by one, because each placement
 /// may bind the next task.

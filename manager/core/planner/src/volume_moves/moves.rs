@@ -9,7 +9,6 @@ use crate::{
     backups::follow_data,
     predicates::{is_live, is_ready},
     scheduler::volumes::TargetCheck,
-    status_text::printable,
     volumes::{
         commands::{VolumeError, idle_volume, require_no_sibling, select_copy, transfer_slots},
         mounts::{group_users, slot_data},
@@ -20,7 +19,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Change, CopyState, Node, Object, State, Task, VolumeCopy, VolumeMove};
 use swarm_types::{
     IdSource, NodeId, NodeState, TaskId, Timestamp, Version, VolumeMoveId, claims::is_bind_path,
-    volumes::MovePhase,
+    limits::printable, volumes::MovePhase,
 };
 
 /// Each move passes its data through the leader. A further one is refused.

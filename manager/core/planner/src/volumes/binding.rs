@@ -26,8 +26,6 @@ use swarm_types::{
     volumes::{MovePhase, VolumeWriters, sticky_label, writers_label},
 };
 
-/// Starts the error of every task that waits because of a volume.
-pub(crate) const REASON_PREFIX: &str = "volume ";
 /// An error names at most this many nodes.
 const NAMED_NODES_MAX: usize = 5;
 

@@ -14,14 +14,14 @@ use crate::{
     sidecars::sidecar_tasks,
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
-    status_text::printable,
     volume_moves::{moves::require_no_global_user, restore_outcome::fail_restore},
     volumes::mounts::{group_users, mounting_tasks, replaces_used_copy, slot_data},
 };
 use std::{sync::Arc, time::Duration};
 use swarm_state::{RestoreKind, Task, Volume, VolumeMove};
 use swarm_types::{
-    NodeId, ServiceId, TaskState, Timestamp, claims::is_bind_path, volumes::MovePhase,
+    NodeId, ServiceId, TaskState, Timestamp, claims::is_bind_path, limits::printable,
+    volumes::MovePhase,
 };
 
 /// A successor may need another one on its node first, for an affinity.

@@ -14,10 +14,12 @@ use crate::{
     rollbacks::rollback_versions,
     slots::SlotKey,
     specs::admission::SpecAdmission,
-    status_text::is_canary_rollback,
 };
 use swarm_state::{Rollout, Service, State, StoredSpec, Task};
-use swarm_types::{FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
+use swarm_types::{
+    FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version,
+    status_text::is_canary_rollback,
+};
 
 /// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if
 /// too many have failed.

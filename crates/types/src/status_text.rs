@@ -4,12 +4,15 @@
 //! The texts are a stored format: Docker's clients match them, dockerd writes some of them, and
 //! 0.1.0 has stored nothing else.
 
-use crate::{canary::ROLLED_BACK, predicates::is_unschedulable, volumes::binding::REASON_PREFIX};
-use swarm_state::Task;
-use swarm_types::{TaskStatus, UpdateStatus};
+use crate::{TaskId, TaskState, TaskStatus, UpdateStatus};
 
-/// The filters in the order of evaluation. A rejected node counts only for the first filter that
-/// fails.
+/// Begins the error of every task that waits because of a volume.
+const VOLUME_PREFIX: &str = "volume ";
+/// Begins the message of the automatic rollback of a canary.
+pub const ROLLED_BACK: &str = "canary rolled back";
+
+/// The scheduler's filters in the order of evaluation. A rejected node counts only for the first
+/// filter that fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
     Ready,
@@ -29,7 +32,7 @@ pub enum Filter {
     NeverWith,
 }
 
-pub(crate) const FILTERS: [Filter; 15] = [
+pub const FILTERS: [Filter; 15] = [
     Filter::Ready,
     Filter::Resource,
     Filter::Plugin,
@@ -47,10 +50,49 @@ pub(crate) const FILTERS: [Filter; 15] = [
     Filter::NeverWith,
 ];
 
-pub(crate) const NO_NODE: &str = "no suitable node";
+pub const NO_NODE: &str = "no suitable node";
 
 impl Filter {
-    pub(crate) fn phrase(self) -> &'static str {
+    /// Names the filter in the metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Ready => "no_ready_node",
+            Self::Resource => "resources",
+            Self::Plugin => "plugin",
+            Self::Constraint => "constraint",
+            Self::Platform => "platform",
+            Self::DiskFull => "disk_full",
+            Self::CdiEngine | Self::MissingDevice | Self::DeviceInUse => "device",
+            Self::OutdatedAgent | Self::HostAddress | Self::HostPort => "host_port",
+            Self::MaxReplicas => "max_replicas",
+            Self::With => "with",
+            Self::NeverWith => "never_with",
+        }
+    }
+
+    /// Says why one node is rejected.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::With => "must run with a service that is missing there",
+            Self::NeverWith => "must never run with a service that is present there",
+            _ => self.phrase(),
+        }
+    }
+
+    /// Says why `count` nodes are rejected. The names are those of the services in the rules.
+    pub fn explain(self, count: u32, partners: &str, rivals: &str) -> String {
+        let phrase = self.phrase();
+        let nodes = if count == 1 { "node" } else { "nodes" };
+        match self {
+            Self::Ready => format!("{count} {nodes} {phrase}"),
+            Self::MaxReplicas => phrase.to_owned(),
+            Self::With => format!("{phrase} {partners}, missing on {count} {nodes}"),
+            Self::NeverWith => format!("{phrase} {rivals}, present on {count} {nodes}"),
+            _ => format!("{phrase} on {count} {nodes}"),
+        }
+    }
+
+    fn phrase(self) -> &'static str {
         match self {
             Self::Ready => "not available for new tasks",
             Self::Resource => "insufficient resources",
@@ -104,11 +146,11 @@ pub enum TaskError<'a> {
 impl<'a> TaskError<'a> {
     /// Returns `None` for a task without an error.
     #[must_use]
-    pub fn of(task: &'a Task) -> Option<Self> {
-        let text = task.status.err.as_str();
+    pub fn of(status: &'a TaskStatus) -> Option<Self> {
+        let text = status.err.as_str();
         if text.is_empty() {
             None
-        } else if is_unschedulable(task) {
+        } else if status.state < TaskState::Assigned {
             Some(Self::parse_pending(text))
         } else {
             Some(Self::parse_failure(text))
@@ -116,9 +158,9 @@ impl<'a> TaskError<'a> {
     }
 
     /// Only the allocator and the scheduler keep a task pending.
-    pub(crate) fn parse_pending(text: &str) -> Self {
+    pub fn parse_pending(text: &str) -> Self {
         let Some(reasons) = text.strip_prefix(NO_NODE) else {
-            return if text.starts_with(REASON_PREFIX) { Self::Volume } else { Self::Network };
+            return if text.starts_with(VOLUME_PREFIX) { Self::Volume } else { Self::Network };
         };
 
         let found =
@@ -156,22 +198,16 @@ impl<'a> TaskError<'a> {
 }
 
 /// Whether this filter has rejected any node.
-pub(crate) fn is_rejected_by(task: &Task, filter: Filter) -> bool {
-    task.status.err.contains(filter.phrase())
+pub fn is_rejected_by(status: &TaskStatus, filter: Filter) -> bool {
+    status.err.contains(filter.phrase())
 }
 
 /// Whether this task has paused the update, or has started its rollback.
 #[must_use]
-pub fn has_failed_update(task: &Task, update: &UpdateStatus) -> bool {
-    update.message.contains(task.id.as_str())
+pub fn has_failed_update(task: TaskId, update: &UpdateStatus) -> bool {
+    update.message.contains(task.as_str())
 }
 
-pub(crate) fn is_canary_rollback(update: &UpdateStatus) -> bool {
+pub fn is_canary_rollback(update: &UpdateStatus) -> bool {
     update.message.starts_with(ROLLED_BACK)
-}
-
-pub(crate) fn printable(error: &str) -> String {
-    /// A node writes a part of the error.
-    const ERROR_CHARS_MAX: usize = 1000;
-    error.chars().take(ERROR_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
