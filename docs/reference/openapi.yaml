@@ -4002,6 +4002,9 @@ components:
         Key:
           description: The key of the problem in the web UI and in the metrics. Only the leader sets it, like the start of the problem.
           type: string
+        ManagerAddr:
+          description: The address that a failed check `manager-path` could not reach.
+          type: string
         Message:
           description: What the check observed.
           type: string

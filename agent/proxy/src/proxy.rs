@@ -132,7 +132,7 @@ impl Proxy {
             let refusing = route
                 .all_backends()
                 .filter(|backend| self.upstream.tasks.is_refusing(*backend, now));
-            refusals.extend(refusing.map(|backend| route.describe_refusal(backend)));
+            refusals.extend(refusing.map(|backend| route.refusal(backend).describe()));
         }
 
         let config_problems =

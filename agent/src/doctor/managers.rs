@@ -83,24 +83,29 @@ impl ManagerChecks {
     }
 
     async fn check_port(&self, addr: &str) -> Finding {
-        const CHECK: &str = "manager-path";
+        const CHECK: &str = Finding::MANAGER_PATH;
+        const TLS_ADVICE: &str =
+            "Check the clocks, the MTU, and that this address belongs to a manager of this swarm";
+
         let connected = timeout(REQUEST_TIMEOUT, self.connect(addr)).await;
-        match connected.unwrap_or_else(|_| Err(RpcError::Timeout { addr: addr.to_owned() })) {
-            Ok(_) => Finding::ok(CHECK, format!("the manager at {addr} accepts connections")),
-            Err(error @ (RpcError::Tls { .. } | RpcError::Clock(_))) => Finding::error(
-                CHECK,
-                error.to_string(),
-                "Check the clocks, the MTU, and that this address belongs to a manager of this \
-                 swarm",
-            ),
-            Err(error) => {
+        let connected =
+            connected.unwrap_or_else(|_| Err(RpcError::Timeout { addr: addr.to_owned() }));
+        let Err(error) = connected else {
+            return Finding::ok(CHECK, format!("the manager at {addr} accepts connections"));
+        };
+
+        let advice = match error {
+            // The fault lies with this host, whichever manager it asks.
+            RpcError::Clock(_) => return Finding::error(CHECK, error.to_string(), TLS_ADVICE),
+            RpcError::Tls { .. } => TLS_ADVICE.to_owned(),
+            _ => {
                 let port = addr.rsplit(':').next().unwrap_or(addr);
-                Finding::error(
-                    CHECK,
-                    error.to_string(),
-                    format!("Start that manager, or open TCP {port} to it"),
-                )
+                format!("Start that manager, or open TCP {port} to it")
             }
+        };
+        Finding {
+            manager_addr: addr.to_owned(),
+            ..Finding::error(CHECK, error.to_string(), advice)
         }
     }
 
@@ -150,6 +155,14 @@ fn check_certificate(identity: &NodeIdentity, now: SystemTime) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_managers_recognize_the_clock_fault_that_a_node_reports() {
+        let time = SystemTime::UNIX_EPOCH;
+        let report = swarm_pki::ClockFault::expired(time, time).to_string();
+
+        assert!(swarm_types::status_text::find_clock_fault(&report).is_some(), "{report}");
+    }
 
     #[test]
     fn a_certificate_is_a_warning_once_its_renewal_is_overdue() {

@@ -30,7 +30,7 @@ use std::{
 };
 use swarm_dataplane::Underlay;
 use swarm_protocol::DiagnoseRequest;
-use swarm_types::{Finding, NodeDiagnosis, NodeId, Severity};
+use swarm_types::{Finding, NodeDiagnosis, NodeId, Severity, status_text::without_proxy_prefix};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -311,9 +311,7 @@ impl MemberChecks {
             )],
             problems => problems
                 .iter()
-                .map(|problem| {
-                    Finding::error("proxy", problem.trim_start_matches("proxy: "), ADVICE)
-                })
+                .map(|problem| Finding::error("proxy", without_proxy_prefix(problem), ADVICE))
                 .collect(),
         }
     }

@@ -4,7 +4,7 @@ use http::StatusCode;
 use std::io;
 use swarm_engine::EngineError;
 use swarm_rpc::RpcError;
-use swarm_types::TaskStatus;
+use swarm_types::status_text::WRONG_ARCHITECTURE;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageError {
@@ -39,7 +39,7 @@ pub(crate) enum ImageError {
     #[error(
         "{}the swarm has the image {name} only for {architecture}; constrain the service with \
          node.platform.arch",
-        TaskStatus::WRONG_ARCHITECTURE
+        WRONG_ARCHITECTURE
     )]
     OtherArchitecture { name: String, architecture: String },
     #[error("the description of the image is invalid")]

@@ -50,7 +50,6 @@ pub(crate) use avoidance::AvoidedPeers;
 pub use config::{MemberConfig, NetworkConfig};
 pub use dataplane_loop::NetworkStatus;
 pub(crate) use dns::standby::{AGENT_LOCK, DNS_STANDBY};
-pub(crate) use driver::NETWORK_UNAVAILABLE;
 pub(crate) use driver::standby::DRIVER_STANDBY;
 pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub(crate) use host_ports::assign_host_ports;

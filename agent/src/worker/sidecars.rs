@@ -13,9 +13,7 @@ use super::{
 use crate::executor::Phase;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_protocol::{AssignedTask, SharedSpec};
-use swarm_types::{TaskState, limits::truncate_status_text};
-
-const WAITING: &str = "waiting for its sidecars";
+use swarm_types::{TaskState, limits::truncate_status_text, status_text::WAITING_FOR_SIDECARS};
 
 /// The role of a task, with the state of the other side.
 #[derive(Debug, Clone, PartialEq)]
@@ -54,13 +52,13 @@ impl PrimaryState {
 
         // Without the message the record may be new, and lack the process of a running container.
         let has_stopped =
-            goal >= TaskGoal::Stopped && pid.is_none() && record.status.message == WAITING;
+            goal >= TaskGoal::Stopped && pid.is_none() && record.status.is_waiting_for_sidecars();
         let has_ended = record.status.state.is_terminal() || has_stopped;
 
         // A starting primary waits for its sidecars only once it is healthy.
         let state = record.status.state;
         let is_healthy = state == TaskState::Running
-            || state == TaskState::Starting && record.status.message == WAITING;
+            || state == TaskState::Starting && record.status.is_waiting_for_sidecars();
 
         Self {
             template: if record.container.is_some() { template.cloned() } else { None },
@@ -185,12 +183,12 @@ fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarSt
         _ => 0,
     };
     // The sidecars learn of the container and of its process from the record.
-    let is_recorded = status.message == WAITING
+    let is_recorded = status.is_waiting_for_sidecars()
         && status.err == err
         && status.container_status.as_ref().is_none_or(|container| container.pid == pid);
     if is_recorded || status.state.is_terminal() {
         return Action::Wait;
     }
 
-    Action::Transition(Transition { state: status.state, message: Some(WAITING), err })
+    Action::Transition(Transition { state: status.state, message: Some(WAITING_FOR_SIDECARS), err })
 }

@@ -42,11 +42,10 @@ pub struct CommandStream {
 }
 
 impl CommandStream {
-    /// `describe_failure` builds the error message from the exit status and the end of standard
-    /// error.
-    pub fn spawn(
+    /// `describe_failure` builds the error from the exit status and the end of standard error.
+    pub fn spawn<E: Into<Box<dyn std::error::Error + Send + Sync>> + 'static>(
         command: &mut Command,
-        describe_failure: impl FnOnce(ExitStatus, &str) -> String + Send + 'static,
+        describe_failure: impl FnOnce(ExitStatus, &str) -> E + Send + 'static,
     ) -> io::Result<Self> {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;

@@ -27,7 +27,6 @@ const PRELUDE: &str = "set -eu; umask 022; cd /; export LC_ALL=C \
 /// continue it after Ctrl-Z.
 const RUN_AND_REMOVE: &str =
     r#"trap '' TSTP; trap 'exit 130' INT; trap : HUP PIPE TERM; trap 'rm -rf "$0"' EXIT; "$@""#;
-const INTERRUPTED: &str = "the login was interrupted";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Includes the time that the operator needs for a prompt.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -108,7 +107,9 @@ impl Shell {
         match (loan, &login) {
             (Some(loan), Ok(_)) => loan.finish(),
             // Ctrl-C at a prompt has reached only ssh.
-            (Some(loan), Err(error)) if error.to_string() == INTERRUPTED => {
+            (Some(loan), Err(error))
+                if error.get_ref().is_some_and(|cause| cause.is::<LoginInterrupted>()) =>
+            {
                 drop(loan);
                 kill_current_process_group(Signal::INT)?;
             }
@@ -194,23 +195,26 @@ pub(crate) async fn with_timeout<T>(
     tokio::time::timeout(timeout, step).await.map_err(expired)?
 }
 
-fn describe_failure(status: ExitStatus, stderr: &str) -> String {
+#[derive(Debug, thiserror::Error)]
+#[error("the login was interrupted")]
+struct LoginInterrupted;
+
+fn describe_failure(status: ExitStatus, stderr: &str) -> Box<dyn std::error::Error + Send + Sync> {
     let is_ssh_failure = status.code() == Some(255);
     match stderr.split_once(MARKER).map(|(_, output)| output.trim()) {
         Some("") if is_ssh_failure => "the ssh connection was lost".into(),
-        Some("") => format!("a script failed ({status})"),
+        Some("") => format!("a script failed ({status})").into(),
         Some(output) => output.into(),
         // Without the marker, the script has not started.
-        None if status.code() == Some(130) => INTERRUPTED.into(),
+        None if status.code() == Some(130) => LoginInterrupted.into(),
         None => match stderr.trim().lines().last() {
-            Some(line) if !is_ssh_failure && line.contains("sudo") => {
-                format!(
-                    "cannot become root ({line}); log in as root, or allow this user sudo \
+            Some(line) if !is_ssh_failure && line.contains("sudo") => format!(
+                "cannot become root ({line}); log in as root, or allow this user sudo \
                      without a password"
-                )
-            }
+            )
+            .into(),
             Some(_) => stderr.trim().into(),
-            None => format!("the login does not provide a shell ({status})"),
+            None => format!("the login does not provide a shell ({status})").into(),
         },
     }
 }

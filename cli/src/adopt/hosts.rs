@@ -7,7 +7,7 @@ use crate::cli::decode;
 use crate::error::{CliError, CliResult};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{net::IpAddr, time::Duration};
-use swarm_client::Client;
+use swarm_client::{Client, ClientError, ConnectError};
 use swarm_hosts::{Destination, Host, for_each_host};
 use swarm_types::{LocalNodeState, Node, NodeId, NodeState, Role, SwarmInfo};
 use tokio::time::timeout;
@@ -65,11 +65,9 @@ impl SwarmHosts {
     /// Connects to all current nodes. `known` supplies the destinations of an earlier run.
     pub(super) async fn connect(flags: &SshFlags, known: &[HostRecord]) -> CliResult<Self> {
         let local = Host::local();
-        let info: EngineInfo = read(local.engine(), "/info").await.map_err(|error| {
-            // The client's own message names the agent.
-            CliError::new(error.to_string().replace("swarm-agent", "docker"))
-                .context("`swarm adopt` needs the dockerd of this host")
-        })?;
+        let info: EngineInfo = read_with(local.engine(), "/info", describe_engine_error)
+            .await
+            .map_err(|error| error.context("`swarm adopt` needs the dockerd of this host"))?;
 
         if info.swarm.local_node_state == LocalNodeState::Locked {
             return Err("Docker's manager on this host is locked; run `docker swarm unlock`".into());
@@ -198,8 +196,31 @@ pub(super) async fn on_each<'a, T>(
 
 /// Sends a `GET` with a timeout.
 pub(super) async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> CliResult<T> {
+    read_with(client, path, CliError::from).await
+}
+
+async fn read_with<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    describe_error: fn(ClientError) -> CliError,
+) -> CliResult<T> {
     let body = timeout(READ_TIMEOUT, async { client.get(path).send().await?.bytes().await }).await;
-    decode(&body.map_err(|_| format!("no response to GET {path}"))??)
+    let body = body.map_err(|_| format!("no response to GET {path}"))?;
+    decode(&body.map_err(describe_error)?)
+}
+
+/// The client's own messages name the agent.
+fn describe_engine_error(error: ClientError) -> CliError {
+    match error {
+        ClientError::Connect(ConnectError::Unreachable { endpoint, .. }) => CliError::new(format!(
+            "Cannot connect to docker at {endpoint}. Is docker running? Check `systemctl status \
+             docker`."
+        )),
+        ClientError::Connect(ConnectError::Permission { endpoint, source }) => CliError::new(
+            format!("permission denied while trying to connect to docker at {endpoint}: {source}"),
+        ),
+        error => error.into(),
+    }
 }
 
 fn collect<T>(results: impl IntoIterator<Item = CliResult<T>>) -> CliResult<Vec<T>> {

@@ -3,11 +3,10 @@
 use super::spec::route_entries;
 use crate::render::lines::LineWriter;
 use crate::render::list::ago;
-use crate::wording::reword_update_message;
 use swarm_template::{duration, human};
 use swarm_types::{
     ContainerSpec, HealthConfig, Limits, Mount, Resources, Service, TaskSpec, Timestamp,
-    UpdateConfig, UpdateState, UpdateStatus,
+    UpdateConfig, UpdateState, UpdateStatus, status_text::reword_update_message,
 };
 
 const NANO: f64 = 1e9;

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use swarm_client::paths;
 use swarm_compose::{
-    ComposeError, Dialect, LoadOptions, NAMESPACE_LABEL, Project, Source, Stack, decode_text,
-    find_files, load_from,
+    ComposeError, Dialect, LoadOptions, NAMESPACE_LABEL, Project, ReadError, Source, Stack,
+    decode_text, find_files, load_from,
 };
 use swarm_files::beneath::read_input;
 use swarm_types::access::StackStatus;
@@ -189,13 +189,18 @@ pub(crate) fn load_options(dialect: Dialect) -> LoadOptions<'static> {
 
 /// The loader may ask for a file several times, and a pipe such as `/dev/stdin` yields its content
 /// only once.
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    static CONTENTS: Mutex<BTreeMap<PathBuf, Result<Vec<u8>, String>>> =
+fn read(path: &Path) -> Result<Vec<u8>, ReadError> {
+    static CONTENTS: Mutex<BTreeMap<PathBuf, Result<Vec<u8>, ReadError>>> =
         Mutex::new(BTreeMap::new());
     let mut contents = CONTENTS.lock().expect("reading a file does not panic");
     contents
         .entry(path.to_owned())
-        .or_insert_with(|| read_input(path).map_err(|error| swarm_client::go_reason(&error)))
+        .or_insert_with(|| {
+            read_input(path).map_err(|error| ReadError {
+                kind: error.kind(),
+                reason: swarm_client::go_reason(&error),
+            })
+        })
         .clone()
 }
 

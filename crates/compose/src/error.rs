@@ -35,6 +35,9 @@ pub enum ComposeError {
     Forbidden { keys: Vec<String> },
     #[error("service {service}: {reason}")]
     Service { service: String, reason: String },
+    /// `kind` is `network`, `volume`, `secret` or `config`.
+    #[error("service {service}: undefined {kind} {name:?}")]
+    Undefined { service: String, kind: &'static str, name: String },
     #[error(
         "service {service}: port {port} would be open to other hosts, because a swarm publishes \
          on all addresses; remove the port, which the services on its networks do not need, or \
@@ -55,6 +58,10 @@ pub enum ComposeError {
 impl ComposeError {
     pub(crate) fn invalid(path: &str, reason: impl Into<String>) -> Self {
         Self::Invalid { path: path.to_owned(), reason: reason.into() }
+    }
+
+    pub(crate) fn undefined(service: &str, kind: &'static str, name: &str) -> Self {
+        Self::Undefined { service: service.to_owned(), kind, name: name.to_owned() }
     }
 
     pub(crate) fn service(service: &str, reason: impl Into<String>) -> Self {

@@ -43,7 +43,7 @@ pub use decode::decode_text;
 pub use dialect::Dialect;
 pub use error::ComposeError;
 pub use load::{LoadError, Source, find_files, load, load_from, parse_yaml, read_variable};
-pub use options::{LoadOptions, Lookup, ReadFile};
+pub use options::{LoadOptions, Lookup, ReadError, ReadFile};
 pub use project::{Project, clean_path};
 pub use stack::{
     Build, Dockerfile, IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, ServiceBuild, Stack,

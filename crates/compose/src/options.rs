@@ -2,13 +2,13 @@
 
 use crate::dialect::Dialect;
 use crate::work_budget::Budget;
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// Looks up an environment variable.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Reads a file. The error is a message for the user, in the words of the operating system.
-pub type ReadFile<'a> = &'a dyn Fn(&Path) -> Result<Vec<u8>, String>;
+pub type ReadFile<'a> = &'a dyn Fn(&Path) -> Result<Vec<u8>, ReadError>;
 
 #[derive(Clone, Copy)]
 pub struct LoadOptions<'a> {
@@ -22,13 +22,22 @@ pub struct LoadOptions<'a> {
     pub budget: Budget<'a>,
 }
 
-/// The error of an upload for a missing file.
-pub(crate) const FILE_NOT_SENT: &str = "the file was not sent with the stack file";
+/// The error of [`ReadFile`].
+#[derive(Debug, Clone)]
+pub struct ReadError {
+    pub kind: ErrorKind,
+    /// A message for the user, in the words of the operating system.
+    pub reason: String,
+}
 
-/// Classifies an error of [`ReadFile`]. A folder counts as missing, because some projects keep
-/// Python's packages in `.env`.
-pub(crate) fn is_missing_file(reason: &str) -> bool {
-    ["no such file", "is a directory", FILE_NOT_SENT]
-        .iter()
-        .any(|start| reason.to_lowercase().starts_with(start))
+impl ReadError {
+    #[must_use]
+    pub fn not_found(reason: &str) -> Self {
+        Self { kind: ErrorKind::NotFound, reason: reason.to_owned() }
+    }
+
+    /// A folder counts as missing, because some projects keep Python's packages in `.env`.
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self.kind, ErrorKind::NotFound | ErrorKind::IsADirectory)
+    }
 }

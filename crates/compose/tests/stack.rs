@@ -1,7 +1,7 @@
 //! Tests the conversion of complete compose files into stacks.
 
 use std::path::{Path, PathBuf};
-use swarm_compose::{LoadOptions, Source, Stack, load};
+use swarm_compose::{LoadOptions, ReadError, Source, Stack, load};
 
 const FILES: &[(&str, &str)] = &[
     ("/app/web.env", "# a comment\nA=file\nC=\"quoted\"\nHOME\nGONE\n"),
@@ -10,9 +10,12 @@ const FILES: &[(&str, &str)] = &[
     ("/app/part2.yml", "services: {b: {image: x}}"),
 ];
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
+fn read(path: &Path) -> Result<Vec<u8>, ReadError> {
     let name = path.to_string_lossy();
-    let file = FILES.iter().find(|(file, _)| *file == name).ok_or("no such file or directory")?;
+    let file = FILES
+        .iter()
+        .find(|(file, _)| *file == name)
+        .ok_or_else(|| ReadError::not_found("no such file or directory"))?;
     Ok(file.1.as_bytes().to_vec())
 }
 

@@ -35,7 +35,7 @@ enum Evidence {
 
 /// 2026-01-01 as Unix time. No swarm of this implementation is older.
 const FIRST_SWARM: u64 = 1_767_225_600;
-/// The suffix of every [`ClockFault`] message.
+/// The suffix of every [`ClockFault`] message. `status_text.rs` of the crate `types` finds it.
 const ADVICE: &str = ": set the clock";
 
 impl ClockFault {
@@ -70,11 +70,6 @@ impl ClockFault {
 
         let is_due = new.renew_at(0.0) <= now;
         if is_due { Some(Self::differs_from_managers(now, new.signed_at())) } else { None }
-    }
-
-    /// Finds a clock message in a node's status message, which lists the node's problems.
-    pub fn find_in(status_message: &str) -> Option<&str> {
-        status_message.split("; ").find(|problem| problem.ends_with(ADVICE))
     }
 
     /// Formats `time` as a date, and adds the time of day if the date is today on this host.

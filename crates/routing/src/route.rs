@@ -3,7 +3,7 @@
 use crate::{middleware::Middleware, route_encoding::RouteExtension, rule::Rule};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use swarm_types::ServiceId;
+use swarm_types::{ServiceId, status_text::PortRefusal};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -127,20 +127,11 @@ impl Route {
         self.rule_text.clone()
     }
 
-    /// A proxy reports this text in the status of its node, and the managers look for it there.
+    /// A proxy reports this in the status of its node, and the managers look for it there.
     #[must_use]
-    pub fn describe_refusal(&self, backend: Backend) -> String {
+    pub fn refusal(&self, backend: Backend) -> PortRefusal<'_> {
         let uses_tls = self.task_tls.is_some() && self.backends.contains(&backend);
-        let fault = if uses_tls {
-            "accepts TLS with a trusted certificate (see proxy.log)"
-        } else {
-            "listens"
-        };
-
-        format!(
-            "a route of service {} leads to port {}, on which no task {fault}",
-            self.service_name, backend.port
-        )
+        PortRefusal { service: &self.service_name, port: backend.port, uses_tls }
     }
 
     pub(crate) fn guards(&self) -> impl Iterator<Item = &Middleware> {

@@ -168,7 +168,7 @@ impl StatusView<'_> {
         };
         // A closed route states its reason itself.
         let closes = |problem: &Problem, route: &Route| {
-            route.closed.as_ref().is_some_and(|reason| problem.message.contains(reason))
+            route.closed.as_deref() == Some(problem.root_cause())
         };
 
         let describe = |route: &&Route| {
@@ -299,9 +299,8 @@ impl StatusView<'_> {
     }
 
     fn check_port(&self, route: &Route, backend: Backend) -> Option<Finding> {
-        let message = route.describe_refusal(backend);
-        let is_reported = self.node_messages.iter().any(|reported| reported.contains(&message));
-        if !is_reported {
+        let refusal = route.refusal(backend);
+        if !refusal.is_reported_in(self.node_messages.iter().copied()) {
             return None;
         }
 
@@ -310,7 +309,7 @@ impl StatusView<'_> {
         } else {
             "Correct the port, or make the tasks listen on 0.0.0.0"
         };
-        Some(Finding::error(ROUTE_CHECK, message, advice))
+        Some(Finding::error(ROUTE_CHECK, refusal.describe(), advice))
     }
 
     fn describe_certificate(&self, certificate: &Certificate) -> Option<CertificateStatus> {

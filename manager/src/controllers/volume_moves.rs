@@ -25,7 +25,7 @@ use swarm_planner::{
 };
 use swarm_state::{Batch, CopyState, Event, Key, RestoreKind, State, VolumeMove, VolumeRestore};
 use swarm_store::{ProposeError, Store};
-use swarm_types::{Actor, VolumeMoveId, volumes::MovePhase};
+use swarm_types::{Actor, VolumeMoveId, status_text::RESTORE_FAILURE, volumes::MovePhase};
 use tokio::time::{Instant, sleep};
 
 /// The delay after a failed commit or an interrupted copy.
@@ -179,8 +179,7 @@ impl MoveJob {
 
     async fn copy_volumes(&self, moving: &VolumeMove) -> Result<(), String> {
         let is_final = moving.phase == MovePhase::Finishing;
-        let failure =
-            if moving.restore.is_some() { swarm_access::RESTORE_FAILURE } else { "could not copy" };
+        let failure = if moving.restore.is_some() { RESTORE_FAILURE } else { "could not copy" };
 
         let mut interruptions = 0;
         let mut interrupted_at = None;

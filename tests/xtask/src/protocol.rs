@@ -2,11 +2,14 @@
 //! errors by codes.
 
 use crate::source::{RustFile, string_literal};
+use std::collections::BTreeMap;
 
 const PATHS_FILE: &str = "crates/protocol/src/paths.rs";
+/// Reads the texts that are formats, because the last release stores or sends no code for them.
+const STATUS_TEXT_FILE: &str = "crates/types/src/status_text.rs";
 /// Test tools check the texts that users read.
 const TEST_TOOLS: &[&str] = &["benchmarks/", "tests/simulation/", "tests/testkit/", "tests/xtask/"];
-/// Error texts of other programs that have no code. The product may search for these phrases only.
+/// Error texts of other programs that have no code.
 const FOREIGN_PHRASES: &[&str] = &[
     "API version",               // dockerd
     "container name",            // dockerd
@@ -25,9 +28,18 @@ const FOREIGN_PHRASES: &[&str] = &[
     "could not choose an IP address to advertise",
     "could not find the system's IP address",
     "swarm init",
-    // Listings of iptables
-    "-j DROP",
-    "-j MARK",
+    "The swarm does not have a leader",
+    "Manager is being prepared",
+    "rpc error: code = ",
+    r#"connection error: desc = \"transport: Error while dialing "#,
+    // dockerd
+    "page not found",
+    "No such container:",
+    "Error grabbing logs: ",
+    "could not find a network matching network mode",
+    // Registries
+    "authentication required",
+    "incorrect username",
     // dns-update
     "truncated HMACs",
     "TSIG signature record not found",
@@ -35,13 +47,62 @@ const FOREIGN_PHRASES: &[&str] = &[
     "error sending request",
     "not found or not accessible",
     "io error",
-    // PEM
-    "-----BEGIN CERTIFICATE-----",
     // ssh
     "Host key verification failed",
-    // The error of a task in Docker's API, which has no code
-    "dockerexec: unhealthy container",
+    "Permission denied (",
 ];
+/// Phrases that are no errors.
+const OTHER_PHRASES: &[&str] = &[
+    // The output of iptables, nft, ip, busctl, the kernel and dockerd
+    "-P FORWARD DROP",
+    "-A OUTPUT -p udp ",
+    "chain lost_masquerade",
+    "vxlan id ",
+    "b true",
+    "some avg10=",
+    "Pull complete",
+    // PEM
+    "-----BEGIN SEALED PRIVATE KEY-----",
+    "-----END SEALED PRIVATE KEY-----",
+    "PRIVATE KEY-----",
+    // Warnings of the docker CLI, which the Compose loader repeats
+    "Ignoring unsupported",
+    "ignoring IP-address (",
+    // Names and markers
+    "the stack file",
+    "(of another stack)",
+    "Created by swarm host add",
+    " Put this into the stack file before its next deploy.",
+];
+/// The searches in an error that depend on no wording of ours, by the name of their file.
+const HARMLESS_SEARCHES: &[(&str, &str)] = &[
+    // The error is that of dockerd, of Docker's swarm, or of Go's templates.
+    ("driver_check.rs", "error.contains(pattern)"),
+    ("standalone.rs", "error.contains(source)"),
+    ("wait.rs", "error.contains(text)"),
+    ("parser.rs", r#"message.ends_with(" action")"#),
+    // Hides the target of the backups.
+    ("view.rs", "error.contains(address)"),
+    // Avoids printing the name of a host twice.
+    ("hosts.rs", "error.starts_with(format)"),
+];
+const TESTING_METHODS: &[&str] = &["contains", "starts_with", "ends_with"];
+const PARSING_METHODS: &[&str] = &[
+    "eq_ignore_ascii_case",
+    "find",
+    "rfind",
+    "matches",
+    "split",
+    "split_once",
+    "rsplit_once",
+    "strip_prefix",
+    "strip_suffix",
+    "trim_start_matches",
+    "trim_end_matches",
+];
+/// The last word in the name of a variable or a field that holds an error.
+const ERROR_NAMES: &[&str] =
+    &["err", "error", "failure", "message", "problem", "reason", "refusal"];
 /// Files that name a path of the Engine API which is spelled like one of ours.
 const ENGINE_API_PATHS: &[(&str, &str)] = &[
     ("agent/src/gateway/routes.rs", "/session/**"),
@@ -69,17 +130,44 @@ pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
                 violations.push(format!("{}: take {literal} from {PATHS_FILE}", file.path));
             }
         }
-        if !TEST_TOOLS.iter().any(|directory| file.path.starts_with(directory)) {
-            for phrase in searched_phrases(file.without_tests())
-                .filter(|phrase| !FOREIGN_PHRASES.contains(phrase))
+    }
+    violations.extend(check_error_texts(files));
+    violations
+}
+
+fn check_error_texts(files: &[RustFile]) -> Vec<String> {
+    let is_product =
+        |file: &&RustFile| !TEST_TOOLS.iter().any(|directory| file.path.starts_with(directory));
+    let product = files.iter().filter(is_product);
+
+    let mut public = Constants::new();
+    for constant in product.clone().flat_map(list_constants).filter(|constant| constant.is_public) {
+        public.entry(constant.name).or_default().extend(constant.phrases);
+    }
+
+    let mut violations = Vec::new();
+    for file in product.filter(|file| file.path != STATUS_TEXT_FILE) {
+        let tokens = Vec::from_iter(file.without_tests().iter().map(String::as_str));
+        let mut constants = public.clone();
+        constants.extend(list_constants(file).into_iter().map(|own| (own.name, own.phrases)));
+
+        let path = &file.path;
+        let file_name = path.rsplit('/').next().unwrap_or_default();
+        for index in 0..tokens.len() {
+            for phrase in searched_phrases(&tokens, index, &constants) {
+                if !FOREIGN_PHRASES.contains(&phrase) && !OTHER_PHRASES.contains(&phrase) {
+                    violations.push(format!("{path}: match a code instead of the text {phrase:?}"));
+                }
+            }
+            if let Some(search) = search_in_error(&tokens, index, &constants)
+                && !HARMLESS_SEARCHES.contains(&(file_name, search.as_str()))
             {
-                violations.push(format!(
-                    "{}: match an error code instead of the text {phrase:?}",
-                    file.path
-                ));
+                violations.push(format!("{path}: match a code or a field instead of {search}"));
             }
         }
     }
+
+    violations.dedup();
     violations
 }
 
@@ -89,20 +177,129 @@ fn starts_with_path(literal: &str, path: &str) -> bool {
     })
 }
 
-/// Returns the literals of several words that the code searches in a text, directly or through
-/// `[…].iter().any(…)`.
-fn searched_phrases(tokens: &[String]) -> impl Iterator<Item = &str> {
-    let searches = |token: &String| matches!(&**token, "contains" | "starts_with" | "ends_with");
-    tokens.iter().enumerate().skip(2).filter_map(move |(index, token)| {
-        let phrase = string_literal(token).filter(|literal| literal.trim().contains(' '))?;
-        let after_list = tokens[index..]
-            .iter()
-            .skip_while(|token| *token == "," || string_literal(token).is_some());
-        let after_list: Vec<_> = after_list.take(20).collect();
-        let is_in_searched_list = after_list.first().is_some_and(|token| *token == "]")
-            && after_list.into_iter().any(searches);
-        (searches(&tokens[index - 2]) || is_in_searched_list).then_some(phrase)
-    })
+/// The phrases in each constant, by its name.
+type Constants<'a> = BTreeMap<&'a str, Vec<&'a str>>;
+
+/// A constant that holds one text or several.
+struct TextConstant<'a> {
+    name: &'a str,
+    is_public: bool,
+    phrases: Vec<&'a str>,
+}
+
+fn list_constants(file: &RustFile) -> Vec<TextConstant<'_>> {
+    let tokens = file.without_tests();
+
+    let mut constants = Vec::new();
+    for (index, _) in tokens.iter().enumerate().filter(|(_, token)| *token == "const") {
+        let [_, name, colon, rest @ ..] = &tokens[index..] else { continue };
+        let Some(type_end) = rest.iter().position(|token| token == "=") else { continue };
+        if colon != ":" || !rest[..type_end].iter().any(|token| token == "str") {
+            continue;
+        }
+
+        let value = rest[type_end..].iter().take_while(|token| *token != ";");
+        constants.push(TextConstant {
+            name,
+            is_public: tokens[..index].last().is_some_and(|token| token == "pub" || token == ")"),
+            phrases: value.filter_map(|token| as_phrase(token)).collect(),
+        });
+    }
+    constants
+}
+
+/// Returns the content of a literal with several words.
+fn as_phrase(token: &str) -> Option<&str> {
+    let literal = string_literal(token)?;
+    let words = literal.split(' ').filter(|word| word.starts_with(char::is_alphabetic));
+    if words.count() > 1 { Some(literal) } else { None }
+}
+
+/// Returns the phrases that a literal or the name of a constant stands for.
+fn phrases_of<'a>(token: &'a str, constants: &Constants<'a>) -> Vec<&'a str> {
+    constants.get(token).cloned().unwrap_or_else(|| Vec::from_iter(as_phrase(token)))
+}
+
+/// Returns the phrases of the token at `index`, if the code searches or compares a text with them.
+fn searched_phrases<'a>(
+    tokens: &[&'a str],
+    index: usize,
+    constants: &Constants<'a>,
+) -> Vec<&'a str> {
+    let phrases = phrases_of(tokens[index], constants);
+    if phrases.is_empty() {
+        return phrases;
+    }
+
+    let mut before = &tokens[..index];
+    while let [rest @ .., _, ":", ":"]
+    | [rest @ .., "format", "!", "("]
+    | [rest @ .., "Some", "("]
+    | [rest @ .., "&" | "*"] = before
+    {
+        before = rest;
+    }
+    let is_operand = match before {
+        [.., "=" | "!", "="] | [.., "replace" | "replacen", "("] => true,
+        [.., method, "("] => is_search_method(method),
+        _ => false,
+    };
+
+    // The left side of a comparison, or the pattern of a `match`.
+    let after = &tokens[index + 1..];
+    let is_compared = matches!(after, ["=" | "!", "=", ..] | ["=", ">", ..] | ["|", ..]);
+
+    // `["a b", "c d"].iter().any(…)`, or the same with a constant for the list.
+    let is_item = |token: &str| {
+        token == "," || string_literal(token).is_some() || constants.contains_key(token)
+    };
+    let after_list = &after[after.iter().take_while(|token| is_item(token)).count()..];
+    let is_in_searched_list = matches!(after_list, ["]", ..] | [".", "iter" | "into_iter", ..])
+        && after_list.iter().take(20).any(|token| TESTING_METHODS.contains(token));
+
+    if is_operand || is_compared || is_in_searched_list { phrases } else { Vec::new() }
+}
+
+/// Describes the call at `index`, if it searches in an error or for one, and has no phrase as its
+/// argument. An example is `finding.message.contains(addr)`.
+fn search_in_error<'a>(
+    tokens: &[&'a str],
+    index: usize,
+    constants: &Constants<'a>,
+) -> Option<String> {
+    let [".", method, "(", ..] = tokens[index..] else { return None };
+    if !is_search_method(method) {
+        return None;
+    }
+
+    let mut before = &tokens[..index];
+    while let [rest @ .., ".", "as_str" | "to_lowercase" | "to_string" | "trim", "(", ")"] = before
+    {
+        before = rest;
+    }
+    let mut after = &tokens[index + 3..];
+    while let ["&", rest @ ..] | [_, ".", rest @ ..] | [_, ":", ":", rest @ ..] = after {
+        after = rest;
+    }
+    let receiver = *before.last()?;
+    let argument = *after.first()?;
+
+    // Punctuation and `char::is_control` only format a text.
+    let is_wording = match string_literal(argument) {
+        Some(literal) => literal.contains(char::is_alphabetic),
+        None => argument.starts_with(char::is_alphabetic) && !argument.starts_with("is_"),
+    };
+    let concerns_error = ERROR_NAMES.contains(&receiver.rsplit('_').next()?)
+        || matches!(argument, "message" | "reason");
+    if !is_wording || !concerns_error || !phrases_of(argument, constants).is_empty() {
+        return None;
+    }
+
+    Some(format!("{receiver}.{method}({argument})"))
+}
+
+fn is_search_method(name: &str) -> bool {
+    TESTING_METHODS.contains(&name) || PARSING_METHODS.contains(&name)
 }
 
 #[cfg(test)]
@@ -117,6 +314,34 @@ mod tests {
     #[test]
     fn path_literals_are_found() {
         assert_eq!(count(r#"post("/a/b"); post("/a/b?c={c}"); post("/a/bc");"#), 2);
+    }
+
+    #[test]
+    fn each_way_to_match_an_error_is_found() {
+        for code in [
+            r#"const A: &str = "reload failed: "; self.err.starts_with(Self::A)"#,
+            r#"const A: [&str; 1] = ["is full"]; A.iter().any(|words| text.contains(words))"#,
+            r#"const A: &str = "was interrupted"; error.to_string() == A"#,
+            r#"text.split_once(&format!("no task of {name}"))"#,
+            r#"match text { "no leader" => {} }"#,
+            r#"reason.strip_prefix("undefined ")"#,
+            "finding.message.contains(addr)",
+            "reported.contains(&message)",
+        ] {
+            assert_eq!(count(code), 1, "{code}");
+        }
+        assert_eq!(count("message.trim_end_matches('.'); error.contains(char::is_control)"), 0);
+    }
+
+    #[test]
+    fn only_the_owner_may_search_for_its_constant() {
+        let owner = r#"pub const A: &str = "was removed"; text.contains(A)"#;
+        let files = [(STATUS_TEXT_FILE, owner), ("agent/src/a.rs", "text.contains(A)")];
+
+        let violations =
+            check_error_texts(&files.map(|(path, text)| RustFile::parse(path, text).unwrap()));
+
+        assert!(matches!(&violations[..], [only] if only.starts_with("agent/")), "{violations:?}");
     }
 
     #[test]

@@ -17,6 +17,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+use swarm_types::error_chain::chain;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,7 @@ use super::forwarder::Forwarder;
 use super::{identity::TunnelIdentity, tun};
 use crate::desired::TunnelPeer;
 use crate::devices::netns::Netns;
-use crate::error::{Error, chain};
+use crate::error::Error;
 use crate::names::{TUNNEL, tunnel_address};
 use crate::private_key::PrivateKey;
 
@@ -308,7 +309,7 @@ fn handle(tunnel: &mut Option<(TunnelStatus, Forwarder)>, request: Request) -> R
             *tunnel = None;
             match start(&request) {
                 Ok(started) => Response::Running(tunnel.insert(started).0.clone()),
-                Err(error) => Response::Failed(text(&error)),
+                Err(error) => Response::Failed(chain(&error)),
             }
         }
         Request::Status => match tunnel {
@@ -329,11 +330,6 @@ fn handle(tunnel: &mut Option<(TunnelStatus, Forwarder)>, request: Request) -> R
             Response::Idle
         }
     }
-}
-
-fn text(error: &Error) -> String {
-    let what = "tunnel";
-    chain(what, error).trim_start_matches(what).trim_start_matches(": ").to_owned()
 }
 
 fn start(request: &StartRequest) -> Result<(TunnelStatus, Forwarder), Error> {

@@ -5,7 +5,7 @@ use super::{DockerExecutor, container_state::is_task, networks::depends_on};
 use crate::{
     chain,
     executor::{ExecutorError, ExecutorFuture},
-    network::{NETWORK_UNAVAILABLE, StandaloneContainers},
+    network::StandaloneContainers,
 };
 use std::collections::BTreeSet;
 use swarm_engine::{
@@ -15,6 +15,7 @@ use swarm_engine::{
         RestartPolicyNameEnum,
     },
 };
+use swarm_types::status_text::is_network_unavailable;
 
 /// dockerd's error for an adopted container while Docker's network is absent: during a boot, and
 /// while the host leaves Docker's swarm.
@@ -114,7 +115,7 @@ impl DockerExecutor {
                     .filter_map(|mount| mount.source.as_deref())
                     .any(|source| error.contains(source));
                 let lacked_network =
-                    error.contains(NETWORK_UNAVAILABLE) || error.contains(NETWORK_MODE_MISSING);
+                    is_network_unavailable(error) || error.contains(NETWORK_MODE_MISSING);
                 let lacked_driver = self.driver.is_unreachable_in(error);
 
                 (lacked_socket || lacked_network || lacked_driver).then_some(Fault::FailedStart)
@@ -138,6 +139,7 @@ impl DockerExecutor {
 mod tests {
     use super::*;
     use serde_json::json;
+    use swarm_types::status_text::NETWORK_UNAVAILABLE;
 
     #[test]
     fn only_containers_that_the_agent_broke_are_restarted() {

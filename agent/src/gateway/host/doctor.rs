@@ -62,27 +62,24 @@ impl HostApi {
             ManagerView::None | ManagerView::Locked => None,
             ManagerView::NotReady | ManagerView::Ready => self.membership.manager_status().await,
         };
-        let mut findings = match &manager {
+        let of_cluster = match &manager {
             Some(ManagerStatus { has_leader: false, clock_fault: Some(_), .. }) => {
-                vec![Finding::error(
+                Ok(vec![Finding::error(
                     "quorum",
                     "the swarm has no leader",
                     "Fix the findings about the clock and the certificate first",
-                )]
+                )])
             }
-            Some(manager) if !manager.has_leader => {
-                vec![Finding::error("quorum", "the swarm has no leader", QUORUM_ADVICE)]
-            }
-            Some(_) if covers_cluster => {
-                self.fetch_cluster_findings(caller).await.unwrap_or_else(|reason| {
-                    vec![Finding::error(
-                        "quorum",
-                        format!("the leader did not check the cluster: {reason}"),
-                        QUORUM_ADVICE,
-                    )]
-                })
-            }
-            _ => Vec::new(),
+            Some(manager) if !manager.has_leader => Err("the swarm has no leader".to_owned()),
+            Some(_) if covers_cluster => self
+                .fetch_cluster_findings(caller)
+                .await
+                .map_err(|reason| format!("the leader did not check the cluster: {reason}")),
+            _ => Ok(Vec::new()),
+        };
+        let (mut findings, quorum_fault) = match of_cluster {
+            Ok(findings) => (findings, None),
+            Err(fault) => (Vec::new(), Some(fault)),
         };
 
         // The leader has this host's results only if the agent has a session.
@@ -93,7 +90,10 @@ impl HostApi {
             findings.extend(on_this_node(doctor.check_node().await));
         }
 
-        correct_quorum_advice(&mut findings);
+        if let Some(fault) = quorum_fault {
+            let advice = choose_quorum_advice(&findings);
+            findings.insert(0, Finding::error("quorum", fault, advice));
+        }
         findings.extend(on_this_node(check_membership(&view, manager.unwrap_or_default())));
         Ok(reply::json(StatusCode::OK, &findings))
     }
@@ -116,14 +116,10 @@ impl HostApi {
 }
 
 /// `--force-new-cluster` can lose writes, so it is no advice while this manager reaches a majority.
-fn correct_quorum_advice(findings: &mut [Finding]) {
+fn choose_quorum_advice(findings: &[Finding]) -> &'static str {
     let paths = findings.iter().filter(|finding| finding.check == "manager-path");
     let reached = paths.clone().filter(|finding| finding.severity == Severity::Ok).count();
-    if reached > 0 && 2 * reached >= paths.count() {
-        for finding in findings.iter_mut().filter(|finding| finding.advice == QUORUM_ADVICE) {
-            RUNNING_QUORUM_ADVICE.clone_into(&mut finding.advice);
-        }
-    }
+    if reached > 0 && 2 * reached >= paths.count() { RUNNING_QUORUM_ADVICE } else { QUORUM_ADVICE }
 }
 
 fn check_membership(view: &NodeView, manager: ManagerStatus) -> Vec<Finding> {
@@ -160,11 +156,9 @@ mod tests {
         for (reached, unreached, advice) in
             [(1, 1, RUNNING_QUORUM_ADVICE), (0, 2, QUORUM_ADVICE), (1, 2, QUORUM_ADVICE)]
         {
-            let mut findings = vec![Finding::error("quorum", "", QUORUM_ADVICE)];
-            findings.extend(vec![Finding::ok("manager-path", ""); reached]);
+            let mut findings = vec![Finding::ok("manager-path", ""); reached];
             findings.extend(vec![Finding::error("manager-path", "", ""); unreached]);
-            correct_quorum_advice(&mut findings);
-            assert_eq!(findings[0].advice, advice);
+            assert_eq!(choose_quorum_advice(&findings), advice);
         }
     }
 }

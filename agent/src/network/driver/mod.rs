@@ -32,11 +32,8 @@ use std::{
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
+use swarm_types::status_text::NETWORK_UNAVAILABLE;
 use tokio::sync::{mpsc, watch};
-
-/// Prefixes temporary errors. dockerd stores the text with a container that failed to start, and
-/// the agent retries such a container.
-pub(crate) const NETWORK_UNAVAILABLE: &str = "cluster network unavailable";
 
 /// A failed driver call. The text passes through dockerd into the task's status.
 #[derive(Debug, thiserror::Error)]

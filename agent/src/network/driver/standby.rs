@@ -8,7 +8,7 @@
 #![expect(clippy::disallowed_methods, reason = "only root writes these directories")]
 
 use super::{
-    Driver, NETWORK_UNAVAILABLE,
+    Driver,
     protocol::{ACTIVATE, constant_response, serve_call},
     socket::start_standby,
     state::DriverState,
@@ -32,6 +32,7 @@ use std::{
     process::Stdio,
     time::Duration,
 };
+use swarm_types::status_text::NETWORK_UNAVAILABLE;
 use tokio::{net::UnixListener, time::timeout};
 
 /// The last holder of the socket starts it: a stopping agent, or `swarm-agent.socket`.

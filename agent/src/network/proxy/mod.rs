@@ -33,6 +33,7 @@ use swarm_protocol::{
 };
 use swarm_types::{
     Backoff, ProxySpec, ServiceId, canary::CanaryCounts, limits::truncate_status_text,
+    status_text::PROXY_PREFIX,
 };
 use tokio::{
     process::Child,
@@ -321,7 +322,7 @@ impl ProxyLoop {
             .connection
             .iter()
             .flat_map(|connection| &connection.problems)
-            .map(|problem| format!("proxy: {problem}"));
+            .map(|problem| format!("{PROXY_PREFIX}{problem}"));
         let mut problems: Vec<String> = launch_error.chain(reported).take(PROBLEMS_MAX).collect();
         problems.iter_mut().for_each(truncate_status_text);
 

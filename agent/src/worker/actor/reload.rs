@@ -5,7 +5,9 @@
 
 use super::{Actor, LoopState, StepError, now};
 use crate::worker::{record::Transition, step::Observation};
-use swarm_types::{Extensions, SpecId, TaskState, TaskStatus, limits::truncate_status_text};
+use swarm_types::{
+    Extensions, SpecId, TaskState, limits::truncate_status_text, status_text::RELOAD_FAILED,
+};
 
 impl Actor {
     /// A task that is still starting may lack its signal handler, so its reload waits.
@@ -72,8 +74,7 @@ impl Actor {
     }
 
     async fn report_reload(&mut self, error: Option<String>) {
-        let mut err =
-            error.map(|error| format!("{}{error}", TaskStatus::RELOAD_FAILED)).unwrap_or_default();
+        let mut err = error.map(|error| format!("{}{error}", RELOAD_FAILED)).unwrap_or_default();
         truncate_status_text(&mut err);
 
         if err != self.record.status.err {

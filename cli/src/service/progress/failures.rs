@@ -119,16 +119,13 @@ pub(super) fn describe_failure(
     hostname: Option<&str>,
     log: &str,
 ) -> String {
-    let code = task.status.container_status.as_ref().map_or(0, |container| container.exit_code);
     let cause = match (task.status.state, task.status.err.as_str()) {
         (TaskState::Complete, _) => {
             "exit 0; a program that ends by itself needs --mode replicated-job".to_owned()
         }
         (state, "") if !state.is_terminal() => "its node is down or drained".to_owned(),
         (state, "") => state.to_string(),
-        (_, error) => {
-            error.replacen(&format!("task: non-zero exit ({code})"), &format!("exit {code}"), 1)
-        }
+        _ => task.status.short_error(),
     };
     let cause =
         if task.explanation.is_empty() { cause } else { format!("{cause}. {}", task.explanation) };

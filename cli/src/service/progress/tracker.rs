@@ -3,10 +3,12 @@
 use super::slots::{BARS_MAX, is_healthy, is_running, line, representatives};
 use super::{failures::is_updating, job, message::ProgressMessage};
 use crate::error::CliError;
-use crate::wording::reword_update_message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use swarm_types::{RELOAD_LABEL, Service, Task, TaskState, Timestamp, UpdateState};
+use swarm_types::{
+    RELOAD_LABEL, Service, Task, TaskState, Timestamp, UpdateState,
+    status_text::reword_update_message,
+};
 
 /// Default time for which all tasks must keep running before the service counts as converged.
 pub(super) const MONITOR: Duration = Duration::from_secs(5);

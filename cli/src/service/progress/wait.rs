@@ -17,12 +17,12 @@ use crate::service::extensions::schedule::{describe_next_run, read_schedule};
 use crate::service::flags::WaitFlags;
 use crate::service::logs::read_tail;
 use crate::wait::outlast_outage;
-use crate::wording::{reword_update_message, task_in_update_message};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use swarm_types::{
     Node, NodeState, Service, Task, TaskId, UpdateState,
     deploy::{CanaryStatus, ServiceObstacles},
+    status_text::{reword_update_message, task_in_update_message},
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -5,7 +5,6 @@ use super::variables::{PROJECT_NAME_VARIABLE, VariableScope};
 use super::warnings::LoadWarnings;
 use crate::error::Result;
 use crate::node::scalar;
-use crate::options::is_missing_file;
 use crate::work_budget::scan_cost;
 use crate::{LoadOptions, clean_path, decode};
 use std::path::{Path, PathBuf};
@@ -31,8 +30,7 @@ pub fn find_files(working_dir: &Path, options: &LoadOptions<'_>) -> Result<Vec<P
         return Ok(list.split(&separator).map(|file| working_dir.join(file)).collect());
     }
 
-    let exists =
-        |path: &PathBuf| !(options.read)(path).is_err_and(|reason| is_missing_file(&reason));
+    let exists = |path: &PathBuf| !(options.read)(path).is_err_and(|error| error.is_missing());
     let find =
         |dir: &Path, names: [&str; 4]| names.into_iter().map(|name| dir.join(name)).find(exists);
     let files = working_dir.ancestors().find_map(|dir| {

@@ -434,6 +434,7 @@ fn included_paths(entry: &Node<'_>) -> Result<Vec<String>> {
 fn open(source: &Source, path: &str, load_options: &LoadOptions<'_>) -> Result<Source> {
     let full = source.dir.join(path);
     let text = (load_options.read)(&full)
+        .map_err(|error| error.reason)
         .and_then(crate::decode::decode_text)
         .map_err(|reason| ComposeError::Unreadable { path: full.clone(), reason })?;
     let dir = full.parent().unwrap_or(Path::new("")).to_owned();
@@ -470,7 +471,9 @@ mod tests {
         let options = LoadOptions {
             dialect: Default::default(),
             variables,
-            read: &|_| Err(String::new()),
+            read: &|_| {
+                Err(crate::ReadError { kind: std::io::ErrorKind::Other, reason: String::new() })
+            },
             interpolate: true,
             profiles: &[],
             budget: Default::default(),
@@ -488,7 +491,7 @@ mod tests {
             let file = files
                 .iter()
                 .find(|(file, _)| Path::new(file) == path)
-                .ok_or("no such file or directory")?;
+                .ok_or_else(|| crate::ReadError::not_found("no such file or directory"))?;
             Ok(file.1.as_bytes().to_vec())
         };
         let sources: Vec<Source> = files[..take]

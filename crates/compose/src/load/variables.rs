@@ -6,7 +6,6 @@ use super::interpolate::Expansion;
 use super::warnings::LoadWarnings;
 use crate::error::Result;
 use crate::node::scalar;
-use crate::options::is_missing_file;
 use crate::work_budget::VALUE_COST;
 use crate::{ComposeError, Dialect, LoadOptions};
 use serde_norway::{Mapping, Value};
@@ -96,12 +95,12 @@ impl<'a> VariableScope<'a> {
         let result =
             self.files.paths().iter().try_for_each(|path| match (self.options.read)(path) {
                 Ok(bytes) => dot_env.add_file(path, &bytes, &lookup, self.options.budget),
-                Err(reason)
-                    if matches!(self.files, EnvFiles::Default(_)) && is_missing_file(&reason) =>
-                {
+                Err(error) if matches!(self.files, EnvFiles::Default(_)) && error.is_missing() => {
                     Ok(())
                 }
-                Err(reason) => Err(ComposeError::Unreadable { path: path.clone(), reason }),
+                Err(error) => {
+                    Err(ComposeError::Unreadable { path: path.clone(), reason: error.reason })
+                }
             });
         (dot_env, result)
     }

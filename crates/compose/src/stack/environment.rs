@@ -4,7 +4,6 @@
 use super::context::StackContext;
 use crate::error::Result;
 use crate::node::Node;
-use crate::options::is_missing_file;
 use crate::project::resolve_path;
 use crate::{ComposeError, LoadOptions, Lookup, env_file};
 use std::collections::BTreeMap;
@@ -93,8 +92,8 @@ pub(crate) fn read_files(
                 is_raw: file.get("format").is_some(),
                 key_path: file.path,
             }),
-            Err(reason) if !required && is_missing_file(&reason) => {}
-            Err(reason) => return Err(ComposeError::Unreadable { path, reason }),
+            Err(error) if !required && error.is_missing() => {}
+            Err(error) => return Err(ComposeError::Unreadable { path, reason: error.reason }),
         }
     }
     Ok(files)

@@ -195,7 +195,7 @@ fn volume(
     }
 
     let Some(object) = context.object("volumes", &mount.source) else {
-        return Err(ComposeError::service(key, format!("undefined volume {:?}", mount.source)));
+        return Err(ComposeError::undefined(key, "volume", &mount.source));
     };
     context.load_options.budget.charge(|| crate::work_budget::copy_cost(object.value))?;
     object.check_keys(&["name", "driver", "driver_opts", "labels", "external"])?;

@@ -84,7 +84,7 @@ pub(super) fn for_service(
     let mut attachments = Vec::new();
     for (name, settings) in used {
         if name != DEFAULT && context.object("networks", &name).is_none() {
-            return Err(ComposeError::service(key, format!("undefined network {name:?}")));
+            return Err(ComposeError::undefined(key, "network", &name));
         }
 
         let target = context.network_name(&name)?;

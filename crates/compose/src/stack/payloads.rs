@@ -94,7 +94,7 @@ pub(super) fn data(
     if let Some(file) = node.get("file") {
         let path = context.project.path(&file.text()?);
         return (context.load_options.read)(&path)
-            .map_err(|reason| ComposeError::Unreadable { path, reason });
+            .map_err(|error| ComposeError::Unreadable { path, reason: error.reason });
     }
     if let Some(content) = node.get("content") {
         return Ok(content.text()?.into_bytes());
@@ -169,10 +169,7 @@ fn references(
         let text = |key: &str| item.get(key).map(|node| node.text()).transpose();
         let source = text("source")?.ok_or_else(|| item.invalid("must have a source"))?;
         let Some(object) = context.object(kind.section, &source) else {
-            return Err(ComposeError::service(
-                service,
-                format!("undefined {} {source:?}", kind.word),
-            ));
+            return Err(ComposeError::undefined(service, kind.word, &source));
         };
 
         references.push(Reference {
@@ -224,7 +221,7 @@ pub(super) fn configs(
     {
         let key = key.text()?;
         let Some(object) = context.object(CONFIGS.section, &key) else {
-            return Err(ComposeError::service(service, format!("undefined config {key:?}")));
+            return Err(ComposeError::undefined(service, "config", &key));
         };
         let config_name = context.name_of(&key, object)?;
         configs.push(ConfigReference {

@@ -102,12 +102,9 @@ impl LineIndex {
             ComposeError::Circular { service, .. } => {
                 self.find_path(&format!("services.{service}.extends"))
             }
-            ComposeError::Service { service, reason } => {
-                let undefined =
-                    reason.strip_prefix("undefined ").and_then(|rest| rest.split_once(' '));
-                let reference =
-                    undefined.map(|(kind, name)| format!(".{kind}s.{}", name.trim_matches('"')));
-                self.find_path(&format!("services.{service}{}", reference.unwrap_or_default()))
+            ComposeError::Service { service, .. } => self.find_path(&format!("services.{service}")),
+            ComposeError::Undefined { service, kind, name } => {
+                self.find_path(&format!("services.{service}.{kind}s.{name}"))
             }
             ComposeError::HostAddress { service, port } => {
                 let path = format!("services.{service}.ports");

@@ -5,7 +5,7 @@ mod lines;
 
 use crate::error::Result;
 use crate::node::Node;
-use crate::options::FILE_NOT_SENT;
+use crate::options::ReadError;
 use crate::stack::context::external;
 use crate::work_budget::{Budget, VALUE_COST, port_ranges_cost, text_cost};
 use crate::{ComposeError, Dialect, LoadOptions, Project, Source, Stack, clean_path, load};
@@ -13,12 +13,14 @@ use lines::LineIndex;
 use serde_norway::Value;
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use swarm_types::ServiceSpec;
 use swarm_types::deploy::{ConvertRequest, Diagnostic, ObjectKind};
 
 /// The name of the text in messages.
 const FILE_NAME: &str = "the stack file";
+const FILE_NOT_SENT: &str = "the file was not sent with the stack file";
 /// Suffices for several hundred services.
 const COST_MAX: usize = 48 << 20;
 const PATH_BYTES_MAX: usize = 1024;
@@ -98,12 +100,13 @@ impl Upload<'_> {
         };
         let read = |path: &Path| {
             if path.as_os_str().len() > PATH_BYTES_MAX {
-                return Err(FILE_NOT_SENT.to_owned());
+                return Err(ReadError::not_found(FILE_NOT_SENT));
             }
 
-            let data = files.get(&file_key(path)).ok_or(FILE_NOT_SENT)?;
+            let data =
+                files.get(&file_key(path)).ok_or_else(|| ReadError::not_found(FILE_NOT_SENT))?;
             pay(&|| data.len() + data.split(|byte| *byte == b'\n').count() * VALUE_COST)
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| ReadError { kind: ErrorKind::Other, reason: error.to_string() })?;
             Ok(data.to_vec())
         };
         let lookup = |name: &str| {

@@ -3,7 +3,7 @@
 use crate::fields::{Fields, parse_fields};
 use std::fs;
 use std::path::Path;
-use swarm_compose::{Dialect, LoadOptions, Source, find_files, load_from};
+use swarm_compose::{Dialect, LoadOptions, ReadError, Source, find_files, load_from};
 use tempfile::TempDir;
 
 /// The whole environment of the loader and of the tools.
@@ -52,7 +52,10 @@ impl Case {
         let variables = &|name: &str| {
             SHELL.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
         };
-        let read = &|path: &Path| fs::read(path).map_err(|error| error.to_string());
+        let read = &|path: &Path| {
+            fs::read(path)
+                .map_err(|error| ReadError { kind: error.kind(), reason: error.to_string() })
+        };
         let options = LoadOptions {
             dialect,
             variables,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::io;
+use swarm_types::status_text::INVALID_MESSAGE;
 
 pub(super) type Result<T = ()> = std::result::Result<T, VolumeError>;
 
@@ -18,7 +19,7 @@ pub enum VolumeError {
 impl VolumeError {
     #[must_use]
     pub fn unexpected_message() -> Self {
-        refused("a node sent an invalid message")
+        refused(INVALID_MESSAGE)
     }
 
     /// Names the file in a refusal.

@@ -72,7 +72,7 @@ impl ResolvedMiddlewares<'_> {
                 Ok(pool) => Some(pool),
                 Err(reason) => {
                     let reason = owner.disclose(reason);
-                    report.warn(format!("an errors middleware has no effect: {reason}"));
+                    report.warn_of_effect("an errors middleware has no effect", &reason);
                     None
                 }
             };
@@ -142,7 +142,7 @@ impl<'a> MiddlewareIndex<'a> {
             if let MiddlewareDefinition::Unusable(reason) = definition
                 && service.error.is_none()
             {
-                report.warn(format!("the middleware {name} closes its routes: {reason}"));
+                report.warn_of_effect(&format!("the middleware {name} closes its routes"), reason);
             }
 
             let shared = self.by_name.entry(service.qualify(name)).or_insert(SharedMiddleware {

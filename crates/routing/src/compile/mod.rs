@@ -111,6 +111,7 @@ pub fn compile_within<'a>(
         severity: Severity::Warning,
         message,
         routers: BTreeSet::new(),
+        cause: None,
     }));
 
     let mut claims = Claims::default();
@@ -190,10 +191,8 @@ impl<'a> Resolver<'a> {
         if let Some(reason) = &closed
             && closed != report.first_error()
         {
-            report.warn(format!(
-                "the route {} is closed and answers 503: {reason}",
-                router.rule_text
-            ));
+            let effect = format!("the route {} is closed and answers 503", router.rule_text);
+            report.warn_of_effect(&effect, reason);
         }
 
         let (pool, middlewares) = resolved.unwrap_or_default();

@@ -26,6 +26,7 @@ impl RouteSet {
                 routers,
                 severity: Severity::Error,
                 message: format!("the web UI already has the host {host}"),
+                cause: None,
             });
         }
 

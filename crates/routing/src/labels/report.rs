@@ -15,6 +15,16 @@ pub struct Problem {
     /// The [`crate::Route::router_name`] of the routes that have the problem. Empty for a problem
     /// of the whole service.
     pub routers: BTreeSet<Arc<str>>,
+    /// Set if the message states the effect of another fault.
+    pub(crate) cause: Option<String>,
+}
+
+impl Problem {
+    /// Returns the fault behind the problem. The routes that it closes have it as their reason.
+    #[must_use]
+    pub fn root_cause(&self) -> &str {
+        self.cause.as_deref().unwrap_or(&self.message)
+    }
 }
 
 #[derive(Default)]
@@ -26,6 +36,7 @@ pub(crate) struct Report {
 
 struct Message {
     text: String,
+    cause: Option<String>,
     routers: BTreeSet<Arc<str>>,
 }
 
@@ -49,17 +60,26 @@ impl Report {
         let result = read(&mut own);
 
         for message in own.errors.into_iter().chain(own.warnings) {
-            self.warn(message.text);
+            add_message(&mut self.warnings, message.text, message.cause, self.router.clone());
         }
         result
     }
 
     pub(crate) fn error(&mut self, message: String) {
-        add_message(&mut self.errors, message, self.router.clone());
+        add_message(&mut self.errors, message, None, self.router.clone());
     }
 
     pub(crate) fn warn(&mut self, message: String) {
-        add_message(&mut self.warnings, message, self.router.clone());
+        add_message(&mut self.warnings, message, None, self.router.clone());
+    }
+
+    /// Warns with the message `EFFECT: CAUSE`.
+    pub(crate) fn warn_of_effect(&mut self, effect: &str, cause: &str) {
+        let message = format!("{effect}: {cause}");
+        let mut cause = cause.to_owned();
+        truncate_status_text(&mut cause);
+
+        add_message(&mut self.warnings, message, Some(cause), self.router.clone());
     }
 
     pub(crate) fn first_error(&self) -> Option<String> {
@@ -68,7 +88,13 @@ impl Report {
 
     pub(crate) fn into_problems(self, service: ServiceId) -> impl Iterator<Item = Problem> {
         let with = |severity| {
-            move |Message { text, routers }| Problem { service, severity, message: text, routers }
+            move |Message { text, cause, routers }| Problem {
+                service,
+                severity,
+                message: text,
+                routers,
+                cause,
+            }
         };
         let errors = self.errors.into_iter().map(with(Severity::Error));
         let warnings = self.warnings.into_iter().map(with(Severity::Warning));
@@ -76,12 +102,17 @@ impl Report {
     }
 }
 
-fn add_message(messages: &mut Vec<Message>, mut text: String, router: Option<Arc<str>>) {
+fn add_message(
+    messages: &mut Vec<Message>,
+    mut text: String,
+    cause: Option<String>,
+    router: Option<Arc<str>>,
+) {
     truncate_status_text(&mut text);
 
     if let Some(known) = messages.iter_mut().find(|known| known.text == text) {
         known.routers.extend(router);
     } else if messages.len() < MESSAGES_MAX {
-        messages.push(Message { text, routers: BTreeSet::from_iter(router) });
+        messages.push(Message { text, cause, routers: BTreeSet::from_iter(router) });
     }
 }

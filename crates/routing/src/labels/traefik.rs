@@ -115,19 +115,22 @@ pub(crate) fn read_proxy_middlewares<'a>(
 pub fn check_proxy_definitions(proxy: &ProxySpec) -> Vec<String> {
     let mut report = Report::default();
     let mut messages = Vec::new();
+    let mut stated = BTreeSet::new();
     for (name, definition) in read_proxy_middlewares(proxy, &mut report) {
         if let MiddlewareDefinition::Unusable(reason) = definition {
             messages.push(format!("the middleware {name} closes its routes: {reason}"));
+            stated.insert(reason);
         }
     }
     for (name, fields) in group_fields(proxy.transports.as_ref()) {
         if let Err(reason) = read_transport(fields, &mut report) {
             messages.push(format!("the transport {name} closes its routes: {reason}"));
+            stated.insert(reason);
         }
     }
 
     for problem in report.into_problems(ServiceId::from_random([0; 16])) {
-        if !messages.iter().any(|message| message.ends_with(&problem.message)) {
+        if stated.insert(problem.message.clone()) {
             messages.push(problem.message);
         }
     }

@@ -172,21 +172,6 @@ impl TaskCause {
 }
 
 impl TaskStatus {
-    /// Begins the error of a running task that could not reload its secrets and configs.
-    pub const RELOAD_FAILED: &str = "reload failed: ";
-    /// Begins the error of a rejected task whose image the swarm has only for another architecture.
-    pub const WRONG_ARCHITECTURE: &str = "wrong architecture: ";
-
-    #[must_use]
-    pub fn has_wrong_architecture(&self) -> bool {
-        self.state == TaskState::Rejected && self.err.starts_with(Self::WRONG_ARCHITECTURE)
-    }
-
-    #[must_use]
-    pub fn has_failed_reload(&self) -> bool {
-        self.state == TaskState::Running && self.err.starts_with(Self::RELOAD_FAILED)
-    }
-
     /// Returns the status without what only the managers read.
     #[must_use]
     pub fn to_api(&self) -> Self {

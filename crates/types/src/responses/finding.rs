@@ -38,12 +38,17 @@ pub struct Finding {
     pub key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
+    /// The address that a failed check `manager-path` could not reach.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub manager_addr: String,
 }
 
 impl Finding {
     /// A service lacks tasks, or its update has failed.
     pub const TASKS: &str = "tasks";
     pub const ROUTE_CERTIFICATE: &str = "route-certificate";
+    /// A node connects to each manager.
+    pub const MANAGER_PATH: &str = "manager-path";
     /// The leader merges the findings of this check into one.
     pub const ADOPTION: &str = "adoption";
     /// The leader turns encryption on only if every node passes this check and

@@ -14,7 +14,9 @@ use swarm_admission::{
 use swarm_planner::is_desired;
 use swarm_state::{Change, Guard, Node, Object, State, Table};
 use swarm_store::Peer;
-use swarm_types::{Availability, InvalidWord, Labels, NodeSpec, Role, Version};
+use swarm_types::{
+    Availability, InvalidWord, Labels, NodeSpec, Role, Version, status_text::find_clock_fault,
+};
 
 pub(crate) struct UpdateNode {
     spec: NodeSpec,
@@ -103,7 +105,7 @@ impl StatefulSteps for UpdateNode {
 /// affect the quorum.
 fn check_role_change(state: &State, peers: &[Peer], node: &Node, desired: Role) -> ApiResult<()> {
     let promotes = node.api.spec.role == Role::Worker && desired == Role::Manager;
-    if promotes && let Some(fault) = swarm_pki::ClockFault::find_in(&node.api.status.message) {
+    if promotes && let Some(fault) = find_clock_fault(&node.api.status.message) {
         return Err(ApiError::failed_precondition(format!(
             "node {} cannot be promoted, it reports: {fault}",
             node.id()

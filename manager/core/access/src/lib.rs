@@ -57,4 +57,4 @@ pub use quota::{check_quota, stack_usage};
 pub use registries::{check_login_scope, login_for_lookup, login_for_service, login_for_template};
 pub use scaling::scaled_spec;
 pub use stack_budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
-pub use view::{REDACTED, RESTORE_FAILURE, View};
+pub use view::{REDACTED, View};

@@ -7,27 +7,13 @@ use swarm_types::{
     Labels, Node, NodeDescription, NodeSpec, NodeStatus, PayloadSpec, TaskSpec, TaskStatus,
     access::{GrantKind, Right, UserRole, stack_of},
     backups::BackupLocation,
+    status_text::{find_private_part, find_restore_failure},
 };
 
 pub use swarm_types::REDACTED;
-/// Starts the error of a restore, also within that of a task. It may quote the target of the
-/// backups.
-pub const RESTORE_FAILURE: &str = "could not restore";
 /// A shorter access key ID is the name of a user, such as `backup`, which also occurs in plain
 /// sentences.
 const CREDENTIAL_CHARS_MIN: usize = 16;
-/// After these words, the error of a task or a backup quotes a value that needs the right.
-/// They are those of the agent, the engine and the runtime.
-const QUOTING_ERRORS: [(&str, Right); 8] = [
-    ("environment variable", Right::Env),
-    ("expanding env", Right::Env),
-    ("expanding volume driver option", Right::Env),
-    ("failed to mount local volume", Right::Env),
-    ("failed to initialize logging driver", Right::Env),
-    ("expanding config", Right::Configs),
-    ("expanding secret", Right::Exec),
-    ("the dump command exited with", Right::Logs),
-];
 
 /// One state as one principal sees it.
 #[derive(Clone)]
@@ -153,17 +139,11 @@ impl View {
     /// Cuts the error of a task or of an update where it quotes a hidden value, or names the
     /// service that holds a port.
     pub fn redact_error(&self, error: &mut String) {
-        let rights = &self.principal.rights;
-        let quotes =
-            QUOTING_ERRORS.iter().filter(|(_, right)| !rights.has(*right)).map(|(words, _)| *words);
-        let holder = (!rights.cluster).then_some("is already in use by service");
-        let ends = quotes.chain(holder).filter_map(|words| Some(error.find(words)? + words.len()));
-        let first_end = ends.min();
-        if let Some(end) = first_end {
-            error.replace_range(end.., &format!(" {REDACTED}"));
+        if let Some(start) = find_private_part(error, &self.principal.rights) {
+            error.replace_range(start.., &format!(" {REDACTED}"));
         }
 
-        if let Some(start) = error.find(RESTORE_FAILURE) {
+        if let Some(start) = find_restore_failure(error) {
             let cause = self.redact_backup_target(error.split_off(start));
             error.push_str(&cause);
         }
@@ -193,13 +173,6 @@ impl View {
             .into_iter()
             .filter(|credential| credential.len() >= CREDENTIAL_CHARS_MIN)
             .fold(error, |error, credential| error.replace(credential.as_str(), REDACTED))
-    }
-
-    /// Whether the error quotes a private value. It must then keep the words by which
-    /// [`Self::redact_error`] finds it.
-    #[must_use]
-    pub fn is_private_error(error: &str) -> bool {
-        QUOTING_ERRORS.iter().any(|(words, _)| error.contains(words))
     }
 
     /// A principal of named stacks sees only what task lists and progress bars need.

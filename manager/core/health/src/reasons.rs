@@ -11,7 +11,7 @@ use swarm_template::{ellipsis, human};
 use swarm_types::{
     GenericResource, Resources, TaskSpec, TaskState, Timestamp,
     access::Right,
-    status_text::{Filter, TaskError},
+    status_text::{Filter, TaskError, is_private_error},
 };
 
 const READ_LOG: &str = "Read the log of the task.";
@@ -47,7 +47,7 @@ impl Reason {
         let shortage = cause.map(|cause| describe_shortage(&cause.shortage)).unwrap_or_default();
 
         match error {
-            _ if View::is_private_error(text) => Self::new(text, ""),
+            _ if is_private_error(text) => Self::new(text, ""),
             _ if cause.is_some_and(|cause| cause.engine_stopped) => {
                 Self::new("the container ended because its engine or its host stopped", "")
             }

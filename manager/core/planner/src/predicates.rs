@@ -8,9 +8,6 @@ use swarm_types::{
     ServiceSpec, SharedSpec, TaskSpec, TaskState,
 };
 
-/// The status message of a task that the planner rejected because it no longer fits its node.
-pub(crate) const ENFORCER_MESSAGE: &str = "task rejected by constraint enforcer";
-
 /// Asks [`TaskState::is_desired`] about a stored task. Its observed state does not matter.
 pub fn is_desired(task: &Task) -> bool {
     task.desired_state.is_desired()
@@ -66,8 +63,7 @@ pub(crate) fn is_misassigned(task: &Task) -> bool {
 /// be running.
 pub(crate) fn is_end_unconfirmed(task: &Task) -> bool {
     let status = &task.status;
-    status.state == TaskState::Orphaned
-        || status.state == TaskState::Rejected && status.message == ENFORCER_MESSAGE
+    status.state == TaskState::Orphaned || status.is_rejected_by_enforcer()
 }
 
 /// Whether the task belongs to the running update, and not to an earlier one with the same

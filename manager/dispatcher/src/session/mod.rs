@@ -30,7 +30,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_pki::{ClockFault, NodeIdentity};
+use swarm_pki::NodeIdentity;
 use swarm_protocol::{
     Assignment, CloseReason, ClosedSession, FRAME_BYTES_MAX, FrameDecoder, FromAgent, FromManager,
     Generation, Hello, LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION,
@@ -41,6 +41,7 @@ use swarm_store::{connection_limits::guard_bytes, epochs};
 use swarm_types::{
     EpochClaim, NodeDescription, NodeId, SessionId, TaskId,
     limits::{NODE_MESSAGE_BYTES_MAX, truncate_status_text},
+    status_text::find_clock_fault,
 };
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
@@ -404,7 +405,7 @@ impl Session {
                         if let FromAgent::Problems(problems) = &message {
                             reports_clock_fault = problems
                                 .iter()
-                                .any(|problem| ClockFault::find_in(problem).is_some());
+                                .any(|problem| find_clock_fault(problem).is_some());
                         }
                         if reports_clock_fault {
                             self.send(&FromManager::Clock(self.shared.link.clock())).await?;

@@ -14,7 +14,10 @@ use std::{
 use swarm_health::NodeChecks;
 use swarm_state::{Node, State, Table};
 use swarm_store::Store;
-use swarm_types::{Finding, NodeDiagnosis, NodeState, Severity, limits::truncate_status_text};
+use swarm_types::{
+    Finding, NodeDiagnosis, NodeState, Severity, limits::truncate_status_text,
+    status_text::is_failed_path_to,
+};
 use tokio::time::Instant;
 
 /// The pauses between two refreshes in a small cluster.
@@ -25,8 +28,6 @@ const PAUSE: Duration = Duration::from_secs(60);
 const PAUSE_PER_NODE: Duration = Duration::from_millis(300);
 /// Further findings are dropped, warnings first.
 const FINDINGS_PER_NODE_MAX: usize = 10;
-/// The check that connects to each manager.
-const MANAGER_PATH: &str = "manager-path";
 
 /// Runs the checks on all nodes, and omits those that do not respond in time.
 type RunChecks = Box<dyn Fn() -> BoxFuture<'static, Vec<NodeDiagnosis>> + Send + Sync>;
@@ -141,7 +142,7 @@ impl CachedFindings {
 
         self.retain(|finding| {
             let is_of_changed_node = changed.contains_key(&finding.node_id);
-            let is_outdated_path = has_changed_manager && finding.check == MANAGER_PATH;
+            let is_outdated_path = has_changed_manager && finding.check == Finding::MANAGER_PATH;
             !is_of_changed_node && !is_outdated_path
         });
     }
@@ -165,10 +166,8 @@ fn select_findings(nodes: &[Arc<Node>], diagnoses: Vec<NodeDiagnosis>) -> Arc<[F
     let (ready, down): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.api.status.state == NodeState::Ready);
     let down_addrs: Vec<_> = down.iter().filter_map(|node| node.manager_addr.as_deref()).collect();
-    let is_repeated = |finding: &Finding| {
-        finding.check == MANAGER_PATH
-            && down_addrs.iter().any(|addr| finding.message.contains(addr))
-    };
+    let is_repeated =
+        |finding: &Finding| down_addrs.iter().any(|addr| is_failed_path_to(finding, addr));
 
     let mut selected = Vec::new();
     for node in ready {
@@ -180,6 +179,7 @@ fn select_findings(nodes: &[Arc<Node>], diagnoses: Vec<NodeDiagnosis>) -> Arc<[F
             truncate_status_text(&mut finding.check);
             truncate_status_text(&mut finding.message);
             truncate_status_text(&mut finding.advice);
+            truncate_status_text(&mut finding.manager_addr);
             selected.push(finding.on_node(Some(node.id()), &node.api.description.hostname));
         }
     }
@@ -253,7 +253,7 @@ mod tests {
         ]
         .map(Arc::new);
         let mut findings = vec![Finding::warning("disk", "low", ""); 50];
-        findings.push(Finding::error(MANAGER_PATH, "n2:2377 does not respond", ""));
+        findings.push(Finding::error(Finding::MANAGER_PATH, "n2:2377 does not respond", ""));
         findings.push(Finding::error("engine", "stopped", "").on_node(Some(nodes[1].id()), "n2"));
         let selected = select_findings(&nodes, diagnoses(findings));
         assert_eq!(

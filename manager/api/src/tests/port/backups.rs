@@ -5,6 +5,7 @@ use crate::backups::settings::plan_enable;
 use swarm_access::{Principal, View};
 use swarm_monitoring::survey_for_alerts;
 use swarm_state::{BackupAttempt, BackupFailure, BackupSnapshot, BackupSource};
+use swarm_types::status_text::RESTORE_FAILURE;
 
 const SECRET: &str = "hunter2-hunter2-hunter2-hunter2-hunter2";
 
@@ -313,8 +314,7 @@ async fn a_deployer_restores_only_its_own_volume_on_its_own_node() {
     let records = state.access().audit_log().after(0);
     assert!(records.iter().any(|it| [&it.user, &it.action, &it.object, &it.stack]
         == ["dana", "volume.restore", "shop_data", "shop"]));
-    let error =
-        format!("{} shop_data: s3://vault/prod refuses {SECRET}", swarm_access::RESTORE_FAILURE);
+    let error = format!("{RESTORE_FAILURE} shop_data: s3://vault/prod refuses {SECRET}");
     let changes = swarm_planner::end_copy_pass(
         &state,
         state.volumes().moves().next().unwrap(),

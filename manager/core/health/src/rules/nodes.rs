@@ -8,7 +8,9 @@ use std::{
 };
 use swarm_state::Node;
 use swarm_template::human;
-use swarm_types::{Availability, Finding, NodeState, Severity, Timestamp};
+use swarm_types::{
+    Availability, Finding, NodeState, Severity, Timestamp, status_text::without_proxy_prefix,
+};
 
 /// An agent needs less time for a join, a restart or a change of its manager.
 const CONNECT_GRACE: Duration = Duration::from_secs(30);
@@ -57,11 +59,12 @@ pub(super) fn check_nodes(
 
     // A proxy also reports the wrong port of a route, which is no fault of its node.
     let of_routes = routes.routes.iter().flat_map(|route| &route.problems);
-    let repeated: BTreeSet<_> = of_routes
-        .flat_map(|finding| [finding.message.clone(), format!("proxy: {}", finding.message)])
-        .collect();
+    let repeated: BTreeSet<_> = of_routes.map(|finding| finding.message.as_str()).collect();
     problems.retain(|problem| {
-        problem.message.as_ref().is_none_or(|message| !repeated.contains(message))
+        problem
+            .message
+            .as_ref()
+            .is_none_or(|message| !repeated.contains(without_proxy_prefix(message)))
     });
 
     problems.sort_by(|a, b| rank(a).cmp(&rank(b)));

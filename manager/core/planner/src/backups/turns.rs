@@ -13,12 +13,10 @@ use std::{
     time::Duration,
 };
 use swarm_state::{BackupSource, State};
-use swarm_types::{BackupSourceId, NodeId, Timestamp};
+use swarm_types::{BackupSourceId, NodeId, Timestamp, status_text::is_lack_of_space};
 
 /// Most steps end within this time, so they still run one after the other.
 pub(super) const TURN: Duration = Duration::from_secs(30);
-/// The agents of all releases report a lack of space with one of these.
-const SPACE_ERRORS: [&str; 2] = ["the disk can spare", "the disk is nearly full"];
 
 /// A step that the leader has started, and whose result is not stored yet.
 #[derive(Debug, Clone, Copy)]
@@ -249,5 +247,5 @@ fn stack_of_step(step: &BackupStep) -> &str {
 
 fn has_lacked_space(source: &BackupSource) -> bool {
     let failure = source.last_backup.as_ref().and_then(|attempt| attempt.failure.as_ref());
-    failure.is_some_and(|failure| SPACE_ERRORS.iter().any(|text| failure.error.contains(text)))
+    failure.is_some_and(|failure| is_lack_of_space(&failure.error))
 }

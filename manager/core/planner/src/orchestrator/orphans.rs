@@ -5,7 +5,7 @@ use super::service_pass::ServicePass;
 use crate::{
     accounting::resources::GenericUsage,
     commands::{NODE_DELETED, orphaned_status},
-    predicates::{ENFORCER_MESSAGE, is_desired, is_on_node, is_ready},
+    predicates::{is_desired, is_on_node, is_ready},
     slots::SlotKey,
     specs::{
         defaults::ORPHANED_AFTER,
@@ -16,6 +16,7 @@ use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{Node, State, Task};
 use swarm_types::{
     Availability, NodeId, NodeState, Role, TaskId, TaskState, Timestamp, access::GrantKind,
+    status_text::ENFORCER_MESSAGE,
 };
 
 const ENFORCER_ERROR: &str = "assigned node no longer meets constraints";

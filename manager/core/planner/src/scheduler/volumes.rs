@@ -15,7 +15,6 @@ use crate::{
     specs::template::Templates,
     volumes::{
         binding::Binding, commands::VolumeError, mounts::group_claims, records::VolumeRecords,
-        upkeep::SEARCHING,
     },
 };
 use std::{
@@ -23,7 +22,11 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{Node, State, Task};
-use swarm_types::{NodeId, ServiceId, TaskId, TaskState, claims::DataClaim, status_text::Filter};
+use swarm_types::{
+    NodeId, ServiceId, TaskId, TaskState,
+    claims::DataClaim,
+    status_text::{Filter, SEARCHING},
+};
 
 /// Returns the tasks that no volume binds. The others are placed one by one, because each placement
 /// may bind the next task.
@@ -50,7 +53,7 @@ pub(super) fn place_bound_tasks(
             binding if task.node_id.is_some_and(|node| binding.allows(node)) => {
                 unbound.push((key, task))
             }
-            Binding::Search if task.status.message == SEARCHING => {}
+            Binding::Search if task.status.is_searching_volumes() => {}
             Binding::Search => pass.edit(service, key, task.id, |task| {
                 SEARCHING.clone_into(&mut task.status.message);
                 task.status.err.clear();

@@ -16,8 +16,6 @@ use std::{
 use swarm_state::{Change, CopyState, Object, State, Task, Volume, VolumeCopy};
 use swarm_types::{NodeId, Timestamp, claims::is_bind_path};
 
-/// The status message of a task with a volume that has no record.
-pub(crate) const SEARCHING: &str = "searching the nodes for the volumes of the task";
 /// The next search takes the further names.
 const SEARCHED_NAMES_MAX: usize = 256;
 /// A sticky service still finds a volume whose record was dropped, while its node is up.
@@ -25,7 +23,7 @@ pub const UNUSED_RECORDS_MAX: usize = 10_000;
 
 #[must_use]
 pub fn awaits_volume_search(task: &Task) -> bool {
-    is_unplaced(task) && task.status.message == SEARCHING
+    is_unplaced(task) && task.status.is_searching_volumes()
 }
 
 /// Returns the names that the leader must look up on all nodes.

@@ -5,12 +5,13 @@
 use crate::streams::{
     NodeStreams,
     backups::RepositoryOrder,
-    volumes::{MessageReader, MessageWriter, STALL_TIMEOUT, VolumeStream, name_node, silent},
+    volumes::{MessageReader, MessageWriter, STALL_TIMEOUT, VolumeStream, silent},
 };
 use std::{io, os::unix::net::UnixStream, pin::pin, time::Duration};
 use swarm_backup_job::{Access, BackupProcess, Job, Operation, Report, Snapshot, program_path};
 use swarm_protocol::volumes::{Message, VolumeError};
 use swarm_state::ExternalEffect;
+use swarm_types::status_text::is_unknown_request;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::unix::{ReadHalf, WriteHalf},
@@ -58,9 +59,8 @@ pub(super) async fn wait_for_transfer(
             Ok((Message::Transfer, _)) => return Ok(true),
             Ok((Message::Outcome(outcome), _)) => return outcome.map(|()| false),
             Ok(_) => return Err(VolumeError::unexpected_message()),
-            // An older agent responds so to a request that it does not know.
-            Err(error)
-                if error == name_node(VolumeError::unexpected_message(), &reader.hostname) =>
+            Err(VolumeError::Refused(refusal))
+                if is_unknown_request(&refusal, &reader.hostname) =>
             {
                 return Err(VolumeError::Refused(format!(
                     "the agent of node {} is too old for this request; upgrade it",

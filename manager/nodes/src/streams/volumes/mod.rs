@@ -155,7 +155,7 @@ impl MessageReader {
     }
 }
 
-pub(super) fn name_node(mut error: VolumeError, hostname: &str) -> VolumeError {
+fn name_node(mut error: VolumeError, hostname: &str) -> VolumeError {
     let (VolumeError::Refused(text) | VolumeError::Interrupted(text)) = &mut error;
     truncate_status_text(text);
     *text = format!("node {hostname}: {}", text.replace(char::is_control, " "));
