@@ -16,7 +16,10 @@ use swarm_monitoring::{
     volumes::add_volume_metrics,
 };
 use swarm_nodes::schedule_monitoring::add_schedule_metrics;
-use swarm_planner::{device_statuses, rebalance_status, service_status, waiting_reason};
+use swarm_planner::{
+    accounting::device_statuses, rebalance::rebalance_status, service_status::service_status,
+    waiting::waiting_reason,
+};
 use swarm_protocol::paths;
 use swarm_raft::RaftNode;
 use swarm_raftlog::SnapshotError;

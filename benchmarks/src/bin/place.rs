@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use swarm_planner::{Planner, new_service, record_statuses};
+use swarm_planner::{Planner, commands::new_service, task_reports::record_statuses};
 use swarm_state::{Batch, Change, Node, Object, State};
 use swarm_types::{
     Actor, IdSource, NodeId, NodeState, ReplicatedService, ResourceRequirements, Resources,

@@ -181,7 +181,7 @@ pub(crate) fn add_record(
         if !keeps_spec && let Change::Put { object: Object::Service(service), .. } = change {
             let service = Arc::make_mut(service);
             let author = author_name(state, request.subject, &request.caller);
-            swarm_planner::record_revision(state, service, &author, crate::now());
+            swarm_planner::revisions::record_revision(state, service, &author, crate::now());
             service.updated_by = if is_log_on { author } else { String::new() };
         }
     }

@@ -6,7 +6,7 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_access::{Denial, View};
-use swarm_planner::NetworkInUse;
+use swarm_planner::allocator::NetworkInUse;
 use swarm_state::{Batch, Change, Cluster, Guard, Key, Object, State};
 use swarm_store::{ProposeError, ReadError, Store, epochs};
 use swarm_types::Actor;

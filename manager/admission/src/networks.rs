@@ -10,7 +10,7 @@ use crate::{
     unsupported,
 };
 use swarm_access::{Admission, View};
-use swarm_planner::new_network;
+use swarm_planner::allocator::new_network;
 use swarm_state::State;
 use swarm_types::{
     NetworkCreate, NetworkId,

@@ -199,7 +199,8 @@ fn has_overlay(state: &State, spec: &ServiceSpec) -> bool {
         .networks
         .iter()
         .filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
-    swarm_planner::needs_ingress(spec) || networks.any(|network| !network.spec.is_node_local())
+    swarm_planner::predicates::needs_ingress(spec)
+        || networks.any(|network| !network.spec.is_node_local())
 }
 
 /// Rejects settings that give the proxy a port which a service publishes.
@@ -210,7 +211,7 @@ pub fn check_settings(state: &State, proxy: &ProxySpec) -> ApiResult<Vec<Guard>>
         return Ok(Vec::new());
     }
 
-    swarm_planner::parse_constraints(&proxy.constraints)?;
+    swarm_planner::specs::parse_constraints(&proxy.constraints)?;
     if !proxy.enabled {
         return Ok(Vec::new());
     }

@@ -7,7 +7,7 @@ use swarm_access::{
     user_data::check_service_change,
 };
 use swarm_pki::ServerCertificate;
-use swarm_planner::is_same_spec;
+use swarm_planner::revisions::is_same_spec;
 use swarm_routes::compile_routes;
 use swarm_state::{Batch, Change, Guard, Key, Object, Service, State};
 use swarm_store::Store;

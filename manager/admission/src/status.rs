@@ -19,8 +19,13 @@ use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_nodes::streams::{EntryError, OpenError, locate::AmbiguousPrefix};
 use swarm_pki::ClockFault;
 use swarm_planner::{
-    CanaryError, ConstraintError, CreateNetworkError, NetworkInUse, RebalanceRunning, RunError,
-    ScheduleError, SidecarError, UnresolvedVolume, VolumeError,
+    allocator::{CreateNetworkError, NetworkInUse},
+    canary::CanaryError,
+    cron::{RunError, ScheduleError},
+    rebalance::RebalanceRunning,
+    sidecars::SidecarError,
+    specs::ConstraintError,
+    volumes::{UnresolvedVolume, VolumeError},
 };
 use swarm_protocol::{NO_LEADER, headers};
 use swarm_store::{BatchTooLarge, call::CallError, version_gate::FeatureUnavailable};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use swarm_metrics::{Exposition, LabelSet};
-use swarm_planner::autoscale_status;
+use swarm_planner::autoscale::autoscale_status;
 use swarm_state::{Service, State};
 use swarm_types::{ServiceId, Version, access::stack_of, autoscale::AutoscaleStatus};
 use tokio::sync::watch;

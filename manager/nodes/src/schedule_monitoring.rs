@@ -1,7 +1,7 @@
 //! Derives the events and the metrics of jobs on a schedule.
 
 use swarm_metrics::{Exposition, LabelSet};
-use swarm_planner::{is_suspended, next_run_at};
+use swarm_planner::cron::{is_suspended, next_run_at};
 use swarm_state::{ScheduleState, Service, State};
 use swarm_types::{
     Timestamp,

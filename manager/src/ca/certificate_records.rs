@@ -106,7 +106,7 @@ mod tests {
     use std::time::Duration;
     use std::time::SystemTime;
     use swarm_pki::{NodeKey, Peer};
-    use swarm_planner::remove_node;
+    use swarm_planner::commands::remove_node;
     use swarm_protocol::RenewRequest;
     use swarm_rpc::RpcError;
     use swarm_store::{

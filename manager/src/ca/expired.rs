@@ -174,7 +174,8 @@ mod tests {
         assert_eq!(request(node, &key).await.as_deref(), Some(WINDOW_CLOSED));
 
         authority.renewal_window.open();
-        let changes = swarm_planner::remove_node(&authority.store.state(), node, crate::now());
+        let changes =
+            swarm_planner::commands::remove_node(&authority.store.state(), node, crate::now());
         authority
             .store
             .propose(Batch { by: Actor::Planner, guards: vec![], changes })

@@ -4,7 +4,7 @@ use super::driver::{Controller, LeaderTerm, PassResult};
 use std::time::Duration;
 use swarm_access::user_data::USER_DATA_ADMISSION;
 use swarm_nodes::reports::UsageCache;
-use swarm_planner::CanaryJudge;
+use swarm_planner::canary::CanaryJudge;
 use swarm_state::{Event, Key};
 use swarm_store::ProposeError;
 

@@ -240,7 +240,9 @@ async fn read_configs(
     let client = blocking::run(move || RegistryClient::new(image, auth, is_insecure)).await?;
     let is_needed = |platform| {
         let required = [platform];
-        state.nodes().any(|node| swarm_planner::runs_on(&required, &node.api.description.platform))
+        state.nodes().any(|node| {
+            swarm_planner::scheduler::runs_on(&required, &node.api.description.platform)
+        })
     };
     Ok(client.read_configs(&read.digest, is_needed).await?)
 }

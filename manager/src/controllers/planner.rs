@@ -4,7 +4,7 @@ use super::driver::{Controller, LeaderTerm, PassResult};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_access::user_data::USER_DATA_ADMISSION;
 use swarm_metrics::{Counter, Histogram, duration_histogram};
-use swarm_planner::{Planner, is_restart};
+use swarm_planner::{Planner, waiting::is_restart};
 use swarm_state::{Batch, Event, Object, State};
 use swarm_store::{Committed, ProposeError, Store};
 use swarm_types::{Actor, ServiceId, Timestamp};

@@ -21,7 +21,7 @@ use swarm_nodes::streams::{
 };
 use swarm_planner::{
     backups::{ProgressWatch, WorkKind, WorkVerdict},
-    end_copy_pass,
+    volume_moves::end_copy_pass,
 };
 use swarm_state::{Batch, CopyState, Event, Key, RestoreKind, State, VolumeMove, VolumeRestore};
 use swarm_store::{ProposeError, Store};

@@ -4,7 +4,7 @@ use super::driver::{Controller, LeaderTerm, PassResult};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_nodes::streams::volumes::orders::{CopyError, VolumeCopier};
-use swarm_planner::{
+use swarm_planner::volumes::{
     awaits_volume_search, prune_volume_records, record_search, release_unused_copies,
     volumes_to_search,
 };

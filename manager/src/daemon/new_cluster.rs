@@ -30,7 +30,7 @@ pub(super) async fn create_cluster(
 ) -> Result<()> {
     // The agent has checked all other settings. It cannot parse constraints.
     if let Some(proxy) = &init.request.spec.proxy {
-        swarm_planner::parse_constraints(&proxy.constraints)
+        swarm_planner::specs::parse_constraints(&proxy.constraints)
             .context("invalid constraint of the proxy")?;
     }
 
@@ -113,7 +113,8 @@ fn ingress_network(initial: &[Change], ipv6: bool, now: Timestamp) -> Result<Vec
     };
     let checked = check_network(ingress).context("the ingress network")?;
 
-    let planned = swarm_planner::new_network(&state, &checked, now, &mut rand::random::<[u8; 16]>);
+    let planned =
+        swarm_planner::allocator::new_network(&state, &checked, now, &mut rand::random::<[u8; 16]>);
     let (_, _, changes) = planned.context("could not create the ingress network")?;
     Ok(changes)
 }

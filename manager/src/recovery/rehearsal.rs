@@ -38,7 +38,7 @@ pub(super) fn isolate(state: &mut State, stacks: BTreeSet<String>, now: Timestam
     }
 
     for node in Vec::from_iter(state.nodes().map(|node| node.id())) {
-        apply(state, |state| swarm_planner::remove_node(state, node, now))?;
+        apply(state, |state| swarm_planner::commands::remove_node(state, node, now))?;
     }
 
     let mut rehearsal = Rehearsal { stacks, omitted_services: BTreeSet::new() };
@@ -62,14 +62,14 @@ fn plan_workloads(state: &State, rehearsal: &mut Rehearsal, now: Timestamp) -> V
         let is_rehearsed =
             stack_of(&spec.labels).is_some_and(|stack| rehearsal.stacks.contains(stack));
         if !is_rehearsed {
-            changes.extend(swarm_planner::remove_service(service));
+            changes.extend(swarm_planner::commands::remove_service(service));
         } else if runnable_templates(state, service)
             .any(|template| shares_resources(state, template))
         {
             rehearsal.omitted_services.insert(spec.name.clone());
-            changes.extend(swarm_planner::remove_service(service));
+            changes.extend(swarm_planner::commands::remove_service(service));
         } else {
-            changes.extend(swarm_planner::stop_schedule(
+            changes.extend(swarm_planner::cron::stop_schedule(
                 service,
                 "a rehearsal does not continue it",
                 now,
@@ -89,7 +89,7 @@ fn runnable_templates<'a>(
     let previous = if is_updating { service.previous.as_ref() } else { None };
     let of_tasks = state
         .tasks_of_service(service.id)
-        .filter(|task| swarm_planner::is_desired(task))
+        .filter(|task| swarm_planner::predicates::is_desired(task))
         .map(|task| task.spec);
 
     let specs = BTreeSet::from_iter(

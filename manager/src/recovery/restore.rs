@@ -129,7 +129,7 @@ pub(super) fn start_epoch(
 
     let Some(ClusterRestore { target, rehearsal, .. }) = request else { return Ok(()) };
     apply(state, |state| swarm_planner::backups::plan_after_restore(state, target, now))?;
-    apply(state, |state| swarm_planner::plan_data_recovery(state, now))?;
+    apply(state, |state| swarm_planner::volume_moves::plan_data_recovery(state, now))?;
 
     match rehearsal {
         Some(stacks) => rehearsal::isolate(state, stacks, now),

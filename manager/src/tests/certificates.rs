@@ -13,7 +13,8 @@ fn state_with_internal_route(is_proxy_enabled: bool) -> State {
 
     let labels = [(ROUTE_LABEL.into(), "wiki.internal".into())].into();
     let spec = ServiceSpec { name: "shop".into(), labels, ..ServiceSpec::default() };
-    let (_, changes) = swarm_planner::new_service(spec, CREATED_AT, &mut rand::random::<[u8; 16]>);
+    let (_, changes) =
+        swarm_planner::commands::new_service(spec, CREATED_AT, &mut rand::random::<[u8; 16]>);
 
     let mut state = state_of(cluster);
     let applied = state.apply(2, vec![Batch { by: Actor::Planner, guards: vec![], changes }]);

@@ -17,7 +17,7 @@ use swarm_access::{
     Admission, View, check_new_payload_data, check_payload_canaries, check_version_space,
     user_data::attribute_payload_version,
 };
-use swarm_planner::{remove_payload_versions, replace_payload_data};
+use swarm_planner::payloads::{remove_payload_versions, replace_payload_data};
 use swarm_state::{Change, Guard, State, Table};
 use swarm_types::{
     CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadId, PayloadObject,

@@ -3,7 +3,7 @@
 use crate::stack_policy;
 use std::time::Duration;
 use swarm_access::{View, user_data::needs_admission};
-use swarm_planner::{PayloadPlan, plan_payloads};
+use swarm_planner::payloads::{PayloadPlan, plan_payloads};
 use swarm_state::{Change, State};
 use swarm_types::Timestamp;
 

@@ -4,7 +4,8 @@
 use swarm_access::View;
 use swarm_deploy::count_tasks;
 use swarm_planner::{
-    PlacementForecast, contested_sticky_data, group_claims, has_anonymous_data, preview_placement,
+    scheduler::{PlacementForecast, preview_placement},
+    volumes::{contested_sticky_data, group_claims, has_anonymous_data},
 };
 use swarm_state::{Batch, Change, State};
 use swarm_types::{Actor, ServiceId, ServiceSpec, claims::DataClaim};

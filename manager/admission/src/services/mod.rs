@@ -25,9 +25,15 @@ use swarm_access::{
 };
 use swarm_deploy::{repository_of, rollback_target};
 use swarm_planner::{
-    CanaryError, SidecarError, check_canary_sidecars, check_canary_spec, check_canary_update,
-    check_sidecar_pairs, choose_payload_versions, is_same_spec, new_service_with, rollback_service,
-    rollback_versions, set_registry_auth, start_rollback, track_writers, update_service_with,
+    canary::{CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update},
+    commands::{
+        new_service_with, rollback_service, set_registry_auth, start_rollback, update_service_with,
+    },
+    payloads::choose_payload_versions,
+    revisions::is_same_spec,
+    rollbacks::rollback_versions,
+    sidecars::{SidecarError, check_sidecar_pairs},
+    volumes::track_writers,
 };
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
@@ -739,8 +745,8 @@ pub fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult
         ));
     }
 
-    swarm_planner::check_schedule_spec(spec, existing, crate::now())?;
-    swarm_planner::check_sticky_spec(spec)?;
+    swarm_planner::cron::check_schedule_spec(spec, existing, crate::now())?;
+    swarm_planner::volumes::check_sticky_spec(spec)?;
     swarm_planner::backups::check_backup_spec(spec, existing)?;
     check_canary_spec(spec)?;
 
@@ -810,7 +816,7 @@ pub fn required_networks<'a>(
     let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
 
-    if swarm_planner::needs_ingress(spec) {
+    if swarm_planner::predicates::needs_ingress(spec) {
         needed.push(state.ingress().ok_or(ApiError::failed_precondition(
             "service needs ingress network, but no ingress network is present",
         ))?);

@@ -3,7 +3,10 @@
 use super::templates;
 use crate::{ApiError, unsupported};
 use std::path::Path;
-use swarm_planner::{check_sidecar_spec, complete_sidecar, parse_constraints};
+use swarm_planner::{
+    sidecars::{check_sidecar_spec, complete_sidecar},
+    specs::parse_constraints,
+};
 use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
 use swarm_types::{
     ContainerSpec, EndpointMode, ReplicatedService, ServiceSpec,

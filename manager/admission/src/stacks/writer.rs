@@ -45,7 +45,8 @@ impl StackWriter for Staging<'_> {
     fn make_payload_current(&mut self, id: PayloadId, version: u64) -> ApiResult<()> {
         check_new_payload_data(self.view(), id)?;
 
-        let changes = swarm_planner::make_payload_current(self.state(), id, version, crate::now());
+        let changes =
+            swarm_planner::payloads::make_payload_current(self.state(), id, version, crate::now());
         let changes = changes.ok_or_else(|| {
             ApiError::invalid_stack(format!("version {version} of secret or config {id} is gone"))
         })?;

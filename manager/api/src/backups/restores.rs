@@ -15,7 +15,8 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_planner::{
-    RestoreRequest, StartedRestore, VolumeError, move_status, start_restore, volume_uses,
+    volume_moves::{RestoreRequest, StartedRestore, start_restore},
+    volumes::{VolumeError, move_status, volume_uses},
 };
 use swarm_protocol::volumes::{check_name, replaced_volume_name};
 use swarm_state::{BackupSource, RestoreKind, State, VolumeMove};

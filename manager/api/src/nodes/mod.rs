@@ -18,7 +18,7 @@ use swarm_admission::{
     status::{ApiResult, empty, json},
 };
 use swarm_engine_api::{FilterError, Filters};
-use swarm_planner::remove_node;
+use swarm_planner::commands::remove_node;
 use swarm_state::Node;
 use swarm_store::Peer;
 use swarm_types::{Actor, ManagerStatus, NodeState, Reachability, Role};
@@ -60,7 +60,7 @@ pub(crate) fn devices(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
     let node = resolve::node(view, &request.target)?;
 
     let devices = if view.principal.rights.cluster {
-        swarm_planner::device_statuses(&view.state, node)
+        swarm_planner::accounting::device_statuses(&view.state, node)
     } else {
         Vec::new()
     };

@@ -8,7 +8,7 @@ use swarm_admission::{
     request::ApiRequest,
     status::{ApiResult, json},
 };
-use swarm_planner::{RebalancePlan, cancel_rebalance, plan_rebalance, rebalance_status};
+use swarm_planner::rebalance::{RebalancePlan, cancel_rebalance, plan_rebalance, rebalance_status};
 
 pub(crate) fn inspect(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;

@@ -24,7 +24,10 @@ use swarm_admission::{
 };
 use swarm_engine_api::Filters;
 use swarm_planner::{
-    canary_status, insert_defaults, promote_canary, remove_service, service_status,
+    canary::{canary_status, promote_canary},
+    commands::remove_service,
+    service_status::service_status,
+    specs::insert_defaults,
 };
 use swarm_state::State;
 use swarm_types::{RegistryAuth, Service, ServiceId, ServiceSpec, sidecar::primary_name};

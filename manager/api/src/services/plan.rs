@@ -13,7 +13,7 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_deploy::plan_update;
-use swarm_planner::preview_placement;
+use swarm_planner::scheduler::preview_placement;
 
 pub(crate) fn plan(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let update = UpdateService::decode(request)?.complete().validate(request)?;

@@ -13,7 +13,10 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_deploy::{diff_service_revisions, repository_of, restored_spec};
-use swarm_planner::{service_revisions, set_registry_auth, start_rollback};
+use swarm_planner::{
+    commands::{set_registry_auth, start_rollback},
+    revisions::service_revisions,
+};
 use swarm_state::{Change, Object};
 
 pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {

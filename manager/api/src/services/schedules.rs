@@ -10,7 +10,7 @@ use swarm_admission::{
     resolve,
     status::{ApiResult, empty, json},
 };
-use swarm_planner::{RunError, run_job, schedule_status, suspend_job};
+use swarm_planner::cron::{RunError, run_job, schedule_status, suspend_job};
 use swarm_types::schedule::StartedRun;
 
 pub(crate) fn list_runs(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {

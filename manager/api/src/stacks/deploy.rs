@@ -153,7 +153,7 @@ fn admit_rollback(
         if old.is_some() {
             changes.extend(describe_service(state, staging.view(), staged));
             true
-        } else if swarm_planner::runs_on_update(staged) {
+        } else if swarm_planner::cron::runs_on_update(staged) {
             // A job that runs on each update stays, although the restored revision lacks it.
             true
         } else {

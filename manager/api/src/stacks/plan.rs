@@ -26,7 +26,9 @@ use swarm_admission::{
 use swarm_deploy::{
     Surveys, as_added, deploy_order, describe_removal, describe_service, plan_project, takes_over,
 };
-use swarm_planner::{contested_sticky_data, make_payload_current, preview_placement};
+use swarm_planner::{
+    payloads::make_payload_current, scheduler::preview_placement, volumes::contested_sticky_data,
+};
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
     Actor, ConfigId, DRIVER_OVERLAY, NetworkCreate, Payload, PayloadId, PayloadSpec, RegistryAuth,
@@ -306,7 +308,8 @@ impl DryRun<'_> {
                     .map(|container| (spec.name.clone(), container.image.clone())),
             );
             own_warnings.extend(
-                swarm_planner::volume_warning(state, spec).map(|warning| (service.id, warning)),
+                swarm_planner::volumes::volume_warning(state, spec)
+                    .map(|warning| (service.id, warning)),
             );
             own_warnings.extend(
                 ineffective::service_warnings(state, spec)

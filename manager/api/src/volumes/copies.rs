@@ -12,7 +12,7 @@ use swarm_admission::{
     status::{ApiResult, empty},
 };
 use swarm_nodes::streams::volumes::{ProvenRequest, VolumeStream, list_volumes};
-use swarm_planner::{volume_users, volume_uses};
+use swarm_planner::volumes::{volume_users, volume_uses};
 use swarm_protocol::{
     Subject,
     volumes::{VolumeError, check_name},

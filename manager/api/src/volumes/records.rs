@@ -13,8 +13,10 @@ use swarm_admission::{
 };
 use swarm_nodes::streams::volumes::{list_volumes, name_filters};
 use swarm_planner::{
-    VolumeError, adopt_slot_volume, adopt_volume, cancel_move, forget_volume, move_status,
-    start_move, volume_uses,
+    volume_moves::{cancel_move, start_move},
+    volumes::{
+        VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, volume_uses,
+    },
 };
 use swarm_protocol::volumes::replaced_volume_name;
 use swarm_state::{Node, State, VolumeMove};

@@ -5,7 +5,10 @@ use crate::{
     quota::{format_amount, stack_usage},
 };
 use std::path::Path;
-use swarm_planner::{Constraint, ConstraintError, backups::share_of};
+use swarm_planner::{
+    backups::share_of,
+    specs::{Constraint, ConstraintError},
+};
 use swarm_routing::is_host_granted;
 use swarm_state::State;
 use swarm_types::{

@@ -7,7 +7,12 @@ use crate::{
     grants::is_stack_name,
 };
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_planner::{canary_count, is_up_to_date, job_size, parse_constraints, restored_count};
+use swarm_planner::{
+    autoscale::restored_count,
+    canary::canary_count,
+    service_status::job_size,
+    specs::{is_up_to_date, parse_constraints},
+};
 use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
     FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,

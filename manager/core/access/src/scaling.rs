@@ -2,7 +2,7 @@
 //! client sends back the whole spec.
 
 use crate::View;
-use swarm_planner::canonical_spec;
+use swarm_planner::revisions::canonical_spec;
 use swarm_types::ServiceSpec;
 
 /// Returns `stored` with the counts and the `ForceUpdate` of `requested`, or `None` if the request

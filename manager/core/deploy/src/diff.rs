@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{REDACTED, View};
-use swarm_planner::canonical_spec;
+use swarm_planner::revisions::canonical_spec;
 use swarm_state::State;
 use swarm_types::{
     Labels, NetworkId, STACK_LABEL, ServiceSpec,

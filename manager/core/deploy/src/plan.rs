@@ -4,8 +4,12 @@ use crate::{diff::list_new_fields, diff_services, needs_retry};
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_planner::{
-    UpdateSettings, canary_policy, is_desired, is_suspended, is_up_to_date, replicas,
-    runs_on_update, service_status,
+    canary::canary_policy,
+    cron::{is_suspended, runs_on_update},
+    orchestrator::UpdateSettings,
+    predicates::is_desired,
+    service_status::{replicas, service_status},
+    specs::is_up_to_date,
 };
 use swarm_state::{Service, State};
 use swarm_types::{

@@ -7,8 +7,9 @@ use crate::{
 use std::sync::Arc;
 use swarm_access::View;
 use swarm_planner::{
-    differs_only_in_rotations, has_just_rotated, is_same_revision, rollback_versions,
-    runs_on_update, service_revisions,
+    cron::runs_on_update,
+    revisions::{is_same_revision, service_revisions},
+    rollbacks::{differs_only_in_rotations, has_just_rotated, rollback_versions},
 };
 use swarm_state::{Service, ServiceRevision, State, StoredSpec};
 use swarm_types::deploy::{ObjectChange, Outcome};

@@ -5,7 +5,10 @@ use crate::{
     usage::limits,
 };
 use swarm_access::View;
-use swarm_planner::{SLOW_START, is_slow_start, last_awaited_backup, waiting_reason};
+use swarm_planner::{
+    volumes::last_awaited_backup,
+    waiting::{SLOW_START, is_slow_start, waiting_reason},
+};
 use swarm_state::{State, Task};
 use swarm_template::{ellipsis, human};
 use swarm_types::{

@@ -10,7 +10,10 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::View;
-use swarm_planner::{is_desired, is_on_node, job_size, replicas};
+use swarm_planner::{
+    predicates::{is_desired, is_on_node},
+    service_status::{job_size, replicas},
+};
 use swarm_state::{IdMap, Service, State, Task};
 use swarm_types::{
     NodeId, ServiceId, TaskId, Timestamp, UpdateState,
@@ -205,7 +208,7 @@ pub(crate) fn is_suspended(service: &Service) -> bool {
     service
         .schedule
         .as_ref()
-        .is_some_and(|schedule| swarm_planner::is_suspended(schedule, &service.current.spec))
+        .is_some_and(|schedule| swarm_planner::cron::is_suspended(schedule, &service.current.spec))
 }
 
 /// Returns the last run of a scheduled job, unless it succeeded.

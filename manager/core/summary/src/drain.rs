@@ -6,7 +6,11 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{View, resolve};
 use swarm_health::node_name;
-use swarm_planner::{DrainOutcome, has_anonymous_data, is_up_to_date, preview_drain, volume_uses};
+use swarm_planner::{
+    scheduler::{DrainOutcome, preview_drain},
+    specs::is_up_to_date,
+    volumes::{has_anonymous_data, volume_uses},
+};
 use swarm_state::{CopyState, Node, State, Task};
 use swarm_types::{
     NodeId, ServiceSpec,

@@ -114,7 +114,7 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<NodeDetail
         engine_version: shown.description.engine.engine_version.clone(),
         created_at: shown.created_at,
         devices: if sees_cluster {
-            swarm_planner::device_statuses(&inputs.view.state, node)
+            swarm_planner::accounting::device_statuses(&inputs.view.state, node)
         } else {
             Vec::new()
         },

@@ -7,7 +7,7 @@ use crate::{
 use serde::Serialize;
 use swarm_access::{View, resolve};
 use swarm_health::{Health, image_name, limits, reservations};
-use swarm_planner::{schedule_status, volume_uses};
+use swarm_planner::{cron::schedule_status, volumes::volume_uses};
 use swarm_state::Service;
 use swarm_types::{
     Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, Timestamp, UpdateState,
@@ -132,7 +132,7 @@ pub fn list(
 pub fn detail(
     inputs: &Inputs<'_>,
     parameters: &Parameters,
-    traffic: Option<&[swarm_planner::ProxyReport]>,
+    traffic: Option<&[swarm_planner::canary::ProxyReport]>,
 ) -> Result<ServiceDetail, SummaryError> {
     let view = inputs.view;
     let service = resolve::service(view, parameters.require("service")?)?;
@@ -154,7 +154,7 @@ pub fn detail(
         row: ServiceRow::new(inputs, service),
         updated_by: service.updated_by.clone(),
         has_previous_spec: service.previous.is_some(),
-        canary: swarm_planner::canary_status(&view.state, service, inputs.now, traffic),
+        canary: swarm_planner::canary::canary_status(&view.state, service, inputs.now, traffic),
         schedule: describe_schedule(view, service),
         primary: view.state.primary_of(spec).map(|primary| Reference::service(primary)),
         sidecars: view.state.sidecars_of(spec).map(|sidecar| Reference::service(sidecar)).collect(),

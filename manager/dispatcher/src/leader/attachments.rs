@@ -2,7 +2,7 @@
 //! request outside its main loop. Any manager resolves network names.
 
 use crate::{networks, now};
-use swarm_planner::{
+use swarm_planner::attachments::{
     AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network,
     detach_containers,
 };

@@ -23,7 +23,8 @@ pub(super) fn commit_copy_reports(store: Store) -> CopyReportSender {
 
     tokio::spawn(async move {
         while let Some((node, reports)) = reports_rx.recv().await {
-            let changes = swarm_planner::record_conditions(&store.state(), node, &reports, now());
+            let changes =
+                swarm_planner::volumes::record_conditions(&store.state(), node, &reports, now());
             if changes.is_empty() {
                 continue;
             }

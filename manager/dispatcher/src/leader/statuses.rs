@@ -72,7 +72,8 @@ async fn commit_reports(store: &Store, requests: &mut [StatusRequest]) -> Leader
         let state = store.state();
         let mut changes = Vec::new();
         for (node_id, reports) in &by_node {
-            let recorded = swarm_planner::record_statuses(&state, *node_id, reports, now());
+            let recorded =
+                swarm_planner::task_reports::record_statuses(&state, *node_id, reports, now());
             for refusal in &recorded.refused {
                 tracing::debug!(node = %node_id, ?refusal, "status refused");
             }

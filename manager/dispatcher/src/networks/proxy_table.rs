@@ -9,7 +9,7 @@ use std::{
     net::IpAddr,
     sync::{Arc, LazyLock},
 };
-use swarm_planner::{canary_share, canary_tasks};
+use swarm_planner::canary::{canary_share, canary_tasks};
 use swarm_protocol::proxy::{ProxyConfig, Readiness, RoutedCanary, RoutedTask, patch_map};
 use swarm_routes::{
     affects_certificates, changes_restriction, compile_routes, has_routed_canary,

@@ -59,7 +59,10 @@ impl Outbox {
             if let Some(task) =
                 state.task(task_id).filter(|task| task.node_id == Some(self.node_id))
             {
-                self.statuses.insert(task_id, swarm_planner::bounded_status(status, &state, task));
+                self.statuses.insert(
+                    task_id,
+                    swarm_planner::task_reports::bounded_status(status, &state, task),
+                );
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_planner::ProxyReport;
+use swarm_planner::canary::ProxyReport;
 use swarm_protocol::usage::{NodeReport, UsageRequest};
 use swarm_routes::{has_routed_canary, runs_on};
 use swarm_state::{Service, State};

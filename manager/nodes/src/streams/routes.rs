@@ -82,7 +82,7 @@ async fn matching_nodes(
     State(streams): State<NodeStreams>,
     Json(constraints): Json<Vec<String>>,
 ) -> Result<Json<BTreeSet<NodeId>>, CallError> {
-    let nodes = swarm_planner::matching_nodes(&streams.store.state(), &constraints);
+    let nodes = swarm_planner::scheduler::matching_nodes(&streams.store.state(), &constraints);
     nodes.map(Json).map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
@@ -90,7 +90,7 @@ async fn place_container(
     State(streams): State<NodeStreams>,
     Json(placement): Json<ContainerPlacement>,
 ) -> Result<Json<NodeId>, CallError> {
-    let node = swarm_planner::place_container(&streams.store.state(), &placement);
+    let node = swarm_planner::scheduler::place_container(&streams.store.state(), &placement);
     node.map(Json).map_err(|error| CallError::new(StatusCode::CONFLICT, error.to_string()))
 }
 

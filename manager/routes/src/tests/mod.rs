@@ -99,7 +99,9 @@ impl World {
             labels: [(ROUTE_LABEL.into(), routes.into())].into(),
             ..ServiceSpec::default()
         };
-        self.commit(swarm_planner::new_service(spec, self.now, &mut rand::random::<[u8; 16]>).1);
+        self.commit(
+            swarm_planner::commands::new_service(spec, self.now, &mut rand::random::<[u8; 16]>).1,
+        );
     }
 
     fn remove(&mut self, name: &str) {

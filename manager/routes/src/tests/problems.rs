@@ -19,7 +19,9 @@ fn a_route_shows_only_its_own_problems() {
         labels.map(|(key, value)| (format!("traefik.http.{key}"), value.to_owned())).into();
     let mut spec = ServiceSpec { name: "app".into(), labels, ..ServiceSpec::default() };
     spec.labels.insert(ROUTE_LABEL.into(), "good.test".into());
-    world.commit(swarm_planner::new_service(spec, world.now, &mut rand::random::<[u8; 16]>).1);
+    world.commit(
+        swarm_planner::commands::new_service(spec, world.now, &mut rand::random::<[u8; 16]>).1,
+    );
     let rows = list_routes(&world.state, world.now).routes;
     for (text, host) in
         [("digestauth", "closed.test"), ("observability", "traced.test"), ("retry", "")]

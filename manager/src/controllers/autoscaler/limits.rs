@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use swarm_access::{Denial, View};
 use swarm_admission::stack_policy;
-use swarm_planner::{preview_placement, scaled_service};
+use swarm_planner::{autoscale::scaled_service, scheduler::preview_placement};
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
     Actor,

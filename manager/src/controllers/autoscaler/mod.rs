@@ -9,7 +9,7 @@ use sampling::collect_sample;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_monitoring::AutoscaleStatuses;
 use swarm_nodes::reports::UsageLink;
-use swarm_planner::{Autoscaler, UsageSample};
+use swarm_planner::autoscale::{Autoscaler, UsageSample};
 use swarm_state::{Event, Key, Service, State};
 use swarm_store::{ProposeError, Store, blocking};
 use swarm_types::{

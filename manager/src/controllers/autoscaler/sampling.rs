@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use swarm_nodes::reports::UsageLink;
-use swarm_planner::{TaskSample, UsageSample};
+use swarm_planner::autoscale::{TaskSample, UsageSample};
 use swarm_protocol::usage::{ClusterSelection, UsageRequest};
 use swarm_routes::runs_on;
 use swarm_state::State;

@@ -2,7 +2,7 @@
 
 use crate::controllers::driver::{Controller, LeaderTerm, PassResult};
 use std::time::Duration;
-use swarm_planner::advance_data_recovery;
+use swarm_planner::volume_moves::advance_data_recovery;
 use swarm_state::{Batch, Event, Key, Object, Volume};
 use swarm_store::ProposeError;
 use swarm_types::Actor;

@@ -18,7 +18,7 @@ fn add_service(state: &mut State, name: &str, mut spec: Value) {
         spec["Labels"][STACK_LABEL] = stack.into();
     }
     apply(state, |_| {
-        swarm_planner::new_service(
+        swarm_planner::commands::new_service(
             serde_json::from_value(spec).unwrap(),
             NOW,
             &mut rand::random::<[u8; 16]>,
@@ -69,7 +69,11 @@ fn production() -> State {
         json!({"Mode": {"ReplicatedJob": {}}, "Labels": {"swarm.schedule": "* * * * *"}}),
     );
     apply(&mut state, |state| {
-        vec![swarm_planner::run_job(state.service_named("shop_billing").unwrap(), NOW).unwrap().1]
+        vec![
+            swarm_planner::cron::run_job(state.service_named("shop_billing").unwrap(), NOW)
+                .unwrap()
+                .1,
+        ]
     })
     .unwrap();
     let dns_record = Some(DnsChallengeRecord {

@@ -18,7 +18,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_planner::replicas;
+use swarm_planner::service_status::replicas;
 use swarm_protocol::Subject;
 use swarm_state::{Service, State};
 use swarm_types::{Payload, STACK_LABEL, TaskSpec, access::GrantKind};

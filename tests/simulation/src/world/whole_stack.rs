@@ -22,7 +22,10 @@ use std::{
     },
     time::Duration,
 };
-use swarm_planner::{is_desired, is_up_to_date, rebalance_status, replicas};
+use swarm_planner::{
+    predicates::is_desired, rebalance::rebalance_status, service_status::replicas,
+    specs::is_up_to_date,
+};
 use swarm_state::{State, Task};
 use swarm_types::{
     Availability, Payload, STACK_LABEL, TaskState,

@@ -10,7 +10,7 @@ use crate::{
     status::ApiResult,
 };
 use swarm_access::user_data::attribute_payload_version;
-use swarm_planner::{remove_network, remove_service, stage_payload};
+use swarm_planner::{allocator::remove_network, commands::remove_service, payloads::stage_payload};
 use swarm_state::Object;
 use swarm_types::{
     DRIVER_OVERLAY, Network, NetworkCreate, OPTION_ENCRYPTED, Payload, PayloadSpec,

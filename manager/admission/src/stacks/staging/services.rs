@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::{View, user_data::describe_takeover};
-use swarm_planner::{canonical_spec, update_service};
+use swarm_planner::{commands::update_service, revisions::canonical_spec};
 use swarm_state::{Change, Object, RevisionService, Service, StoredSpec};
 use swarm_types::{
     ConfigId, ContainerSpec, PortConfig, RegistryAuth, SecretId, ServiceId, ServiceSpec,

@@ -315,7 +315,7 @@ async fn a_deployer_restores_only_its_own_volume_on_its_own_node() {
     assert!(records.iter().any(|it| [&it.user, &it.action, &it.object, &it.stack]
         == ["dana", "volume.restore", "shop_data", "shop"]));
     let error = format!("{RESTORE_FAILURE} shop_data: s3://vault/prod refuses {SECRET}");
-    let changes = swarm_planner::end_copy_pass(
+    let changes = swarm_planner::volume_moves::end_copy_pass(
         &state,
         state.volumes().moves().next().unwrap(),
         Err(error),

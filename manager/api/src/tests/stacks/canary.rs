@@ -67,7 +67,11 @@ async fn a_canary_counts_in_the_quota_and_an_operator_cannot_end_it() {
     allowed(deployer.update("shop_x", "rollback=previous", |spec| spec).await);
     let restored = stored(&world, "shop_x");
     assert_eq!(
-        (restored.canary, restored.current.template, swarm_planner::replicas(&restored)),
+        (
+            restored.canary,
+            restored.current.template,
+            swarm_planner::service_status::replicas(&restored)
+        ),
         (None, stable.current.template, 3)
     );
 }

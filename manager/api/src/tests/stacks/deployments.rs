@@ -240,7 +240,7 @@ async fn rotate_key(world: &World) {
     let path =
         format!("/secrets/shop_key/update?follow=true&version={}", stored["Version"]["Index"]);
     allowed(world.post(&path, &with(stored["Spec"].clone(), "/Data", json!("Q0NDQw=="))).await);
-    for batch in swarm_planner::plan_payloads(
+    for batch in swarm_planner::payloads::plan_payloads(
         &world.store.state(),
         crate::now(),
         &mut rand::random::<[u8; 16]>,

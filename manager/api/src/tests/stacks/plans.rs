@@ -42,7 +42,7 @@ pub(super) async fn settle(world: &World) {
         let report = |task: &Arc<swarm_state::Task>| {
             let mut task = Arc::clone(task);
             let goal = task.desired_state.min(TaskState::Shutdown);
-            (swarm_planner::is_on_node(&task) && task.status.state < goal).then(|| {
+            (swarm_planner::predicates::is_on_node(&task) && task.status.state < goal).then(|| {
                 let reported = Arc::make_mut(&mut task);
                 reported.status.state = goal;
                 reported.status.timestamp = now;
@@ -51,9 +51,9 @@ pub(super) async fn settle(world: &World) {
                 Change::update(Object::Task(task))
             })
         };
-        let volumes = swarm_planner::record_search(
+        let volumes = swarm_planner::volumes::record_search(
             &state,
-            &swarm_planner::volumes_to_search(&state),
+            &swarm_planner::volumes::volumes_to_search(&state),
             &Default::default(),
         );
         let changes = state.tasks().filter_map(report).chain(volumes).collect();

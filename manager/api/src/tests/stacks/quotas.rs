@@ -105,7 +105,7 @@ async fn of_two_batches_from_one_state_only_one_takes_the_quota() {
     let batches = ["shop_a", "shop_b"].map(|name| {
         let spec = serde_json::from_value(service(name)).unwrap();
         let (_, mut changes) =
-            swarm_planner::new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
+            swarm_planner::commands::new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
         let guards = Vec::from_iter(stack_policy::enforce(&view, &mut changes, false).unwrap());
         Batch { by: Actor::Operator, guards, changes }
     });

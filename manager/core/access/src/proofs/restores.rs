@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{Denial, Principal, StackNames, View};
 use std::collections::BTreeSet;
-use swarm_planner::{backups::SpecAuthor, mounting_tasks};
+use swarm_planner::{backups::SpecAuthor, volumes::mounting_tasks};
 use swarm_state::{DataLocation, Requester, RestoreKind, State, VolumeMove, VolumeRestore};
 use swarm_types::access::{GrantKind, MountScope, Right};
 

@@ -5,9 +5,10 @@ use super::*;
 use crate::{Denial, Principal, View, user_data::USER_DATA_ADMISSION};
 use std::{fmt::Debug, sync::Arc, time::Duration};
 use swarm_planner::{
-    Planner, RestoreRequest,
+    Planner,
     backups::{self, Coverage, CoveredData, StepOutput},
-    new_service, start_restore, update_service_with,
+    commands::{new_service, update_service_with},
+    volume_moves::{RestoreRequest, start_restore},
 };
 use swarm_state::{
     BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, Batch, Change, Object, Requester,

@@ -10,7 +10,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_planner::{UpdateSettings, is_on_node, job_size, needs_ingress, tasks_per_slot};
+use swarm_planner::{
+    orchestrator::{UpdateSettings, tasks_per_slot},
+    predicates::{is_on_node, needs_ingress},
+    service_status::job_size,
+};
 use swarm_protocol::restriction::{EXPANDED_BYTES_MAX, is_node_grant};
 use swarm_state::{Network, Object, Service, State, StoredSpec};
 use swarm_types::{

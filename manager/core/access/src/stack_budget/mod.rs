@@ -18,7 +18,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_planner::{FreeAddresses, is_desired, needs_ingress};
+use swarm_planner::{
+    allocator::FreeAddresses,
+    predicates::{is_desired, needs_ingress},
+};
 use swarm_state::{Key, Object, State, Task};
 use swarm_types::{
     NetworkId, PayloadId,

@@ -21,8 +21,8 @@ use crate::{
     proofs::TaskProof,
 };
 use swarm_planner::{
-    SpecAdmission, backups::SpecAuthor, due_payload_versions, is_same_spec, job_size,
-    update_service_with,
+    backups::SpecAuthor, commands::update_service_with, payloads::due_payload_versions,
+    revisions::is_same_spec, service_status::job_size, specs::SpecAdmission,
 };
 use swarm_state::{Batch, Key, Service, State, StoredSpec, Task};
 use swarm_types::{

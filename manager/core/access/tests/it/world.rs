@@ -103,8 +103,10 @@ impl World {
         let spec: ServiceSpec = parse(spec);
         let name = spec.name.clone();
         let changes = match self.state.service_named(&name).cloned() {
-            Some(old) => swarm_planner::update_service(&old, spec, NOW, &mut || self.next_id()),
-            None => swarm_planner::new_service(spec, NOW, &mut || self.next_id()).1,
+            Some(old) => {
+                swarm_planner::commands::update_service(&old, spec, NOW, &mut || self.next_id())
+            }
+            None => swarm_planner::commands::new_service(spec, NOW, &mut || self.next_id()).1,
         };
 
         self.commit(changes);

@@ -1,6 +1,6 @@
 //! Detects the changes that other clients make to a service during a deployment.
 
-use swarm_planner::is_same_revision;
+use swarm_planner::revisions::is_same_revision;
 use swarm_state::{Service, ServiceBaseline, State};
 
 /// Returns the revision index that a staged service gets when its batch is committed on `stored`.

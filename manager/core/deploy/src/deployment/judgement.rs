@@ -7,7 +7,7 @@ use super::{
     waiting::{DeploymentView, has_failed, is_open},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_planner::ended_by_itself;
+use swarm_planner::predicates::ended_by_itself;
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
 use swarm_types::{
     RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase, status_text::has_failed_update,

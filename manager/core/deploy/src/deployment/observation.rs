@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 use swarm_health::{CleanExit, Reason, awaited_conditions, is_stopped_by_client};
 use swarm_planner::{
-    ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints,
-    replicas,
+    predicates::{ended_by_itself, is_desired, is_unschedulable},
+    service_status::{job_size, replicas},
+    specs::{is_up_to_date, parse_constraints},
 };
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{Availability, NodeId, NodeState, TaskState, Timestamp};
@@ -273,7 +274,7 @@ fn retain_eligible_nodes(state: &State, service: &Service, slots: &mut Slots<'_>
     let constraints = placement
         .and_then(|placement| parse_constraints(&placement.constraints).ok())
         .unwrap_or_default();
-    let excluded = swarm_planner::nodes_excluded_by_affinity(state, service);
+    let excluded = swarm_planner::orchestrator::nodes_excluded_by_affinity(state, service);
 
     let is_eligible = |node: &Node| {
         let api = &node.api;

@@ -6,7 +6,11 @@ use crate::history::revision_of;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_access::View;
 use swarm_health::{CleanExit, slot_holders};
-use swarm_planner::{is_desired, is_unschedulable, is_up_to_date, replicas};
+use swarm_planner::{
+    predicates::{is_desired, is_unschedulable},
+    service_status::replicas,
+    specs::is_up_to_date,
+};
 use swarm_state::{Service, StackRevision, State, Task};
 use swarm_types::{
     Availability, NodeState, PayloadVersionId, TaskState, Timestamp,

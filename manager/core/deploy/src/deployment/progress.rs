@@ -8,7 +8,10 @@ use super::{
 use crate::history::{count_of, revision_of, visible_stack};
 use swarm_access::View;
 use swarm_health::Reason;
-use swarm_planner::{canary_count, canary_tasks, is_desired};
+use swarm_planner::{
+    canary::{canary_count, canary_tasks},
+    predicates::is_desired,
+};
 use swarm_state::{DeploymentStep, Service, Stack, State};
 use swarm_types::{
     TaskState,

@@ -330,7 +330,8 @@ fn plan_write(
         desired.spec = with_count(&desired.spec, count);
     } else if deployment.outcome == Outcome::RollingBack {
         desired.spec = with_count(&desired.spec, step.former_replicas.or(count));
-    } else if let Some(kept) = swarm_planner::autoscaled_count(&desired.spec, Some(live)) {
+    } else if let Some(kept) = swarm_planner::autoscale::autoscaled_count(&desired.spec, Some(live))
+    {
         desired.spec = with_count(&desired.spec, Some(kept));
     }
 
@@ -378,12 +379,12 @@ fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
 fn mark_rollback(state: &State, old: &Service, service: &Service, now: Timestamp) -> Change {
     let mut service = service.clone();
     if old.canary.is_some() {
-        swarm_planner::follow_rotations_again(state, &mut service, |id, number| {
+        swarm_planner::rotations::follow_rotations_again(state, &mut service, |id, number| {
             kept_version(state, &old.current.spec, id, number)
         });
     }
 
-    swarm_planner::start_rollback(&mut service, "rollback of the stack", now);
+    swarm_planner::commands::start_rollback(&mut service, "rollback of the stack", now);
     Change::update(Object::Service(Arc::new(service)))
 }
 

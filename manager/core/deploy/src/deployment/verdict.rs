@@ -76,7 +76,7 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
     for step in std::mem::take(&mut deployment.steps) {
         let own = step.baseline.and_then(|baseline| {
             state.service(baseline.id).filter(|live| {
-                !swarm_planner::runs_on_update(live)
+                !swarm_planner::cron::runs_on_update(live)
                     && find_other_author(state, live, baseline).is_none()
             })
         });

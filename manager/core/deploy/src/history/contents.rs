@@ -3,7 +3,10 @@
 use super::stack_services;
 use crate::with_network_names;
 use std::sync::Arc;
-use swarm_planner::{canonical_spec, restored_versions, rotated_version};
+use swarm_planner::{
+    revisions::canonical_spec,
+    rotations::{restored_versions, rotated_version},
+};
 use swarm_state::{Key, RevisionService, StackRevision, State, StoredSpec};
 use swarm_types::{
     IdSource, PayloadId, ServiceSpec, StackRevisionId, Version, access::stack_of,

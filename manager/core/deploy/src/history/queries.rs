@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{diff::list_new_fields, diff_services, order::is_job};
 use swarm_access::View;
-use swarm_planner::{is_same_spec, service_revisions};
+use swarm_planner::revisions::{is_same_spec, service_revisions};
 use swarm_state::{
     RevisionEntry, RevisionService, Service, ServiceRevision, Stack, StackRevision, State,
     StoredSpec,

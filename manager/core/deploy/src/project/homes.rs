@@ -14,7 +14,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
 };
-use swarm_planner::{is_desired, record_search};
+use swarm_planner::{predicates::is_desired, volumes::record_search};
 use swarm_types::{
     Availability, BindOptions, NodeId, NodeState, ServiceSpec,
     claims::{DataClaim, SHARED_LABEL, Storage, is_bind_path},

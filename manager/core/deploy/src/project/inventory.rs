@@ -8,7 +8,7 @@
 use super::mounts::{bound_path, mounts_of, object_name, source_of, stack_mounts};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{Admission, Denial, View};
-use swarm_planner::Constraint;
+use swarm_planner::specs::Constraint;
 use swarm_state::{State, VolumeCopy};
 use swarm_types::{
     Labels, NodeId, STACK_LABEL, ServiceSpec,

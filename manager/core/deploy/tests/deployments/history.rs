@@ -88,7 +88,10 @@ fn a_completed_update_or_rollback_whose_tasks_all_fail_is_no_success() {
         let web = world.state.service_named("web").unwrap();
         assert!(web.update.as_ref().unwrap().completed_at.is_some(), "{:?}", web.update);
         assert_eq!(
-            swarm_planner::service_revisions(&world.state, web)[0].api.outcome.to_string(),
+            swarm_planner::revisions::service_revisions(&world.state, web)[0]
+                .api
+                .outcome
+                .to_string(),
             "failed"
         );
     }

@@ -131,9 +131,11 @@ impl Fixture {
     fn store(&mut self, stack: &StackSpec) {
         for (number, service) in (1..).zip(&stack.services) {
             self.apply(
-                swarm_planner::new_service(service.spec.clone(), Timestamp::default(), &mut || {
-                    [number; 16]
-                })
+                swarm_planner::commands::new_service(
+                    service.spec.clone(),
+                    Timestamp::default(),
+                    &mut || [number; 16],
+                )
                 .1,
             );
         }

@@ -8,7 +8,10 @@ use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration}
 use swarm_access::{Principal, View};
 use swarm_deploy::*;
 use swarm_planner::{
-    Planner, new_service, record_revision, record_statuses, remove_service, update_service_with,
+    Planner,
+    commands::{new_service, remove_service, update_service_with},
+    revisions::record_revision,
+    task_reports::record_statuses,
 };
 use swarm_state::{Batch, Change, Cluster, Guard, Object, RevisionService, Service, State, Task};
 use swarm_types::{deploy::*, *};
@@ -217,7 +220,7 @@ impl World {
     pub(crate) fn rotate_secret(&mut self) {
         self.apply(
             Actor::Operator,
-            swarm_planner::replace_payload_data(&self.state, secret_id().into(), None).1,
+            swarm_planner::payloads::replace_payload_data(&self.state, secret_id().into(), None).1,
         );
         self.run_for(30);
     }
@@ -233,7 +236,7 @@ impl World {
     }
 
     pub(crate) fn roll_back_service(&mut self, name: &str) {
-        let changes = swarm_planner::rollback_service(
+        let changes = swarm_planner::commands::rollback_service(
             self.state.service_named(name).expect("the service exists"),
             self.time.now,
         );
@@ -288,7 +291,7 @@ impl World {
         let services = revision.services.iter().map(|service| service.spec.name.clone()).collect();
         let live = capture_revision(&self.state, "shop", &mut self.ids);
         let is_job = |service: &RevisionService| {
-            swarm_planner::runs_on_update(
+            swarm_planner::cron::runs_on_update(
                 self.state.service_named(&service.spec.name).expect("it is live"),
             )
         };
@@ -388,7 +391,9 @@ impl World {
     pub(crate) fn tick(&mut self) {
         self.seconds += 1;
         self.time.now = self.time.now.after(Duration::from_secs(1));
-        for task in self.state.clone().tasks().filter(|task| swarm_planner::is_on_node(task)) {
+        for task in
+            self.state.clone().tasks().filter(|task| swarm_planner::predicates::is_on_node(task))
+        {
             self.job_tasks.extend(
                 task.job_iteration
                     .filter(|_| task.status.state == TaskState::Running)
@@ -422,7 +427,9 @@ impl World {
             &mut self.ids,
         );
         self.apply(Actor::Planner, plan.changes);
-        for batch in swarm_planner::plan_payloads(&self.state, self.time.now, &mut self.ids).batches
+        for batch in
+            swarm_planner::payloads::plan_payloads(&self.state, self.time.now, &mut self.ids)
+                .batches
         {
             self.apply(batch.by, batch.changes);
         }

@@ -1,7 +1,7 @@
 //! Finds the data that is lost, superseded or left behind.
 
 use crate::{Kind, Observations, Problem, Reference, reasons::describe_age};
-use swarm_planner::{UnsettledCopy, backup_of, restore_command, unsettled_copies};
+use swarm_planner::volumes::{UnsettledCopy, backup_of, restore_command, unsettled_copies};
 use swarm_types::{Severity, claims::CopyCondition};
 
 pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {

@@ -6,7 +6,10 @@ use crate::{
     slots::{Fault, FaultKind},
 };
 use std::time::Duration;
-use swarm_planner::{ended_by_itself, has_just_rotated, is_unschedulable};
+use swarm_planner::{
+    predicates::{ended_by_itself, is_unschedulable},
+    rollbacks::has_just_rotated,
+};
 use swarm_state::Service;
 use swarm_types::{Severity, Timestamp, UpdateState};
 

@@ -7,8 +7,12 @@ use crate::{
 use std::time::Duration;
 use swarm_access::View;
 use swarm_planner::{
-    device_statuses, due_payload_versions, ended_by_itself, move_status, rotated_version,
-    runs_on_update, unresolved_affinities,
+    accounting::{device_statuses, unresolved_affinities},
+    cron::runs_on_update,
+    payloads::due_payload_versions,
+    predicates::ended_by_itself,
+    rotations::rotated_version,
+    volumes::move_status,
 };
 use swarm_state::{Node, Service, VolumeMove};
 use swarm_types::{

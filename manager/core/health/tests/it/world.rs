@@ -81,7 +81,8 @@ impl World {
         container_of(&mut spec).image = "nginx".into();
         edit(&mut spec);
 
-        let (id, changes) = swarm_planner::new_service(spec, START, &mut || self.next_id());
+        let (id, changes) =
+            swarm_planner::commands::new_service(spec, START, &mut || self.next_id());
         self.commit(changes);
         Service::clone(self.state.service(id).unwrap())
     }

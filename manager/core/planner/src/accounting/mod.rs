@@ -7,3 +7,6 @@ pub(crate) mod devices;
 pub(crate) mod loads;
 pub(crate) mod quarantine;
 pub(crate) mod resources;
+
+pub use affinities::unresolved_affinities;
+pub use devices::device_statuses;

@@ -6,3 +6,6 @@
 pub(crate) mod addresses;
 pub(crate) mod endpoints;
 pub(crate) mod networks;
+
+pub use addresses::FreeAddresses;
+pub use networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};

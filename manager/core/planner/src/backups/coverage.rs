@@ -72,7 +72,7 @@ impl DumpCommand {
 
         // The run of a job counts as current whatever spec it has started with.
         let is_job = task.job_iteration.is_some();
-        !is_job && crate::has_current_spec(state, task)
+        !is_job && crate::specs::spec_diff::has_current_spec(state, task)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Decides which tasks a service has: creates, restarts, updates, stops and deletes them.
 //!
-//! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales,
+//! For each dirty service, `reconcile_service` ends lost tasks, reconciles the slots, scales,
 //! begins replacements, judges the update and trims the task history, in this order. The
 //! orchestrator chooses no nodes and no addresses.
 
@@ -18,6 +18,10 @@ mod service_pass;
 mod slot;
 mod steady_state;
 mod update;
+
+pub use affinity::nodes_excluded_by_affinity;
+pub use reaper::tasks_per_slot;
+pub use replacement::settings::UpdateSettings;
 
 use crate::{
     dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass,

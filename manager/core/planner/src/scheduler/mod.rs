@@ -16,6 +16,11 @@ pub(crate) mod standalone;
 pub(crate) mod swaps;
 pub(crate) mod volumes;
 
+pub use drain_preview::{DrainOutcome, preview_drain};
+pub use filters::runs_on;
+pub use placement_preview::{PlacementForecast, preview_placement};
+pub use standalone::{PlaceContainerError, matching_nodes, place_container};
+
 use crate::{
     accounting::loads::Loads,
     allocator::{addresses::allocate_task_addresses, endpoints::allocate_endpoint},

@@ -10,6 +10,8 @@
 pub(crate) mod serving;
 pub(crate) mod specs;
 
+pub use specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_sidecar};
+
 use crate::{
     dirty_set::{DirtySet, DirtySlots},
     planning_pass::PlanningPass,

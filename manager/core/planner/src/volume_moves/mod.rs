@@ -14,3 +14,7 @@ pub(crate) mod recovery;
 mod restore_group;
 pub(crate) mod restore_outcome;
 pub(crate) mod restores;
+
+pub use moves::{cancel_move, end_copy_pass, start_move};
+pub use recovery::{advance_data_recovery, plan_data_recovery};
+pub use restores::{RestoreRequest, StartedRestore, start_restore};

@@ -29,3 +29,21 @@ pub(crate) mod upkeep;
 mod users;
 pub(crate) mod warnings;
 pub(crate) mod writers;
+
+pub use commands::{VolumeError, adopt_slot_volume, adopt_volume, forget_volume};
+pub use conditions::{
+    UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies,
+    unsettled_copies,
+};
+pub use missing_data::{backup_of, last_awaited_backup, restore_command};
+pub use mounts::{
+    awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks, volume_users,
+};
+pub use queries::{move_status, volume_uses};
+pub use stack_files::{accept_listed_writers, awaits_unlisted_writer, track_writers};
+pub use upkeep::{
+    UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search,
+    volumes_to_search,
+};
+pub use warnings::{UnresolvedVolume, check_sticky_spec, contested_sticky_data, volume_warning};
+pub use writers::{contested_data, exclusive_data};

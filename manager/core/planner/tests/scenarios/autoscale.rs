@@ -5,7 +5,10 @@ use crate::world::{World, label};
 use proptest::{prelude::*, test_runner::RngSeed};
 use serde_json::json;
 use std::{sync::Arc, time::Duration};
-use swarm_planner::{Autoscaler, TaskSample, UsageSample, replicas, scaled_service};
+use swarm_planner::{
+    autoscale::{Autoscaler, TaskSample, UsageSample, scaled_service},
+    service_status::replicas,
+};
 use swarm_state::{Change, Object};
 use swarm_types::{autoscale::*, *};
 

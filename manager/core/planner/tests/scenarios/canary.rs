@@ -2,7 +2,10 @@
 
 use crate::world::{World, constrain, label};
 use std::{collections::BTreeSet, time::Duration};
-use swarm_planner::{CanaryError, CanaryJudge, ProxyReport, is_desired};
+use swarm_planner::{
+    canary::{CanaryError, CanaryJudge, ProxyReport},
+    predicates::is_desired,
+};
 use swarm_types::{
     canary::{CanaryCounts, ResponseCounts},
     *,
@@ -98,7 +101,7 @@ fn a_rollback_after_scaling_and_a_second_update_keeps_the_count_and_the_replicas
     assert_eq!(versions(&mut world), "1 1 1 1");
     assert_eq!(replica_ids(&world), replicas);
     assert!(
-        swarm_planner::rollback_service(world.get("web"), world.now).is_err(),
+        swarm_planner::commands::rollback_service(world.get("web"), world.now).is_err(),
         "a second rollback would spread the rejected spec"
     );
 }

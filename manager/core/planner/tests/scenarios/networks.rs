@@ -309,7 +309,7 @@ fn no_rollback_goes_to_a_network_that_is_gone() {
     world.update("web", |spec| spec.task_template.networks.clear());
     world.settle();
     let network = world.state.network(blue).expect("is there");
-    let (_, changes) = swarm_planner::remove_network(&world.state, network, world.now)
+    let (_, changes) = swarm_planner::allocator::remove_network(&world.state, network, world.now)
         .expect("the network is unused");
     world.commit(Actor::Operator, changes);
     world.report("web.1", TaskState::Failed);
@@ -329,13 +329,13 @@ fn a_removed_network_is_kept_until_its_tasks_are_gone_and_some_time_more() {
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
     let mut world = world.service_with("web", 2, on(blue)).settled();
     let removal = |world: &World| {
-        swarm_planner::remove_network(
+        swarm_planner::allocator::remove_network(
             &world.state,
             world.state.network(blue).expect("is there"),
             world.now,
         )
     };
-    assert!(matches!(removal(&world), Err(swarm_planner::NetworkInUse::Service(..))));
+    assert!(matches!(removal(&world), Err(swarm_planner::allocator::NetworkInUse::Service(..))));
     world.remove("web");
     world.step();
     let (_, changes) = removal(&world).expect("only tasks that stop are on it");
@@ -367,8 +367,10 @@ fn the_subnet_of_a_removed_network_is_reused_when_no_other_is_free() {
         let checked = swarm_types::validate::check_network(create).expect("the request is valid");
         world.now = world.now.after(std::time::Duration::from_secs(1));
         let (id, _, changes) =
-            swarm_planner::new_network(&world.state, &checked, world.now, &mut || [number; 16])
-                .ok()?;
+            swarm_planner::allocator::new_network(&world.state, &checked, world.now, &mut || {
+                [number; 16]
+            })
+            .ok()?;
         world.commit(Actor::Operator, changes);
         world.state.network(id).cloned()
     };
@@ -377,8 +379,9 @@ fn the_subnet_of_a_removed_network_is_reused_when_no_other_is_free() {
     for number in 2..9 {
         let network = create(&mut world, number).expect("a free or a released subnet");
         subnets.push(network.subnets[0].subnet.to_string());
-        let (_, changes) = swarm_planner::remove_network(&world.state, &network, world.now)
-            .expect("the network is unused");
+        let (_, changes) =
+            swarm_planner::allocator::remove_network(&world.state, &network, world.now)
+                .expect("the network is unused");
         world.commit(Actor::Operator, changes);
     }
     assert_eq!(subnets, [1, 2, 3, 1, 2, 3, 1].map(|third| format!("10.9.{third}.0/24")));
@@ -411,7 +414,7 @@ fn a_node_local_network_needs_its_driver_on_the_node() {
     };
     let checked = swarm_types::validate::check_network(create).expect("the request is valid");
     let (id, _, changes) =
-        swarm_planner::new_network(&world.state, &checked, world.now, &mut || [7; 16])
+        swarm_planner::allocator::new_network(&world.state, &checked, world.now, &mut || [7; 16])
             .expect("the name is free");
     world.commit(Actor::Operator, changes);
     let world = world.service_with("web", 1, on(id)).settled();
@@ -462,8 +465,10 @@ fn a_subnet_that_a_node_routes_is_the_last_choice() {
         };
         let checked = swarm_types::validate::check_network(request).expect("a valid network");
         let (id, _, changes) =
-            swarm_planner::new_network(&world.state, &checked, world.now, &mut || [7; 16])
-                .expect("a subnet is free");
+            swarm_planner::allocator::new_network(&world.state, &checked, world.now, &mut || {
+                [7; 16]
+            })
+            .expect("a subnet is free");
         world.commit(Actor::Operator, changes);
         assert_eq!(
             world.state.network(id).expect("the network").subnets[0].subnet.to_string(),

@@ -623,7 +623,8 @@ fn a_standalone_container_counts_tasks_and_other_containers() {
             candidates,
             ..ContainerPlacement::default()
         };
-        swarm_planner::place_container(&world.state, &placement).map_err(|error| error.to_string())
+        swarm_planner::scheduler::place_container(&world.state, &placement)
+            .map_err(|error| error.to_string())
     };
     assert_eq!(
         [place(0, &[]), place(0, &[0, 0]), place(6, &[0, 0])],

@@ -186,7 +186,7 @@ fn a_node_where_a_service_fails_again_and_again_is_tried_last() {
 
 #[test]
 fn stale_and_foreign_reports_change_nothing() {
-    use swarm_planner::{ReportError, record_statuses};
+    use swarm_planner::task_reports::{ReportError, record_statuses};
     use swarm_types::{TaskId, TaskStatus};
     let mut world = World::with_nodes(2).service("web", 1).settled();
     let task = world.newest("web.1");
@@ -210,7 +210,7 @@ fn stale_and_foreign_reports_change_nothing() {
     let reports = [(task.id, status(TaskState::Complete)), (task.id, task.status.clone())];
     assert_eq!(
         record_statuses(&world.state, own, &reports, world.now),
-        swarm_planner::ReportOutcome::default()
+        swarm_planner::task_reports::ReportOutcome::default()
     );
     world.remove_node("n1");
     let recorded =
@@ -220,7 +220,7 @@ fn stale_and_foreign_reports_change_nothing() {
 
 #[test]
 fn oversized_reports_are_truncated() {
-    use swarm_planner::record_statuses;
+    use swarm_planner::task_reports::record_statuses;
     use swarm_state::{Change, Object};
     use swarm_types::{
         ContainerStatus, PortConfig, PortStatus, TaskStatus, limits::STATUS_TEXT_BYTES_MAX,

@@ -4,7 +4,9 @@ use crate::world::{World, constrain, label, restart};
 use proptest::prelude::*;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_planner::{
-    RunError, is_desired, next_run_at, run_job, schedule_status, service_status, suspend_job,
+    cron::{RunError, next_run_at, run_job, schedule_status, suspend_job},
+    predicates::is_desired,
+    service_status::service_status,
 };
 use swarm_types::{schedule::*, *};
 

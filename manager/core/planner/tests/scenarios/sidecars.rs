@@ -3,7 +3,9 @@
 use crate::networks::{ingress_endpoint, with_ingress};
 use crate::world::{GIB, World, constrain, label, reserve_memory};
 use swarm_planner::{
-    DrainOutcome, is_up_to_date, preview_drain, preview_placement, service_status,
+    scheduler::{DrainOutcome, preview_drain, preview_placement},
+    service_status::service_status,
+    specs::is_up_to_date,
 };
 use swarm_state::Task;
 use swarm_types::{

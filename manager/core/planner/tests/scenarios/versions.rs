@@ -3,8 +3,11 @@
 use crate::world::World;
 use std::sync::Arc;
 use swarm_planner::{
-    choose_payload_versions, make_payload_current, plan_payloads, replace_payload_data,
-    stage_payload, update_service_with,
+    commands::update_service_with,
+    payloads::{
+        choose_payload_versions, make_payload_current, plan_payloads, replace_payload_data,
+        stage_payload,
+    },
 };
 use swarm_state::{Change, Object};
 use swarm_types::*;
@@ -68,7 +71,12 @@ fn update(world: &mut World, edit: impl FnOnce(&mut ServiceSpec)) {
     let versions = choose_payload_versions(&world.state, Some(&service), &spec, None);
     let mut changes = update_service_with(&service, spec, versions, world.now, &mut world.ids);
     if let Some(Change::Put { object: Object::Service(updated), .. }) = changes.last_mut() {
-        swarm_planner::record_revision(&world.state, Arc::make_mut(updated), "ann", world.now);
+        swarm_planner::revisions::record_revision(
+            &world.state,
+            Arc::make_mut(updated),
+            "ann",
+            world.now,
+        );
     }
     world.commit(Actor::Operator, changes);
 }
@@ -178,7 +186,10 @@ fn another_version_revives_a_slot_that_a_reload_has_ended() {
             publish(&mut world, false);
             follow(&mut world);
         }
-        assert!(!swarm_planner::is_up_to_date(&world.state, world.state.task(ended).unwrap()));
+        assert!(!swarm_planner::specs::is_up_to_date(
+            &world.state,
+            world.state.task(ended).unwrap()
+        ));
         assert_eq!((settled_versions(&mut world), world.state.task_count()), (vec![version; 2], 3));
     }
 }
@@ -194,7 +205,10 @@ fn a_canary_keeps_its_version_to_itself_and_delays_the_next() {
     assert_eq!(settled_versions(&mut world), [1, 1, 2]);
     world.commit(
         Actor::Operator,
-        vec![swarm_planner::promote_canary(&world.state, world.get("web"), world.now).unwrap()],
+        vec![
+            swarm_planner::canary::promote_canary(&world.state, world.get("web"), world.now)
+                .unwrap(),
+        ],
     );
     assert_eq!(settled_versions(&mut world), [3, 3]);
 }

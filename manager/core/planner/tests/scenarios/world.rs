@@ -3,8 +3,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_planner::{
-    Plan, Planner, new_service, record_statuses, remove_node, remove_service, rollback_service,
-    update_service,
+    Plan, Planner,
+    commands::{new_service, remove_node, remove_service, rollback_service, update_service},
+    task_reports::record_statuses,
 };
 use swarm_state::{ApplyOutcome, Batch, Change, Cluster, Key, Node, Object, Service, State, Task};
 use swarm_types::*;
@@ -146,12 +147,12 @@ impl World {
     /// Runs the planner and the agents until nothing changes, without advancing the clock.
     pub(crate) fn settle(&mut self) {
         for _ in 0..100 {
-            let names = swarm_planner::volumes_to_search(&self.state);
+            let names = swarm_planner::volumes::volumes_to_search(&self.state);
             if !names.is_empty() {
                 let reports = self.filled.iter().map(|node| (*node, names.clone())).collect();
                 self.commit(
                     Actor::Planner,
-                    swarm_planner::record_search(&self.state, &names, &reports),
+                    swarm_planner::volumes::record_search(&self.state, &names, &reports),
                 );
             }
             let planned = self.step();
@@ -387,8 +388,12 @@ impl World {
         self.commit(Actor::Operator, changes);
     }
 
-    pub(crate) fn promote(&mut self, service: &str) -> Result<(), swarm_planner::CanaryError> {
-        let change = swarm_planner::promote_canary(&self.state, self.get(service), self.now)?;
+    pub(crate) fn promote(
+        &mut self,
+        service: &str,
+    ) -> Result<(), swarm_planner::canary::CanaryError> {
+        let change =
+            swarm_planner::canary::promote_canary(&self.state, self.get(service), self.now)?;
         self.commit(Actor::Operator, vec![change]);
         Ok(())
     }

@@ -2,7 +2,8 @@ use crate::world::World;
 use serde_json::json;
 use std::sync::Arc;
 use swarm_planner::{
-    choose_payload_versions, replace_payload_data, rollback_service, update_service_with,
+    commands::{rollback_service, update_service_with},
+    payloads::{choose_payload_versions, replace_payload_data},
 };
 use swarm_state::{Change, Object};
 use swarm_types::{Actor, PIN_LABEL, PayloadSpec, Secret, SecretId, ServiceSpec, Version};

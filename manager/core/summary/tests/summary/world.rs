@@ -6,8 +6,11 @@ use std::{sync::Arc, time::Duration};
 use swarm_access::{Principal, View, resolve};
 use swarm_engine_api::Query;
 use swarm_planner::{
-    Planner, is_desired, is_on_node, new_service, record_search, record_statuses, update_service,
-    volumes_to_search,
+    Planner,
+    commands::{new_service, update_service},
+    predicates::{is_desired, is_on_node},
+    task_reports::record_statuses,
+    volumes::{record_search, volumes_to_search},
 };
 use swarm_state::{Batch, Change, Object, State, Task};
 use swarm_summary::{Inputs, LatestUsage, Parameters, SummaryError, Tally, problems};

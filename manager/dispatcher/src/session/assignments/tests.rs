@@ -173,12 +173,15 @@ fn a_node_gets_only_the_versions_of_its_tasks() {
     };
     world.put(
         Actor::Operator,
-        objects(swarm_planner::stage_payload(&world.state, secret(1).into(), &vec![2].into()).1),
+        objects(
+            swarm_planner::payloads::stage_payload(&world.state, secret(1).into(), &vec![2].into())
+                .1,
+        ),
     );
     world.put(
         Actor::Operator,
         objects(
-            swarm_planner::make_payload_current(
+            swarm_planner::payloads::make_payload_current(
                 &world.state,
                 secret(1).into(),
                 2,

@@ -138,7 +138,7 @@ impl SourceFilter<'_> {
         }
 
         let caller = state.node(self.caller)?;
-        Some(swarm_planner::runs_on(
+        Some(swarm_planner::scheduler::runs_on(
             std::slice::from_ref(&copy.platform),
             &caller.api.description.platform,
         ))

@@ -11,7 +11,7 @@ use super::{
 use std::time::Duration;
 use swarm_access::user_data::{USER_DATA_ADMISSION, check_stored_service};
 use swarm_admission::payloads::updates::plan_admitted;
-use swarm_planner::{CanaryJudge, Planner};
+use swarm_planner::{Planner, canary::CanaryJudge};
 
 const BIND: &str = "--bind /srv/shop";
 const CONSTRAINTS: &str = "/TaskTemplate/Placement/Constraints";

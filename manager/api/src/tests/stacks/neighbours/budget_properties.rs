@@ -5,7 +5,7 @@ use super::*;
 use proptest::{prelude::*, sample::select, strategy::ValueTree as _, test_runner::TestRunner};
 use std::time::Duration;
 use swarm_dispatcher::complete_assignment;
-use swarm_planner::{Planner, is_on_node};
+use swarm_planner::{Planner, predicates::is_on_node};
 
 /// The budgets of `docs/reference/admission.md` for a stack without a quota.
 const RECORD_BYTES_MAX: u64 = 64 << 20;
@@ -74,7 +74,8 @@ fn run_tasks(state: &mut State, now: Timestamp, observed: TaskState) {
     let reports = Vec::from_iter(
         state.tasks().filter(|task| is_on_node(task)).map(|task| (task.id, status.clone())),
     );
-    let changes = swarm_planner::record_statuses(state, node_id(2), &reports, now).changes;
+    let changes =
+        swarm_planner::task_reports::record_statuses(state, node_id(2), &reports, now).changes;
     assert!(
         state
             .apply(

@@ -8,7 +8,13 @@ use swarm_deploy::{
     DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision,
     fail_deployment, start_deployment,
 };
-use swarm_planner::*;
+use swarm_planner::{
+    canary::{check_canary_spec, check_canary_update},
+    commands::{new_service_with, remove_service, update_service_with},
+    payloads::{choose_payload_versions, make_payload_current},
+    revisions::record_revision,
+    sidecars::{check_sidecar_pairs, check_sidecar_spec},
+};
 use swarm_state::{Batch, Change, Guard, Object, RevisionService, Service, Stack, State};
 use swarm_types::{
     deploy::{PayloadVersions, RollbackScope},

@@ -12,7 +12,19 @@ use crate::{
 };
 use proptest::prelude::*;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_planner::*;
+use swarm_planner::{
+    autoscale::scaled_service,
+    canary::CanaryJudge,
+    commands::rollback_service,
+    cron::run_job,
+    payloads::{plan_payloads, replace_payload_data},
+    predicates::is_desired,
+    rebalance::{cancel_rebalance, plan_rebalance, rebalance_status},
+    service_status::{replicas, service_status},
+    specs::is_up_to_date,
+    volume_moves::{RestoreRequest, cancel_move, end_copy_pass, start_move, start_restore},
+    volumes::{record_search, volumes_to_search},
+};
 use swarm_state::{Change, Object, Task};
 use swarm_types::{
     access::{QuotaResource, StackPolicy},

@@ -1,6 +1,9 @@
 use super::*;
 use crate::world::constrain;
-use swarm_planner::{DrainOutcome, preview_drain, preview_placement, waiting_reason};
+use swarm_planner::{
+    scheduler::{DrainOutcome, preview_drain, preview_placement},
+    waiting::waiting_reason,
+};
 
 #[test]
 fn a_follower_waits_for_its_partner_and_outlives_it() {
@@ -196,7 +199,11 @@ fn a_global_service_leaves_a_node_before_its_rival_starts_there() {
         assert!(!share_a_node(&world, "scan", "db"));
     }
     assert_eq!((world.running("db"), world.spread("scan")), (2, vec![0, 0, 1]));
-    assert_eq!(swarm_planner::nodes_excluded_by_affinity(&world.state, world.get("scan")).len(), 2);
+    assert_eq!(
+        swarm_planner::orchestrator::nodes_excluded_by_affinity(&world.state, world.get("scan"))
+            .len(),
+        2
+    );
     world.remove("db");
     world.settle();
     assert_eq!(world.running("scan"), 3);

@@ -5,7 +5,7 @@ mod properties;
 mod rebalance;
 
 use crate::world::{World, label};
-use swarm_planner::{is_on_node, plan_rebalance};
+use swarm_planner::{predicates::is_on_node, rebalance::plan_rebalance};
 use swarm_types::{placement::*, *};
 
 fn with(names: &str) -> impl FnOnce(&mut ServiceSpec) {

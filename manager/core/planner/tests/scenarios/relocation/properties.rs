@@ -5,7 +5,10 @@ use crate::{
 };
 use proptest::prelude::*;
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_planner::{is_desired, is_unschedulable, rebalance_status};
+use swarm_planner::{
+    predicates::{is_desired, is_unschedulable},
+    rebalance::rebalance_status,
+};
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::world::{constrain, host_port};
-use swarm_planner::{cancel_rebalance, rebalance_status};
+use swarm_planner::rebalance::{cancel_rebalance, rebalance_status};
 
 fn states(world: &World) -> Vec<&'static str> {
     rebalance_status(&world.state).moves.iter().map(|entry| entry.state.as_str()).collect()

@@ -97,7 +97,8 @@ impl<'a> SavedArchive<'a> {
         let required = |image: &SavedImage| {
             [Platform { architecture: image.architecture.clone(), os: String::new() }]
         };
-        self.images_named(name).find(|image| swarm_planner::runs_on(&required(image), platform))
+        self.images_named(name)
+            .find(|image| swarm_planner::scheduler::runs_on(&required(image), platform))
     }
 
     pub(super) fn images(self) -> impl Iterator<Item = &'a SavedImage> {

@@ -76,7 +76,7 @@ pub(super) fn list_unselected_tags(
     state: &State,
     selected: &[SelectedImage<'_>],
 ) -> BTreeMap<ImageName, BTreeSet<NodeId>> {
-    let tasks = state.tasks().filter(|task| swarm_planner::is_desired(task));
+    let tasks = state.tasks().filter(|task| swarm_planner::predicates::is_desired(task));
     let placements = BTreeSet::from_iter(tasks.filter_map(|task| Some((task.spec, task.node_id?))));
 
     let mut tags = BTreeMap::<_, BTreeSet<_>>::new();

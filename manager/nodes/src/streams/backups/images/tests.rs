@@ -112,7 +112,9 @@ fn cluster(images: &[&str], holders: &[(u8, &'static str)], objects: Vec<Object>
             json!({"Name": image, "TaskTemplate": {"ContainerSpec": {"Image": image}}}),
         )
         .unwrap();
-        changes.extend(swarm_planner::new_service(spec, NOW, &mut rand::random::<[u8; 16]>).1);
+        changes.extend(
+            swarm_planner::commands::new_service(spec, NOW, &mut rand::random::<[u8; 16]>).1,
+        );
     }
     let mut state = State::default();
     state
