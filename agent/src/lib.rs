@@ -26,6 +26,7 @@ mod engine_error;
 pub mod helpers;
 mod log_files;
 mod logging;
+mod manager_socket;
 mod paths;
 mod socket_file;
 mod streams;

@@ -13,7 +13,7 @@ use std::{
 };
 use swarm_agent::identity::manager_requests;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
-use swarm_protocol::{IssueRequest, paths};
+use swarm_protocol::{Call as _, IssueRequest, calls};
 use swarm_types::{Availability, NodeId, RemoteManager};
 use tempfile::TempDir;
 
@@ -197,7 +197,7 @@ impl Manager {
     }
 
     async fn status(&self) -> Result<Value> {
-        Api::connect(&self.socket()).await?.get(paths::INTERNAL_STATUS).await
+        Api::connect(&self.socket()).await?.get(calls::GetManagerStatus::PATH).await
     }
 
     async fn wait_ready(&mut self) -> Result<()> {

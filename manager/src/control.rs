@@ -2,7 +2,7 @@
 //! manager process.
 
 use crate::ca::Authority;
-use axum::{Json, Router, extract::State, routing::get, routing::post};
+use axum::{Json, Router, extract::State};
 use http::StatusCode;
 use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
@@ -11,10 +11,10 @@ use swarm_admission::ineffective;
 use swarm_dispatcher::{Dispatcher, epoch_choice};
 use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::{
-    ManagerAddresses, ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths,
+    ManagerAddresses, ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, calls,
 };
 use swarm_raft::{MembershipError, RaftNode};
-use swarm_store::{Leadership, call::CallError, epochs};
+use swarm_store::{Leadership, call::CallError, call_handler::CallRouter as _, epochs};
 use swarm_types::{ClusterId, Finding, NodeId, RemoteManager, limits};
 use tokio::{
     net::UnixListener,
@@ -53,13 +53,13 @@ pub struct Control {
 
 pub fn router(control: Control) -> Router {
     Router::new()
-        .route(paths::INTERNAL_STATUS, get(status))
-        .route(paths::INTERNAL_ADDRESSES, post(set_addresses))
-        .route(paths::INTERNAL_STOP, post(stop))
-        .route(paths::INTERNAL_PREPARE_RESTART, post(prepare_restart))
-        .route(paths::INTERNAL_CERTS_CHANGED, post(certs_changed))
-        .route(paths::INTERNAL_RENEW, post(renew))
-        .route(paths::INTERNAL_LEAVE, post(leave))
+        .route_call(calls::GetManagerStatus, status)
+        .route_call(calls::SetAddresses, set_addresses)
+        .route_call(calls::StopManager, stop)
+        .route_call(calls::PrepareRestart, prepare_restart)
+        .route_call(calls::ReloadCertificates, certs_changed)
+        .route_call(calls::RenewOwnCertificate, renew)
+        .route_call(calls::RemoveOwnMember, leave)
         .with_state(control)
 }
 

@@ -17,7 +17,7 @@ use http::StatusCode;
 use std::{sync::Arc, time::Duration};
 use swarm_dispatcher::epoch_choice::{correct_restored_epoch, unix_time};
 use swarm_pki::{LiveIdentity, Peer};
-use swarm_protocol::{ErrorCode, ManagerAddresses, NO_LEADER, paths};
+use swarm_protocol::{ErrorCode, ManagerAddresses, NO_LEADER, calls};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Object, Successor};
 use swarm_store::{
@@ -216,8 +216,9 @@ impl EpochAnnouncer {
     }
 
     async fn call(&self, addr: &str, own_addr: &str) -> Result<bool, RpcError> {
+        let own_addr = own_addr.to_owned();
         let response =
-            timeout(ANNOUNCE_TIMEOUT, self.peers.call(addr, paths::EPOCH_ANNOUNCE, &own_addr))
+            timeout(ANNOUNCE_TIMEOUT, self.peers.call::<calls::AnnounceEpoch>(addr, &own_addr))
                 .await;
         response.unwrap_or_else(|_| Err(RpcError::Timeout { addr: addr.to_owned() }))
     }

@@ -4,7 +4,6 @@
 use axum::body::Body;
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use http::Request;
-use serde::{Serialize, de::DeserializeOwned};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -12,8 +11,8 @@ use std::{
 use swarm_dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture};
 use swarm_nodes::{logs::NodeNotifier, reports::UsageLink, streams::StreamLink};
 use swarm_protocol::{
-    DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription,
-    LogSubscriptionRelay,
+    Call, DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse,
+    LogSubscription, LogSubscriptionRelay, calls,
     images::{ImageRequest, ImageSearch, ImageSearchRequest},
     node_stream::{AccessRecord, CallDelivery, StreamCall, StreamCallRelay},
     paths,
@@ -22,7 +21,7 @@ use swarm_protocol::{
 use swarm_raft::{MembershipError, membership::Membership};
 use swarm_rpc::RpcError;
 use swarm_store::{Leadership, Store, peer::Peers};
-use swarm_types::{NodeDiagnosis, NodeId, RemoteManager, StreamId, SubscriptionId, Timestamp};
+use swarm_types::{NodeId, RemoteManager, StreamId, SubscriptionId, Timestamp};
 
 /// The time that a former leader has to respond to a forwarded request.
 const DEPOSED_GRACE: Duration = Duration::from_millis(300);
@@ -64,8 +63,7 @@ impl LeaderClient {
                 self.membership.leave(node_id, now).await
             }
             Leadership::Other(leader) => {
-                let response =
-                    self.peers.call::<_, ()>(&leader.addr, paths::RAFT_LEAVE, &node_id).await;
+                let response = self.peers.call::<calls::LeaveRaft>(&leader.addr, &node_id).await;
                 response.map_err(|error| match error {
                     RpcError::Status { code: Some(ErrorCode::LastManager), .. } => {
                         MembershipError::LastManager
@@ -100,11 +98,7 @@ impl LeaderClient {
                 Ok(dispatcher.handle_leader_message(self.node_id, message).await)
             }
             Leadership::Other(leader) => {
-                let call = self.peers.call::<_, LeaderResponse>(
-                    &leader.addr,
-                    paths::DISPATCH_LEADER_MESSAGE,
-                    &message,
-                );
+                let call = self.peers.call::<calls::ReportToLeader>(&leader.addr, &message);
                 match tokio::time::timeout(SEND_TIMEOUT, call).await {
                     Ok(Ok(response)) => Ok(response),
                     Ok(Err(error)) => Err(LinkError::Failed(crate::chain(&error))),
@@ -150,11 +144,11 @@ impl LeaderClient {
     }
 
     /// Sends a message to all other managers, and returns the responses that arrive in time.
-    async fn relay<R: DeserializeOwned>(&self, path: &str, message: &impl Serialize) -> Vec<R> {
+    async fn relay<C: Call>(&self, message: &C::Request) -> Vec<C::Response> {
         let others = self.store.peers().into_iter().filter(|peer| peer.node_id != self.node_id);
         let requests = others.map(|other| async move {
             let time_limit = RELAY_TIMEOUT + self.peers.latency().margin();
-            let call = self.peers.call::<_, R>(&other.addr, path, message);
+            let call = self.peers.call::<C>(&other.addr, message);
             let response = tokio::time::timeout(time_limit, call).await;
 
             match response.unwrap_or_else(|_| Err(RpcError::Timeout { addr: other.addr.clone() })) {
@@ -162,7 +156,7 @@ impl LeaderClient {
                 Err(error) => {
                     tracing::debug!(
                         manager = %other.node_id,
-                        path,
+                        path = C::PATH,
                         error = crate::chain(&error),
                         "could not relay a message"
                     );
@@ -176,7 +170,7 @@ impl LeaderClient {
 
     /// Returns `None` if the manager does not respond.
     async fn query_has_leader(&self, addr: String) -> Option<bool> {
-        let request = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
+        let request = self.peers.call::<calls::HasLeader>(&addr, &());
         let time_limit = HAS_LEADER_TIMEOUT + self.peers.latency().margin();
 
         match tokio::time::timeout(time_limit, request).await {
@@ -213,8 +207,7 @@ impl LeaderLink for LeaderClient {
     fn wait_for_remote_drain<'a>(&'a self, removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
         let requests = others.map(|other| async move {
-            let call =
-                self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, removal);
+            let call = self.peers.call::<calls::ConfirmEndpointsRemoved>(&other.addr, removal);
             if let Err(error) = call.await {
                 // The agents of that manager are reconnecting, and cannot receive the change
                 // anyway.
@@ -246,10 +239,10 @@ impl NodeNotifier for LeaderClient {
             let subscription = LogSubscription { id: subscription_id, manager };
             let nodes = dispatcher.request_logs(nodes, &subscription);
             if !nodes.is_empty() {
-                self.relay::<()>(
-                    paths::DISPATCH_LOGS,
-                    &LogSubscriptionRelay { nodes, subscription },
-                )
+                self.relay::<calls::RelayLogSubscription>(&LogSubscriptionRelay {
+                    nodes,
+                    subscription,
+                })
                 .await;
             }
         })
@@ -268,7 +261,7 @@ impl UsageLink for LeaderClient {
             let local = self.dispatcher.get().map(|dispatcher| dispatcher.usage_reports(request));
             local
                 .into_iter()
-                .chain(self.relay(paths::DISPATCH_USAGE, request).await)
+                .chain(self.relay::<calls::RelayUsage>(request).await)
                 .flatten()
                 .collect()
         })
@@ -298,7 +291,7 @@ impl StreamLink for LeaderClient {
             match dispatcher.request_stream(node, call.clone()) {
                 CallDelivery::NoSession => {
                     let deliveries =
-                        self.relay(paths::DISPATCH_STREAM, &StreamCallRelay { node, call }).await;
+                        self.relay::<calls::RelayStreamCall>(&StreamCallRelay { node, call }).await;
                     deliveries.into_iter().fold(CallDelivery::NoSession, CallDelivery::max)
                 }
                 delivery => delivery,
@@ -314,11 +307,7 @@ impl StreamLink for LeaderClient {
                 return dispatcher.find_image(request).await;
             }
 
-            let call = self.peers.call::<_, ImageSearch>(
-                &manager.addr,
-                paths::DISPATCH_FIND_IMAGE,
-                request,
-            );
+            let call = self.peers.call::<calls::RelayImageSearch>(&manager.addr, request);
             call.await.unwrap_or_else(|error| {
                 tracing::debug!(
                     manager = %manager.node_id,
@@ -337,7 +326,7 @@ impl StreamLink for LeaderClient {
     }
 
     fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()> {
-        Box::pin(async move { drop(self.relay::<()>(paths::ACCESS_RECORD, &record).await) })
+        Box::pin(async move { drop(self.relay::<calls::ShareAccessRecord>(&record).await) })
     }
 }
 
@@ -346,10 +335,7 @@ impl swarm_api::Forwarder for LeaderClient {
         Box::pin(async move {
             let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
             let others = others.map(|other| async move {
-                let response = self
-                    .peers
-                    .call::<_, Vec<NodeDiagnosis>>(&other.addr, paths::DISPATCH_DIAGNOSE, &request)
-                    .await;
+                let response = self.peers.call::<calls::RelayDiagnose>(&other.addr, &request).await;
                 response.unwrap_or_else(|error| {
                     tracing::debug!(
                         manager = %other.node_id,

@@ -5,8 +5,8 @@
 //! that sums count nothing twice. A scrape reads the local state and needs no quorum.
 
 use crate::controllers::PlannerMetrics;
-use axum::{Router, extract, response::IntoResponse, routing::get};
-use http::{StatusCode, header::CONTENT_TYPE};
+use axum::{Router, extract};
+use http::StatusCode;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_access::{Principal, View};
 use swarm_dispatcher::Dispatcher;
@@ -20,11 +20,11 @@ use swarm_planner::{
     accounting::device_statuses, rebalance::rebalance_status, service_status::service_status,
     waiting::waiting_reason,
 };
-use swarm_protocol::paths;
+use swarm_protocol::calls;
 use swarm_raft::RaftNode;
 use swarm_raftlog::SnapshotError;
 use swarm_state::{Service, State};
-use swarm_store::{Leadership, Store, blocking};
+use swarm_store::{Leadership, Store, blocking, call::TextBody, call_handler::CallRouter as _};
 use swarm_types::{
     NodeState, STACK_LABEL, Timestamp, host_access::HostOption, placement::TaskMoveState,
 };
@@ -48,15 +48,17 @@ pub(crate) fn router(
     // The lock allows one scrape at a time, so that clients can occupy at most one core.
     let sources =
         Arc::new(Mutex::new(MetricSources { raft, dispatcher, planner, autoscaling, problems }));
-    Router::new().route(paths::INTERNAL_METRICS, get(serve_metrics)).with_state(sources)
+    Router::new().route_call(calls::GetMetrics, serve_metrics).with_state(sources)
 }
 
 async fn serve_metrics(
     extract::State(sources): extract::State<Arc<Mutex<MetricSources>>>,
-) -> Result<impl IntoResponse, StatusCode> {
+) -> Result<TextBody, StatusCode> {
     let sources = sources.lock_owned().await;
     match blocking::run(move || sources.scrape()).await {
-        Ok(Ok(text)) => Ok(([(CONTENT_TYPE, swarm_metrics::CONTENT_TYPE)], text)),
+        Ok(Ok(text)) => {
+            Ok(TextBody { content_type: swarm_metrics::CONTENT_TYPE, text: text.into() })
+        }
         Ok(Err(error)) => {
             tracing::warn!(
                 error = crate::chain(&error),

@@ -238,22 +238,8 @@ pub async fn fetch(
     exchange(endpoint, request, time_limit, bytes_max).await
 }
 
-pub async fn post_json(
-    endpoint: &Endpoint,
-    path: &str,
-    body: &serde_json::Value,
-    time_limit: Duration,
-    bytes_max: usize,
-) -> Result<BufferedResponse, BackendError> {
-    let request = Request::post(path)
-        .header(header::HOST, "localhost")
-        .header(header::CONTENT_TYPE, "application/json")
-        .body(Full::from(body.to_string()))
-        .expect("callers pass valid paths");
-    exchange(endpoint, request, time_limit, bytes_max).await
-}
-
-async fn exchange(
+/// Sends a request and buffers the response.
+pub async fn exchange(
     endpoint: &Endpoint,
     request: Request<Full<Bytes>>,
     time_limit: Duration,

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{LiveIdentity, NodeIdentity, Role, RootBundle};
-use swarm_protocol::paths;
+use swarm_protocol::calls;
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::{Finding, NodeId, RemoteManager, Severity};
 use tokio::{sync::watch, time::timeout};
@@ -32,7 +32,7 @@ impl ManagerChecks {
     ) -> Result<BTreeMap<NodeId, String>, String> {
         let addr = self.session.borrow().manager.clone().ok_or("this node has no session")?;
         let call =
-            async { self.connect(&addr).await?.call_msgpack(paths::CONNECTED_NODES, &nodes).await };
+            async { self.connect(&addr).await?.call::<calls::SelectConnectedNodes>(&nodes).await };
         let response = timeout(REQUEST_TIMEOUT, call).await;
         response.unwrap_or(Err(RpcError::Timeout { addr })).map_err(|error| error.to_string())
     }

@@ -1,11 +1,10 @@
 //! The requests on port 2377 with which a node joins, renews its certificate and leaves.
 
 use bytes::Bytes;
-use http::Method;
 use std::sync::Arc;
 use swarm_pki::{LiveIdentity, NodeIdentity, RootBundle};
 use swarm_protocol::{
-    IssueRequest, IssueResponse, RenewExpiredRequest, RenewRequest, RenewResponse, paths,
+    IssueRequest, IssueResponse, RenewExpiredRequest, RenewRequest, RenewResponse, calls,
 };
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::NodeId;
@@ -20,7 +19,7 @@ pub async fn fetch_roots(addr: &str) -> Result<Bytes, RpcError> {
         ConnectOptions::AGENT,
     )
     .await?;
-    connection.call_empty(Method::GET, paths::CA_ROOT).await
+    connection.call::<calls::GetRootCertificates>(&()).await
 }
 
 /// Verifies that a manager of this cluster responds at `addr`.
@@ -57,7 +56,7 @@ pub async fn issue(
         ConnectOptions::AGENT,
     )
     .await?;
-    let issued = connection.call_json(paths::CA_ISSUE, request).await?;
+    let issued = connection.call::<calls::IssueCertificate>(request).await?;
     Ok((issued, connection))
 }
 
@@ -74,7 +73,7 @@ pub async fn renew(
         ConnectOptions::AGENT,
     )
     .await?;
-    connection.call_json(paths::CA_RENEW, &RenewRequest { csr }).await
+    connection.call::<calls::RenewCertificate>(&RenewRequest { csr }).await
 }
 
 /// Presents no certificate, because TLS would reject the expired one.
@@ -86,7 +85,7 @@ pub(super) async fn renew_expired(
     let tls = swarm_pki::client_config_ca(roots).into();
     Connection::open(addr, tls, swarm_pki::ca_server_name(), ConnectOptions::AGENT)
         .await?
-        .call_json(paths::CA_RENEW_EXPIRED, request)
+        .call::<calls::RenewExpiredCertificate>(request)
         .await
 }
 
@@ -111,7 +110,7 @@ pub async fn leave(
     identity: Arc<LiveIdentity>,
     roots: &RootBundle,
 ) -> Result<(), RpcError> {
-    connect(addr, identity, roots).await?.call_empty(Method::POST, paths::LEAVE).await.map(|_| ())
+    connect(addr, identity, roots).await?.call::<calls::LeaveCluster>(&()).await
 }
 
 /// Requests the removal of this node from the Raft membership. Only the leader accepts the request.
@@ -121,5 +120,5 @@ pub async fn leave_raft(
     roots: &RootBundle,
     node_id: NodeId,
 ) -> Result<(), RpcError> {
-    connect(addr, identity, roots).await?.call_msgpack(paths::RAFT_LEAVE, &node_id).await
+    connect(addr, identity, roots).await?.call::<calls::LeaveRaft>(&node_id).await
 }

@@ -7,8 +7,9 @@
 
 use super::{manager_requests, role_of};
 use crate::{
-    backend::{self, Endpoint},
+    backend::Endpoint,
     identity::manager_dir::ManagerDir,
+    manager_socket::{self, ManagerCallError},
 };
 use std::{
     path::PathBuf,
@@ -18,7 +19,7 @@ use std::{
 use swarm_pki::{
     CertStore, ClockFault, Credentials, LiveIdentity, NodeIdentity, NodeKey, RootBundle, StoreError,
 };
-use swarm_protocol::{ErrorCode, RenewExpiredRequest, RenewRequest, RenewResponse, paths};
+use swarm_protocol::{ErrorCode, RenewExpiredRequest, RenewRequest, RenewResponse, calls};
 use swarm_rpc::RpcError;
 use swarm_types::{Backoff, NodeId, RemoteManager, Role};
 use tokio::{sync::watch, time::Instant};
@@ -420,31 +421,22 @@ impl Renewal {
 
     /// Uses the private socket, which needs no valid certificate.
     async fn renew_locally(&self, csr: &str) -> Result<RenewResponse, RenewError> {
-        let failed = |error: &(dyn std::error::Error + 'static)| {
-            RenewError::LocalManager(crate::chain(error))
-        };
         let endpoint = Endpoint::Unix(self.local_manager_socket.clone());
-        let body = serde_json::json!(RenewRequest { csr: csr.to_owned() });
-        let response = backend::post_json(
+        let request = RenewRequest { csr: csr.to_owned() };
+        let result = manager_socket::call::<calls::RenewOwnCertificate>(
             &endpoint,
-            paths::INTERNAL_RENEW,
-            &body,
+            &request,
             LOCAL_MANAGER_TIMEOUT,
             RESPONSE_BYTES_MAX,
         )
         .await;
 
-        let response = response.map_err(|error| failed(&error))?;
-        if !response.status.is_success() {
-            return Err(RpcError::from_response(
-                response.status,
-                &response.headers,
-                &response.body,
-            )
-            .into());
-        }
-
-        serde_json::from_slice(&response.body).map_err(|error| failed(&error))
+        result.map_err(|error| match error {
+            ManagerCallError::Refused(response) => {
+                RpcError::from_response(response.status, &response.headers, &response.body).into()
+            }
+            error => RenewError::LocalManager(crate::chain(&error)),
+        })
     }
 
     /// Verifies and saves a new certificate, and uses it for new connections.

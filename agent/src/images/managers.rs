@@ -9,13 +9,10 @@ use bytes::{Buf as _, Bytes};
 use http::Method;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use serde::{
-    Serialize,
-    de::{DeserializeOwned, Error as _},
-};
-use std::{collections::BTreeSet, time::Duration};
+use serde::de::Error as _;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use swarm_protocol::{
-    headers,
+    Call, calls, headers,
     images::{
         CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest,
         ImagePart, MANIFEST_BYTES_MAX, TransferStatus,
@@ -59,21 +56,22 @@ impl ImageRpc {
         &self,
         request: &FindImageRequest,
     ) -> Result<FindImageResponse, ImageError> {
-        self.call(paths::IMAGES_FIND, request).await
+        self.call::<calls::FindImage>(request).await
     }
 
     pub(super) async fn needed(
         &self,
         names: &BTreeSet<String>,
     ) -> Result<BTreeSet<String>, ImageError> {
-        self.call(paths::IMAGES_NEEDED, names).await
+        self.call::<calls::SelectNeededImages>(names).await
     }
 
     pub(super) async fn credentials(
         &self,
         request: &CredentialsRequest,
     ) -> Result<Option<RegistryAuth>, ImageError> {
-        self.call(paths::IMAGES_CREDENTIALS, request).await
+        let auth = self.call::<calls::GetRegistryCredentials>(request).await?;
+        Ok(auth.map(Arc::unwrap_or_clone))
     }
 
     pub(super) async fn fetch(
@@ -137,12 +135,8 @@ impl ImageRpc {
         })
     }
 
-    async fn call<R: DeserializeOwned>(
-        &self,
-        path: &str,
-        request: &impl Serialize,
-    ) -> Result<R, ImageError> {
-        Ok(self.connect().await?.call_msgpack(path, request).await?)
+    async fn call<C: Call>(&self, request: &C::Request) -> Result<C::Response, ImageError> {
+        Ok(self.connect().await?.call::<C>(request).await?)
     }
 
     async fn connect(&self) -> Result<Connection, ImageError> {

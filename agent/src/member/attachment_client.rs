@@ -5,11 +5,11 @@ use crate::{
     session::SessionState,
 };
 use futures_util::future::BoxFuture;
-use serde::{Serialize, de::DeserializeOwned};
 use std::{sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{
-    AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse, paths,
+    AttachRequest, AttachResponse, Call, DetachRequest, FindNetworkRequest, FindNetworkResponse,
+    calls,
 };
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::RemoteManager;
@@ -34,12 +34,11 @@ pub(super) struct AttachmentClient {
 }
 
 impl AttachmentClient {
-    async fn call<T: Serialize, R: DeserializeOwned>(
+    async fn call<C: Call>(
         &self,
         addr: &str,
-        path: &str,
-        request: &T,
-    ) -> Result<R, RpcError> {
+        request: &C::Request,
+    ) -> Result<C::Response, RpcError> {
         let config =
             swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
         let mut connection = Connection::open(
@@ -50,17 +49,16 @@ impl AttachmentClient {
         )
         .await?;
 
-        connection.call_msgpack(path, request).await
+        connection.call::<C>(request).await
     }
 
     /// Tries the managers in rounds until a response passes `check` or the time limit expires.
-    async fn call_any<T: Serialize, R: DeserializeOwned>(
+    async fn call_any<C: Call>(
         &self,
         time_limit: Duration,
-        path: &str,
-        request: &T,
-        check: impl Fn(&R) -> Result<(), String>,
-    ) -> Result<R, ManagersUnavailable> {
+        request: &C::Request,
+        check: impl Fn(&C::Response) -> Result<(), String>,
+    ) -> Result<C::Response, ManagersUnavailable> {
         let deadline = Instant::now() + time_limit;
         let mut failure = ManagersUnavailable {
             reason: "no manager is known".to_owned(),
@@ -69,11 +67,10 @@ impl AttachmentClient {
 
         loop {
             for addr in self.manager_addresses() {
-                let response =
-                    match timeout_at(deadline, self.call::<T, R>(&addr, path, request)).await {
-                        Ok(response) => response,
-                        Err(_) => Err(RpcError::Timeout { addr }),
-                    };
+                let response = match timeout_at(deadline, self.call::<C>(&addr, request)).await {
+                    Ok(response) => response,
+                    Err(_) => Err(RpcError::Timeout { addr }),
+                };
 
                 match response {
                     Ok(response) => match check(&response) {
@@ -122,9 +119,8 @@ impl AttachmentApi for AttachmentClient {
                 FindNetworkResponse::Unavailable(reason) => Err(reason.clone()),
                 _ => Ok(()),
             };
-            self.call_any(
+            self.call_any::<calls::FindNetwork>(
                 REQUEST_TIMEOUT,
-                paths::NETWORKS_FIND,
                 &FindNetworkRequest { network },
                 check,
             )
@@ -141,13 +137,13 @@ impl AttachmentApi for AttachmentClient {
                 AttachResponse::Unavailable(reason) => Err(reason.clone()),
                 _ => Ok(()),
             };
-            self.call_any(REQUEST_TIMEOUT, paths::NETWORKS_ATTACH, &request, check).await
+            self.call_any::<calls::AttachContainer>(REQUEST_TIMEOUT, &request, check).await
         })
     }
 
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>> {
         Box::pin(async move {
-            self.call_any(DETACH_TIMEOUT, paths::NETWORKS_DETACH, &request, |()| Ok(())).await
+            self.call_any::<calls::DetachContainers>(DETACH_TIMEOUT, &request, |()| Ok(())).await
         })
     }
 }

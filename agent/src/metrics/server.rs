@@ -3,9 +3,10 @@
 
 use super::Metrics;
 use crate::{
-    backend::{self, ByteStream, Endpoint},
+    backend::{ByteStream, Endpoint},
     chain,
     listener::Listener,
+    manager_socket,
 };
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
@@ -13,7 +14,7 @@ use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
-use swarm_protocol::paths::INTERNAL_METRICS;
+use swarm_protocol::calls;
 use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -118,20 +119,13 @@ impl MetricsServer {
     }
 
     async fn scrape_manager(&self) -> Result<Bytes, String> {
-        let response = backend::fetch(
+        manager_socket::call::<calls::GetMetrics>(
             &self.manager,
-            Method::GET,
-            INTERNAL_METRICS,
+            &(),
             MANAGER_TIMEOUT,
             MANAGER_BYTES_MAX,
         )
-        .await;
-        let response = response.map_err(|error| chain(&error))?;
-
-        if response.status == StatusCode::OK {
-            Ok(response.body)
-        } else {
-            Err(format!("the manager responded with {}", response.status))
-        }
+        .await
+        .map_err(|error| chain(&error))
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     backend::{self, Endpoint},
     config::{LogFormat, LogLevel},
     helpers::LogFile,
+    manager_socket::{self, ManagerCallError},
     membership::UnlockError,
     watch_ext::send_if_changed,
 };
@@ -24,7 +25,7 @@ use process::ManagerProcess;
 use replacement::Replacement;
 use std::{path::PathBuf, time::Duration};
 use swarm_protocol::{
-    EXIT_NOT_MEMBER, ManagerAddresses, ManagerPhase, ManagerStatus, UnlockRequest, paths,
+    EXIT_NOT_MEMBER, ManagerAddresses, ManagerPhase, ManagerStatus, UnlockRequest, calls,
 };
 use swarm_types::{Backoff, Node, NodeId, Reachability};
 use tokio::{
@@ -259,16 +260,14 @@ impl Supervisor {
 
         if observed != desired {
             let endpoint = Endpoint::Unix(self.command.socket.clone());
-            let body = serde_json::json!(desired);
-            let response = backend::post_json(
+            let response = manager_socket::call::<calls::SetAddresses>(
                 &endpoint,
-                paths::INTERNAL_ADDRESSES,
-                &body,
+                desired,
                 STATUS_TIMEOUT,
                 STATUS_BYTES_MAX,
             )
             .await;
-            if let Err(error) = response {
+            if let Err(ManagerCallError::NoResponse(error)) = response {
                 tracing::warn!(
                     %error,
                     "could not send the addresses of this host to the manager; retrying"
@@ -325,23 +324,25 @@ fn with_log(what: String, log: &LogFile) -> String {
 /// Returns `None` if the manager does not respond.
 pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let response = backend::fetch(
+    let result = manager_socket::call::<calls::GetManagerStatus>(
         &endpoint,
-        Method::GET,
-        paths::INTERNAL_STATUS,
+        &(),
         STATUS_TIMEOUT,
         STATUS_BYTES_MAX,
     )
     .await;
-    let response = response
-        .inspect_err(|error| tracing::trace!(%error, "the manager does not respond"))
-        .ok()?;
 
-    let parsed = serde_json::from_slice::<ManagerStatus>(&response.body);
-    if let Err(error) = &parsed {
-        tracing::warn!(%error, status = %response.status, "the manager's status cannot be read");
+    match result {
+        Ok(status) => Some(status),
+        Err(ManagerCallError::NoResponse(error)) => {
+            tracing::trace!(%error, "the manager does not respond");
+            None
+        }
+        Err(error) => {
+            tracing::warn!(%error, "the manager's status cannot be read");
+            None
+        }
     }
-    parsed.ok()
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -380,18 +381,17 @@ pub async fn count_managers(socket: &std::path::Path, local_id: NodeId) -> Optio
 /// anyway.
 pub async fn leave_raft(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let result = backend::fetch(
+    let result = manager_socket::call::<calls::RemoveOwnMember>(
         &endpoint,
-        Method::POST,
-        paths::INTERNAL_LEAVE,
+        &(),
         LEAVE_TIMEOUT,
         STATUS_BYTES_MAX,
     )
     .await;
 
     match result {
-        Ok(response) if response.status.is_success() => {}
-        Ok(response) => {
+        Ok(()) => {}
+        Err(ManagerCallError::Refused(response)) => {
             let reason = String::from_utf8_lossy(&response.body).into_owned();
             tracing::warn!(
                 status = %response.status,
@@ -405,41 +405,38 @@ pub async fn leave_raft(socket: &std::path::Path) {
 
 pub async fn unlock(socket: &std::path::Path, key: &str) -> Result<(), UnlockError> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let body = serde_json::json!(UnlockRequest { unlock_key: key.to_owned() });
-    let response = backend::post_json(
+    let request = UnlockRequest { unlock_key: key.to_owned() };
+    let result = manager_socket::call::<calls::UnlockManager>(
         &endpoint,
-        paths::INTERNAL_UNLOCK,
-        &body,
+        &request,
         UNLOCK_TIMEOUT,
         STATUS_BYTES_MAX,
     )
     .await;
-    let response = response.map_err(|error| UnlockError::Unavailable(crate::chain(&error)))?;
 
-    if response.status.is_success() {
-        return Ok(());
-    }
-    Err(UnlockError::Refused {
-        status: response.status.as_u16(),
-        message: String::from_utf8_lossy(&response.body).into_owned(),
+    result.map_err(|error| match error {
+        ManagerCallError::Refused(response) => UnlockError::Refused {
+            status: response.status.as_u16(),
+            message: String::from_utf8_lossy(&response.body).into_owned(),
+        },
+        error => UnlockError::Unavailable(crate::chain(&error)),
     })
 }
 
 /// Makes the manager reload the node's certificate. A manager that is down reads it when it starts.
 pub async fn certificates_changed(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let result = backend::fetch(
+    let result = manager_socket::call::<calls::ReloadCertificates>(
         &endpoint,
-        Method::POST,
-        paths::INTERNAL_CERTS_CHANGED,
+        &(),
         STATUS_TIMEOUT,
         STATUS_BYTES_MAX,
     )
     .await;
 
     match result {
-        Ok(response) if response.status.is_success() => {}
-        Ok(response) => {
+        Ok(()) => {}
+        Err(ManagerCallError::Refused(response)) => {
             tracing::warn!(status = %response.status, "the manager rejected the new certificate")
         }
         Err(error) => {

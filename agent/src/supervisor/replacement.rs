@@ -1,10 +1,13 @@
 //! Decides when to restart a manager whose program an upgrade has replaced.
 
 use super::{STATUS_BYTES_MAX, process::ManagerProcess};
-use crate::backend::{self, Endpoint};
-use http::{Method, StatusCode};
+use crate::{
+    backend::Endpoint,
+    manager_socket::{self, ManagerCallError},
+};
+use http::StatusCode;
 use std::{ops::Range, path::Path, time::Duration};
-use swarm_protocol::{ManagerPhase, ManagerStatus, paths};
+use swarm_protocol::{ManagerPhase, ManagerStatus, calls};
 use tokio::time::Instant;
 
 /// The manager queries the others within this time.
@@ -53,19 +56,21 @@ async fn prepare_restart(socket: &Path, status: &ManagerStatus) -> Result<(), St
     }
 
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let response = backend::fetch(
+    let result = manager_socket::call::<calls::PrepareRestart>(
         &endpoint,
-        Method::POST,
-        paths::INTERNAL_PREPARE_RESTART,
+        &(),
         PREPARE_TIMEOUT,
         STATUS_BYTES_MAX,
     )
     .await;
-    let response = response.map_err(|error| crate::chain(&error))?;
+    let refusal = match result {
+        Ok(()) => return Ok(()),
+        Err(ManagerCallError::Refused(refusal)) => refusal,
+        Err(error) => return Err(crate::chain(&error)),
+    };
 
-    match response.status {
-        StatusCode::OK => Ok(()),
-        StatusCode::CONFLICT => Err(String::from_utf8_lossy(&response.body).into_owned()),
+    match refusal.status {
+        StatusCode::CONFLICT => Err(String::from_utf8_lossy(&refusal.body).into_owned()),
         _ => Err("it cannot coordinate a restart; restart the managers by hand, one at a time"
             .to_owned()),
     }

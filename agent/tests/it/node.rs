@@ -17,7 +17,7 @@ use std::{
     process::{Command, Stdio},
 };
 use swarm_pki::{CertStore, WrappingKey, tmpfs};
-use swarm_protocol::paths;
+use swarm_protocol::{Call as _, calls};
 use swarm_types::Role;
 
 /// Id of the user `nobody`.
@@ -308,7 +308,11 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
     })
     .await;
     assert_eq!(fixture.until_state("active").await["ControlAvailable"], false);
-    let renewals = shared.requests().iter().filter(|call| call.contains(paths::CA_RENEW)).count();
+    let renewals = shared
+        .requests()
+        .iter()
+        .filter(|call| call.contains(calls::RenewCertificate::PATH))
+        .count();
     assert_eq!(renewals, 2);
 }
 
@@ -372,7 +376,7 @@ async fn a_slow_join_continues_in_the_background_and_a_crash_discards_it() {
         crate::support::raw::call(&socket, "POST", "/swarm/join", &hanging).await
     });
     until("a request for a certificate", || {
-        shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))
+        shared.requests().iter().any(|call| call.contains(calls::IssueCertificate::PATH))
     })
     .await;
     assert_eq!(fixture.swarm().await["LocalNodeState"], "pending");
@@ -411,7 +415,7 @@ async fn a_leave_interrupts_a_join() {
         crate::support::raw::call(&socket, "POST", "/swarm/join", &leaving).await
     });
     until("a request for a certificate", || {
-        shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))
+        shared.requests().iter().any(|call| call.contains(calls::IssueCertificate::PATH))
     })
     .await;
     assert_eq!(fixture.post("/swarm/leave", "").await.0, 200);

@@ -13,7 +13,7 @@ use std::{
 };
 use swarm_agent::identity::renewal::{Renewal, RenewalRequest, RenewalState};
 use swarm_pki::{CertStore, Credentials, LiveIdentity, NodeKey, NodeSubject, Role};
-use swarm_protocol::{ErrorCode, paths};
+use swarm_protocol::{Call as _, ErrorCode, calls};
 use swarm_types::NodeId;
 use tokio::sync::watch;
 
@@ -85,7 +85,7 @@ fn local_manager_socket(cluster: &FakeCluster, socket: &Path) {
     let service = service_fn(move |request: Request<Incoming>| {
         let shared = Arc::clone(&shared);
         async move {
-            assert_eq!(request.uri().path(), paths::INTERNAL_RENEW);
+            assert_eq!(request.uri().path(), calls::RenewOwnCertificate::PATH);
             let body = request.collect().await.expect("a body").to_bytes();
             let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
             let node = node();

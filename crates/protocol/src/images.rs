@@ -1,6 +1,6 @@
 //! The protocol with which a node fetches an image from other nodes.
 //!
-//! The node posts to [`paths::IMAGES_FIND`] of a manager, and all managers ask the nodes of their
+//! The node sends [`calls::FindImage`] to a manager, and all managers ask the nodes of their
 //! sessions. The node then posts to [`paths::IMAGES_FETCH`] for the manifest and for each layer.
 //! The manager calls the source as for a [node stream](crate::node_stream), and relays its bytes.
 //! The first byte is a [`TransferStatus`]. Layers travel as plain tar archives, because the config
@@ -13,7 +13,7 @@
 //!   containers.
 
 #[cfg(doc)]
-use crate::paths;
+use crate::{calls, paths};
 use serde::{Deserialize, Serialize, de::Error as _};
 use std::{collections::BTreeSet, fmt, time::Duration};
 use swarm_types::{NodeId, Platform, ServiceId, TaskId, Timestamp, validate::ImageReference};

@@ -1,5 +1,5 @@
 //! Every message, path, header and error code of port 2377 and of the manager's private socket.
-//! Start at [`paths`].
+//! Start at [`calls`], and at [`paths`] for the streams.
 //!
 //! For example, an agent posts to [`paths::SESSION`] and sends a [`Hello`]. The manager responds
 //! with an [`Assignment`] that has the task `web.1`, and the agent reports that task's status.
@@ -15,7 +15,9 @@
 //! is the server.
 
 pub mod ca;
+pub mod call;
 mod caller;
+pub mod calls;
 pub mod control;
 pub mod error;
 pub mod frame;
@@ -33,6 +35,7 @@ pub mod usage;
 pub mod volumes;
 
 pub use ca::*;
+pub use call::{Call, CodecError};
 pub use caller::{Caller, Subject};
 pub use control::*;
 pub use error::*;

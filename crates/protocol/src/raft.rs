@@ -38,6 +38,13 @@ pub struct TargetMember {
     pub to: u64,
 }
 
+impl TargetMember {
+    #[must_use]
+    pub fn append_to(&self, path: &str) -> String {
+        format!("{path}?to={}", self.to)
+    }
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RaftJoinRequest {
     /// Must be the CN of the caller's certificate.

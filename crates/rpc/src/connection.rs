@@ -12,10 +12,9 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ClientConfig;
 use rustls_pki_types::{CertificateDer, ServerName};
-use serde::{Serialize, de::DeserializeOwned};
 use std::{error::Error, io, net::SocketAddr, sync::Arc, time::Duration};
 use swarm_pki::{ClockFault, NodeIdentity};
-use swarm_protocol::headers;
+use swarm_protocol::Call;
 use tokio::{
     net::TcpStream,
     sync::watch,
@@ -198,34 +197,17 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
 }
 
 impl Connection {
-    /// Sends a request without a body, and returns the body of the response.
-    pub async fn call_empty(&mut self, method: Method, path: &str) -> Result<Bytes, RpcError> {
-        self.call(method, path, "application/json", Vec::new()).await
-    }
-
-    pub async fn call_json<T: Serialize, R: DeserializeOwned>(
-        &mut self,
-        path: &str,
-        request: &T,
-    ) -> Result<R, RpcError> {
+    /// Sends the request, and waits up to 15 s for the whole response.
+    pub async fn call<C: Call>(&mut self, request: &C::Request) -> Result<C::Response, RpcError> {
         let body =
-            serde_json::to_vec(request).map_err(|cause| RpcError::codec(&self.addr, cause))?;
-        let response = self.call(Method::POST, path, "application/json", body).await?;
-        serde_json::from_slice(&response).map_err(|cause| RpcError::codec(&self.addr, cause))
+            C::encode_request(request).map_err(|cause| RpcError::codec(&self.addr, cause))?;
+        let content_type = C::CONTENT_TYPE.unwrap_or("application/json");
+
+        let response = self.exchange(C::METHOD, C::PATH, content_type, body).await?;
+        C::decode_response(&response).map_err(|cause| RpcError::codec(&self.addr, cause))
     }
 
-    pub async fn call_msgpack<T: Serialize, R: DeserializeOwned>(
-        &mut self,
-        path: &str,
-        request: &T,
-    ) -> Result<R, RpcError> {
-        let body =
-            rmp_serde::to_vec_named(request).map_err(|cause| RpcError::codec(&self.addr, cause))?;
-        let response = self.call(Method::POST, path, headers::MSGPACK, body).await?;
-        rmp_serde::from_slice(&response).map_err(|cause| RpcError::codec(&self.addr, cause))
-    }
-
-    async fn call(
+    async fn exchange(
         &mut self,
         method: Method,
         path: &str,

@@ -2,7 +2,7 @@
 //! paths and messages.
 //!
 //! For example, an agent renews its certificate: it opens a [`Connection`] to `10.0.0.1:2377` and
-//! posts to `/ca/renew`. If the manager refuses, the agent gets an [`RpcError::Status`].
+//! calls `RenewCertificate`. If the manager refuses, the agent gets an [`RpcError::Status`].
 //!
 //! An agent opens one [`Connection`] per request or stream. A manager shares one per peer
 //! (`manager/store/src/peer.rs`). This crate never repeats a request. It also has the byte streams

@@ -34,7 +34,10 @@ mod vote_requests;
 pub use election::clock_check::check_clock_for_signing;
 pub use membership::MembershipError;
 pub use node::{OpenError, RaftNode};
-pub use replication::{network::AppendResponse, proposal::Proposal};
+pub use replication::{
+    network::{AppendEntries, AppendResponse, RequestVote},
+    proposal::Proposal,
+};
 pub use tuning::{QUORUM_TIMEOUT, Tuning};
 
 use openraft::type_config::alias;

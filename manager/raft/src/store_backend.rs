@@ -4,16 +4,13 @@ use crate::{
     Member, Metrics, QUORUM_TIMEOUT, Raft,
     election::quorum_check::ask_quorum,
     leadership::leadership_of,
-    replication::{
-        network::{Network, status_path},
-        proposer::Proposer,
-    },
+    replication::{network::Network, proposer::Proposer},
     single_flight::{ReadIndexQuery, SingleFlight},
 };
 use http::StatusCode;
 use openraft::{ServerState, async_runtime::WatchReceiver};
 use std::{sync::Arc, time::Duration};
-use swarm_protocol::{MemberStatus, ReadIndexRequest, paths};
+use swarm_protocol::{ReadIndexRequest, calls};
 use swarm_rpc::RpcError;
 use swarm_state::Batch;
 use swarm_store::{
@@ -132,10 +129,9 @@ impl Log for RaftBackedLog {
                 return Some(env!("CARGO_PKG_VERSION").to_owned());
             }
 
-            let path = status_path(peer.raft_id);
             let response = tokio::time::timeout(
                 VERSION_TIMEOUT,
-                self.peers.call::<_, MemberStatus>(&peer.addr, &path, &()),
+                self.peers.call_member::<calls::GetMemberStatus>(&peer.addr, peer.raft_id, &()),
             )
             .await
             .ok()?;
@@ -168,7 +164,7 @@ impl RaftBackedLog {
 
         let request = ReadIndexRequest { raft_id: Some(self.raft_id) };
         let response = tokio::select! {
-            response = self.peers.call::<_, u64>(&leader.addr, paths::RAFT_READ_INDEX, &request) => response,
+            response = self.peers.call::<calls::GetReadIndex>(&leader.addr, &request) => response,
             // An unresponsive leader is replaced long before its connection breaks.
             _ = metrics.wait_until(|m| m.current_leader != queried_leader || has_moved(m)) => return Err(ReadError::NoLeader),
         };

@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, join_all};
 use http::{Request, Response};
 use openraft::async_runtime::WatchReceiver;
 use std::{collections::BTreeSet, io::ErrorKind, path::Path, sync::Arc, time::Duration};
-use swarm_protocol::{MemberStatus, RaftJoinRequest, paths};
+use swarm_protocol::{Call as _, MemberStatus, RaftJoinRequest, calls};
 use swarm_raftlog::{Keys, LogStatus, RaftLog};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
@@ -37,7 +37,7 @@ impl Transport for StalledPeer {
     ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(async move {
             match request.uri().path() {
-                paths::RAFT_STATUS => Ok(Msgpack(member_status()).into_response()),
+                calls::GetMemberStatus::PATH => Ok(Msgpack(member_status()).into_response()),
                 _ => Err(RpcError::connect(addr, ErrorKind::ConnectionRefused)),
             }
         })

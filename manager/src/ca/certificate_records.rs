@@ -12,7 +12,7 @@ use axum::extract::State as AxumState;
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_pki::NodeIdentity;
-use swarm_protocol::{CertificateRecord, NO_LEADER, paths};
+use swarm_protocol::{CertificateRecord, NO_LEADER, calls};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_store::{
     Leadership, ProposeError, Store,
@@ -54,7 +54,8 @@ impl Authority {
         match leadership {
             Leadership::Local { .. } => commit_record(&self.store, record).await,
             Leadership::Other(leader) => {
-                let result = self.peers.call::<_, ()>(&leader.addr, paths::CA_RECORD, record).await;
+                let result =
+                    self.peers.call::<calls::RecordCertificate>(&leader.addr, record).await;
                 result.map_err(|error| {
                     CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error))
                 })
@@ -107,6 +108,7 @@ mod tests {
     use std::time::SystemTime;
     use swarm_pki::{NodeKey, Peer};
     use swarm_planner::commands::remove_node;
+    use swarm_protocol::Call as _;
     use swarm_protocol::RenewRequest;
     use swarm_rpc::RpcError;
     use swarm_store::{
@@ -145,7 +147,8 @@ mod tests {
         let with_leader =
             |leader| Arc::new(Peers::with_transport(Arc::new(LeaderTransport(leader))));
         let leading = Authority::new(store.clone(), with_leader(Router::new()), 1);
-        let leader = Router::new().route(paths::CA_RECORD, post(record)).with_state(leading);
+        let leader =
+            Router::new().route(calls::RecordCertificate::PATH, post(record)).with_state(leading);
         let authority = Authority::new(store.clone(), with_leader(leader), 2);
         let [first, second] = [0, 1].map(|n| NodeId::from_random([n; 16]));
         leadership.send_replace(Leadership::Other(RemoteManager {

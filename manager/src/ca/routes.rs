@@ -13,12 +13,12 @@ use http::{Request, StatusCode, header};
 use std::time::SystemTime;
 use swarm_pki::{NodeIdentity, Peer};
 use swarm_protocol::{
-    CertificateRecord, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, paths,
+    Call as _, CertificateRecord, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, calls,
 };
 use swarm_state::{Node, State};
 use swarm_store::{
     Leadership,
-    call::{CallError, PeerAddr},
+    call::{CallError, PeerAddr, TextBody},
 };
 use swarm_types::{Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
 
@@ -26,12 +26,12 @@ use swarm_types::{Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the root certificates to a joining node, or 503 while there is no cluster.
-pub async fn root(AxumState(authority): AxumState<Authority>) -> Result<Response, CallError> {
+pub async fn root(AxumState(authority): AxumState<Authority>) -> Result<TextBody, CallError> {
     let state = authority.store.state();
     let cluster = state.cluster().ok_or_else(no_cluster)?;
 
     let pem = cluster.api.tls_info.trust_root.clone();
-    Ok(([(header::CONTENT_TYPE, "application/x-pem-file")], pem).into_response())
+    Ok(TextBody { content_type: "application/x-pem-file", text: pem.into() })
 }
 
 /// Admits a node. A follower forwards the request to the leader.
@@ -137,7 +137,7 @@ impl Authority {
                 Ok(Json(issued).into_response())
             }
             Leadership::Other(leader) => {
-                let request = Request::post(paths::CA_ISSUE)
+                let request = Request::post(calls::IssueCertificate::PATH)
                     .header(header::CONTENT_TYPE, "application/json")
                     .body(Body::from(body));
                 let request = request.map_err(|e| {

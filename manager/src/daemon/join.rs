@@ -9,7 +9,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use std::time::Duration;
 use swarm_protocol::{
-    EXIT_NOT_MEMBER, ErrorCode, InitFile, ManagerAddresses, RaftJoinRequest, paths,
+    EXIT_NOT_MEMBER, ErrorCode, InitFile, ManagerAddresses, RaftJoinRequest, calls,
 };
 use swarm_raft::{Member, RaftNode};
 use swarm_rpc::RpcError;
@@ -114,7 +114,7 @@ async fn join_cluster(
             bail!("no manager address to join was given");
         };
 
-        match raft.peers.call::<_, String>(&addr, paths::RAFT_JOIN, request).await {
+        match raft.peers.call::<calls::JoinRaft>(&addr, request).await {
             Ok(recorded) => {
                 tracing::info!(
                     leader = %addr,

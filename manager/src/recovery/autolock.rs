@@ -15,14 +15,15 @@
 
 use crate::control;
 use anyhow::{Context, Result};
-use axum::{Json, Router, extract::State, routing::get, routing::post};
+use axum::{Json, Router, extract::State};
 use http::StatusCode;
 use std::{path::Path, sync::Arc, time::Duration};
 use swarm_pki::{CertStore, StoreError, UnlockKey, WrappingKey};
-use swarm_protocol::{ManagerPhase, ManagerStatus, UnlockRequest, paths};
+use swarm_protocol::{ManagerPhase, ManagerStatus, UnlockRequest, calls};
 use swarm_raft::RaftNode;
 use swarm_raftlog::{Kek, Keys, KeysError};
 use swarm_state::Autolock;
+use swarm_store::call_handler::CallRouter as _;
 use swarm_types::Backoff;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -62,17 +63,9 @@ pub(crate) async fn until_unlocked(
     let listener = control::listen(socket)
         .with_context(|| format!("could not listen on {}", socket.display()))?;
     let routes = Router::new()
-        .route(
-            paths::INTERNAL_STATUS,
-            get(async || {
-                Json(ManagerStatus { state: ManagerPhase::Locked, ..ManagerStatus::default() })
-            }),
-        )
-        .route(
-            paths::INTERNAL_STOP,
-            post(async |State(handler): State<UnlockHandler>| handler.stop.notify_one()),
-        )
-        .route(paths::INTERNAL_UNLOCK, post(unlock))
+        .route_call(calls::GetManagerStatus, report_locked)
+        .route_call(calls::StopManager, stop_locked)
+        .route_call(calls::UnlockManager, unlock)
         .with_state(UnlockHandler { attempts, stop: Arc::clone(&stop) });
 
     let opened = Arc::new(Notify::new());
@@ -118,6 +111,14 @@ pub(crate) enum UnlockOutcome {
     /// The key-encryption key; `None` if the data key is not locked.
     Unlocked(Option<Kek>),
     Stopped,
+}
+
+async fn report_locked(_: State<UnlockHandler>) -> Json<ManagerStatus> {
+    Json(ManagerStatus { state: ManagerPhase::Locked, ..ManagerStatus::default() })
+}
+
+async fn stop_locked(State(handler): State<UnlockHandler>) {
+    handler.stop.notify_one();
 }
 
 async fn unlock(

@@ -27,7 +27,7 @@ use std::{
 };
 use swarm_dispatcher::epoch_choice;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
-use swarm_protocol::paths;
+use swarm_protocol::{Call as _, calls};
 use swarm_raft::{Member, RaftNode, StateSnapshot};
 use swarm_raftlog::{Vote, log_id};
 use swarm_rpc::RpcError;
@@ -143,8 +143,9 @@ async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
     let probe = async |addr| {
         for _ in 0..PROBES_MAX {
             let started = Instant::now();
-            let request =
-                Request::get(paths::CA_ROOT).body(Body::empty()).expect("the path is a constant");
+            let request = Request::get(calls::GetRootCertificates::PATH)
+                .body(Body::empty())
+                .expect("the path is a constant");
             // TLS verifies that the server belongs to this cluster.
             match peers.send(addr, request).await {
                 Ok(_) => return Some((addr, None)),

@@ -1,4 +1,4 @@
-//! The dispatcher's handlers on port 2377. [`swarm_protocol::paths`] describes the requests, and
+//! The dispatcher's handlers on port 2377. [`swarm_protocol::calls`] describes the requests, and
 //! [`crate::server`] authorizes them.
 
 use axum::{Extension, body::Body, extract::State, response::Response};

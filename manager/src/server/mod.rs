@@ -1,4 +1,4 @@
-//! The server of port 2377. One table lists the path, the permission and the handler of each route.
+//! The server of port 2377. One table lists the call, the permission and the handler of each route.
 //!
 //! Mutual TLS proves the caller's node (CN) and cluster (O). The role in the certificate (OU) may
 //! be months old, so the replicated state decides per request whether the node is a manager.
@@ -18,9 +18,10 @@ use anyhow::anyhow;
 use axum::{
     Extension, Router,
     extract::Request,
+    handler::Handler,
     middleware::Next,
     response::{IntoResponse, Response},
-    routing::{MethodRouter, any, get, post},
+    routing::{MethodRouter, any, post},
 };
 use http::StatusCode;
 use request_limits::{RequestLimits, buffer_body, reserve_until_sent};
@@ -31,11 +32,15 @@ use swarm_nodes::{
     streams::{NodeStreams, routes as stream_routes},
 };
 use swarm_pki::{Peer, Permission, PermissionDenied, permits};
-use swarm_protocol::paths;
-use swarm_raft::routes::{self as raft_routes, RaftRoutes};
+use swarm_protocol::{Call, calls, paths};
+use swarm_raft::{
+    AppendEntries, RequestVote,
+    routes::{self as raft_routes, RaftRoutes},
+};
 use swarm_store::{
     Store, authorization,
     call::{CallError, caller, node_of},
+    call_handler::{CallHandler, bind},
 };
 use swarm_types::NodeId;
 use tokio::net::TcpListener;
@@ -86,188 +91,86 @@ struct Route {
 }
 
 fn table(handlers: &Handlers) -> Vec<Route> {
-    let raft = handlers.raft.clone();
-    let ca = handlers.ca.clone();
-    let dispatcher = handlers.dispatcher.clone();
-    let route = |path, permission, handler| Route { path, permission, handler };
+    use Permission::{Anyone, ManagerCertificate, ManagerOnly, Node};
+    let Handlers { raft, ca, dispatcher, logs, streams, port, store, .. } = handlers;
 
     vec![
-        route(paths::CA_ROOT, Permission::Anyone, get(ca::root).with_state(ca.clone())),
-        route(paths::CA_ISSUE, Permission::Anyone, post(ca::issue).with_state(ca.clone())),
-        route(paths::CA_RENEW, Permission::Node, post(ca::renew).with_state(ca.clone())),
-        route(
-            paths::CA_RENEW_EXPIRED,
-            Permission::Anyone,
-            post(ca::renew_expired).with_state(ca.clone()),
+        call(calls::GetRootCertificates, Anyone, ca::root, ca),
+        call(calls::RenewCertificate, Node, ca::renew, ca),
+        call(calls::RenewExpiredCertificate, Anyone, ca::renew_expired, ca),
+        call(calls::RecordCertificate, ManagerOnly, ca::record, ca),
+        call(calls::AnnounceEpoch, ManagerCertificate, epochs::receive_announcement, store),
+        call(calls::FindNetwork, Node, dispatcher_routes::find_network, dispatcher),
+        call(calls::AttachContainer, Node, dispatcher_routes::attach, dispatcher),
+        call(calls::DetachContainers, Node, dispatcher_routes::detach, dispatcher),
+        call(calls::SelectConnectedNodes, Node, dispatcher_routes::connected_nodes, dispatcher),
+        call(calls::FindImage, Node, stream_routes::find_image, streams),
+        call(calls::GetRegistryCredentials, Node, stream_routes::registry_credentials, streams),
+        call(calls::SelectNeededImages, Node, stream_routes::needed_images, streams),
+        call(calls::ShareAccessRecord, ManagerOnly, stream_routes::receive_record, streams),
+        call(calls::LeaveCluster, Node, dispatcher_routes::leave, dispatcher),
+        call(calls::ReportToLeader, ManagerOnly, dispatcher_routes::leader_message, dispatcher),
+        call(calls::HasLeader, ManagerOnly, dispatcher_routes::has_leader, dispatcher),
+        call(calls::RelayDiagnose, ManagerOnly, dispatcher_routes::diagnose, dispatcher),
+        call(
+            calls::ConfirmEndpointsRemoved,
+            ManagerOnly,
+            dispatcher_routes::endpoints_removed,
+            dispatcher,
         ),
-        route(paths::CA_RECORD, Permission::ManagerOnly, post(ca::record).with_state(ca)),
-        route(
-            paths::EPOCH_ANNOUNCE,
-            Permission::ManagerCertificate,
-            post(epochs::receive_announcement).with_state(handlers.store.clone()),
+        call(calls::RelayStreamCall, ManagerOnly, dispatcher_routes::relay_stream_call, dispatcher),
+        call(calls::RelayImageSearch, ManagerOnly, dispatcher_routes::find_image, dispatcher),
+        call(calls::RelayUsage, ManagerOnly, dispatcher_routes::usage, dispatcher),
+        call(
+            calls::RelayLogSubscription,
+            ManagerOnly,
+            dispatcher_routes::relay_log_subscription,
+            dispatcher,
         ),
-        route(
-            paths::SESSION,
-            Permission::Node,
-            post(dispatcher_routes::session).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::NETWORKS_FIND,
-            Permission::Node,
-            post(dispatcher_routes::find_network).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::NETWORKS_ATTACH,
-            Permission::Node,
-            post(dispatcher_routes::attach).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::NETWORKS_DETACH,
-            Permission::Node,
-            post(dispatcher_routes::detach).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::CONNECTED_NODES,
-            Permission::Node,
-            post(dispatcher_routes::connected_nodes).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::LOGS,
-            Permission::Node,
-            post(logs_routes::stream_logs).with_state(handlers.logs.clone()),
-        ),
-        route(
-            paths::STREAM,
-            Permission::Node,
-            post(stream_routes::accept).with_state(handlers.streams.clone()),
-        ),
-        route(
+        call(AppendEntries, ManagerCertificate, raft_routes::append, raft),
+        call(RequestVote, ManagerCertificate, raft_routes::vote, raft),
+        call(calls::GetReadIndex, ManagerCertificate, raft_routes::read_index, raft),
+        call(calls::GetMemberStatus, ManagerOnly, raft_routes::status, raft),
+        call(calls::IsMember, ManagerCertificate, raft_routes::is_member, raft),
+        call(calls::NotifyRemovedMember, ManagerOnly, raft_routes::member_removed, raft),
+        call(calls::AnnounceAddress, ManagerOnly, raft_routes::announce, raft),
+        call(calls::JoinRaft, ManagerCertificate, raft_routes::join, raft),
+        call(calls::LeaveRaft, ManagerCertificate, raft_routes::leave, raft),
+        // A follower passes both bodies on unread, so that it drops no field of a newer release.
+        raw(calls::IssueCertificate::PATH, Anyone, ca::issue, ca),
+        // At least one body is a stream.
+        raw(paths::SESSION, Node, dispatcher_routes::session, dispatcher),
+        raw(paths::LOGS, Node, logs_routes::stream_logs, logs),
+        raw(paths::STREAM, Node, stream_routes::accept, streams),
+        raw(
             paths::TASK_SOCKET,
-            Permission::Node,
-            post(task_socket_routes::serve_task)
-                .with_state((handlers.store.clone(), handlers.port.clone())),
+            Node,
+            task_socket_routes::serve_task,
+            &(store.clone(), port.clone()),
         ),
-        route(
-            paths::IMAGES_FIND,
-            Permission::Node,
-            post(stream_routes::find_image).with_state(handlers.streams.clone()),
-        ),
-        route(
-            paths::IMAGES_FETCH,
-            Permission::Node,
-            post(stream_routes::fetch_image).with_state(handlers.streams.clone()),
-        ),
-        route(
-            paths::IMAGES_CREDENTIALS,
-            Permission::Node,
-            post(stream_routes::registry_credentials).with_state(handlers.streams.clone()),
-        ),
-        route(
-            paths::IMAGES_NEEDED,
-            Permission::Node,
-            post(stream_routes::needed_images).with_state(handlers.streams.clone()),
-        ),
-        route(
-            paths::ACCESS_RECORD,
-            Permission::ManagerOnly,
-            post(stream_routes::receive_record).with_state(handlers.streams.clone()),
-        ),
-        route(
-            paths::LEAVE,
-            Permission::Node,
-            post(dispatcher_routes::leave).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::DISPATCH_LEADER_MESSAGE,
-            Permission::ManagerOnly,
-            post(dispatcher_routes::leader_message).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::DISPATCH_HAS_LEADER,
-            Permission::ManagerOnly,
-            post(dispatcher_routes::has_leader).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::DISPATCH_DIAGNOSE,
-            Permission::ManagerOnly,
-            post(dispatcher_routes::diagnose).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::DISPATCH_ENDPOINTS_REMOVED,
-            Permission::ManagerOnly,
-            post(dispatcher_routes::endpoints_removed).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::DISPATCH_STREAM,
-            Permission::ManagerOnly,
-            post(dispatcher_routes::relay_stream_call).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::DISPATCH_FIND_IMAGE,
-            Permission::ManagerOnly,
-            post(dispatcher_routes::find_image).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::DISPATCH_USAGE,
-            Permission::ManagerOnly,
-            post(dispatcher_routes::usage).with_state(dispatcher.clone()),
-        ),
-        route(
-            paths::DISPATCH_LOGS,
-            Permission::ManagerOnly,
-            post(dispatcher_routes::relay_log_subscription).with_state(dispatcher),
-        ),
-        route(
-            paths::RAFT_APPEND,
-            Permission::ManagerCertificate,
-            post(raft_routes::append).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_VOTE,
-            Permission::ManagerCertificate,
-            post(raft_routes::vote).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_SNAPSHOT,
-            Permission::ManagerOnly,
-            post(raft_routes::snapshot).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_READ_INDEX,
-            Permission::ManagerCertificate,
-            post(raft_routes::read_index).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_STATUS,
-            Permission::ManagerOnly,
-            post(raft_routes::status).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_IS_MEMBER,
-            Permission::ManagerCertificate,
-            post(raft_routes::is_member).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_MEMBER_REMOVED,
-            Permission::ManagerOnly,
-            post(raft_routes::member_removed).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_ANNOUNCE,
-            Permission::ManagerOnly,
-            post(raft_routes::announce).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_JOIN,
-            Permission::ManagerCertificate,
-            post(raft_routes::join).with_state(raft.clone()),
-        ),
-        route(
-            paths::RAFT_LEAVE,
-            Permission::ManagerCertificate,
-            post(raft_routes::leave).with_state(raft),
-        ),
+        raw(paths::IMAGES_FETCH, Node, stream_routes::fetch_image, streams),
+        raw(paths::RAFT_SNAPSHOT, ManagerOnly, raft_routes::snapshot, raft),
     ]
+}
+
+/// Compiles only if the handler has the request and the response of the call.
+fn call<C: Call, T: 'static, Arguments, S: Clone + Send + Sync + 'static>(
+    call: C,
+    permission: Permission,
+    handler: impl Handler<T, S> + CallHandler<C, Arguments>,
+    state: &S,
+) -> Route {
+    Route { path: C::PATH, permission, handler: bind(call, handler).with_state(state.clone()) }
+}
+
+/// A `POST` whose handler reads and writes the bytes itself.
+fn raw<T: 'static, S: Clone + Send + Sync + 'static>(
+    path: &'static str,
+    permission: Permission,
+    handler: impl Handler<T, S>,
+    state: &S,
+) -> Route {
+    Route { path, permission, handler: post(handler).with_state(state.clone()) }
 }
 
 /// Returns the path and permission of each route, for tests. The forward prefix stands for all

@@ -66,6 +66,18 @@ impl IntoResponse for CallError {
     }
 }
 
+/// A response in the format of another program.
+pub struct TextBody {
+    pub content_type: &'static str,
+    pub text: Bytes,
+}
+
+impl IntoResponse for TextBody {
+    fn into_response(self) -> Response {
+        ([(header::CONTENT_TYPE, self.content_type)], self.text).into_response()
+    }
+}
+
 /// A MessagePack request or response body.
 pub struct Msgpack<T>(pub T);
 

@@ -14,6 +14,7 @@ pub mod authorization;
 pub mod blocking;
 pub mod body_writer;
 pub mod call;
+pub mod call_handler;
 pub mod connection_limits;
 pub mod epochs;
 pub mod loops;

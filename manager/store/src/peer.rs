@@ -8,14 +8,13 @@ use axum::body::Body;
 use futures_util::{FutureExt, future::BoxFuture, future::Shared};
 use http::{Request, Response, Uri, header::CONTENT_TYPE};
 use rustls::ClientConfig;
-use serde::{Serialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, HashMap},
     io,
     sync::{Arc, Mutex, RwLock},
     time::Duration,
 };
-use swarm_protocol::headers;
+use swarm_protocol::{Call, TargetMember};
 use swarm_rpc::{ConnectOptions, Connection, RpcError, read_response};
 use tokio::{
     net::TcpStream,
@@ -162,20 +161,42 @@ impl Peers {
         self.transport.accepts_connections(addr).await
     }
 
-    /// Posts a MessagePack request and decodes the response. The caller sets the timeout.
-    pub async fn call<T: Serialize, R: DeserializeOwned>(
+    /// Sends a request and decodes the response. The caller sets the timeout.
+    pub async fn call<C: Call>(
+        &self,
+        addr: &str,
+        request: &C::Request,
+    ) -> Result<C::Response, RpcError> {
+        self.call_at::<C>(addr, C::PATH, request).await
+    }
+
+    /// Like [`Self::call`], for a call that only the Raft member `raft_id` may handle.
+    pub async fn call_member<C: Call>(
+        &self,
+        addr: &str,
+        raft_id: u64,
+        request: &C::Request,
+    ) -> Result<C::Response, RpcError> {
+        let path = TargetMember { to: raft_id }.append_to(C::PATH);
+        self.call_at::<C>(addr, &path, request).await
+    }
+
+    async fn call_at<C: Call>(
         &self,
         addr: &str,
         path: &str,
-        message: &T,
-    ) -> Result<R, RpcError> {
-        let encoded =
-            swarm_types::msgpack::to_vec(message).map_err(|e| RpcError::codec(addr, e))?;
-        let request =
-            Request::post(path).header(CONTENT_TYPE, headers::MSGPACK).body(Body::from(encoded));
-        let response = self.send(addr, request.map_err(|e| RpcError::codec(addr, e))?).await?;
-        rmp_serde::from_slice(&read_response(addr, response, RESPONSE_BYTES_MAX).await?)
-            .map_err(|e| RpcError::codec(addr, e))
+        request: &C::Request,
+    ) -> Result<C::Response, RpcError> {
+        let encoded = C::encode_request(request).map_err(|e| RpcError::codec(addr, e))?;
+        let mut head = Request::builder().method(C::METHOD).uri(path);
+        if let Some(content_type) = C::CONTENT_TYPE {
+            head = head.header(CONTENT_TYPE, content_type);
+        }
+        let request = head.body(Body::from(encoded)).map_err(|e| RpcError::codec(addr, e))?;
+
+        let response = self.send(addr, request).await?;
+        let body = read_response(addr, response, RESPONSE_BYTES_MAX).await?;
+        C::decode_response(&body).map_err(|e| RpcError::codec(addr, e))
     }
 }
 

@@ -4,8 +4,7 @@ use axum::body::Body;
 use http::{Method, Request, StatusCode};
 use openraft::{
     EntryPayload, Vote,
-    errors::RaftError,
-    raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, VoteRequest},
 };
 use std::{
     collections::BTreeMap,
@@ -21,10 +20,10 @@ use swarm_manager::{
 };
 use swarm_nodes::{logs::Logs, streams::NodeStreams};
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Permission, RootCa};
-use swarm_protocol::{AttachRequest, AttachResponse, paths};
+use swarm_protocol::{AttachRequest, Call as _, calls, paths};
 use swarm_raft::{
-    AppendResponse, Entry, Member, Proposal, RaftNode, Tuning, TypeConfig, membership::Membership,
-    routes::RaftRoutes,
+    AppendEntries, AppendResponse, Entry, Member, Proposal, RaftNode, RequestVote, Tuning,
+    TypeConfig, membership::Membership, routes::RaftRoutes,
 };
 use swarm_raftlog::{Keys, log_id};
 use swarm_rpc::RpcError;
@@ -231,7 +230,8 @@ async fn every_route_admits_exactly_its_permitted_callers() {
     for caller in CALLERS {
         let peers = caller.peers(&world);
         for (path, allow) in &world.routes {
-            let method = if *path == paths::CA_ROOT { Method::GET } else { Method::POST };
+            let method =
+                if *path == calls::GetRootCertificates::PATH { Method::GET } else { Method::POST };
             // No route accepts this body, so the status shows only whether the caller is
             // authorized.
             let target = if *path == paths::FORWARD_PREFIX {
@@ -273,10 +273,10 @@ async fn every_route_admits_exactly_its_permitted_callers() {
 async fn only_managers_call_nodes_and_only_the_private_socket_opens_streams() {
     let world = world().await;
     for path in [
-        paths::DISPATCH_STREAM,
-        paths::DISPATCH_FIND_IMAGE,
-        paths::DISPATCH_USAGE,
-        paths::ACCESS_RECORD,
+        calls::RelayStreamCall::PATH,
+        calls::RelayImageSearch::PATH,
+        calls::RelayUsage::PATH,
+        calls::ShareAccessRecord::PATH,
     ] {
         assert!(world.routes.contains(&(path, Permission::ManagerOnly)), "{path}");
     }
@@ -329,8 +329,6 @@ async fn only_the_node_of_a_task_speaks_for_it() {
     }
 }
 
-type RaftResult = Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>>;
-
 /// A vote with the highest term would make further elections impossible.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_raft_message_of_a_node_stops_the_cluster() {
@@ -341,11 +339,7 @@ async fn no_raft_message_of_a_node_stops_the_cluster() {
         // A leader with a quorum rejects vote requests. Here it is its own quorum.
         match caller
             .peers(&world)
-            .call::<_, RaftResult>(
-                &world.addr.to_string(),
-                &format!("{}?to=1", paths::RAFT_VOTE),
-                &request,
-            )
+            .call_member::<RequestVote>(&world.addr.to_string(), 1, &request)
             .await
         {
             Err(RpcError::Status { status, message, .. }) => (status, message),
@@ -391,14 +385,9 @@ async fn a_former_leader_learns_of_the_higher_vote() {
         entries,
         leader_commit: None,
     };
-    type RaftResult = Result<AppendResponse, RaftError<TypeConfig>>;
     let response = Caller::DemotedManager
         .peers(&world)
-        .call::<_, RaftResult>(
-            &world.addr.to_string(),
-            &format!("{}?to=1", paths::RAFT_APPEND),
-            &heartbeat,
-        )
+        .call_member::<AppendEntries>(&world.addr.to_string(), 1, &heartbeat)
         .await;
     assert!(matches!(response, Ok(Ok(AppendResponse::HigherVote(_)))), "{response:?}");
 }
@@ -433,8 +422,7 @@ async fn a_message_for_a_former_member_is_refused() {
     // A recorded Raft id outside the membership counts as removed, so the caller uses a new id.
     let last = log_id(8, 33, 1_000_000);
     let request = VoteRequest::<TypeConfig>::new(Vote::new(9, 33), Some(last));
-    let to_former =
-        peers.call::<_, RaftResult>(&addr, &format!("{}?to=77", paths::RAFT_VOTE), &request).await;
+    let to_former = peers.call_member::<RequestVote>(&addr, 77, &request).await;
     match to_former.expect_err("the member is another one") {
         RpcError::Status { status: StatusCode::GONE, message, .. } => {
             assert_eq!(message, "member 77 is not here");
@@ -455,13 +443,12 @@ async fn a_message_for_a_former_member_is_refused() {
         };
         assert_eq!(response.status(), expected, "{path}: a malformed body is rejected first");
     }
-    let unnamed = peers.call::<_, RaftResult>(&addr, paths::RAFT_VOTE, &request).await;
+    let unnamed = peers.call::<RequestVote>(&addr, &request).await;
     assert!(
         matches!(unnamed, Err(RpcError::Status { status: StatusCode::BAD_REQUEST, .. })),
         "a message must name its member"
     );
-    let to_self =
-        peers.call::<_, RaftResult>(&addr, &format!("{}?to=1", paths::RAFT_VOTE), &request).await;
+    let to_self = peers.call_member::<RequestVote>(&addr, 1, &request).await;
     let response = to_self.expect("responds").expect("consensus runs");
     assert!(response.vote.leader_id.term <= 9, "Raft received the request: {response:?}");
 }
@@ -505,11 +492,8 @@ async fn the_size_limit_admits_the_largest_entry_but_no_large_worker_message() {
         entries: vec![entry],
         leader_commit: None,
     };
-    type RaftResult = Result<AppendResponse, RaftError<TypeConfig>>;
-    let response = Caller::Manager
-        .peers(&world)
-        .call::<_, RaftResult>(&addr, &format!("{}?to=1", paths::RAFT_APPEND), &request)
-        .await;
+    let response =
+        Caller::Manager.peers(&world).call_member::<AppendEntries>(&addr, 1, &request).await;
     let response = response.expect("is read").expect("consensus runs");
     assert!(matches!(response, AppendResponse::HigherVote(_)), "{response:?}");
     let name = "x".repeat(NODE_MESSAGE_BYTES_MAX);
@@ -520,10 +504,7 @@ async fn the_size_limit_admits_the_largest_entry_but_no_large_worker_message() {
         addresses: vec![],
         aliases: vec![],
     };
-    let refused = Caller::Worker
-        .peers(&world)
-        .call::<_, AttachResponse>(&addr, paths::NETWORKS_ATTACH, &attach)
-        .await;
+    let refused = Caller::Worker.peers(&world).call::<calls::AttachContainer>(&addr, &attach).await;
     assert!(
         matches!(refused, Err(RpcError::Status { status: StatusCode::PAYLOAD_TOO_LARGE, .. })),
         "{refused:?}"

@@ -17,8 +17,8 @@ use serde_json::Value;
 use std::{io, time::Duration};
 use swarm_pki::{Peer, StateIndex};
 use swarm_protocol::{
-    CertificateRecord, ClosedSession, FromAgent, Generation, Hello, LeaderMessage,
-    PROTOCOL_VERSION, RaftJoinRequest, StatusReport, encode, paths,
+    Call as _, CertificateRecord, ClosedSession, FromAgent, Generation, Hello, LeaderMessage,
+    PROTOCOL_VERSION, RaftJoinRequest, StatusReport, calls, encode, paths,
 };
 use swarm_raft::TypeConfig;
 use swarm_raftlog::{Vote, log_id};
@@ -77,14 +77,14 @@ impl Intruder {
             2 | 3 => {
                 self.post(to, &format!("{}?to={raft_id}", paths::RAFT_APPEND), &entries()).await
             }
-            4 => self.post(to, paths::RAFT_LEAVE, &victim).await,
+            4 => self.post(to, calls::LeaveRaft::PATH, &victim).await,
             5 => {
                 let request = RaftJoinRequest {
                     node_id: node_id(HOST_INDEX),
                     raft_id,
                     addr: addr(HOST_INDEX),
                 };
-                self.post(to, paths::RAFT_JOIN, &request).await;
+                self.post(to, calls::JoinRaft::PATH, &request).await;
             }
             6 => {
                 let record = CertificateRecord {
@@ -92,7 +92,7 @@ impl Intruder {
                     key_digest: FORGED.to_owned(),
                     until: Timestamp::from_nanos(i64::MAX),
                 };
-                self.post(to, paths::CA_RECORD, &record).await;
+                self.post(to, calls::RecordCertificate::PATH, &record).await;
             }
             7 => {
                 let closed = vec![ClosedSession {
@@ -102,7 +102,7 @@ impl Intruder {
                 }];
                 self.post(
                     to,
-                    paths::DISPATCH_LEADER_MESSAGE,
+                    calls::ReportToLeader::PATH,
                     &LeaderMessage::Digest { connected: vec![], closed },
                 )
                 .await;

@@ -5,7 +5,10 @@
 //! header. The check compares declarations, so it does not see a change in a manual implementation
 //! of these traits.
 
-use crate::source::{RustFile, workspace_root};
+use crate::{
+    protocol::CALLS_FILE,
+    source::{RustFile, workspace_root},
+};
 use anyhow::{Context, Result};
 use std::{collections::BTreeSet, fs};
 
@@ -52,6 +55,9 @@ pub(crate) fn list(files: &[RustFile]) -> String {
                     if FILES_OF_CONSTANTS.contains(&file.path.as_str()) =>
                 {
                     vec![format!("{value} | const")]
+                }
+                ["GET" | "POST", path, ..] if file.path == CALLS_FILE => {
+                    vec![format!("{path} | const")]
                 }
                 _ => continue,
             };
@@ -179,6 +185,13 @@ mod tests {
         {
             assert_eq!(differences(from, to, "").len(), 2, "{from}");
         }
+    }
+
+    #[test]
+    fn the_path_of_a_call_is_a_format() {
+        let file = RustFile::parse(CALLS_FILE, r#"Ping: GET "/a", Empty() => Empty();"#).unwrap();
+
+        assert_eq!(list(&[file]), "protocol \"/a\" | const\n");
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! Keeps the protocol in `crates/protocol`: other code names its paths by constants, and recognizes
-//! errors by codes.
+//! Keeps the protocol in `crates/protocol`: other code names its paths by calls and constants, and
+//! recognizes errors by codes.
 
 use crate::source::{RustFile, string_literal};
 use std::collections::BTreeMap;
 
+pub(crate) const CALLS_FILE: &str = "crates/protocol/src/calls.rs";
 const PATHS_FILE: &str = "crates/protocol/src/paths.rs";
 /// Reads the texts that are formats, because the last release stores or sends no code for them.
 const STATUS_TEXT_FILE: &str = "crates/types/src/status_text.rs";
@@ -111,8 +112,10 @@ const ENGINE_API_PATHS: &[(&str, &str)] = &[
 ];
 
 pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
-    let declared =
-        files.iter().filter(|file| file.path == PATHS_FILE).flat_map(RustFile::without_tests);
+    let declared = files
+        .iter()
+        .filter(|file| file.path == CALLS_FILE || file.path == PATHS_FILE)
+        .flat_map(RustFile::without_tests);
     let paths: Vec<_> = declared
         .filter_map(|token| string_literal(token))
         .filter(|path| path.starts_with('/') && path.len() > 1)
@@ -127,7 +130,7 @@ pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
             for literal in
                 literals.filter(|literal| paths.iter().any(|path| starts_with_path(literal, path)))
             {
-                violations.push(format!("{}: take {literal} from {PATHS_FILE}", file.path));
+                violations.push(format!("{}: take {literal} from crates/protocol", file.path));
             }
         }
     }

@@ -9,6 +9,7 @@ use crate::gateway::http::{
 use crate::{
     backend::{self, BackendError, BufferedResponse, ByteStream, Endpoint},
     chain,
+    manager_socket::{self, ManagerCallError},
     membership::Membership,
     streams::manager_dialer::chunk_body,
 };
@@ -17,7 +18,6 @@ use futures_util::TryStreamExt as _;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::{
-    Caller,
+    Call, Caller, calls,
     node_stream::{AccessRecord, ContainerLocation},
     paths,
 };
@@ -61,26 +61,19 @@ impl NodeClient {
         Self { manager, membership, broken_execs: BrokenExecs::default(), created: Arc::default() }
     }
 
-    /// Posts to a route of the manager's private socket.
-    pub(crate) async fn call_manager<R: DeserializeOwned>(
+    /// A refusal of the manager keeps its status and its message.
+    pub(crate) async fn call_manager<C: Call>(
         &self,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<R, ApiError> {
-        let response = backend::post_json(
-            &self.manager,
-            path,
-            &serde_json::json!(body),
-            CALL_TIMEOUT,
-            RESPONSE_BYTES_MAX,
-        )
-        .await;
-        let response = response.map_err(|error| manager_failure(&error))?;
-        if !response.status.is_success() {
-            return Err(error_of(&response));
-        }
+        request: &C::Request,
+    ) -> Result<C::Response, ApiError> {
+        let result =
+            manager_socket::call::<C>(&self.manager, request, CALL_TIMEOUT, RESPONSE_BYTES_MAX)
+                .await;
 
-        serde_json::from_slice(&response.body).map_err(|error| manager_failure(&error))
+        result.map_err(|error| match error {
+            ManagerCallError::Refused(response) => error_of(&response),
+            error => manager_failure(&error),
+        })
     }
 
     /// Opens a stream to a node. `wait` tolerates a node between two sessions. A break of the
@@ -199,7 +192,7 @@ impl NodeClient {
             container_name: container.container_name.clone(),
             attributes,
         };
-        self.call_manager(paths::INTERNAL_ACCESS_RECORD, &record).await
+        self.call_manager::<calls::RecordAccess>(&record).await
     }
 
     pub(crate) fn remember_created(&self, container: ContainerLocation) {

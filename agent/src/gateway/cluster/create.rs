@@ -29,9 +29,9 @@ use hyper::body::Incoming;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use swarm_protocol::{
+    calls,
     images::{ImageName, ImageSource, SearchKind},
     node_stream::{ContainerLocation, NodeSummary},
-    paths,
 };
 use swarm_types::{NodeId, standalone::ContainerPlacement};
 use tokio::time::Instant;
@@ -161,7 +161,7 @@ impl ClusterSocket<'_> {
     }
 
     async fn matching_nodes(&self, constraints: &[String]) -> Result<BTreeSet<NodeId>, ApiError> {
-        self.nodes.client.call_manager(paths::INTERNAL_MATCHING_NODES, &constraints).await
+        self.nodes.client.call_manager::<calls::ListMatchingNodes>(&constraints.to_vec()).await
     }
 
     /// Adds the directories that the requested volumes will bind. Returns whether the survey lacks
@@ -209,7 +209,7 @@ impl ClusterSocket<'_> {
     ) -> Option<Result<NodeId, ApiError>> {
         let mut refusal = None;
         for placement in placements {
-            match self.nodes.client.call_manager(paths::INTERNAL_PLACE_CONTAINER, placement).await {
+            match self.nodes.client.call_manager::<calls::PlaceContainer>(placement).await {
                 // Only a conflict means that no node fits.
                 Err(error) if error.status == StatusCode::CONFLICT => refusal = Some(error.message),
                 result => return Some(result),
@@ -285,11 +285,8 @@ impl ClusterSocket<'_> {
             None => images.pin(source, name).await.map_err(|error| image_failure(name, &error))?,
         };
 
-        let grant = self
-            .nodes
-            .client
-            .call_manager(paths::INTERNAL_IMAGE_GRANT, &(node.id, &pinned))
-            .await?;
+        let grant =
+            self.nodes.client.call_manager::<calls::GrantImage>(&(node.id, pinned.clone())).await?;
         let request = json!(FetchImage { name: pinned.clone(), grant }).to_string();
         let response = self
             .nodes

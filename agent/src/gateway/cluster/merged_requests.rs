@@ -27,9 +27,9 @@ use serde_json::Value;
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 use swarm_engine_api::Query;
 use swarm_protocol::{
+    calls,
     images::{ImageName, SearchKind},
     node_stream::{AccessRecord, NodeSummary},
-    paths,
 };
 use swarm_types::NodeId;
 use tokio::time::timeout;
@@ -305,7 +305,7 @@ impl ClusterSocket<'_> {
                 container_name: String::new(),
                 attributes,
             };
-            self.nodes.client.call_manager::<()>(paths::INTERNAL_ACCESS_RECORD, &record).await?;
+            self.nodes.client.call_manager::<calls::RecordAccess>(&record).await?;
         }
 
         let walks_files = Query::parse(&target.query).lenient_flag("size")

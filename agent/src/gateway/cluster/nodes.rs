@@ -10,7 +10,7 @@ use crate::gateway::{
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use std::{sync::Arc, time::Duration};
-use swarm_protocol::{node_stream::NodeSummary, paths};
+use swarm_protocol::{calls, node_stream::NodeSummary};
 use tokio::time::timeout;
 
 /// The time for a node to connect, and for its engine to list objects.
@@ -30,8 +30,7 @@ impl Nodes {
         &self,
         target: &Target,
     ) -> Result<(Vec<NodeSummary>, Target), ApiError> {
-        let mut nodes: Vec<NodeSummary> =
-            self.client.call_manager(paths::INTERNAL_NODES, &()).await?;
+        let mut nodes: Vec<NodeSummary> = self.client.call_manager::<calls::ListNodes>(&()).await?;
         nodes.sort_by(|one, other| one.hostname.cmp(&other.hostname));
 
         let mut filters = Filters::of(&target.query).unwrap_or_default();

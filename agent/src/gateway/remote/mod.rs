@@ -34,9 +34,8 @@ use hyper::body::Incoming;
 use serde_json::{Value, json};
 use std::time::Duration;
 use swarm_protocol::{
-    Caller,
+    Caller, calls,
     node_stream::{ContainerLocation, NodeSummary},
-    paths,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -193,8 +192,9 @@ impl RemoteAccess<'_> {
             return Ok(Some(container));
         }
 
-        let nodes = match self.nodes.call_manager(paths::INTERNAL_TASK_CONTAINER, &name).await {
-            Ok(None) => self.nodes.call_manager(paths::INTERNAL_NODES, &()).await,
+        let of_task = self.nodes.call_manager::<calls::LocateTaskContainer>(&name.to_owned()).await;
+        let nodes = match of_task {
+            Ok(None) => self.nodes.call_manager::<calls::ListNodes>(&()).await,
             Ok(container) => return Ok(container),
             Err(error) => Err(error),
         };

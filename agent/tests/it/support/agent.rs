@@ -18,7 +18,7 @@ use std::{
     time::SystemTime,
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, NodeSubject, Role, RootCa};
-use swarm_protocol::paths;
+use swarm_protocol::{Call as _, calls};
 use swarm_types::{ClusterId, NodeId};
 
 /// Name of the ignored test that is the manager process.
@@ -343,7 +343,7 @@ async fn serve_status(socket: &Path, status: serde_json::Value) {
         tokio::spawn(async move {
             let service = service_fn(|request: Request<Incoming>| {
                 let body = match request.uri().path() {
-                    paths::INTERNAL_STATUS => status.clone(),
+                    calls::GetManagerStatus::PATH => status.clone(),
                     "/nodes" => nodes.clone(),
                     _ => "{}".to_owned(),
                 };

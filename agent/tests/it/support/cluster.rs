@@ -18,7 +18,8 @@ use std::{
 };
 use swarm_pki::{Credentials, JoinToken, LiveIdentity, NodeKey, NodeSubject, Peer, Role, RootCa};
 use swarm_protocol::{
-    ErrorCode, FrameDecoder, FromAgent, FromManager, Generation, NodeConfig, encode, headers, paths,
+    Call as _, ErrorCode, FrameDecoder, FromAgent, FromManager, Generation, NodeConfig, calls,
+    encode, headers, paths,
 };
 use swarm_types::{ClusterId, NodeId, RemoteManager, SessionId, TaskDefaults, Timestamp};
 use tokio::{net::TcpListener, sync::mpsc};
@@ -252,14 +253,16 @@ impl ServerState {
             .expect("not poisoned")
             .push(format!("{} {path} by {caller}", request.method()));
         match path.as_str() {
-            paths::CA_ROOT => reply(StatusCode::OK, self.ca.cert_pem().to_owned()),
-            paths::CA_ISSUE => self.issue(request, addr).await,
-            paths::CA_RENEW => self.renew(request, peer).await,
-            paths::CA_RENEW_EXPIRED => {
+            calls::GetRootCertificates::PATH => {
+                reply(StatusCode::OK, self.ca.cert_pem().to_owned())
+            }
+            calls::IssueCertificate::PATH => self.issue(request, addr).await,
+            calls::RenewCertificate::PATH => self.renew(request, peer).await,
+            calls::RenewExpiredCertificate::PATH => {
                 reply(StatusCode::FORBIDDEN, r#"{"message":"the window is closed"}"#)
             }
             paths::SESSION => self.session(request),
-            paths::LEAVE => reply(StatusCode::OK, ""),
+            calls::LeaveCluster::PATH => reply(StatusCode::OK, ""),
             _ => reply(StatusCode::NOT_FOUND, r#"{"message":"no such route"}"#),
         }
     }

@@ -30,7 +30,7 @@ use swarm_nodes::{
     logs::{Logs, NodeNotifier},
 };
 use swarm_pki::RootCa;
-use swarm_protocol::paths;
+use swarm_protocol::{Call as _, calls, paths};
 use swarm_state::{Batch, Change, Cluster, Node, Object, Service, State};
 use swarm_store::{Leadership, Peer, Store, testing::LocalLog};
 use swarm_types::{
@@ -287,11 +287,11 @@ async fn unknown_paths_and_methods_are_not_found() {
 #[tokio::test]
 async fn the_router_can_be_merged_and_nested() {
     let world = World::new();
-    let own =
-        Router::new().route(paths::INTERNAL_STATUS, axum::routing::get(|| async { "status" }));
+    let own = Router::new()
+        .route(calls::GetManagerStatus::PATH, axum::routing::get(|| async { "status" }));
     let merged = own.clone().merge(world.router.clone());
     let nested = Router::new()
-        .route(paths::CA_ROOT, axum::routing::get(|| async { "root" }))
+        .route(calls::GetRootCertificates::PATH, axum::routing::get(|| async { "root" }))
         .nest(paths::FORWARD_PREFIX, world.router.clone());
     for (router, path) in [
         (merged, "/v1.41/services"),

@@ -1,5 +1,5 @@
-//! The handlers of node streams, on the private socket and on port 2377. [`swarm_protocol::paths`]
-//! describes the requests.
+//! The handlers of node streams, on the private socket and on port 2377. [`swarm_protocol::calls`]
+//! and [`swarm_protocol::paths`] describe the requests.
 
 use super::{
     NodeStreams, OpenError,
@@ -19,6 +19,7 @@ use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_pki::Peer;
 use swarm_protocol::{
+    calls,
     images::{
         CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant,
         ImageName,
@@ -28,7 +29,10 @@ use swarm_protocol::{
     },
     paths,
 };
-use swarm_store::call::{CallError, Msgpack, caller, node_of};
+use swarm_store::{
+    call::{CallError, Msgpack, caller, node_of},
+    call_handler::CallRouter as _,
+};
 use swarm_types::{NodeId, RegistryAuth, standalone::ContainerPlacement};
 
 /// Returns the routes for the agent of `node_id`. Port 2377 must not serve them. `audit` gets each
@@ -45,12 +49,12 @@ pub fn private_router(
 
     Router::new()
         .route(paths::INTERNAL_STREAM, post(open))
-        .route(paths::INTERNAL_TASK_CONTAINER, post(locate))
-        .route(paths::INTERNAL_NODES, post(list_nodes))
-        .route(paths::INTERNAL_MATCHING_NODES, post(matching_nodes))
-        .route(paths::INTERNAL_PLACE_CONTAINER, post(place_container))
-        .route(paths::INTERNAL_IMAGE_GRANT, post(grant))
-        .route(paths::INTERNAL_ACCESS_RECORD, post(record))
+        .route_call(calls::LocateTaskContainer, locate)
+        .route_call(calls::ListNodes, list_nodes)
+        .route_call(calls::ListMatchingNodes, matching_nodes)
+        .route_call(calls::PlaceContainer, place_container)
+        .route_call(calls::GrantImage, grant)
+        .route_call(calls::RecordAccess, record)
         .with_state(streams)
 }
 

@@ -5,11 +5,11 @@
 //! ([`super::leadership_transfer`]). Without such a quorum it is unknown which clock is wrong, and
 //! leadership does not change.
 
-use crate::{RaftNode, replication::network::status_path};
+use crate::RaftNode;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use std::time::{Duration, SystemTime};
 use swarm_pki::ClockFault;
-use swarm_protocol::MemberStatus;
+use swarm_protocol::calls;
 use swarm_rpc::RpcError;
 use swarm_store::{Store, peer::Peers};
 use tokio::{sync::watch, time::Instant};
@@ -114,10 +114,9 @@ fn query_peer_clocks(
 ) -> impl Stream<Item = PeerClock> + Unpin {
     let others = store.peers().into_iter().filter(|peer| peer.voter && peer.raft_id != raft_id);
     let queries = others.map(|peer| async move {
-        let path = status_path(peer.raft_id);
         match tokio::time::timeout(
             PROBE_TIMEOUT,
-            peers.call::<_, MemberStatus>(&peer.addr, &path, &()),
+            peers.call_member::<calls::GetMemberStatus>(&peer.addr, peer.raft_id, &()),
         )
         .await
         {

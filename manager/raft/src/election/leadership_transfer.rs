@@ -5,10 +5,10 @@
 //! long. Without such a manager it keeps leading. With a full disk it then rejects writes and still
 //! serves reads.
 
-use crate::{RaftNode, disk_space::WriteClass, replication::network::status_path};
+use crate::{RaftNode, disk_space::WriteClass};
 use futures_util::future::join_all;
 use std::{sync::atomic::Ordering, time::Duration};
-use swarm_protocol::MemberStatus;
+use swarm_protocol::calls;
 use swarm_store::{Leadership, Peer};
 use tokio::time::Instant;
 
@@ -99,7 +99,7 @@ async fn has_successor(node: &RaftNode) -> bool {
     let is_eligible = async |peer: &Peer| {
         let status = tokio::time::timeout(
             PROBE_TIMEOUT,
-            node.peers.call::<_, MemberStatus>(&peer.addr, &status_path(peer.raft_id), &()),
+            node.peers.call_member::<calls::GetMemberStatus>(&peer.addr, peer.raft_id, &()),
         )
         .await;
         let Ok(Ok(status)) = status else { return false };

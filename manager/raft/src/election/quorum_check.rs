@@ -7,7 +7,7 @@
 //! The check uses status requests, which do not wait for a disk. Slow followers therefore cause no
 //! election.
 
-use crate::{Member, RaftNode, StoredMembership, replication::network::status_path};
+use crate::{Member, RaftNode, StoredMembership};
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use openraft::{ServerState, async_runtime::WatchReceiver};
 use std::{
@@ -18,7 +18,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_protocol::MemberStatus;
+use swarm_protocol::calls;
 use swarm_store::Leadership;
 use tokio::time::timeout;
 
@@ -73,7 +73,7 @@ async fn reaches_quorum(node: &RaftNode) -> bool {
 /// Returns whether the member responds.
 async fn probe_member(node: &RaftNode, raft_id: u64, member: &Member) -> bool {
     let addr = node.peers.current_addr(raft_id, &member.addr);
-    node.peers.call::<_, MemberStatus>(&addr, &status_path(raft_id), &()).await.is_ok()
+    node.peers.call_member::<calls::GetMemberStatus>(&addr, raft_id, &()).await.is_ok()
 }
 
 /// Asks the other voters, and returns whether a quorum agrees with this member. During joint

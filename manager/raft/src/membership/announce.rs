@@ -9,7 +9,7 @@ use super::Membership;
 use crate::RaftNode;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
-use swarm_protocol::{AnnounceResponse, ManagerAddresses, RaftJoinRequest, paths};
+use swarm_protocol::{ManagerAddresses, RaftJoinRequest, calls};
 use swarm_store::{Leadership, Store};
 use swarm_types::NodeId;
 use tokio::{sync::watch, time::timeout};
@@ -71,12 +71,10 @@ async fn announce(node: &RaftNode, request: &RaftJoinRequest, mut contacts: Vec<
     contacts.extend(others.iter().map(|peer| node.peers.current_addr(peer.raft_id, &peer.addr)));
 
     let send = |addr: String| async move {
-        let response = timeout(
-            REQUEST_TIMEOUT,
-            node.peers.call::<_, AnnounceResponse>(&addr, paths::RAFT_ANNOUNCE, request),
-        )
-        .await
-        .ok()?;
+        let response =
+            timeout(REQUEST_TIMEOUT, node.peers.call::<calls::AnnounceAddress>(&addr, request))
+                .await
+                .ok()?;
         response
             .inspect_err(|error| {
                 tracing::debug!(addr, %error, "a manager did not accept this manager's address")

@@ -10,9 +10,7 @@ mod planned_restart;
 mod removed_member;
 mod roles;
 
-use crate::{
-    Member, RaftNode, TypeConfig, replication::network::status_path, tuning::CATCH_UP_LAG_MAX,
-};
+use crate::{Member, RaftNode, TypeConfig, tuning::CATCH_UP_LAG_MAX};
 use futures_util::future::BoxFuture;
 use openraft::{
     ChangeMembers, ServerState,
@@ -26,7 +24,7 @@ use std::{
     time::Duration,
 };
 use swarm_pki::ClockFault;
-use swarm_protocol::{MemberStatus, RaftJoinRequest, paths};
+use swarm_protocol::{MemberStatus, RaftJoinRequest, calls};
 use swarm_state::{Batch, Change, Event, Key, Node, Object};
 use swarm_store::{
     Committed, Leadership, Peer, ProposeError, Store,
@@ -409,8 +407,7 @@ impl Membership {
     fn notify_removed(&self, peer: Peer) {
         let peers = Arc::clone(&self.node.peers);
         tokio::spawn(async move {
-            let request =
-                peers.call::<_, ()>(&peer.addr, paths::RAFT_MEMBER_REMOVED, &peer.raft_id);
+            let request = peers.call::<calls::NotifyRemovedMember>(&peer.addr, &peer.raft_id);
             match tokio::time::timeout(NOTIFY_TIMEOUT, request).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!(%error, "could not notify a removed manager"),
@@ -443,7 +440,7 @@ impl Membership {
         let response = self
             .node
             .peers
-            .call::<_, MemberStatus>(&request.addr, &status_path(request.raft_id), &())
+            .call_member::<calls::GetMemberStatus>(&request.addr, request.raft_id, &())
             .await;
         let status = response.map_err(|e| unreachable(crate::chain(&e)))?;
 

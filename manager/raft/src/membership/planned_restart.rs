@@ -4,10 +4,10 @@
 //! announced too. Of two managers that try at once, at least one therefore sees the other. This
 //! needs no leader, so it also holds across an election.
 
-use crate::{RaftNode, node::RestartState, replication::network::status_path};
+use crate::{RaftNode, node::RestartState};
 use futures_util::future::join_all;
 use std::time::Duration;
-use swarm_protocol::MemberStatus;
+use swarm_protocol::{MemberStatus, calls};
 use swarm_store::{Leadership, Peer};
 use tokio::time::{Instant, timeout};
 
@@ -80,7 +80,7 @@ impl RaftNode {
         let probe = async |peer: &Peer| {
             timeout(
                 PROBE_TIMEOUT,
-                self.peers.call::<_, MemberStatus>(&peer.addr, &status_path(peer.raft_id), &()),
+                self.peers.call_member::<calls::GetMemberStatus>(&peer.addr, peer.raft_id, &()),
             )
             .await
             .ok()?

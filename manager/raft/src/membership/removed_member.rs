@@ -10,7 +10,7 @@ use crate::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{ServerState, async_runtime::WatchReceiver};
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
-use swarm_protocol::paths;
+use swarm_protocol::calls;
 use swarm_rpc::RpcError;
 use swarm_store::{Leadership, ReadError};
 
@@ -124,7 +124,7 @@ impl RaftNode {
     }
 
     async fn query_membership(&self, addr: String) -> MembershipResponse {
-        let queried = self.peers.call::<_, bool>(&addr, paths::RAFT_IS_MEMBER, &self.raft_id);
+        let queried = self.peers.call::<calls::IsMember>(&addr, &self.raft_id);
         match tokio::time::timeout(QUORUM_TIMEOUT, queried).await {
             Ok(Ok(is_member)) => MembershipResponse::Member(is_member),
             Ok(Err(RpcError::Status { leader: Some(leader), .. })) => {
@@ -217,6 +217,7 @@ mod tests {
     use futures_util::future::BoxFuture;
     use http::{Request, Response, StatusCode};
     use std::{collections::BTreeMap, sync::Arc};
+    use swarm_protocol::Call as _;
     use swarm_raftlog::Keys;
     use swarm_store::{
         call::{CallError, Msgpack},
@@ -233,7 +234,7 @@ mod tests {
             addr: &'a str,
             request: Request<Body>,
         ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
-            let is_query = request.uri().path() == paths::RAFT_IS_MEMBER;
+            let is_query = request.uri().path() == calls::IsMember::PATH;
             Box::pin(async move {
                 let leader = Some("two:2377".to_owned());
                 Ok(match (addr, is_query) {

@@ -26,7 +26,7 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use std::{
     sync::{
         Arc,
@@ -34,7 +34,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_protocol::paths;
+use swarm_protocol::{Call, TargetMember, declare_calls, paths};
 use swarm_raftlog::Vote;
 use swarm_rpc::RpcError;
 use swarm_store::peer::Peers;
@@ -51,6 +51,19 @@ const ENTRIES_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) type AppendRequest = AppendEntriesRequest<TypeConfig>;
 pub(super) type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
+// Both need the query `TargetMember`.
+declare_calls! {
+    /// Entries or a heartbeat of the leader.
+    AppendEntries: POST paths::RAFT_APPEND,
+        Msgpack(AppendEntriesRequest<TypeConfig>)
+        => Msgpack(Result<AppendResponse, RaftError<TypeConfig>>);
+
+    /// A candidate asks for a vote.
+    RequestVote: POST paths::RAFT_VOTE,
+        Msgpack(VoteRequest<TypeConfig>)
+        => Msgpack(Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>>);
+}
 
 /// A follower's response to entries or to a heartbeat.
 #[derive(Debug, Serialize, Deserialize)]
@@ -124,38 +137,23 @@ pub(crate) struct PeerClient {
     sends_heartbeats: bool,
 }
 
-fn path_to(path: &str, target: u64) -> String {
-    format!("{path}?to={target}")
-}
-
-/// Returns the path at which the member `raft_id` reports its status.
-pub(crate) fn status_path(raft_id: u64) -> String {
-    path_to(paths::RAFT_STATUS, raft_id)
-}
-
 impl PeerClient {
     pub(super) fn is_quorum_distant(&self) -> bool {
         self.network.peers.latency().is_distant()
     }
 
-    async fn call<Q: Serialize, A: DeserializeOwned>(
+    async fn call<C: Call<Response = Result<A, RaftError<TypeConfig>>>, A>(
         &self,
-        path: &str,
-        message: &Q,
+        message: &C::Request,
         timeout: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
         let addr = self.network.peers.current_addr(self.target, &self.addr);
-        let target_path = path_to(path, self.target);
-        let call = self.network.peers.call::<_, Result<A, RaftError<TypeConfig>>>(
-            &addr,
-            &target_path,
-            message,
-        );
+        let call = self.network.peers.call_member::<C>(&addr, self.target, message);
         let response = tokio::time::timeout(timeout, call)
             .await
             .map_err(|elapsed| NetworkError::new(&elapsed))?;
 
-        if path == paths::RAFT_VOTE
+        if C::PATH == RequestVote::PATH
             && matches!(response, Err(RpcError::Status { status: StatusCode::FORBIDDEN, .. }))
         {
             self.network.vote_requests.record_removal();
@@ -188,7 +186,7 @@ impl PeerClient {
         } else {
             ENTRIES_TIMEOUT
         };
-        let response = self.call(paths::RAFT_APPEND, &request, timeout).await?;
+        let response = self.call::<AppendEntries, _>(&request, timeout).await?;
 
         Ok(match require_possible(&request.vote, response)? {
             AppendResponse::Success => Ok(request.last_log_id()),
@@ -284,7 +282,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let response = self
             .network
             .vote_requests
-            .observe(&rpc, self.call(paths::RAFT_VOTE, &rpc, VOTE_TIMEOUT))
+            .observe(&rpc, self.call::<RequestVote, _>(&rpc, VOTE_TIMEOUT))
             .await?;
         Ok(require_possible(&rpc.vote, response)?)
     }
@@ -297,7 +295,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let header = SnapshotHeader { vote, meta: snapshot.meta };
-        let path = path_to(paths::RAFT_SNAPSHOT, self.target);
+        let path = TargetMember { to: self.target }.append_to(paths::RAFT_SNAPSHOT);
         let peers = &self.network.peers;
         let send = send_snapshot(
             Arc::clone(peers),

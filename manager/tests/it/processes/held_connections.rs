@@ -17,7 +17,7 @@ use std::{
     },
 };
 use swarm_pki::{CertStore, LiveIdentity};
-use swarm_protocol::paths;
+use swarm_protocol::{Call as _, calls};
 use swarm_types::limits::NODE_MESSAGE_BYTES_MAX;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls::ClientConfig};
@@ -120,7 +120,7 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     let before = manager.memory().0;
     let accepted = Arc::default();
     for sender in connect_all(&manager.addr, &anonymous, &[1, 2, 3, 4, 5, 6]).await {
-        begin_requests(&sender, paths::CA_ISSUE, 1000, 64 << 10, &accepted);
+        begin_requests(&sender, calls::IssueCertificate::PATH, 1000, 64 << 10, &accepted);
     }
     assert!(growth(manager, before, &accepted) < MEMORY_BYTES_MAX);
 
@@ -133,7 +133,7 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     for (index, sender) in connect_all(&manager.addr, &worker, &[7; 4]).await.iter().enumerate() {
         let (requests, bytes) =
             if index == 0 { (20, 60 << 20) } else { (60, NODE_MESSAGE_BYTES_MAX) };
-        begin_requests(sender, paths::NETWORKS_ATTACH, requests, bytes, &accepted);
+        begin_requests(sender, calls::AttachContainer::PATH, requests, bytes, &accepted);
     }
     assert!(growth(manager, before, &accepted) < MEMORY_BYTES_MAX);
 
@@ -170,7 +170,8 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     let (mut sender, connection) =
         http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
-    let request =
-        Request::get(format!("https://manager{}", paths::CA_ROOT)).body(String::new()).unwrap();
+    let request = Request::get(format!("https://manager{}", calls::GetRootCertificates::PATH))
+        .body(String::new())
+        .unwrap();
     assert_eq!(sender.send_request(request).await.unwrap().status(), 200);
 }

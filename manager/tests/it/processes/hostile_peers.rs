@@ -4,7 +4,7 @@ use super::world::{World, certify};
 use serde_json::json;
 use std::sync::Arc;
 use swarm_pki::{CertStore, LiveIdentity};
-use swarm_protocol::{AttachRequest, AttachResponse, paths};
+use swarm_protocol::{AttachRequest, AttachResponse, calls};
 use swarm_store::peer::Peers;
 
 /// The name is stored twice, which would exceed the size of a log entry.
@@ -33,8 +33,7 @@ async fn a_worker_cannot_store_oversized_attachments() {
         addresses: vec![],
         aliases: vec![],
     };
-    let response =
-        peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await;
+    let response = peers.call::<calls::AttachContainer>(&manager.addr, &attach).await;
     assert!(
         !matches!(response, Ok(AttachResponse::Attached { .. })),
         "a name of {NAME_BYTES} bytes was stored"
@@ -49,12 +48,7 @@ async fn a_worker_cannot_store_oversized_attachments() {
             addresses: vec![],
             aliases: vec![],
         };
-        responses.push(
-            peers
-                .call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach)
-                .await
-                .unwrap(),
-        );
+        responses.push(peers.call::<calls::AttachContainer>(&manager.addr, &attach).await.unwrap());
     }
     assert!(
         matches!(&responses[..], [AttachResponse::Attached { .. }, .., AttachResponse::Refused(text)] if text.contains("too many containers"))

@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
-use swarm_protocol::{IssueResponse, paths};
+use swarm_protocol::{Call as _, IssueResponse, calls};
 use swarm_store::peer::Peers;
 use swarm_testkit::FaultInjector;
 use swarm_types::NodeId;
@@ -205,7 +205,7 @@ impl Manager {
     }
 
     pub(crate) fn status(&self) -> Option<Value> {
-        self.try_request("GET", paths::INTERNAL_STATUS, None).map(|(_, status)| status)
+        self.try_request("GET", calls::GetManagerStatus::PATH, None).map(|(_, status)| status)
     }
 
     /// Waits until the manager is ready and knows a leader.
@@ -354,7 +354,7 @@ pub(crate) async fn certify(by: &Manager, node_dir: &Path, role: &str) {
     let key = NodeKey::generate().unwrap();
     let peers = Peers::new(Arc::new(swarm_pki::client_config_ca(&roots)));
     let body = json!({"csr": key.csr_pem().unwrap().to_string(), "token": token}).to_string();
-    let request = Request::post(paths::CA_ISSUE)
+    let request = Request::post(calls::IssueCertificate::PATH)
         .header(header::CONTENT_TYPE, "application/json")
         .body(Body::from(body))
         .unwrap();

@@ -2,7 +2,7 @@
 
 use super::world::{World, until};
 use serde_json::{Value, json};
-use swarm_protocol::paths;
+use swarm_protocol::{Call as _, calls};
 use swarm_testkit::FaultInjector;
 
 const HOUR: i64 = 3600;
@@ -103,8 +103,9 @@ async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
     world.managers[2].kill();
     world.managers[1].set_clock(-60 * 24 * HOUR);
     let request = json!({"csr": swarm_pki::NodeKey::generate().unwrap().csr_pem().unwrap()});
-    let renew =
-        |n: usize| world.managers[n].try_request("POST", paths::INTERNAL_RENEW, Some(&request));
+    let renew = |n: usize| {
+        world.managers[n].try_request("POST", calls::RenewOwnCertificate::PATH, Some(&request))
+    };
     until("the other manager signs", || renew(0).filter(|(status, _)| *status == 200));
     until("it names its clock", || {
         renew(1)?.1["message"].as_str()?.ends_with(": set the clock").then_some(())

@@ -23,7 +23,7 @@ use swarm_manager::{
 };
 use swarm_nodes::logs::Logs;
 use swarm_pki::{Peer, StateIndex};
-use swarm_protocol::{ErrorCode, RaftJoinRequest, paths};
+use swarm_protocol::{ErrorCode, RaftJoinRequest, calls, paths};
 use swarm_raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes};
 use swarm_raftlog::{Keys, RaftLog};
 use swarm_rpc::RpcError;
@@ -274,7 +274,7 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
         let mut targets = setup.join.clone();
         loop {
             let first = targets.remove(0);
-            match peers.call::<_, String>(&first, paths::RAFT_JOIN, &request).await {
+            match peers.call::<calls::JoinRaft>(&first, &request).await {
                 Ok(_) => break,
                 Err(RpcError::Status { code: Some(ErrorCode::NodeDemoted), .. }) => return false,
                 Err(RpcError::Status { leader: Some(leader), .. }) => targets.insert(0, leader),

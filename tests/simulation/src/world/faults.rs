@@ -8,7 +8,7 @@ use crate::{
     topology::{NODES, addr, host_ip},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_protocol::{AttachRequest, AttachResponse, paths};
+use swarm_protocol::{AttachRequest, AttachResponse, calls};
 use swarm_store::peer::Peers;
 
 const HOUR: i64 = 3600;
@@ -154,7 +154,7 @@ impl World {
             let attach =
                 AttachRequest { container, name, network, addresses: vec![], aliases: vec![] };
             let response = Peers::with_transport(Arc::new(connector))
-                .call::<_, AttachResponse>(&addr(manager), paths::NETWORKS_ATTACH, &attach)
+                .call::<calls::AttachContainer>(&addr(manager), &attach)
                 .await;
             assert!(
                 !matches!(response, Ok(AttachResponse::Attached { .. })),
