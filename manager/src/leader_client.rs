@@ -1,41 +1,32 @@
-//! Routes the requests of the API, the dispatcher and the log broker to the leader or to all
-//! managers. A request to this manager is a direct call. All others use port 2377.
+//! Routes the requests of the API and the dispatcher to the leader. A request to this manager is a
+//! direct call. All others use port 2377.
 
 use axum::body::Body;
-use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::Request;
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
 use swarm_dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture};
-use swarm_nodes::{logs::NodeNotifier, reports::UsageLink, streams::StreamLink};
-use swarm_protocol::{
-    Call, DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse,
-    LogSubscription, LogSubscriptionRelay, calls,
-    images::{ImageRequest, ImageSearch, ImageSearchRequest},
-    node_stream::{AccessRecord, CallDelivery, StreamCall, StreamCallRelay},
-    paths,
-    usage::{NodeReport, UsageRequest},
-};
+use swarm_nodes::relay::{NO_TIME_LIMIT, OtherManagers};
+use swarm_protocol::{EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, calls, paths};
 use swarm_raft::{MembershipError, membership::Membership};
 use swarm_rpc::RpcError;
 use swarm_store::{Leadership, Store, peer::Peers};
-use swarm_types::{NodeId, RemoteManager, StreamId, SubscriptionId, Timestamp};
+use swarm_types::{NodeId, RemoteManager, Timestamp};
 
 /// The time that a former leader has to respond to a forwarded request.
 const DEPOSED_GRACE: Duration = Duration::from_millis(300);
 /// Callers retry after each of these timeouts.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const HAS_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time for another manager to return the result of its search for an image.
-const IMAGE_RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct LeaderClient {
     store: Store,
     peers: Arc<Peers>,
     node_id: NodeId,
+    others: OtherManagers,
     membership: Membership,
     /// Set after construction, because the dispatcher is created with this client.
     dispatcher: OnceLock<Dispatcher>,
@@ -44,7 +35,8 @@ pub struct LeaderClient {
 impl LeaderClient {
     #[must_use]
     pub fn new(store: Store, peers: Arc<Peers>, node_id: NodeId, membership: Membership) -> Self {
-        Self { store, peers, node_id, membership, dispatcher: OnceLock::new() }
+        let others = OtherManagers::new(store.clone(), Arc::clone(&peers), node_id);
+        Self { store, peers, node_id, others, membership, dispatcher: OnceLock::new() }
     }
 
     /// Sets the dispatcher that receives the requests to this manager.
@@ -137,37 +129,6 @@ impl LeaderClient {
         !is_leader_known
     }
 
-    /// Returns this manager as the nodes must dial it.
-    fn own_address(&self) -> Option<RemoteManager> {
-        let own = self.store.peers().into_iter().find(|peer| peer.node_id == self.node_id)?;
-        Some(RemoteManager { node_id: own.node_id, addr: own.addr })
-    }
-
-    /// Sends a message to all other managers, and returns the responses that arrive in time.
-    async fn relay<C: Call>(&self, message: &C::Request) -> Vec<C::Response> {
-        let others = self.store.peers().into_iter().filter(|peer| peer.node_id != self.node_id);
-        let requests = others.map(|other| async move {
-            let time_limit = RELAY_TIMEOUT + self.peers.latency().margin();
-            let call = self.peers.call::<C>(&other.addr, message);
-            let response = tokio::time::timeout(time_limit, call).await;
-
-            match response.unwrap_or_else(|_| Err(RpcError::Timeout { addr: other.addr.clone() })) {
-                Ok(response) => Some(response),
-                Err(error) => {
-                    tracing::debug!(
-                        manager = %other.node_id,
-                        path = C::PATH,
-                        error = crate::chain(&error),
-                        "could not relay a message"
-                    );
-                    None
-                }
-            }
-        });
-
-        futures_util::future::join_all(requests).await.into_iter().flatten().collect()
-    }
-
     /// Returns `None` if the manager does not respond.
     async fn query_has_leader(&self, addr: String) -> Option<bool> {
         let request = self.peers.call::<calls::HasLeader>(&addr, &());
@@ -205,158 +166,14 @@ impl LeaderLink for LeaderClient {
     }
 
     fn wait_for_remote_drain<'a>(&'a self, removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
-        let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
-        let requests = others.map(|other| async move {
-            let call = self.peers.call::<calls::ConfirmEndpointsRemoved>(&other.addr, removal);
-            if let Err(error) = call.await {
-                // The agents of that manager are reconnecting, and cannot receive the change
-                // anyway.
-                tracing::debug!(
-                    manager = %other.node_id,
-                    error = crate::chain(&error),
-                    "could not confirm the removal of endpoints"
-                );
-            }
-        });
-
-        let requests: Vec<_> = requests.collect();
-        Box::pin(async { drop(futures_util::future::join_all(requests).await) })
-    }
-}
-
-impl NodeNotifier for LeaderClient {
-    fn notify<'a>(
-        &'a self,
-        nodes: &'a [NodeId],
-        subscription_id: SubscriptionId,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get())
-            else {
-                return;
-            };
-
-            let subscription = LogSubscription { id: subscription_id, manager };
-            let nodes = dispatcher.request_logs(nodes, &subscription);
-            if !nodes.is_empty() {
-                self.relay::<calls::RelayLogSubscription>(&LogSubscriptionRelay {
-                    nodes,
-                    subscription,
-                })
-                .await;
-            }
-        })
-    }
-}
-
-impl UsageLink for LeaderClient {
-    fn request_reports(&self) {
-        if let Some(dispatcher) = self.dispatcher.get() {
-            dispatcher.request_usage();
-        }
-    }
-
-    fn collect_reports<'a>(&'a self, request: &'a UsageRequest) -> BoxFuture<'a, Vec<NodeReport>> {
-        Box::pin(async move {
-            let local = self.dispatcher.get().map(|dispatcher| dispatcher.usage_reports(request));
-            local
-                .into_iter()
-                .chain(self.relay::<calls::RelayUsage>(request).await)
-                .flatten()
-                .collect()
-        })
-    }
-
-    fn clear_reports(&self) {
-        if let Some(dispatcher) = self.dispatcher.get() {
-            dispatcher.clear_usage();
-        }
-    }
-}
-
-impl StreamLink for LeaderClient {
-    fn call_node(
-        &self,
-        node: NodeId,
-        id: StreamId,
-        image: Option<ImageRequest>,
-    ) -> BoxFuture<'_, CallDelivery> {
-        Box::pin(async move {
-            let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get())
-            else {
-                return CallDelivery::NoSession;
-            };
-
-            let call = StreamCall { id, manager, image };
-            match dispatcher.request_stream(node, call.clone()) {
-                CallDelivery::NoSession => {
-                    let deliveries =
-                        self.relay::<calls::RelayStreamCall>(&StreamCallRelay { node, call }).await;
-                    deliveries.into_iter().fold(CallDelivery::NoSession, CallDelivery::max)
-                }
-                delivery => delivery,
-            }
-        })
-    }
-
-    fn find_image<'a>(&'a self, request: &'a ImageSearchRequest) -> BoxFuture<'a, ImageSearch> {
-        let searches = self.store.peers().into_iter().map(|manager| async move {
-            if manager.node_id == self.node_id
-                && let Some(dispatcher) = self.dispatcher.get()
-            {
-                return dispatcher.find_image(request).await;
-            }
-
-            let call = self.peers.call::<calls::RelayImageSearch>(&manager.addr, request);
-            call.await.unwrap_or_else(|error| {
-                tracing::debug!(
-                    manager = %manager.node_id,
-                    error = crate::chain(&error),
-                    "could not search a manager's nodes for an image"
-                );
-                ImageSearch::default()
-            })
-        });
-
-        Box::pin(swarm_dispatcher::collect_sources(
-            &request.query,
-            futures_util::stream::FuturesUnordered::from_iter(searches),
-            request.time_limit + IMAGE_RELAY_TIMEOUT,
-        ))
-    }
-
-    fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()> {
-        Box::pin(async move { drop(self.relay::<calls::ShareAccessRecord>(&record).await) })
+        // The agents of a failed manager are reconnecting, and cannot receive the change anyway.
+        let confirmations =
+            self.others.call_all::<calls::ConfirmEndpointsRemoved>(removal, NO_TIME_LIMIT);
+        Box::pin(async { drop(confirmations.await) })
     }
 }
 
 impl swarm_api::Forwarder for LeaderClient {
-    fn diagnose(&self, request: DiagnoseRequest) -> swarm_api::DiagnosesFuture<'_> {
-        Box::pin(async move {
-            let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
-            let others = others.map(|other| async move {
-                let response = self.peers.call::<calls::RelayDiagnose>(&other.addr, &request).await;
-                response.unwrap_or_else(|error| {
-                    tracing::debug!(
-                        manager = %other.node_id,
-                        error = crate::chain(&error),
-                        "could not fetch network diagnoses"
-                    );
-                    Vec::new()
-                })
-            });
-            let local = async {
-                match self.dispatcher.get() {
-                    Some(dispatcher) => dispatcher.diagnose(request).await,
-                    None => Vec::new(),
-                }
-            };
-
-            let (local, others) = tokio::join!(local, futures_util::future::join_all(others));
-            local.into_iter().chain(others.into_iter().flatten()).collect()
-        })
-    }
-
     fn forward<'a>(
         &'a self,
         to: &'a RemoteManager,
@@ -400,6 +217,7 @@ impl swarm_api::Forwarder for LeaderClient {
 mod tests {
     use super::*;
     use axum::response::IntoResponse;
+    use futures_util::future::BoxFuture;
     use http::Response;
     use std::{collections::BTreeMap, sync::Mutex};
     use swarm_raft::{RaftNode, Tuning};

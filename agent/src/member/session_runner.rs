@@ -10,7 +10,7 @@ use crate::{
     logs::LogReader,
     metrics::{MemberSources, UsageSampler},
     network::{AttachmentApi, Networks},
-    session::{EpochGuard, HintListener, Session, SessionState, TlsDialer},
+    session::{EpochGuard, HintListener, QuestionHandlers, Session, SessionState, TlsDialer},
     streams::{calls::serve_calls, manager_dialer::ManagerDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
@@ -128,6 +128,7 @@ impl SessionRunner {
             log_subscriptions_tx: Some(log_subscriptions_tx),
             stream_calls_tx: if allows_streams { Some(stream_calls_tx.clone()) } else { None },
             usage_source: Some(Arc::new(sampler)),
+            question_handlers: QuestionHandlers::default(),
             image_server: Some(Arc::new(self.host.images.clone())),
             dialer: Arc::new(TlsDialer {
                 identity: self.identity,

@@ -5,7 +5,7 @@ use swarm_pki::ClockFault;
 use swarm_protocol::{
     Assignment, CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, Hello,
     LogSubscription, NodeConfig, PROTOCOL_VERSION, StatusReport, encode, images::ImageQuery,
-    node_stream::StreamCall,
+    node_stream::StreamCall, questions::EncodedQuestion,
 };
 use swarm_types::{
     Nanos, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
@@ -59,6 +59,11 @@ pub enum Effect {
     Configure(NodeConfig),
     ReadLogs(LogSubscription),
     OpenStream(StreamCall),
+    /// Runs the handler of the question and sends the result.
+    Respond {
+        request_id: u64,
+        question: EncodedQuestion,
+    },
     /// Looks for the image and sends the result.
     FindImage {
         request_id: u64,
@@ -235,6 +240,9 @@ impl SessionMachine {
             FromManager::Assign(assign) => vec![Effect::Assign(assign)],
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
             FromManager::OpenStream(call) => vec![Effect::OpenStream(call)],
+            FromManager::Question { request_id, question } => {
+                vec![Effect::Respond { request_id, question }]
+            }
             FromManager::ListImages { request_id } => vec![Effect::ListImages { request_id }],
             FromManager::FindImage { request_id, query } => {
                 vec![Effect::FindImage { request_id, query }]

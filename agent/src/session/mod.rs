@@ -13,10 +13,12 @@ mod dial;
 mod hints;
 pub mod machine;
 pub mod manager_selection;
+mod questions;
 mod run;
 mod tasks;
 
 pub use dial::{Dialer, EpochGuard, SessionStream, TlsDialer};
 pub(crate) use hints::HintListener;
+pub use questions::QuestionHandlers;
 pub use run::{ImageServer, NetworkInspector, Session, SessionState, UsageSource};
 pub use tasks::TaskWorker;

@@ -5,10 +5,14 @@ use super::{
     dial::{Dialer, SessionStream},
     machine::{Effect, Event, NodeServices, SessionEnd, SessionMachine},
     manager_selection::{self, FallbackRotation, RECONNECT_BACKOFF},
+    questions::QuestionHandlers,
     tasks::TaskWorker,
 };
 use bytes::Bytes;
-use futures_util::{StreamExt as _, future::BoxFuture};
+use futures_util::{
+    StreamExt as _,
+    future::{BoxFuture, OptionFuture},
+};
 use std::{
     net::IpAddr,
     sync::Arc,
@@ -110,6 +114,7 @@ pub struct Session<T> {
     /// `None` without an engine.
     pub image_server: Option<Arc<dyn ImageServer>>,
     pub usage_source: Option<Arc<dyn UsageSource>>,
+    pub question_handlers: QuestionHandlers,
     pub dialer: Arc<dyn Dialer>,
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// Used until the first [`NodeConfig`] arrives.
@@ -527,14 +532,19 @@ impl<T: TaskWorker> Session<T> {
                 self.open_stream(call);
                 Ok(None)
             }
+            Effect::Respond { request_id, question } => {
+                // An empty response spares the manager the wait for its time limit.
+                let response = OptionFuture::from(self.question_handlers.start(&question));
+                respond_later(outgoing, async move {
+                    FromAgent::Response { request_id, response: response.await }
+                });
+                Ok(None)
+            }
             Effect::FindImage { request_id, query } => {
                 if let Some(server) = &self.image_server {
                     let copy = server.find(query);
-                    let outgoing = outgoing.clone();
-                    // The response is not needed after the session has ended.
-                    tokio::spawn(async move {
-                        let response = FromAgent::ImageCopy { request_id, copy: copy.await };
-                        drop(send(&outgoing, &response).await);
+                    respond_later(outgoing, async move {
+                        FromAgent::ImageCopy { request_id, copy: copy.await }
                     });
                 }
                 Ok(None)
@@ -542,10 +552,8 @@ impl<T: TaskWorker> Session<T> {
             Effect::ListImages { request_id } => {
                 if let Some(server) = &self.image_server {
                     let images = server.list();
-                    let outgoing = outgoing.clone();
-                    tokio::spawn(async move {
-                        let response = FromAgent::ImageList { request_id, images: images.await };
-                        drop(send(&outgoing, &response).await);
+                    respond_later(outgoing, async move {
+                        FromAgent::ImageList { request_id, images: images.await }
                     });
                 }
                 Ok(None)
@@ -564,13 +572,8 @@ impl<T: TaskWorker> Session<T> {
             }
             Effect::Diagnose { request_id, request } => {
                 if let Some(network_inspector) = self.network_inspector.clone() {
-                    // A diagnosis is slow and must not block the session.
-                    let outgoing = outgoing.clone();
-                    tokio::spawn(async move {
-                        let diagnosis = network_inspector.diagnose(request).await;
-                        let response = diagnosis_message(request_id, diagnosis);
-                        // The response is not needed after the session has ended.
-                        drop(send(&outgoing, &response).await);
+                    respond_later(outgoing, async move {
+                        diagnosis_message(request_id, network_inspector.diagnose(request).await)
                     });
                 }
                 Ok(None)
@@ -581,6 +584,19 @@ impl<T: TaskWorker> Session<T> {
             | Effect::End(_) => Ok(None),
         }
     }
+}
+
+/// Sends the response when it is ready, so that a slow one does not block the session.
+fn respond_later(
+    outgoing: &mpsc::Sender<Bytes>,
+    response: impl Future<Output = FromAgent> + Send + 'static,
+) {
+    let outgoing = outgoing.clone();
+    tokio::spawn(async move {
+        let response = response.await;
+        // The response is not needed after the session has ended.
+        drop(send(&outgoing, &response).await);
+    });
 }
 
 /// The sender is weak, so that a slow sample does not keep the stream of an ended session open.

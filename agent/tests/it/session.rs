@@ -3,7 +3,7 @@
 use crate::support::{cluster::FakeCluster, until, with_timeout};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use swarm_agent::session::{Session, SessionState, TaskWorker, TlsDialer};
+use swarm_agent::session::{QuestionHandlers, Session, SessionState, TaskWorker, TlsDialer};
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Role};
 use swarm_protocol::{
     Assignment, CloseReason, FromAgent, FromManager, Generation, PayloadDelta, StatusReport,
@@ -110,6 +110,7 @@ impl Fixture {
             log_subscriptions_tx: None,
             stream_calls_tx: None,
             usage_source: None,
+            question_handlers: QuestionHandlers::default(),
             image_server: None,
             dialer: Arc::new(TlsDialer {
                 epoch_guard: None,

@@ -21,7 +21,7 @@ use swarm_agent::{
     executor::fake::FakeEngine,
     identity::manager_requests,
     network::NetworkConfig,
-    session::{Session, SessionState, TaskWorker, TlsDialer},
+    session::{QuestionHandlers, Session, SessionState, TaskWorker, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::{LiveIdentity, RootBundle};
@@ -231,6 +231,7 @@ impl Node {
             log_subscriptions_tx: None,
             stream_calls_tx: None,
             usage_source: Some(host),
+            question_handlers: QuestionHandlers::default(),
             image_server: None,
             dialer,
             managers: managers_seen,

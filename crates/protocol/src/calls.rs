@@ -9,7 +9,8 @@
 //! 2. Add its handler and its permission to the table in `manager/src/server/mod.rs`. For the
 //!    private socket, add the handler to `manager/src/control.rs`.
 //!
-//! A manager of the last release responds to the new call with 404.
+//! A manager of the last release responds to the new call with 404. A question to the nodes needs
+//! no call of its own: see [`questions`](crate::questions).
 
 use crate::{
     AnnounceResponse, AttachRequest, AttachResponse, CertificateRecord, DetachRequest,
@@ -22,6 +23,7 @@ use crate::{
         ImageSearch, ImageSearchRequest,
     },
     node_stream::{AccessRecord, CallDelivery, ContainerLocation, NodeSummary, StreamCallRelay},
+    questions::{EncodedValue, QuestionRelay},
     usage::{NodeReport, UsageRequest},
 };
 use bytes::Bytes;
@@ -99,6 +101,10 @@ declare_calls! {
 
 // From a manager to the nodes that have their session with the receiving manager.
 declare_calls! {
+    /// Carries every [`Question`](crate::questions::Question). Omits the silent nodes.
+    RelayQuestion: POST "/dispatch/question",
+        Msgpack(QuestionRelay) => Msgpack(BTreeMap<NodeId, EncodedValue>);
+
     /// Omits the nodes that do not respond in time.
     RelayDiagnose: POST "/dispatch/diagnose",
         Msgpack(DiagnoseRequest) => Msgpack(Vec<NodeDiagnosis>);

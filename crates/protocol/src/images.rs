@@ -241,6 +241,22 @@ pub struct ImageSearch {
     pub response_count: usize,
 }
 
+impl ImageSearch {
+    /// Every honest source of a digest has the same image. The wait keeps the quick response of a
+    /// dishonest one from hiding them.
+    const FURTHER_SOURCES_WAIT: Duration = Duration::from_secs(1);
+
+    /// Returns how much longer to search with this result, or `None` to wait for all nodes.
+    #[must_use]
+    pub fn remaining_wait(&self, query: &ImageQuery) -> Option<Duration> {
+        let has_result = !self.sources.is_empty() || !self.holders.is_empty();
+        // The copy under a registry's digest may be for another platform.
+        let names_one_image = query.name.digest().is_some() && !query.accepts_registry_digest;
+
+        if has_result && names_one_image { Some(Self::FURTHER_SOURCES_WAIT) } else { None }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageSource {
     pub node: NodeId,

@@ -28,6 +28,7 @@ pub mod network;
 pub mod node_stream;
 pub mod paths;
 pub mod proxy;
+pub mod questions;
 pub mod raft;
 pub mod restriction;
 pub mod session;

@@ -12,11 +12,12 @@ use swarm_admission::{
     registries::LocalEngine,
 };
 use swarm_monitoring::{LeaderStatus, ProblemSources};
-use swarm_nodes::{events::EventLog, logs::Logs, reports::FindingsCache, streams::NodeStreams};
+use swarm_nodes::{
+    events::EventLog, logs::Logs, relay::Nodes, reports::FindingsCache, streams::NodeStreams,
+};
 use swarm_pki::ClockFault;
-use swarm_protocol::DiagnoseRequest;
 use swarm_store::Store;
-use swarm_types::{NodeDiagnosis, NodeId, RemoteManager};
+use swarm_types::{NodeId, RemoteManager};
 use tokio::sync::Mutex;
 
 /// A request extension: another manager forwarded this request, so it is not forwarded again.
@@ -25,17 +26,10 @@ pub struct ForwardedMarker;
 
 pub type ForwardFuture<'a> = BoxFuture<'a, Result<Response<Body>, ForwardError>>;
 
-pub type DiagnosesFuture<'a> = BoxFuture<'a, Vec<NodeDiagnosis>>;
-
 /// Sends requests to other managers.
 pub trait Forwarder: Send + Sync {
     /// Returns the response unchanged, including error statuses.
     fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a>;
-
-    /// Collects the nodes' diagnoses from the sessions on every manager.
-    fn diagnose(&self, _request: DiagnoseRequest) -> DiagnosesFuture<'_> {
-        Box::pin(std::future::ready(Vec::new()))
-    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +55,7 @@ pub struct Context {
     pub(crate) summarizer: Arc<Summarizer>,
     pub(crate) events: EventLog,
     pub(crate) logs: Logs,
+    pub(crate) nodes: Nodes,
     pub(crate) node_access: Option<NodeAccess>,
     pub(crate) refusals: Arc<RefusalLimiter>,
     pub(crate) external: ExternalCaClient,
@@ -76,13 +71,10 @@ impl Context {
         node_id: NodeId,
         events: EventLog,
         logs: Logs,
+        nodes: Nodes,
     ) -> Self {
         let status = LeaderStatus::default();
-        let nodes = Arc::clone(&forward);
-        let findings = FindingsCache::new(
-            store.clone(),
-            Box::new(move || Box::pin(run_checks(Arc::clone(&nodes)))),
-        );
+        let findings = FindingsCache::new(store.clone(), nodes.clone());
 
         Self {
             committer: Committer::new(store.clone()),
@@ -95,6 +87,7 @@ impl Context {
             summarizer: Arc::default(),
             events,
             logs,
+            nodes,
             node_access: None,
             refusals: Arc::default(),
             external: ExternalCaClient::default(),
@@ -134,8 +127,4 @@ impl Context {
         let streams = self.node_access.as_ref().map(|access| access.streams.clone());
         LocalEngine::new(streams, self.node_id)
     }
-}
-
-async fn run_checks(nodes: Arc<dyn Forwarder>) -> Vec<NodeDiagnosis> {
-    nodes.diagnose(DiagnoseRequest { network: None, run_checks: true }).await
 }

@@ -49,9 +49,7 @@ mod volume_archives;
 mod tests;
 
 pub use cluster::cluster_info;
-pub use context::{
-    Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder,
-};
+pub use context::{Context, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub use port::{Port, WebFile};
 pub use serve::{record_remote_access, router};
 pub use users::credentials::ensure_user_ca;

@@ -20,14 +20,14 @@
 //!   other node's (`leader/node_claims.rs`), because a worker may be compromised.
 
 mod claim_table;
-mod diagnostics;
 mod draining;
 pub mod epoch_choice;
-mod image_search;
 mod leader;
 mod leader_link;
 mod leader_probe;
 mod networks;
+mod own_sessions;
+mod questions;
 mod responses;
 mod restrictions;
 mod session;
@@ -37,7 +37,6 @@ mod usage_reports;
 #[cfg(test)]
 mod tests;
 
-pub use image_search::collect_sources;
 pub use leader::Timing;
 pub use leader_link::{LeaderLink, LinkError, LinkFuture};
 pub use session::assignments::complete_assignment;
@@ -55,15 +54,11 @@ use std::{
 };
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
-    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved,
-    FindNetworkRequest, FindNetworkResponse, FromManager, LeaderMessage, LeaderResponse,
-    LogSubscription,
-    images::{ImageSearch, ImageSearchRequest},
-    node_stream::{CallDelivery, StreamCall},
-    usage::{NodeReport, UsageRequest},
+    AttachRequest, AttachResponse, DetachRequest, EndpointsRemoved, FindNetworkRequest,
+    FindNetworkResponse, LeaderMessage, LeaderResponse,
 };
 use swarm_store::{Leadership, Store, connection_limits::Quota, loops::Loops, now};
-use swarm_types::{NodeDiagnosis, NodeId, error_chain::chain};
+use swarm_types::{NodeId, error_chain::chain};
 use tokio::{
     sync::{Notify, Semaphore, watch},
     time::Instant,
@@ -97,8 +92,8 @@ impl Dispatcher {
             progress: watch::Sender::new(()),
             data_path_changed: Notify::new(),
             drains: draining::PendingDrains::default(),
-            diagnoses: responses::PendingRequests::default(),
-            image_searches: responses::PendingRequests::default(),
+            questions: responses::PendingRequests::default(),
+            typed_questions: responses::PendingRequests::default(),
             closed: Mutex::default(),
             digest_now: Notify::new(),
             leader,
@@ -179,12 +174,6 @@ impl Dispatcher {
         leader::attachments::find(&self.shared.store, request).await
     }
 
-    /// Collects network diagnoses from the nodes with sessions on this manager. Omits nodes that do
-    /// not respond in time.
-    pub async fn diagnose(&self, request: DiagnoseRequest) -> Vec<NodeDiagnosis> {
-        diagnostics::diagnose_local(&self.shared, request).await
-    }
-
     /// Returns the host names of those `nodes` that have a session. The stored state of a node can
     /// lag behind by more than a minute.
     pub async fn connected_nodes(
@@ -219,91 +208,6 @@ impl Dispatcher {
             LeaderResponse::Done => Ok(()),
             LeaderResponse::NotLeader => Err(LinkError::NoLeader),
             other => Err(LinkError::Failed(format!("{other:?}"))),
-        }
-    }
-
-    /// Requests that `nodes` connect to a manager and send logs. Returns the nodes without a
-    /// session here. Delivery is not guaranteed.
-    #[must_use]
-    pub fn request_logs(&self, nodes: &[NodeId], subscription: &LogSubscription) -> Vec<NodeId> {
-        let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
-        let mut elsewhere = nodes.to_vec();
-        elsewhere.retain(|node| match sessions.get(node) {
-            Some(entry) => {
-                // An agent without log support could not decode the message.
-                if entry.services.has_logs {
-                    // A full queue means a slow agent. The caller retries.
-                    let _ = entry
-                        .calls_tx
-                        .try_send(Box::new(FromManager::ReadLogs(subscription.clone())));
-                }
-                false
-            }
-            None => true,
-        });
-        elsewhere
-    }
-
-    /// Requests that `node` connects to a manager and serves a stream, if its session is on this
-    /// manager.
-    #[must_use]
-    pub fn request_stream(&self, node: NodeId, call: StreamCall) -> CallDelivery {
-        let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
-        let Some(session) = sessions.get(&node) else { return CallDelivery::NoSession };
-
-        let services = session.services;
-        let is_allowed = if call.image.is_some() {
-            services.has_images.then_some(true)
-        } else {
-            services.remote_access
-        };
-        match is_allowed {
-            None => CallDelivery::Unsupported,
-            Some(false) => CallDelivery::Forbidden,
-            Some(true) => {
-                // A full queue means a slow agent. The caller retries.
-                let _ = session.calls_tx.try_send(Box::new(FromManager::OpenStream(call)));
-                CallDelivery::Sent
-            }
-        }
-    }
-
-    /// Finds the image on the nodes with sessions on this manager. Omits nodes that do not respond
-    /// in time.
-    pub async fn find_image(&self, request: &ImageSearchRequest) -> ImageSearch {
-        image_search::search_sessions(&self.shared, request).await
-    }
-
-    /// Requests a usage report from each node with a session on this manager.
-    pub fn request_usage(&self) {
-        for session in self.shared.sessions.lock().expect("the lock is not poisoned").values_mut() {
-            // A full queue means a slow agent, which then misses one sample.
-            let _ = session.calls_tx.try_send(Box::new(session.usage.request()));
-        }
-    }
-
-    pub fn usage_reports(&self, request: &UsageRequest) -> Vec<NodeReport> {
-        let mut sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
-        if let Some(selection) = &request.selection {
-            for (node, session) in sessions.iter_mut() {
-                // The requests to a slow agent must not fill the queue that logs and streams share.
-                if session.calls_tx.capacity() > session.calls_tx.max_capacity() / 2
-                    && let Some(call) = session.usage.request_selection(selection.of_node(*node))
-                {
-                    let _ = session.calls_tx.try_send(Box::new(call));
-                }
-            }
-        }
-
-        usage_reports::collect_reports(
-            sessions.iter().map(|(node, session)| (*node, &session.usage)),
-            request,
-        )
-    }
-
-    pub fn clear_usage(&self) {
-        for session in self.shared.sessions.lock().expect("the lock is not poisoned").values_mut() {
-            session.usage = usage_reports::SessionUsage::default();
         }
     }
 

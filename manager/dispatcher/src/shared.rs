@@ -9,11 +9,12 @@ use std::{
     sync::{Arc, Mutex},
 };
 use swarm_protocol::{
-    CloseReason, ClosedSession, FromManager,
+    CloseReason, ClosedSession, FromAgent, FromManager,
+    questions::EncodedValue,
     usage::{UsageReport, VolumeList},
 };
 use swarm_store::{Store, connection_limits::Quota, loops::Loops};
-use swarm_types::{NetworkId, NodeDiagnosis, NodeId, SessionId};
+use swarm_types::{NetworkId, NodeId, SessionId};
 use tokio::{
     sync::{Notify, Semaphore, mpsc, watch},
     time::Instant,
@@ -40,8 +41,9 @@ pub(crate) struct DispatcherState {
     /// Signals that a node's data path address changed.
     pub(crate) data_path_changed: Notify,
     pub(crate) drains: draining::PendingDrains,
-    pub(crate) diagnoses: PendingRequests<NodeDiagnosis>,
-    pub(crate) image_searches: PendingRequests<crate::image_search::ImageResponse>,
+    pub(crate) questions: PendingRequests<Option<EncodedValue>>,
+    /// Diagnoses and image searches, whose responses are messages of their own.
+    pub(crate) typed_questions: PendingRequests<FromAgent>,
     pub(crate) closed: Mutex<Vec<ClosedSession>>,
     pub(crate) digest_now: Notify,
     pub(crate) leader: leader::LeaderHandle,
@@ -59,7 +61,7 @@ pub(crate) struct SessionHandle {
     /// Closes the session when set.
     pub(crate) close: watch::Sender<Option<CloseReason>>,
     pub(crate) progress: draining::NetworkProgress,
-    /// Carries the requests for logs, streams, images and diagnoses.
+    /// Carries the requests for logs and streams, and the questions.
     pub(crate) calls_tx: mpsc::Sender<Box<FromManager>>,
     pub(crate) services: AgentServices,
     pub(crate) usage: SessionUsage,

@@ -6,11 +6,12 @@
 //! usage and the findings. [`events`] keeps the events of the cluster, which include each remote
 //! access.
 //!
-//! The crate reaches the sessions only through traits, which the daemon implements.
+//! All of them reach a session through [`relay`], which also asks many nodes one question.
 
 pub mod events;
 pub mod logs;
 pub mod registries;
+pub mod relay;
 pub mod reports;
 pub mod schedule_monitoring;
 pub mod streams;

@@ -35,7 +35,7 @@ use swarm_monitoring::{
     alerts::{AlertSender, report_missing_leader},
 };
 use swarm_nodes::{
-    reports::UsageLink,
+    relay::Nodes,
     streams::{backups::BackupRunner, volumes::orders::VolumeCopier},
 };
 use swarm_store::{Store, loops::Loops};
@@ -51,7 +51,7 @@ pub struct Dependencies {
     pub engine: LocalEngine,
     pub alert_sender: AlertSender,
     pub dispatcher: Dispatcher,
-    pub usage_link: Arc<dyn UsageLink>,
+    pub nodes: Nodes,
     pub copier: Arc<dyn VolumeCopier>,
     pub backup_runner: Arc<dyn BackupRunner>,
     pub hint_sender: HintSender,
@@ -66,10 +66,7 @@ impl Dependencies {
         start.run(|_, _| payloads::Payloads);
         start.run(|it, _| deployer::Deployer::new(it.committer.clone()));
         start.run(|it, _| {
-            autoscaler::AutoscaleController::new(
-                it.status.autoscaling.clone(),
-                Arc::clone(&it.usage_link),
-            )
+            autoscaler::AutoscaleController::new(it.status.autoscaling.clone(), it.nodes.clone())
         });
         start.run(|it, _| {
             volume_moves::VolumeMoves::new(Arc::clone(&it.copier), it.status.move_progress.clone())

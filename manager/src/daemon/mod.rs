@@ -154,7 +154,7 @@ async fn start(
         raft.suspend();
     }
 
-    let Modules { handlers, leader_client, events, context } =
+    let Modules { handlers, leader_client, nodes, events, context } =
         Modules::start(&raft, &peers, identity.node_id, identity.cluster_id, config.web_files);
     let Handlers { store, port: api_port, dispatcher, raft: RaftRoutes { membership, .. }, .. } =
         handlers.clone();
@@ -172,8 +172,7 @@ async fn start(
         has_restored: identity.restored.is_some(),
     };
 
-    let collect_usage =
-        context.status.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+    let collect_usage = context.status.usage.clone().run(store.clone(), nodes.clone());
     let controllers = controllers::Dependencies {
         node_id: identity.node_id,
         status: context.status.clone(),
@@ -184,7 +183,7 @@ async fn start(
             Box::pin(async move { deliver(&channel, &message).await })
         }),
         dispatcher: dispatcher.clone(),
-        usage_link: Arc::clone(&leader_client) as Arc<_>,
+        nodes,
         copier: Arc::new(handlers.streams.clone()),
         backup_runner: Arc::new(handlers.streams.clone()),
         hint_sender: HintSender::over_udp(addresses.subscribe(), Arc::clone(&live)),

@@ -4,7 +4,7 @@ use crate::{ca, leader_client::LeaderClient, server::Handlers};
 use std::sync::Arc;
 use swarm_admission::ca::external::ExternalCaClient;
 use swarm_dispatcher::{Dispatcher, Timing};
-use swarm_nodes::{events::EventLog, logs::Logs, streams::NodeStreams};
+use swarm_nodes::{events::EventLog, logs::Logs, relay::Nodes, streams::NodeStreams};
 use swarm_raft::{RaftNode, membership::Membership, routes::RaftRoutes};
 use swarm_store::peer::Peers;
 use swarm_types::{ClusterId, NodeId};
@@ -12,6 +12,7 @@ use swarm_types::{ClusterId, NodeId};
 pub(super) struct Modules {
     pub(super) handlers: Handlers,
     pub(super) leader_client: Arc<LeaderClient>,
+    pub(super) nodes: Nodes,
     pub(super) events: EventLog,
     pub(super) context: swarm_api::Context,
 }
@@ -41,13 +42,16 @@ impl Modules {
         leader_client.set_dispatcher(dispatcher.clone());
 
         let events = EventLog::default();
-        let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+        let nodes =
+            Nodes::new(store.clone(), Arc::clone(peers), node_id, Arc::new(dispatcher.clone()));
+        let logs = Logs::new(store.clone(), nodes.clone());
         let context = swarm_api::Context::new(
             store.clone(),
             Arc::clone(&leader_client) as Arc<_>,
             node_id,
             events.clone(),
             logs.clone(),
+            nodes.clone(),
         );
         let clock = raft.clone();
         let context = context
@@ -56,8 +60,7 @@ impl Modules {
 
         let authority = ca::Authority::new(store.clone(), Arc::clone(peers), raft.raft_id);
         let context = context.with_renewal_window(authority.renewal_window.clone());
-        let streams =
-            NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone());
+        let streams = NodeStreams::new(store.clone(), nodes.clone(), events.clone());
         let context = context.with_node_streams(streams.clone());
 
         let handlers = Handlers {
@@ -72,6 +75,6 @@ impl Modules {
             cluster_id: cluster_id.to_string(),
             node_id,
         };
-        Self { handlers, leader_client, events, context }
+        Self { handlers, leader_client, nodes, events, context }
     }
 }

@@ -11,9 +11,13 @@ use swarm_protocol::{
     FindNetworkRequest, FindNetworkResponse, LeaderMessage, LeaderResponse, LogSubscriptionRelay,
     images::{ImageSearch, ImageSearchRequest},
     node_stream::{CallDelivery, StreamCallRelay},
+    questions::{EncodedValue, QuestionRelay},
     usage::{NodeReport, UsageRequest},
 };
-use swarm_store::call::{CallError, Msgpack, PeerAddr, caller, node_of};
+use swarm_store::{
+    call::{CallError, Msgpack, PeerAddr, caller, node_of},
+    sessions::OwnSessions as _,
+};
 use swarm_types::{NodeDiagnosis, NodeId};
 
 /// Bounds the memory of a decoded attach request, which stays queued for the leader even after its
@@ -113,6 +117,13 @@ pub(super) async fn endpoints_removed(
     caller(&peer)?;
     dispatcher.wait_for_drain(&removal).await;
     Ok(Msgpack(()))
+}
+
+pub(super) async fn ask(
+    State(dispatcher): State<Dispatcher>,
+    Msgpack(relay): Msgpack<QuestionRelay>,
+) -> Msgpack<BTreeMap<NodeId, EncodedValue>> {
+    Msgpack(dispatcher.ask(&relay).await)
 }
 
 pub(super) async fn diagnose(

@@ -111,6 +111,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         call(calls::LeaveCluster, Node, dispatcher_routes::leave, dispatcher),
         call(calls::ReportToLeader, ManagerOnly, dispatcher_routes::leader_message, dispatcher),
         call(calls::HasLeader, ManagerOnly, dispatcher_routes::has_leader, dispatcher),
+        call(calls::RelayQuestion, ManagerOnly, dispatcher_routes::ask, dispatcher),
         call(calls::RelayDiagnose, ManagerOnly, dispatcher_routes::diagnose, dispatcher),
         call(
             calls::ConfirmEndpointsRemoved,

@@ -4,10 +4,10 @@ use super::*;
 use crate::controllers::{autoscaler::AutoscaleController, driver::drive};
 use swarm_admission::stacks::step::advance_stack;
 use swarm_deploy::LeaderTime;
-use swarm_nodes::reports::UsageLink;
 use swarm_planner::{Planner, service_status::replicas};
 use swarm_protocol::usage::{NodeReport, RequestRates, UsageReport, UsageRequest};
 use swarm_state::Service;
+use swarm_store::sessions::OwnSessions;
 use swarm_types::{
     TaskId, TaskState,
     deploy::{Outcome, StackPlan},
@@ -19,10 +19,8 @@ const POLICY: &str = "min=2,max=5000,requests=1";
 /// Reports these requests per second twice from the worker, and once from an unknown node.
 struct FakeProxies(u32);
 
-impl UsageLink for FakeProxies {
-    fn request_reports(&self) {}
-
-    fn collect_reports<'a>(&'a self, request: &'a UsageRequest) -> BoxFuture<'a, Vec<NodeReport>> {
+impl OwnSessions for FakeProxies {
+    fn usage_reports(&self, request: &UsageRequest) -> Vec<NodeReport> {
         let rates = RequestRates { requests_per_minute: self.0 * 60, errors_per_minute: 0 };
         let requests = request
             .selection
@@ -38,10 +36,8 @@ impl UsageLink for FakeProxies {
             usage: Arc::clone(&usage),
             volumes: None,
         };
-        Box::pin(std::future::ready([2, 2, 9].map(report).into()))
+        [2, 2, 9].map(report).into()
     }
-
-    fn clear_reports(&self) {}
 }
 
 async fn shop_with_proxy() -> (World, Client) {
@@ -71,7 +67,7 @@ async fn apply_load(world: &World, requests: u32) -> String {
     let new = |_: &_| {
         AutoscaleController::new(
             world.context.status.autoscaling.clone(),
-            Arc::new(FakeProxies(requests)),
+            Nodes::of_single_manager(&world.store, Arc::new(FakeProxies(requests))),
         )
     };
     // The statuses last as long as the controller.

@@ -10,7 +10,6 @@ use axum::{
     Router,
     body::{Body, to_bytes},
 };
-use futures_util::future::BoxFuture;
 use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use std::{
@@ -20,7 +19,8 @@ use std::{
 use swarm_api::{Context, ForwardFuture, Forwarder, router};
 use swarm_nodes::{
     events::EventLog,
-    logs::{Logs, NodeNotifier},
+    logs::Logs,
+    relay::{Nodes, testing::NoSessions},
 };
 use swarm_pki::RootCa;
 use swarm_protocol::{Subject, headers};
@@ -28,7 +28,7 @@ use swarm_state::{Batch, Change, Cluster, Object, State};
 use swarm_store::{Leadership, Peer, Store, testing::LocalLog};
 use swarm_types::{
     Actor, ClusterId, CredentialId, InitRequest, JoinTokens, NodeId, NodeState, RemoteManager,
-    Role, STACK_LABEL, SubscriptionId, Swarm, Timestamp, TlsInfo, UserId, Version,
+    Role, STACK_LABEL, Swarm, Timestamp, TlsInfo, UserId, Version,
     access::{Credential, CredentialKind, Rights, User, UserRole},
 };
 use tokio::sync::watch;
@@ -61,9 +61,16 @@ impl World {
             reachable: Some(true),
         }]);
 
-        let logs = Logs::new(store.clone(), Arc::new(NoNetwork));
-        let context =
-            Context::new(store.clone(), Arc::new(NoNetwork), node_id, EventLog::default(), logs);
+        let nodes = Nodes::of_single_manager(&store, Arc::new(NoSessions));
+        let logs = Logs::new(store.clone(), nodes.clone());
+        let context = Context::new(
+            store.clone(),
+            Arc::new(NoNetwork),
+            node_id,
+            EventLog::default(),
+            logs,
+            nodes,
+        );
         let admin = Client { router: router(context.clone()), subject: Subject::Local };
         Self { context, store, admin, _leadership_tx }
     }
@@ -117,12 +124,6 @@ struct NoNetwork;
 impl Forwarder for NoNetwork {
     fn forward<'a>(&'a self, _: &'a RemoteManager, _: Request<Body>) -> ForwardFuture<'a> {
         unreachable!("this manager leads")
-    }
-}
-
-impl NodeNotifier for NoNetwork {
-    fn notify<'a>(&'a self, _: &'a [NodeId], _: SubscriptionId) -> BoxFuture<'a, ()> {
-        Box::pin(async {})
     }
 }
 

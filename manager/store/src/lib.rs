@@ -20,6 +20,7 @@ pub mod epochs;
 pub mod loops;
 pub mod outbound_tls;
 pub mod peer;
+pub mod sessions;
 mod store;
 pub mod version_gate;
 

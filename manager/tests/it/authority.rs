@@ -18,7 +18,7 @@ use swarm_manager::{
     leader_client::LeaderClient,
     server::{self, Handlers},
 };
-use swarm_nodes::{logs::Logs, streams::NodeStreams};
+use swarm_nodes::{logs::Logs, relay::Nodes, streams::NodeStreams};
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Permission, RootCa};
 use swarm_protocol::{AttachRequest, Call as _, calls, paths};
 use swarm_raft::{
@@ -110,7 +110,8 @@ async fn world() -> World {
     let dispatcher =
         Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, Timing::default());
     leader_client.set_dispatcher(dispatcher.clone());
-    let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+    let nodes = Nodes::new(store.clone(), Arc::clone(&peers), id(1), Arc::new(dispatcher.clone()));
+    let logs = Logs::new(store.clone(), nodes.clone());
     let events = swarm_nodes::events::EventLog::default();
     let context = swarm_api::Context::new(
         store.clone(),
@@ -118,16 +119,13 @@ async fn world() -> World {
         id(1),
         events.clone(),
         logs.clone(),
+        nodes.clone(),
     );
     let handlers = Handlers {
         raft: RaftRoutes { node, membership, node_id: id(1) },
         ca: ca::Authority::new(store.clone(), peers, 1),
         dispatcher,
-        streams: NodeStreams::new(
-            store.clone(),
-            Arc::clone(&leader_client) as Arc<_>,
-            events.clone(),
-        ),
+        streams: NodeStreams::new(store.clone(), nodes, events.clone()),
         api: swarm_api::router(context.clone()),
         port: swarm_api::Port::new(context),
         logs,
@@ -273,6 +271,7 @@ async fn every_route_admits_exactly_its_permitted_callers() {
 async fn only_managers_call_nodes_and_only_the_private_socket_opens_streams() {
     let world = world().await;
     for path in [
+        calls::RelayQuestion::PATH,
         calls::RelayStreamCall::PATH,
         calls::RelayImageSearch::PATH,
         calls::RelayUsage::PATH,

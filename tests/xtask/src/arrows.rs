@@ -50,11 +50,15 @@ const UNREACHABLE: &[(&str, &str)] = &[
     ("swarm-template", "swarm-types"),
 ];
 
-/// Folders, each with a crate that it must not name although its own crate depends on that one.
+/// Paths, each with a crate or an item that it must not name although its own crate could.
 const UNNAMED: &[(&str, &str)] = &[
     // What a controller shares with a handler belongs in `manager/admission` or
     // `manager/monitoring`.
     ("manager/src/controllers/", "swarm_api"),
+    // These hold the dispatcher, but a node may have its session on another manager. They use
+    // `Nodes`.
+    ("manager/src/controllers/", "OwnSessions"),
+    ("manager/src/leader_client.rs", "OwnSessions"),
 ];
 
 /// A pure crate must not depend on these, even transitively.

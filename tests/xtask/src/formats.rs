@@ -1,9 +1,9 @@
 //! Checks that the stored formats and the messages differ from the last release only where a
 //! developer has stated why that is safe.
 //!
-//! A format is a type that derives both `Serialize` and `Deserialize`, a `text_enum!`, a path or a
-//! header. The check compares declarations, so it does not see a change in a manual implementation
-//! of these traits.
+//! A format is a type that derives both `Serialize` and `Deserialize`, a `text_enum!`, a path, a
+//! header or the name of a question. The check compares declarations, so it does not see a change
+//! in a manual implementation of these traits.
 
 use crate::{
     protocol::CALLS_FILE,
@@ -15,8 +15,11 @@ use std::{collections::BTreeSet, fs};
 const RELEASED: &str = "tests/golden/formats.txt";
 const CHANGES: &str = "tests/golden/format-changes.txt";
 const UNRELEASED_FOLDERS: [&str; 3] = ["benchmarks/", "fuzz/", "tests/"];
-const FILES_OF_CONSTANTS: [&str; 2] =
-    ["crates/protocol/src/paths.rs", "crates/protocol/src/headers.rs"];
+const FILES_OF_CONSTANTS: [&str; 3] = [
+    "crates/protocol/src/questions.rs",
+    "crates/protocol/src/paths.rs",
+    "crates/protocol/src/headers.rs",
+];
 
 pub(crate) fn check(files: &[RustFile]) -> Result<Vec<String>> {
     let root = workspace_root()?;

@@ -88,6 +88,11 @@ pub struct DiagnoseRequest {
     pub run_checks: bool,
 }
 
+impl DiagnoseRequest {
+    /// The checks of `swarm doctor`.
+    pub const CHECKS: Self = Self { network: None, run_checks: true };
+}
+
 /// Endpoints on these networks were removed from DNS and load balancing, at or before this log
 /// index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

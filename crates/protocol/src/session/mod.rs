@@ -107,6 +107,8 @@ pub enum FromAgent {
     /// The copies whose condition differs from their claim. The agent repeats them, so a manager
     /// may drop the message.
     Copies(Vec<CopyReport>),
+    /// The response to [`FromManager::Question`]; `None` if the agent cannot read the question.
+    Response { request_id: u64, response: Option<crate::questions::EncodedValue> },
     /// The response to [`FromManager::Diagnose`].
     Diagnosis { request_id: u64, diagnosis: Box<NodeDiagnosis> },
     /// The response to [`FromManager::FindImage`].
@@ -181,6 +183,11 @@ pub enum FromManager {
     /// The statuses up to this batch are committed or permanently rejected.
     StatusesAcked {
         seq: u64,
+    },
+    /// Requests one [`FromAgent::Response`]. An agent of 0.2.0 skips it.
+    Question {
+        request_id: u64,
+        question: crate::questions::EncodedQuestion,
     },
     /// Relays a [`DiagnoseRequest`](crate::DiagnoseRequest).
     Diagnose {

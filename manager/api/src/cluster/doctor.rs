@@ -2,7 +2,6 @@
 
 use crate::Context;
 use http::StatusCode;
-use std::collections::BTreeMap;
 use swarm_access::View;
 use swarm_admission::{
     commit::require_cluster,
@@ -10,6 +9,7 @@ use swarm_admission::{
 };
 use swarm_health::check_missing_backups;
 use swarm_monitoring::ClusterSurvey;
+use swarm_nodes::relay::{Diagnose, Selection};
 use swarm_protocol::DiagnoseRequest;
 use swarm_state::Node;
 use swarm_types::{Finding, NodeState, Severity};
@@ -23,16 +23,16 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let survey = ClusterSurvey::new(view, context.store.peers());
 
-    let responses =
-        context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
-    let mut responses: BTreeMap<_, _> =
-        responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
+    let mut diagnoses =
+        context.nodes.ask::<Diagnose>(Selection::All, &DiagnoseRequest::CHECKS).await;
 
     let mut findings = Vec::new();
     for node in view.state.nodes() {
         let id = Some(node.id());
-        let reported = responses.remove(&id).filter(|reported| !reported.is_empty());
-        let of_node = reported.unwrap_or_else(|| Vec::from_iter(describe_silent_node(node)));
+        let of_node = match diagnoses.by_node.remove(&node.id()) {
+            Some(diagnosis) if !diagnosis.findings.is_empty() => diagnosis.findings,
+            _ => Vec::from_iter(describe_silent_node(node)),
+        };
         findings.extend(
             of_node.into_iter().map(|finding| finding.on_node(id, &node.api.description.hostname)),
         );

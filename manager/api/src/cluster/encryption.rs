@@ -1,8 +1,8 @@
 //! Decides whether the data path may be encrypted.
 
 use crate::Context;
-use std::collections::BTreeMap;
 use swarm_admission::{ApiError, status::ApiResult};
+use swarm_nodes::relay::{Diagnose, Selection};
 use swarm_protocol::DiagnoseRequest;
 use swarm_state::Node;
 use swarm_types::{Finding, NodeState, Severity};
@@ -12,14 +12,12 @@ const OBSTACLES_MAX: usize = 10;
 
 /// Lets every node test WireGuard and its paths.
 pub(crate) async fn check_nodes(context: &Context) -> ApiResult<()> {
-    let responses =
-        context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
-    let responses: BTreeMap<_, _> =
-        responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
+    let diagnoses = context.nodes.ask::<Diagnose>(Selection::All, &DiagnoseRequest::CHECKS).await;
 
     let describe = |node: &Node| {
-        let obstacle =
-            find_obstacle(node, responses.get(&Some(node.id())).map_or(&[], Vec::as_slice))?;
+        let diagnosis = diagnoses.by_node.get(&node.id());
+        let findings = diagnosis.map(|diagnosis| diagnosis.findings.as_slice());
+        let obstacle = find_obstacle(node, findings.unwrap_or_default())?;
         let hostname = &node.api.description.hostname;
         Some(format!(
             "{}: {obstacle}",

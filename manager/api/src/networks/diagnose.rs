@@ -2,16 +2,16 @@
 
 use crate::{Context, networks};
 use http::StatusCode;
-use std::collections::BTreeMap;
 use swarm_access::View;
 use swarm_admission::{
     commit::require_cluster,
     request::ApiRequest,
     status::{ApiResult, json},
 };
+use swarm_nodes::relay::{Diagnose, Selection};
 use swarm_protocol::DiagnoseRequest;
 use swarm_state::Node;
-use swarm_types::{NodeDiagnosis, NodeId, NodeState};
+use swarm_types::{NodeDiagnosis, NodeState};
 
 /// Queries the nodes through all managers. The parameter `network` limits the query to one network.
 pub(crate) async fn networks(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -21,9 +21,8 @@ pub(crate) async fn networks(context: &Context, request: &ApiRequest, view: &Vie
         input => Some(networks::resolve_network(view, input)?.id),
     };
 
-    let responses = context.forward.diagnose(DiagnoseRequest { network, run_checks: false }).await;
-    let mut responses: BTreeMap<NodeId, NodeDiagnosis> =
-        responses.into_iter().filter_map(|response| Some((response.node_id?, response))).collect();
+    let question = DiagnoseRequest { network, run_checks: false };
+    let mut responses = context.nodes.ask::<Diagnose>(Selection::All, &question).await.by_node;
 
     let mut diagnoses: Vec<NodeDiagnosis> =
         view.state.nodes().map(|node| node_diagnosis(node, responses.remove(&node.id()))).collect();

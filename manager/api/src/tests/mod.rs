@@ -20,22 +20,22 @@ mod tasks;
 
 use super::{Context, ForwardError, ForwardFuture, Forwarder, router};
 use axum::{Router, body::Body};
-use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_nodes::{
     events::EventLog,
-    logs::{Logs, NodeNotifier},
+    logs::Logs,
+    relay::{Nodes, testing::NoSessions},
 };
 use swarm_pki::RootCa;
 use swarm_protocol::{Call as _, calls, paths};
 use swarm_state::{Batch, Change, Cluster, Node, Object, Service, State};
-use swarm_store::{Leadership, Peer, Store, testing::LocalLog};
+use swarm_store::{Leadership, Peer, Store, sessions::OwnSessions, testing::LocalLog};
 use swarm_types::{
     Actor, ClusterId, InitRequest, JoinTokens, NodeId, NodeState, RemoteManager, Role, ServiceId,
-    SubscriptionId, Swarm, TaskId, TaskState, Timestamp, TlsInfo, Version,
+    Swarm, TaskId, TaskState, Timestamp, TlsInfo, Version,
 };
 use tokio::sync::watch;
 use tower::ServiceExt;
@@ -52,19 +52,6 @@ impl Forwarder for NoOtherManager {
                 sent: false,
             })
         })
-    }
-}
-
-/// No node ever connects.
-struct NoNodes;
-
-impl NodeNotifier for NoNodes {
-    fn notify<'a>(
-        &'a self,
-        _nodes: &'a [NodeId],
-        _subscription_id: SubscriptionId,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(async {})
     }
 }
 
@@ -131,12 +118,21 @@ impl World {
     }
 
     fn with(state: State, forward: Arc<dyn Forwarder>) -> Self {
+        Self::with_sessions(state, forward, Arc::new(NoSessions))
+    }
+
+    fn with_sessions(
+        state: State,
+        forward: Arc<dyn Forwarder>,
+        sessions: Arc<dyn OwnSessions>,
+    ) -> Self {
         let (store, log, leadership) = LocalLog::store(state);
         log.set_peers(vec![peer(1, true, true)]);
         let events = EventLog::default();
         tokio::spawn(events.clone().record(&store, || true));
-        let logs = Logs::new(store.clone(), Arc::new(NoNodes));
-        let context = Context::new(store.clone(), forward, node_id(1), events, logs);
+        let nodes = Nodes::of_single_manager(&store, sessions);
+        let logs = Logs::new(store.clone(), nodes.clone());
+        let context = Context::new(store.clone(), forward, node_id(1), events, logs, nodes);
         let port = super::Port::new(context.clone());
         let router = router(context.clone());
         Self { context, store, log, leadership, port, router }

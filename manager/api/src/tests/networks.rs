@@ -260,13 +260,15 @@ async fn a_partial_prune_reports_the_removed_networks() {
         world.network(&overlay(name)).await;
     }
     let store = world.store.with_log(|log| Arc::new(FillingLog(log, AtomicUsize::new(1))));
-    let logs = Logs::new(store.clone(), Arc::new(NoNodes));
+    let nodes = Nodes::of_single_manager(&store, Arc::new(NoSessions));
+    let logs = Logs::new(store.clone(), nodes.clone());
     world.router = router(Context::new(
         store,
         Arc::new(NoOtherManager),
         node_id(1),
         EventLog::default(),
         logs,
+        nodes,
     ));
     let (status, pruned) = world.post("/networks/prune", &json!({})).await;
     assert_eq!(

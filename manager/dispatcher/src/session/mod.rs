@@ -11,7 +11,6 @@ use crate::{
     LinkError,
     draining::drain,
     epoch_choice,
-    image_search::ImageResponse,
     shared::{DispatcherState, SessionInbox},
 };
 use assignments::SentAssignments;
@@ -418,16 +417,13 @@ impl Session {
                                 let index = if is_current { generation.index } else { 0 };
                                 self.shared.record_applied(node_id, session_id, index);
                             }
-                            FromAgent::Diagnosis { request_id, diagnosis } => {
-                                self.shared.diagnoses.deliver(request_id, node_id, *diagnosis);
+                            FromAgent::Response { request_id, response } => {
+                                self.shared.questions.deliver(request_id, node_id, response);
                             }
-                            FromAgent::ImageCopy { request_id, copy } => {
-                                let response = ImageResponse::Copy(copy);
-                                self.shared.image_searches.deliver(request_id, node_id, response);
-                            }
-                            FromAgent::ImageList { request_id, images } => {
-                                let response = ImageResponse::List(images);
-                                self.shared.image_searches.deliver(request_id, node_id, response);
+                            FromAgent::Diagnosis { request_id, .. }
+                            | FromAgent::ImageCopy { request_id, .. }
+                            | FromAgent::ImageList { request_id, .. } => {
+                                self.shared.typed_questions.deliver(request_id, node_id, message);
                             }
                             FromAgent::Usage { report, volumes } => {
                                 self.shared.record_usage(node_id, *report, volumes);
@@ -670,9 +666,10 @@ fn handle_report(
 ) -> Result<(), SessionEnd> {
     match message {
         FromAgent::Heartbeat | FromAgent::Applied { .. } | FromAgent::Diagnosis { .. } => Ok(()),
-        FromAgent::ImageCopy { .. } | FromAgent::ImageList { .. } | FromAgent::Usage { .. } => {
-            Ok(())
-        }
+        FromAgent::Response { .. }
+        | FromAgent::ImageCopy { .. }
+        | FromAgent::ImageList { .. }
+        | FromAgent::Usage { .. } => Ok(()),
         FromAgent::Statuses { seq, mut reports } => {
             for StatusReport { status, .. } in &mut reports {
                 replace_control(&mut status.message);

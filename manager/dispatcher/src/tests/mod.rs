@@ -14,6 +14,7 @@ use swarm_protocol::{
     LeaderResponse, LogSubscription, StatusReport,
 };
 use swarm_state::{Batch, Change, Object, State};
+use swarm_store::sessions::OwnSessions as _;
 use swarm_types::{
     Actor, NodeDescription, NodeId, NodeState, RemoteManager, Role, SubscriptionId, TaskId,
     TaskState, TaskStatus,
@@ -377,6 +378,38 @@ async fn a_session_does_not_outlive_its_certificate() {
             FromManager::Close(other) => panic!("{other:?}"),
             _ => {}
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_question_returns_only_a_first_response_within_the_size_limit() {
+    use swarm_protocol::questions::*;
+    let world = world().await;
+    let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
+    agent.receive_assignment().await;
+    let relay = QuestionRelay {
+        selection: Selection::All,
+        question: EncodedQuestion { name: "uptime".into(), request: EncodedValue::new(&()) },
+        time_limit: Duration::from_secs(1),
+    };
+    let short = Some(EncodedValue::new(&7));
+    let long = Some(EncodedValue::new(&"x".repeat(RESPONSE_BYTES_MAX)));
+
+    for (sent, expected) in [(vec![short.clone(), None], short), (vec![long], None), (vec![], None)]
+    {
+        let respond = async {
+            let request_id = loop {
+                if let FromManager::Question { request_id, .. } = agent.receive().await {
+                    break request_id;
+                }
+            };
+            for response in sent {
+                agent.send(FromAgent::Response { request_id, response }).await;
+            }
+        };
+        let (mut responses, ()) = tokio::join!(world.dispatcher.ask(&relay), respond);
+
+        assert_eq!(responses.remove(&node(1)), expected);
     }
 }
 

@@ -32,8 +32,8 @@ mod task_log;
 
 pub use kept::KeptLogScope;
 pub use query::{LogQuery, LogSource};
-pub use subscription::NodeNotifier;
 
+use crate::relay::Nodes;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use connection::IncomingConnection;
@@ -62,7 +62,7 @@ const QUEUED_COMMANDS_MAX: usize = 16;
 #[derive(Clone)]
 pub struct Logs {
     store: Store,
-    nodes: Arc<dyn NodeNotifier>,
+    nodes: Nodes,
     subscriptions: SubscriptionRegistry,
 }
 
@@ -70,7 +70,7 @@ type SubscriptionRegistry = Arc<Mutex<HashMap<SubscriptionId, mpsc::Sender<Incom
 
 impl Logs {
     #[must_use]
-    pub fn new(store: Store, nodes: Arc<dyn NodeNotifier>) -> Self {
+    pub fn new(store: Store, nodes: Nodes) -> Self {
         Self { store, nodes, subscriptions: SubscriptionRegistry::default() }
     }
 
@@ -104,7 +104,7 @@ impl Logs {
             SubscriptionId::from_random(rand::random()),
             query,
             self.store.clone(),
-            Arc::clone(&self.nodes),
+            self.nodes.clone(),
             out,
         )
     }

@@ -10,6 +10,7 @@ use super::{
     selection::{NODES_MAX, TaskSelection},
     task_log::{NodeLogs, TaskLogCursor},
 };
+use crate::relay::Nodes;
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -57,24 +58,13 @@ struct TaskIdentity<'a> {
     slot: u64,
 }
 
-/// Notifies nodes through their sessions, on any manager.
-pub trait NodeNotifier: Send + Sync {
-    /// Requests that the nodes connect to this manager. Returns promptly, even if some are
-    /// unreachable.
-    fn notify<'a>(
-        &'a self,
-        nodes: &'a [NodeId],
-        subscription_id: SubscriptionId,
-    ) -> BoxFuture<'a, ()>;
-}
-
 pub(super) struct Subscription {
     pub(super) id: SubscriptionId,
     query: LogQuery,
     /// `None` reads all tasks of the source.
     selection: Option<TaskSelection>,
     store: Store,
-    notifier: Arc<dyn NodeNotifier>,
+    relay: Nodes,
     out: LogOutput,
     nodes: BTreeMap<NodeId, SourceNode>,
     tracked_tasks: BTreeSet<TaskId>,
@@ -102,7 +92,7 @@ impl Subscription {
         id: SubscriptionId,
         query: LogQuery,
         store: Store,
-        notifier: Arc<dyn NodeNotifier>,
+        relay: Nodes,
         out: LogOutput,
     ) -> Self {
         Self {
@@ -110,7 +100,7 @@ impl Subscription {
             selection: None,
             query,
             store,
-            notifier,
+            relay,
             out,
             nodes: BTreeMap::new(),
             tracked_tasks: BTreeSet::new(),
@@ -185,9 +175,9 @@ impl Subscription {
             }
 
             if notification.is_none() && !absent.is_empty() {
-                let notifier = Arc::clone(&self.notifier);
+                let relay = self.relay.clone();
                 let id = self.id;
-                notification = Some(Box::pin(async move { notifier.notify(&absent, id).await }));
+                notification = Some(Box::pin(async move { relay.request_logs(&absent, id).await }));
             }
 
             // All branches are cancel-safe.

@@ -5,35 +5,31 @@ mod lines;
 
 use super::*;
 use futures_util::StreamExt as _;
-use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use swarm_protocol::{
-    FrameDecoder, LogCommand, LogMessage, LogOptions, TaskLog, encode,
+    FrameDecoder, LogCommand, LogMessage, LogOptions, LogSubscription, TaskLog, encode,
     logs::{CHUNK_BYTES, Entry, put_entry},
 };
 use swarm_state::{Batch, Change, Object, State};
-use swarm_store::testing::LocalLog;
+use swarm_store::{sessions::OwnSessions, testing::LocalLog};
 use swarm_types::{
     Actor, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
 };
 use tokio::time::{Instant, timeout};
 
-struct RecordingNotifier(mpsc::Sender<(Vec<NodeId>, SubscriptionId)>);
+struct RecordingSessions(mpsc::UnboundedSender<(Vec<NodeId>, SubscriptionId)>);
 
-impl NodeNotifier for RecordingNotifier {
-    fn notify<'a>(
-        &'a self,
-        nodes: &'a [NodeId],
-        subscription_id: SubscriptionId,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(async move { drop(self.0.send((nodes.to_vec(), subscription_id)).await) })
+impl OwnSessions for RecordingSessions {
+    fn request_logs(&self, nodes: &[NodeId], subscription: &LogSubscription) -> Vec<NodeId> {
+        drop(self.0.send((nodes.to_vec(), subscription.id)));
+        Vec::new()
     }
 }
 
 struct World {
     store: Store,
     logs: Logs,
-    calls: mpsc::Receiver<(Vec<NodeId>, SubscriptionId)>,
+    calls: mpsc::UnboundedReceiver<(Vec<NodeId>, SubscriptionId)>,
     seen: Vec<SubscriptionId>,
 }
 
@@ -62,9 +58,12 @@ impl World {
     /// Nodes 1 and 2, and a service.
     async fn new() -> Self {
         let (store, _, _) = LocalLog::store(State::default());
-        let (called, calls) = mpsc::channel(100);
+        let (called, calls) = mpsc::unbounded_channel();
         let world = Self {
-            logs: Logs::new(store.clone(), Arc::new(RecordingNotifier(called))),
+            logs: Logs::new(
+                store.clone(),
+                Nodes::of_single_manager(&store, Arc::new(RecordingSessions(called))),
+            ),
             store,
             calls,
             seen: Vec::new(),

@@ -4,7 +4,7 @@
 //! In a refresh, each node opens a TLS connection to each manager and probes the other nodes. So
 //! the pauses grow with the cluster.
 
-use futures_util::future::BoxFuture;
+use crate::relay::{Diagnose, Nodes, Selection};
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
@@ -12,10 +12,11 @@ use std::{
     time::Duration,
 };
 use swarm_health::NodeChecks;
+use swarm_protocol::DiagnoseRequest;
 use swarm_state::{Node, State, Table};
 use swarm_store::Store;
 use swarm_types::{
-    Finding, NodeDiagnosis, NodeState, Severity, limits::truncate_status_text,
+    Finding, NodeDiagnosis, NodeId, NodeState, Severity, limits::truncate_status_text,
     status_text::is_failed_path_to,
 };
 use tokio::time::Instant;
@@ -29,12 +30,9 @@ const PAUSE_PER_NODE: Duration = Duration::from_millis(300);
 /// Further findings are dropped, warnings first.
 const FINDINGS_PER_NODE_MAX: usize = 10;
 
-/// Runs the checks on all nodes, and omits those that do not respond in time.
-type RunChecks = Box<dyn Fn() -> BoxFuture<'static, Vec<NodeDiagnosis>> + Send + Sync>;
-
 pub struct FindingsCache {
     store: Store,
-    run_checks: RunChecks,
+    relay: Nodes,
     cached: Mutex<CachedFindings>,
 }
 
@@ -51,8 +49,8 @@ struct CachedFindings {
 }
 
 impl FindingsCache {
-    pub fn new(store: Store, run_checks: RunChecks) -> Self {
-        Self { store, run_checks, cached: Mutex::default() }
+    pub fn new(store: Store, relay: Nodes) -> Self {
+        Self { store, relay, cached: Mutex::default() }
     }
 
     /// Returns the same allocation until the findings change. Starts a refresh in the background if
@@ -78,7 +76,8 @@ impl FindingsCache {
     }
 
     async fn refresh(self: Arc<Self>, nodes: Vec<Arc<Node>>) {
-        let findings = select_findings(&nodes, (self.run_checks)().await);
+        let diagnoses = self.relay.ask::<Diagnose>(Selection::All, &DiagnoseRequest::CHECKS).await;
+        let findings = select_findings(&nodes, diagnoses.by_node);
         let refreshed = CachedFindings {
             findings,
             nodes,
@@ -160,9 +159,10 @@ fn stretch(pause: Duration, state: &State) -> Duration {
 
 /// Omits the failed connections to a manager whose node is down, because every node would repeat
 /// that problem.
-fn select_findings(nodes: &[Arc<Node>], diagnoses: Vec<NodeDiagnosis>) -> Arc<[Finding]> {
-    let mut by_node: BTreeMap<_, _> =
-        diagnoses.into_iter().map(|diagnosis| (diagnosis.node_id, diagnosis.findings)).collect();
+fn select_findings(
+    nodes: &[Arc<Node>],
+    mut diagnoses: BTreeMap<NodeId, NodeDiagnosis>,
+) -> Arc<[Finding]> {
     let (ready, down): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.api.status.state == NodeState::Ready);
     let down_addrs: Vec<_> = down.iter().filter_map(|node| node.manager_addr.as_deref()).collect();
@@ -171,7 +171,7 @@ fn select_findings(nodes: &[Arc<Node>], diagnoses: Vec<NodeDiagnosis>) -> Arc<[F
 
     let mut selected = Vec::new();
     for node in ready {
-        let mut findings = by_node.remove(&Some(node.id())).unwrap_or_default();
+        let mut findings = diagnoses.remove(&node.id()).unwrap_or_default().findings;
         findings.retain(|finding| finding.severity != Severity::Ok && !is_repeated(finding));
         findings.sort_by_key(|finding| Reverse(finding.severity));
 
@@ -190,10 +190,11 @@ fn select_findings(nodes: &[Arc<Node>], diagnoses: Vec<NodeDiagnosis>) -> Arc<[F
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::future::BoxFuture;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
     use swarm_state::{Batch, Change, Object};
-    use swarm_store::testing::LocalLog;
-    use swarm_types::{Actor, NodeId, Timestamp};
+    use swarm_store::{sessions::OwnSessions, testing::LocalLog};
+    use swarm_types::{Actor, Timestamp};
     use tokio::time::sleep;
 
     fn node(number: u8, state: NodeState) -> Node {
@@ -205,17 +206,28 @@ mod tests {
         )
     }
 
-    fn diagnoses(findings: Vec<Finding>) -> Vec<NodeDiagnosis> {
-        vec![NodeDiagnosis {
+    fn diagnosis(findings: Vec<Finding>) -> NodeDiagnosis {
+        NodeDiagnosis {
             node_id: Some(NodeId::from_random([1; 16])),
             findings,
             ..NodeDiagnosis::default()
-        }]
+        }
+    }
+
+    static RUNS: AtomicUsize = AtomicUsize::new(0);
+
+    struct FullDisk;
+
+    impl OwnSessions for FullDisk {
+        fn diagnose(&self, _: DiagnoseRequest) -> BoxFuture<'_, Vec<NodeDiagnosis>> {
+            RUNS.fetch_add(1, Relaxed);
+            let findings = vec![Finding::ok("nft", ""), Finding::warning("disk", "full", "")];
+            Box::pin(async { vec![diagnosis(findings)] })
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_checks_run_only_for_a_reader_and_again_after_a_node_changes() {
-        static RUNS: AtomicUsize = AtomicUsize::new(0);
         let (store, _log, _leadership) = LocalLog::store(State::default());
         let put = async |mut node: Node| {
             node.api.version =
@@ -224,13 +236,8 @@ mod tests {
             store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.unwrap();
         };
         put(node(1, NodeState::Ready)).await;
-        let run_checks: RunChecks = Box::new(|| {
-            RUNS.fetch_add(1, Relaxed);
-            Box::pin(async {
-                diagnoses(vec![Finding::ok("nft", ""), Finding::warning("disk", "full", "")])
-            })
-        });
-        let cache = Arc::new(FindingsCache::new(store.clone(), run_checks));
+        let relay = Nodes::of_single_manager(&store, Arc::new(FullDisk));
+        let cache = Arc::new(FindingsCache::new(store.clone(), relay));
         let read_and_wait = async |pause| {
             let findings = cache.current();
             assert!(Arc::ptr_eq(&findings, &cache.current()));
@@ -255,7 +262,7 @@ mod tests {
         let mut findings = vec![Finding::warning("disk", "low", ""); 50];
         findings.push(Finding::error(Finding::MANAGER_PATH, "n2:2377 does not respond", ""));
         findings.push(Finding::error("engine", "stopped", "").on_node(Some(nodes[1].id()), "n2"));
-        let selected = select_findings(&nodes, diagnoses(findings));
+        let selected = select_findings(&nodes, [(nodes[0].id(), diagnosis(findings))].into());
         assert_eq!(
             (selected.len(), &*selected[0].check, &*selected[0].hostname),
             (FINDINGS_PER_NODE_MAX, "engine", "n1")

@@ -10,4 +10,3 @@ mod usage;
 
 pub use findings::FindingsCache;
 pub use usage::UsageCache;
-pub use usage::UsageLink;

@@ -1,10 +1,9 @@
 //! Collects the usage reports of all nodes once per step, while the API port is on or a canary has
 //! a route.
 
-use futures_util::future::BoxFuture;
+use crate::relay::{CollectUsage, Nodes, Selection};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_planner::canary::ProxyReport;
-use swarm_protocol::usage::{NodeReport, UsageRequest};
 use swarm_routes::{has_routed_canary, runs_on};
 use swarm_state::{Service, State};
 use swarm_store::{Store, blocking};
@@ -21,16 +20,6 @@ const REPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// A burst of writes causes one search for canaries in this time.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Reaches the sessions of the nodes.
-pub trait UsageLink: Send + Sync {
-    /// Requests a report through each session of this manager.
-    fn request_reports(&self);
-    /// Returns the newest reports from the sessions of all managers that respond in time.
-    fn collect_reports<'a>(&'a self, request: &'a UsageRequest) -> BoxFuture<'a, Vec<NodeReport>>;
-    /// Drops the reports in the sessions of this manager.
-    fn clear_reports(&self);
-}
 
 /// A clone is the same cache.
 #[derive(Clone, Default)]
@@ -85,11 +74,11 @@ impl UsageCache {
     }
 
     /// Runs until Raft stops.
-    pub async fn run(self, store: Store, link: Arc<dyn UsageLink>) {
+    pub async fn run(self, store: Store, nodes: Nodes) {
         let mut states = store.watch_state();
         loop {
             while needs_reports(&store.state()) {
-                self.record_step(&store, &*link).await;
+                self.record_step(&store, &nodes).await;
 
                 // All managers begin a step at the same time, so they record the same reports.
                 let since_epoch = crate::now().since(Timestamp::default());
@@ -100,7 +89,7 @@ impl UsageCache {
                 sleep(USAGE_STEP - into_step).await;
             }
 
-            link.clear_reports();
+            nodes.clear_usage();
             self.canaries.send_replace(CanaryReports::default());
             self.usage.send_replace(Arc::default());
 
@@ -113,14 +102,15 @@ impl UsageCache {
         }
     }
 
-    async fn record_step(&self, store: &Store, link: &dyn UsageLink) {
-        link.request_reports();
+    async fn record_step(&self, store: &Store, nodes: &Nodes) {
+        nodes.request_usage();
         sleep(REPORT_DELAY).await;
 
         let previous = self.current();
         let now = crate::now();
         let collected_at = Instant::now();
-        let reports = link.collect_reports(&previous.volumes.next_request()).await;
+        let reports =
+            nodes.ask::<CollectUsage>(Selection::All, &previous.volumes.next_request()).await;
 
         let state = store.state();
         let mut counts = BTreeMap::new();

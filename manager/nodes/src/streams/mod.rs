@@ -24,10 +24,11 @@ pub use routes::private_router;
 use crate::{
     events::{Actor, ClusterEvent, EventLog},
     registries::CredentialHelpers,
+    relay::Nodes,
 };
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::{
     collections::HashMap,
     io,
@@ -36,7 +37,7 @@ use std::{
 };
 use swarm_access::proofs::TaskProof;
 use swarm_protocol::{
-    images::{ImageRequest, ImageSearch, ImageSearchRequest},
+    images::ImageRequest,
     node_stream::{AccessRecord, CallDelivery, NodeSummary, OpenStreamQuery},
     volumes::VolumeError,
 };
@@ -57,20 +58,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 const RESEND_DELAY: Duration = Duration::from_secs(2);
 /// The delay between calls to a node without a session.
 const NO_SESSION_DELAY: Duration = Duration::from_millis(200);
-
-/// Reaches the sessions and the event logs of all managers.
-pub trait StreamLink: Send + Sync {
-    /// Asks `node` to connect to this manager.
-    fn call_node(
-        &self,
-        node: NodeId,
-        id: StreamId,
-        image: Option<ImageRequest>,
-    ) -> BoxFuture<'_, CallDelivery>;
-    fn find_image<'a>(&'a self, request: &'a ImageSearchRequest) -> BoxFuture<'a, ImageSearch>;
-    /// Sends the record to the other managers. A manager that does not respond misses it.
-    fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()>;
-}
 
 /// The texts name a node by its hostname.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -117,7 +104,7 @@ pub enum NodeReport<'a> {
 #[derive(Clone)]
 pub struct NodeStreams {
     store: Store,
-    link: Arc<dyn StreamLink>,
+    nodes: Nodes,
     events: EventLog,
     pending: Arc<Mutex<HashMap<(NodeId, StreamId), PendingStream>>>,
     image_searches: Arc<images::RecentSearches>,
@@ -132,10 +119,10 @@ struct PendingStream {
 
 impl NodeStreams {
     #[must_use]
-    pub fn new(store: Store, link: Arc<dyn StreamLink>, events: EventLog) -> Self {
+    pub fn new(store: Store, nodes: Nodes, events: EventLog) -> Self {
         Self {
             store,
-            link,
+            nodes,
             events,
             pending: Arc::default(),
             image_searches: Arc::default(),
@@ -225,7 +212,7 @@ impl NodeStreams {
 
         let calls = async {
             loop {
-                match self.link.call_node(node, id, image.clone()).await {
+                match self.nodes.request_stream(node, id, image.clone()).await {
                     CallDelivery::Forbidden => return OpenError::NodeForbids(hostname.clone()),
                     CallDelivery::Unsupported => return OpenError::Unsupported(hostname.clone()),
                     CallDelivery::NoSession if is_down => return OpenError::Down(hostname.clone()),

@@ -119,7 +119,7 @@ async fn record_access(
     streams.add_event(node_id, record.clone());
 
     // A manager that does not respond must not delay the client.
-    tokio::spawn(async move { streams.link.share_record(record).await });
+    tokio::spawn(async move { streams.nodes.share_record(&record).await });
     Json(())
 }
 

@@ -1,11 +1,15 @@
 use super::{locate::find_task_container, *};
+use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
-use swarm_protocol::images::{
-    FetchImageRequest, FindImageRequest, ImageCopy, ImageName, ImagePart, ImageSource, SearchKind,
-    SearchMethod,
+use swarm_protocol::{
+    images::{
+        FetchImageRequest, FindImageRequest, ImageCopy, ImageName, ImagePart, ImageSearch,
+        ImageSearchRequest, ImageSource, SearchKind, SearchMethod,
+    },
+    node_stream::StreamCall,
 };
 use swarm_state::{Batch, Change, Cluster, Object};
-use swarm_store::testing::LocalLog;
+use swarm_store::{sessions::OwnSessions, testing::LocalLog};
 use swarm_types::{ClusterId, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, Timestamp};
 use tokio::sync::mpsc;
 
@@ -17,17 +21,12 @@ fn batch(changes: Vec<Change>) -> Batch {
     Batch { by: swarm_types::Actor::Operator, guards: vec![], changes }
 }
 
-struct FakeLink(CallDelivery, mpsc::Sender<StreamId>);
+struct FakeSessions(CallDelivery, mpsc::Sender<StreamId>);
 
-impl StreamLink for FakeLink {
-    fn call_node(
-        &self,
-        _: NodeId,
-        id: StreamId,
-        _: Option<ImageRequest>,
-    ) -> BoxFuture<'_, CallDelivery> {
-        let _ = self.1.try_send(id);
-        Box::pin(std::future::ready(self.0))
+impl OwnSessions for FakeSessions {
+    fn request_stream(&self, _: NodeId, call: StreamCall) -> CallDelivery {
+        let _ = self.1.try_send(call.id);
+        self.0
     }
 
     /// Every node claims to have every image.
@@ -55,10 +54,6 @@ impl StreamLink for FakeLink {
         }
         Box::pin(std::future::ready(search))
     }
-
-    fn share_record(&self, _: AccessRecord) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
 }
 
 async fn streams(delivery: CallDelivery) -> (NodeStreams, mpsc::Receiver<StreamId>) {
@@ -72,7 +67,8 @@ async fn streams(delivery: CallDelivery) -> (NodeStreams, mpsc::Receiver<StreamI
     ];
     store.propose(batch(objects.map(Change::create).into())).await.unwrap();
     let (calls_tx, calls_rx) = mpsc::channel(1);
-    (NodeStreams::new(store, Arc::new(FakeLink(delivery, calls_tx)), EventLog::default()), calls_rx)
+    let nodes = Nodes::of_single_manager(&store, Arc::new(FakeSessions(delivery, calls_tx)));
+    (NodeStreams::new(store, nodes, EventLog::default()), calls_rx)
 }
 
 #[tokio::test(start_paused = true)]

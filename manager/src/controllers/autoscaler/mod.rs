@@ -8,7 +8,7 @@ use limits::{Limit, plan_scaling};
 use sampling::collect_sample;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_monitoring::AutoscaleStatuses;
-use swarm_nodes::reports::UsageLink;
+use swarm_nodes::relay::Nodes;
 use swarm_planner::autoscale::{Autoscaler, UsageSample};
 use swarm_state::{Event, Key, Service, State};
 use swarm_store::{ProposeError, Store, blocking};
@@ -24,13 +24,13 @@ const RETRY_SAMPLES: u32 = 10;
 
 pub(crate) struct AutoscaleController {
     statuses: AutoscaleStatuses,
-    link: Arc<dyn UsageLink>,
+    nodes: Nodes,
     scalers: BTreeMap<ServiceId, ServiceScaler>,
 }
 
 impl AutoscaleController {
-    pub(crate) fn new(statuses: AutoscaleStatuses, link: Arc<dyn UsageLink>) -> Self {
-        Self { statuses, link, scalers: BTreeMap::new() }
+    pub(crate) fn new(statuses: AutoscaleStatuses, nodes: Nodes) -> Self {
+        Self { statuses, nodes, scalers: BTreeMap::new() }
     }
 }
 
@@ -56,7 +56,7 @@ impl Controller for AutoscaleController {
         let mut statuses = BTreeMap::new();
         let mut next_pass_in = None;
         if !self.scalers.is_empty() {
-            let sample = collect_sample(state, &*self.link).await;
+            let sample = collect_sample(state, &self.nodes).await;
             for (id, scaler) in &mut self.scalers {
                 if let Some(status) =
                     scaler.run_pass(store, *id, &sample, started - *started_at).await

@@ -2,7 +2,7 @@
 //! proxies.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
-use swarm_nodes::reports::UsageLink;
+use swarm_nodes::relay::{CollectUsage, Nodes, Selection};
 use swarm_planner::autoscale::{TaskSample, UsageSample};
 use swarm_protocol::usage::{ClusterSelection, UsageRequest};
 use swarm_routes::runs_on;
@@ -23,14 +23,13 @@ const INTERVAL_PER_ENTRY: Duration = Duration::from_micros(100);
 const REPORT_GRACE: Duration = Duration::from_secs(3);
 
 /// Returns the reports that the previous call has requested, and requests the next ones.
-pub(super) async fn collect_sample(state: State, link: &dyn UsageLink) -> UsageSample {
+pub(super) async fn collect_sample(state: State, nodes: &Nodes) -> UsageSample {
     let (selection, interval) = select_usage(&state);
     drop(state);
 
     let mut silent_proxies = selection.proxies.clone();
-    let mut reports = link
-        .collect_reports(&UsageRequest { selection: Some(selection), ..UsageRequest::default() })
-        .await;
+    let request = UsageRequest { selection: Some(selection), ..UsageRequest::default() };
+    let mut reports = nodes.ask::<CollectUsage>(Selection::All, &request).await;
     reports.retain(|report| report.age <= 2 * interval + REPORT_GRACE);
     // Two managers have a report of a node that has just moved. The newer one counts.
     reports.sort_by_key(|report| Reverse(report.age));

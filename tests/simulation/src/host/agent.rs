@@ -20,7 +20,10 @@ use std::{
 use swarm_agent::{
     executor::{ContainerId, Executor},
     network::NetworkConfig,
-    session::{Dialer, Session, SessionState, SessionStream, UsageSource, machine::SessionEnd},
+    session::{
+        Dialer, QuestionHandlers, Session, SessionState, SessionStream, UsageSource,
+        machine::SessionEnd,
+    },
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::StateIndex;
@@ -123,6 +126,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         log_subscriptions_tx: None,
         stream_calls_tx: None,
         usage_source: Some(usage_source),
+        question_handlers: QuestionHandlers::default(),
         image_server: None,
         dialer: Arc::new(SimulatedDialer(setup.connector)),
         managers: managers_rx,

@@ -21,7 +21,7 @@ use swarm_manager::{
     leader_client::LeaderClient,
     server::{self, Handlers},
 };
-use swarm_nodes::logs::Logs;
+use swarm_nodes::{logs::Logs, relay::Nodes};
 use swarm_pki::{Peer, StateIndex};
 use swarm_protocol::{ErrorCode, RaftJoinRequest, calls, paths};
 use swarm_raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes};
@@ -112,13 +112,20 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let timing = Timing { period: setup.heartbeat_period };
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, timing);
     leader_client.set_dispatcher(dispatcher.clone());
-    let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+    let nodes = Nodes::new(
+        store.clone(),
+        Arc::clone(&peers),
+        node_id(host_index),
+        Arc::new(dispatcher.clone()),
+    );
+    let logs = Logs::new(store.clone(), nodes.clone());
     let context = swarm_api::Context::new(
         setup.bug.map_or_else(|| store.clone(), |bug| bug.store(&store)),
         Arc::clone(&leader_client) as Arc<_>,
         node_id(host_index),
         swarm_nodes::events::EventLog::default(),
         logs.clone(),
+        nodes.clone(),
     );
     let webhook = setup.webhook.clone();
     let docker_api = swarm_api::router(context.clone());
@@ -132,7 +139,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
             Box::pin(webhook.clone().receive(serde_json::json!(message)))
         }),
         dispatcher: dispatcher.clone(),
-        usage_link: Arc::clone(&leader_client) as Arc<_>,
+        nodes: nodes.clone(),
         copier: Arc::clone(&setup.volumes) as Arc<_>,
         backup_runner: Arc::clone(&setup.volumes) as Arc<_>,
         hint_sender: HintSender {
@@ -151,11 +158,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),
         dispatcher,
         logs,
-        streams: swarm_nodes::streams::NodeStreams::new(
-            store.clone(),
-            Arc::clone(&leader_client) as Arc<_>,
-            Default::default(),
-        ),
+        streams: swarm_nodes::streams::NodeStreams::new(store.clone(), nodes, Default::default()),
         api: docker_api.clone(),
         port: swarm_api::Port::new(context),
         store: store.clone(),

@@ -1,10 +1,8 @@
 //! Tests the summaries that need the reports of nodes.
 
 use super::*;
-use crate::DiagnosesFuture;
 use futures_util::future::BoxFuture;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use swarm_nodes::reports::UsageLink;
 use swarm_protocol::{
     DiagnoseRequest,
     usage::{
@@ -23,12 +21,12 @@ struct FakeNode {
     requests: AtomicUsize,
 }
 
-impl UsageLink for FakeNode {
-    fn request_reports(&self) {
+impl OwnSessions for FakeNode {
+    fn request_usage(&self) {
         self.requests.fetch_add(1, Relaxed);
     }
 
-    fn collect_reports<'a>(&'a self, _: &'a UsageRequest) -> BoxFuture<'a, Vec<NodeReport>> {
+    fn usage_reports(&self, _: &UsageRequest) -> Vec<NodeReport> {
         let disk = Some(DiskUsage { total_bytes: 10, used_bytes: 99 });
         let usage = Arc::new(UsageReport {
             host: Some(ResourceUsage::default()),
@@ -39,25 +37,15 @@ impl UsageLink for FakeNode {
             volumes: vec![NamedVolume { name: "orphan".into(), ..NamedVolume::default() }],
             ..VolumeList::default()
         };
-        Box::pin(async {
-            vec![NodeReport {
-                node: node_id(1),
-                age: Duration::ZERO,
-                usage,
-                volumes: Some(Arc::new(list)),
-            }]
-        })
+        vec![NodeReport {
+            node: node_id(1),
+            age: Duration::ZERO,
+            usage,
+            volumes: Some(Arc::new(list)),
+        }]
     }
 
-    fn clear_reports(&self) {}
-}
-
-impl Forwarder for FakeNode {
-    fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a> {
-        NoOtherManager.forward(to, request)
-    }
-
-    fn diagnose(&self, _: DiagnoseRequest) -> DiagnosesFuture<'_> {
+    fn diagnose(&self, _: DiagnoseRequest) -> BoxFuture<'_, Vec<NodeDiagnosis>> {
         self.requests.fetch_add(1, Relaxed);
         let findings = vec![Finding::error("disk", "the disk has 1 MB left", "Remove images")];
         Box::pin(async {
@@ -78,9 +66,8 @@ async fn switch_port(world: &World, is_enabled: bool) {
 async fn usage_and_volumes_exist_only_while_the_port_is_on() {
     let world = World::new();
     let node = Arc::new(FakeNode::default());
-    tokio::spawn(
-        world.context.status.usage.clone().run(world.store.clone(), Arc::clone(&node) as _),
-    );
+    let nodes = Nodes::of_single_manager(&world.store, Arc::clone(&node) as _);
+    tokio::spawn(world.context.status.usage.clone().run(world.store.clone(), nodes));
     let get = async |query| world.get(&format!("/swarm/summaries/{query}")).await.1;
     sleep(SEVERAL_STEPS).await;
     assert_eq!(node.requests.load(Relaxed), 0);
@@ -97,7 +84,11 @@ async fn usage_and_volumes_exist_only_while_the_port_is_on() {
 #[tokio::test(start_paused = true)]
 async fn only_an_admin_of_the_cluster_makes_the_nodes_run_their_checks() {
     let node = Arc::new(FakeNode::default());
-    let world = World::with(World::new().store.state(), Arc::clone(&node) as _);
+    let world = World::with_sessions(
+        World::new().store.state(),
+        Arc::new(NoOtherManager),
+        Arc::clone(&node) as _,
+    );
     switch_port(&world, true).await;
     for (name, rights, requests) in [
         ("a", of_cluster("deployer"), 0),

@@ -4,6 +4,7 @@ pub(super) mod rules;
 
 use super::backups::images::{SavedArchive, backup_source_id};
 use super::{NodeStreams, OpenError};
+use crate::relay::{SearchImage, Selection};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{
@@ -26,7 +27,7 @@ use std::{
 use swarm_protocol::{
     images::{
         FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant, ImageName, ImageQuery,
-        ImageRequest, ImageSearch, ImageSearchRequest, SearchKind, SearchMethod,
+        ImageRequest, ImageSearch, SearchKind, SearchMethod,
     },
     node_stream::OpenStreamQuery,
 };
@@ -164,9 +165,8 @@ impl NodeStreams {
 
         let ask = async |method, nodes| {
             let time_limit = NODE_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-            self.link
-                .find_image(&ImageSearchRequest { query: query.clone(), method, nodes, time_limit })
-                .await
+            let request = SearchImage { query: query.clone(), method, time_limit };
+            self.nodes.ask::<SearchImage>(Selection::Only(nodes), &request).await
         };
         let all_nodes = || BTreeSet::from_iter(state.nodes().map(|node| node.id()));
 

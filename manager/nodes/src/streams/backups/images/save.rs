@@ -9,7 +9,10 @@ use super::{
         select_origins,
     },
 };
-use crate::streams::{NodeStreams, images::rules::NODE_TIMEOUT};
+use crate::{
+    relay::{SearchImage, Selection},
+    streams::{NodeStreams, images::rules::NODE_TIMEOUT},
+};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
@@ -20,7 +23,7 @@ use swarm_backup_job::{
     Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path,
 };
 use swarm_protocol::{
-    images::{ImageManifest, ImageName, ImagePart, ImageRequest, ImageSearchRequest, SearchMethod},
+    images::{ImageManifest, ImageName, ImagePart, ImageRequest, SearchMethod},
     volumes::VolumeError,
 };
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
@@ -105,13 +108,13 @@ pub(super) async fn find_worker_tags(
 ) -> Vec<SavedImage> {
     let mut omitted = Vec::new();
     for (name, nodes) in list_unselected_tags(state, selected) {
-        let request = ImageSearchRequest {
+        let request = SearchImage {
             query: query_for(&name),
             method: SearchMethod::ByName,
-            nodes,
             time_limit: NODE_TIMEOUT,
         };
-        let sources = streams.link.find_image(&request).await.sources;
+        let sources =
+            streams.nodes.ask::<SearchImage>(Selection::Only(nodes), &request).await.sources;
 
         if let Some(source) =
             sources.iter().find(|source| source.copy.has_name && !source.copy.is_in_registry)

@@ -4,10 +4,7 @@ use super::{
     save::{find_worker_tags, is_unchanged, select_images, write_archive},
     selection::ImageOrigin,
 };
-use crate::{
-    events::EventLog,
-    streams::{NodeStreams, StreamLink},
-};
+use crate::{events::EventLog, relay::Nodes, streams::NodeStreams};
 use futures_util::future::BoxFuture;
 use serde_json::json;
 use std::{
@@ -17,17 +14,15 @@ use std::{
 };
 use swarm_protocol::{
     images::*,
-    node_stream::{AccessRecord, CallDelivery},
+    node_stream::{CallDelivery, StreamCall},
     volumes::VolumeError,
 };
 use swarm_state::{
     BackupSettings, BackupSnapshot, BackupSource, BackupSubject, Batch, Change, Node, Object,
     SavedImage, State,
 };
-use swarm_store::testing::LocalLog;
-use swarm_types::{
-    Actor, BackupSourceId, NodeId, Platform, Role, StreamId, Timestamp, backups::BackupKey,
-};
+use swarm_store::{sessions::OwnSessions, testing::LocalLog};
+use swarm_types::{Actor, BackupSourceId, NodeId, Platform, Role, Timestamp, backups::BackupKey};
 
 const LAYER: &str = "the files of a layer";
 const NOW: Timestamp = Timestamp::from_nanos(7);
@@ -48,14 +43,13 @@ fn pinned() -> String {
 /// has pulled `nginx`.
 struct FakeNodes(Vec<(u8, &'static str)>, OnceLock<NodeStreams>);
 
-impl StreamLink for FakeNodes {
-    fn call_node(
+impl OwnSessions for FakeNodes {
+    fn request_stream(
         &self,
         called: NodeId,
-        id: StreamId,
-        request: Option<ImageRequest>,
-    ) -> BoxFuture<'_, CallDelivery> {
-        let part = match request.unwrap().part {
+        StreamCall { id, image, .. }: StreamCall,
+    ) -> CallDelivery {
+        let part = match image.unwrap().part {
             ImagePart::Manifest => {
                 json!(ImageManifest { config: config(), layer_sizes: vec![LAYER.len() as u64] })
                     .to_string()
@@ -65,7 +59,7 @@ impl StreamLink for FakeNodes {
             }
         };
         self.1.get().unwrap().accept(called, id, format!("D{part}").into());
-        Box::pin(ready(CallDelivery::Sent))
+        CallDelivery::Sent
     }
 
     fn find_image<'a>(
@@ -94,10 +88,6 @@ impl StreamLink for FakeNodes {
             ..ImageSearch::default()
         }))
     }
-
-    fn share_record(&self, _: AccessRecord) -> BoxFuture<'_, ()> {
-        Box::pin(ready(()))
-    }
 }
 
 /// Node 1 is a manager, and node 2 a worker. Each image has a service.
@@ -122,16 +112,10 @@ fn cluster(images: &[&str], holders: &[(u8, &'static str)], objects: Vec<Object>
         .results
         .remove(0)
         .unwrap();
-    let link = Arc::new(FakeNodes(holders.to_vec(), OnceLock::new()));
-    link.1
-        .get_or_init(|| {
-            NodeStreams::new(
-                LocalLog::store(state).0,
-                Arc::clone(&link) as Arc<_>,
-                EventLog::default(),
-            )
-        })
-        .clone()
+    let (store, ..) = LocalLog::store(state);
+    let sessions = Arc::new(FakeNodes(holders.to_vec(), OnceLock::new()));
+    let nodes = Nodes::of_single_manager(&store, Arc::clone(&sessions) as Arc<_>);
+    sessions.1.get_or_init(|| NodeStreams::new(store, nodes, EventLog::default())).clone()
 }
 
 async fn save(streams: &NodeStreams) -> Result<(Vec<SavedImage>, Vec<u8>), VolumeError> {
