@@ -14,10 +14,12 @@ use crate::{
     stacks::{convert, deploy, history as stack_history, plan, policies},
     summaries,
     users::{self, sessions},
+    volume_archives::{self, TransferRequest},
     volumes::{self, records},
 };
-use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
+use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Transfer, Write};
 use Right::{Audit, Cluster, Configs, Deploy, Logs, Scale, Users};
+use axum::body::Body;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
 use swarm_access::View;
@@ -464,6 +466,17 @@ declare_endpoints! {
     /// - `force` (boolean): Accepts a missing volume.
     endpoint("DELETE", "/swarm/volumes/{id}", "volume.remove", Cluster, Write(|c, r| volumes::copies::remove(c, r).boxed()))
         => remove_volume_copy() -> 204;
+    /// Read a volume as a tar archive. A failure breaks the response before the end of the archive.
+    /// The header `Swarm-Volume-In-Use` says whether a container runs with the volume.
+    /// - `node`: The default is the only node with the volume.
+    endpoint("POST", "/swarm/volumes/{id}/export", "volume.export", Cluster, Transfer(|r, _| volume_archives::export(r).boxed())).never_forwarded()
+        => export_volume() -> 200 Tar;
+    /// Fill a new or empty volume from a tar archive. The volume gets all files or none. The
+    /// cluster records its node.
+    /// - `node`: The default is the only node with the volume or else this manager.
+    /// - `labels`: A JSON object.
+    endpoint("POST", "/swarm/volumes/{id}/import", "volume.import", Cluster, Transfer(|r, b| volume_archives::import(r, b).boxed())).never_forwarded()
+        => import_volume(Tar) -> 200 ImportedVolume;
     /// Record the node of an imported volume. Only managers call it. The API port does not serve
     /// it.
     /// - `volume` (required): The name.
@@ -531,7 +544,12 @@ pub(crate) enum Handler {
     LeaderFanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a View) -> BoxFuture<'a, ApiResult>),
     /// Runs on the leader. It is never retried if it may have reached the leader.
     Write(for<'a> fn(&'a Context, &'a ApiRequest) -> BoxFuture<'a, ApiResult>),
+    /// Runs on this manager, on a linearizable state. Both bodies are streams without a size limit
+    /// or a deadline. The handler stores the audit record before the first byte.
+    Transfer(TransferHandler),
 }
+
+pub(crate) type TransferHandler = for<'a> fn(TransferRequest<'a>, Body) -> BoxFuture<'a, ApiResult>;
 
 const fn endpoint(
     method: &'static str,
@@ -565,7 +583,12 @@ pub(crate) fn find(
     let mut candidates = ENDPOINTS.iter().filter(|endpoint| endpoint.method == method.as_str());
     candidates
         .find_map(|endpoint| {
-            Some((endpoint, match_path(endpoint.path, segments)?.to_owned(), version))
+            let target = match_path(endpoint.path, segments)?;
+            // A target with a slash is a bind, and only a volume has an archive.
+            if matches!(endpoint.handler, Transfer(_)) && target.contains('/') {
+                return None;
+            }
+            Some((endpoint, target.to_owned(), version))
         })
         .ok_or(PageNotFound)
 }
@@ -677,6 +700,7 @@ mod tests {
             assert_eq!(route(Method::GET, path), Err("page not found".into()), "{path}");
         }
         assert_eq!(route(Method::POST, "/services//update"), Err("page not found".into()));
+        assert!(route(Method::POST, "/swarm/volumes/%2Fetc/export").is_err());
         assert_eq!(route(Method::PUT, "/swarm"), Err("page not found".into()));
         assert_eq!(route(Method::GET, "/services/create/update"), Err("page not found".into()));
     }
@@ -685,6 +709,7 @@ mod tests {
     fn only_reads_without_reachability_are_local() {
         for endpoint @ Endpoint { method, path, handler, .. } in ENDPOINTS {
             let changes_no_state = endpoint.is_preview
+                || matches!(handler, Transfer(_))
                 || ["/swarm/alerts/{id}/test", "/swarm/backup", "/swarm/renew-expired"]
                     .contains(path);
             assert_eq!(

@@ -3,17 +3,18 @@
 
 use crate::{
     Context, ForwardedMarker,
-    endpoints::{self, AUDIT_RECORDS_PATH, Endpoint, Handler},
-    volume_archives,
+    endpoints::{self, AUDIT_RECORDS_PATH, Endpoint, Handler, TransferHandler},
+    volume_archives::TransferRequest,
 };
 use axum::{Router, body::Body, extract::State, response::IntoResponse};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use std::{sync::Arc, time::Duration};
-use swarm_access::{InvalidCredential, Principal, PrincipalName};
+use swarm_access::{InvalidCredential, Principal, PrincipalName, View};
 use swarm_admission::{
     ApiError, audit, commit::linearizable_state, request::ApiRequest, resolve::ResolveError,
     status::ApiResult,
 };
+use swarm_engine_api::Query;
 use swarm_protocol::{Caller, Subject, headers, node_stream::AccessRecord};
 use swarm_store::Leadership;
 use swarm_types::{
@@ -34,7 +35,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a router that handles every path, including unknown ones.
 pub fn router(context: Context) -> Router {
-    volume_archives::local_routes()
+    Router::new()
         .fallback(async |State(context): State<Arc<Context>>, request| {
             serve(&context, request).await
         })
@@ -66,9 +67,29 @@ pub(crate) async fn serve_as(
 }
 
 async fn serve(context: &Context, request: Request<Body>) -> Response<Body> {
-    let result = tokio::time::timeout(REQUEST_TIMEOUT, dispatch(context, request))
-        .await
-        .unwrap_or(Err(ApiError::Deadline));
+    let (endpoint, target, path_version) =
+        match endpoints::find(request.method(), request.uri().path()) {
+            Ok(found) => found,
+            Err(error) => return error.into_response(),
+        };
+    let is_forwarded = request.extensions().get::<ForwardedMarker>().is_some();
+    if is_forwarded && !endpoint.accepts_forwarded {
+        return ApiError::PageNotFound.into_response();
+    }
+
+    if let Handler::Transfer(handle) = endpoint.handler {
+        let transfer = Box::pin(serve_local_transfer(context, endpoint, handle, target, request));
+        return transfer.await.into_response();
+    }
+
+    let buffered = async {
+        let request =
+            ApiRequest::read(request, endpoint.action, endpoint.right, target, path_version)
+                .await?;
+        run_and_record(context, &request, endpoint, is_forwarded).await
+    };
+    let result =
+        tokio::time::timeout(REQUEST_TIMEOUT, buffered).await.unwrap_or(Err(ApiError::Deadline));
 
     result.unwrap_or_else(|error| match (error, (context.clock_fault)()) {
         (ApiError::NoLeader, Some(fault)) => ApiError::Clock(fault).into_response(),
@@ -76,34 +97,61 @@ async fn serve(context: &Context, request: Request<Body>) -> Response<Body> {
     })
 }
 
-async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
-    let is_forwarded = request.extensions().get::<ForwardedMarker>().is_some();
-    let (endpoint, target, path_version) = endpoints::find(request.method(), request.uri().path())?;
-    if is_forwarded && !endpoint.accepts_forwarded {
+/// Serves only the local admin. The transfer of any other client must end when its rights change,
+/// so the API port runs that one itself.
+async fn serve_local_transfer(
+    context: &Context,
+    endpoint: &Endpoint,
+    handle: TransferHandler,
+    volume: String,
+    request: Request<Body>,
+) -> ApiResult {
+    let (head, body) = request.into_parts();
+    if head.headers.contains_key(headers::SUBJECT) {
         return Err(ApiError::PageNotFound);
     }
 
-    let request =
-        ApiRequest::read(request, endpoint.action, endpoint.right, target, path_version).await?;
-    let result = run(context, &request, endpoint, is_forwarded).await;
+    let caller = head.headers.get(headers::CALLER).and_then(|value| value.to_str().ok());
+    let state = current_state(context).await?;
+    let principal = Principal::of(&state, Subject::Local, crate::now())?;
+
+    let request = TransferRequest {
+        context,
+        action: endpoint.action,
+        view: View { state, principal },
+        subject: Subject::Local,
+        caller: Caller::from_header(caller.unwrap_or_default()),
+        volume,
+        query: Query::parse(head.uri.query().unwrap_or_default()),
+    };
+    handle(request, body).await
+}
+
+async fn run_and_record(
+    context: &Context,
+    request: &ApiRequest,
+    endpoint: &Endpoint,
+    is_forwarded: bool,
+) -> ApiResult {
+    let result = run(context, request, endpoint, is_forwarded).await;
 
     let is_write = matches!(endpoint.handler, Handler::Write(_));
     match &result {
         // The port records this one, because the subject is not that of the browser.
         Err(ApiError::Unauthenticated(InvalidCredential::LoginLink)) => {}
         Err(error @ (ApiError::Unauthenticated(_) | ApiError::Denied(_))) => {
-            record_refusal(context, audit::refused(describe(context, &request), error)).await
+            record_refusal(context, audit::refused(describe(context, request), error)).await
         }
         // This is the response to a write to another stack.
         Err(
             error @ (ApiError::Resolve(ResolveError::NotFound { .. })
             | ApiError::PayloadsMissing { .. }),
         ) if is_write && request.subject != Subject::Local => {
-            record_refusal(context, audit::refused(describe(context, &request), error)).await;
+            record_refusal(context, audit::refused(describe(context, request), error)).await;
         }
         // A backup must not depend on a write, which fails on a full disk.
         Ok(_) if !is_write && endpoint.method != "GET" && !endpoint.is_preview => {
-            record_in_background(context, describe(context, &request)).await
+            record_in_background(context, describe(context, request)).await
         }
         _ => {}
     }
@@ -280,6 +328,7 @@ async fn run_locally(
         Handler::FanOutRead(handle) => handle(context, request, &view.await?).await,
         Handler::LeaderRead(handle) => handle(context, request, &leader_view.await?),
         Handler::LeaderFanOutRead(handle) => handle(context, request, &leader_view.await?).await,
+        Handler::Transfer(_) => unreachable!("`serve` does not buffer the request of a transfer"),
         Handler::Write(handle) => {
             // No step of a write runs without the right. `commit` checks it again for the state
             // that it changes.

@@ -1,28 +1,21 @@
-//! Relays the export and the import of a volume. They are no rows of `ENDPOINTS`, whose requests
-//! are buffered and have a deadline.
+//! Relays the export and the import of a volume. Their rows of `ENDPOINTS` are transfers, which
+//! are not buffered and have no deadline.
 //!
 //! An export uses `POST`, because proxies that give tools read-only access to the socket allow
 //! `GET`.
 
 use crate::{
-    Context, ForwardedMarker,
+    Context,
     endpoints::VOLUME_IMPORTS_PATH,
     node_access::streams,
     serve,
     volumes::{copies::require_not_moving, list::ask_nodes},
 };
-use axum::{
-    Router,
-    body::Body,
-    extract::{Path, State},
-    response::IntoResponse as _,
-    routing::post,
-};
+use axum::{body::Body, response::IntoResponse as _};
 use futures_util::stream;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
-use std::sync::Arc;
-use swarm_access::{Principal, View, proofs::MountProof};
+use swarm_access::{View, proofs::MountProof};
 use swarm_admission::{
     ApiError, audit,
     request::discard_in_time,
@@ -34,18 +27,17 @@ use swarm_nodes::streams::volumes::{
     MessageWriter, ProvenRequest, STALL_TIMEOUT, VolumeStream, name_filters,
 };
 use swarm_protocol::{
-    Caller, Subject, headers,
+    Caller, Subject,
     volumes::{CHUNK_BYTES, Message, VolumeError, check_name},
 };
 use swarm_types::{Labels, NodeId, access::AuditRecord, claims::CopyCondition};
 use tokio::time::timeout;
 
-pub(crate) const EXPORT_PATH: &str = "/swarm/volumes/{id}/export";
-pub(crate) const IMPORT_PATH: &str = "/swarm/volumes/{id}/import";
-
-/// The request of an admin of the cluster.
-pub(crate) struct ArchiveRequest {
-    pub(crate) context: Arc<Context>,
+/// The request of a client that has the right of the endpoint in `view`.
+pub(crate) struct TransferRequest<'a> {
+    pub(crate) context: &'a Context,
+    /// The name in the audit log.
+    pub(crate) action: &'static str,
     pub(crate) view: View,
     pub(crate) subject: Subject,
     pub(crate) caller: Caller,
@@ -53,25 +45,8 @@ pub(crate) struct ArchiveRequest {
     pub(crate) query: Query,
 }
 
-/// Serves the clients of the local socket. The API port has its own rows.
-pub(crate) fn local_routes() -> Router<Arc<Context>> {
-    Router::new()
-        .route(
-            EXPORT_PATH,
-            post(async |context, volume, head| {
-                export(ArchiveRequest::local(context, volume, head).await?).await
-            }),
-        )
-        .route(
-            IMPORT_PATH,
-            post(async |context, volume, head, body| {
-                import(ArchiveRequest::local(context, volume, head).await?, body).await
-            }),
-        )
-}
-
 /// A failure breaks the response before the end of the archive.
-pub(crate) async fn export(request: ArchiveRequest) -> ApiResult {
+pub(crate) async fn export(request: TransferRequest<'_>) -> ApiResult {
     let node =
         request.locate().await?.ok_or_else(|| ApiError::NoSuchVolume(request.volume.clone()))?;
 
@@ -92,7 +67,7 @@ pub(crate) async fn export(request: ArchiveRequest) -> ApiResult {
     }
 
     let proof = MountProof::for_admin(&request.view, &request.volume, node)?;
-    let (stream, is_in_use) = request.begin("volume.export", ProvenRequest::export(&proof)).await?;
+    let (stream, is_in_use) = request.begin(ProvenRequest::export(&proof)).await?;
 
     let parts = stream::try_unfold(stream, async |mut stream| {
         match stream
@@ -114,15 +89,15 @@ pub(crate) async fn export(request: ArchiveRequest) -> ApiResult {
     Ok((headers, Body::from_stream(parts)).into_response())
 }
 
-pub(crate) async fn import(request: ArchiveRequest, mut body: Body) -> ApiResult {
+pub(crate) async fn import(request: TransferRequest<'_>, mut body: Body) -> ApiResult {
     let result = relay_import(&request, &mut body).await;
     // A client whose upload breaks may not read the reason.
     tokio::spawn(discard_in_time(body));
     result
 }
 
-async fn relay_import(request: &ArchiveRequest, body: &mut Body) -> ApiResult {
-    let ArchiveRequest { context, view, volume, .. } = request;
+async fn relay_import(request: &TransferRequest<'_>, body: &mut Body) -> ApiResult {
+    let TransferRequest { context, view, volume, .. } = request;
     let labels = match request.query.get("labels") {
         "" => Labels::new(),
         text => serde_json::from_str(text).map_err(|_| ApiError::VolumeParameter("labels"))?,
@@ -132,8 +107,7 @@ async fn relay_import(request: &ArchiveRequest, body: &mut Body) -> ApiResult {
     let node = request.locate().await?.unwrap_or(context.node_id);
     let proof = MountProof::for_admin(view, volume, node)?;
 
-    let (mut stream, _) =
-        request.begin("volume.import", ProvenRequest::import(&proof, labels)).await?;
+    let (mut stream, _) = request.begin(ProvenRequest::import(&proof, labels)).await?;
     tokio::select! {
         biased;
         early = stream.reader.next_frame() => {
@@ -205,39 +179,7 @@ async fn send_in_time(writer: &mut MessageWriter, message: Message) -> ApiResult
     timeout(STALL_TIMEOUT, writer.send(&message)).await.map_err(|_| ApiError::Deadline)
 }
 
-impl ArchiveRequest {
-    async fn local(
-        State(context): State<Arc<Context>>,
-        Path(volume): Path<String>,
-        head: http::request::Parts,
-    ) -> ApiResult<Self> {
-        // These routes act as the local admin, so they refuse a request on behalf of another
-        // client.
-        if head.extensions.get::<ForwardedMarker>().is_some()
-            || head.headers.contains_key(headers::SUBJECT)
-        {
-            return Err(ApiError::PageNotFound);
-        }
-
-        let caller = Caller::from_header(
-            head.headers
-                .get(headers::CALLER)
-                .and_then(|value| value.to_str().ok())
-                .unwrap_or_default(),
-        );
-        let state = serve::current_state(&context).await?;
-        let view = View { principal: Principal::of(&state, Subject::Local, crate::now())?, state };
-
-        Ok(Self {
-            context,
-            view,
-            subject: Subject::Local,
-            caller,
-            volume,
-            query: Query::parse(head.uri.query().unwrap_or_default()),
-        })
-    }
-
+impl TransferRequest<'_> {
     /// Returns the requested node, or else the only one with the volume. A kept copy does not
     /// count.
     async fn locate(&self) -> ApiResult<Option<NodeId>> {
@@ -288,13 +230,13 @@ impl ArchiveRequest {
 
     /// Stores the audit record before the node gets the request. Also returns whether a container
     /// runs with the volume.
-    async fn begin(&self, action: &str, request: ProvenRequest) -> ApiResult<(VolumeStream, bool)> {
-        let record = audit::new_record(&self.view.state, self.subject, &self.caller, action);
+    async fn begin(&self, request: ProvenRequest) -> ApiResult<(VolumeStream, bool)> {
+        let record = audit::new_record(&self.view.state, self.subject, &self.caller, self.action);
         let detail = format!("on node {}", self.view.state.hostname(request.node()));
-        serve::record(&self.context, AuditRecord { object: self.volume.clone(), detail, ..record })
+        serve::record(self.context, AuditRecord { object: self.volume.clone(), detail, ..record })
             .await?;
 
-        let mut stream = VolumeStream::open(streams(&self.context)?, request).await?;
+        let mut stream = VolumeStream::open(streams(self.context)?, request).await?;
         let Message::Accepted { is_in_use } = stream.reader.receive().await? else {
             return Err(VolumeError::unexpected_message().into());
         };

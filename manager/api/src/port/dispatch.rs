@@ -10,8 +10,9 @@ use super::{
     routes::{self, Route},
 };
 use crate::{
-    endpoints::{self, INTERNAL_PATHS},
+    endpoints::{self, Endpoint, Handler, INTERNAL_PATHS, TransferHandler},
     serve::{current_state, record_in_background, record_refusal, serve_as},
+    volume_archives::TransferRequest,
 };
 use axum::{body::Body, response::Response};
 use http::{Method, Request, StatusCode, header};
@@ -21,6 +22,7 @@ use swarm_access::{Denial, Principal, View};
 use swarm_admission::{ApiError, audit, status::ApiResult};
 use swarm_engine_api::{Query, decode_path};
 use swarm_protocol::Subject;
+use swarm_state::State;
 use swarm_types::{
     ApiVersion,
     access::{AuditRecord, Right},
@@ -75,17 +77,20 @@ pub(super) async fn dispatch(
     let mut response = if let Some((route, target)) = route {
         let result =
             Box::pin(serve_route(port, &client, route, (version, target), request, &open)).await;
-        if let Some(error) = result.as_ref().err().filter(|error| is_refusal(route, error)) {
-            let record = audit::refused(describe(port, &client, route.action, target), error);
-            record_refusal(&port.context, record).await;
-        }
-        result?
+        record_if_refused(port, &client, route.action, route.right, target, result).await?
     } else if !INTERNAL_PATHS.contains(&path)
-        && endpoints::find(&method, request.uri().path()).is_ok()
+        && let Ok((endpoint, target, _)) = endpoints::find(&method, request.uri().path())
     {
-        let warning =
-            Box::pin(pin_update(&port.context, client.subject, path, &mut request)).await?;
-        add_warning(serve_endpoint(port, &client, request, &open).await, warning).await?
+        if let Handler::Transfer(handle) = endpoint.handler {
+            let transfer = serve_transfer(port, &client, endpoint, handle, &target, request, &open);
+            let result = Box::pin(transfer).await;
+            record_if_refused(port, &client, endpoint.action, endpoint.right, &target, result)
+                .await?
+        } else {
+            let warning =
+                Box::pin(pin_update(&port.context, client.subject, path, &mut request)).await?;
+            add_warning(serve_endpoint(port, &client, request, &open).await, warning).await?
+        }
     } else {
         return refuse("; an admin of the host can use its local socket, or a context with ssh://")
             .await;
@@ -131,13 +136,11 @@ async fn serve_route(
     let state =
         if route.is_linearizable { current_state(&context).await? } else { context.store.state() };
 
-    let principal = Principal::of(&state, client.subject, crate::now())?;
-    principal.require(route.right)?;
-    port.watchdog.watch(open, client.subject, principal.clone());
+    let view = authorize_and_watch(port, client, route.right, state, open)?;
 
     let request = PortRequest {
         context,
-        view: View { state, principal },
+        view,
         subject: client.subject,
         limits: Arc::clone(&port.limits),
         caller: client.caller.clone(),
@@ -152,10 +155,64 @@ async fn serve_route(
     open.until_revoked((route.handler)(request)).await?
 }
 
-/// An exec in another stack gets status 404.
-fn is_refusal(route: &Route, error: &ApiError) -> bool {
-    matches!(error, ApiError::Unauthenticated(_) | ApiError::Denied(_))
-        || (route.right == Right::Exec && error.status() == StatusCode::NOT_FOUND)
+async fn serve_transfer(
+    port: &Port,
+    client: &Client,
+    endpoint: &Endpoint,
+    handle: TransferHandler,
+    volume: &str,
+    http: Request<Body>,
+    open: &OpenRequest,
+) -> ApiResult {
+    let state = current_state(&port.context).await?;
+    let view = authorize_and_watch(port, client, endpoint.right, state, open)?;
+
+    let request = TransferRequest {
+        context: &port.context,
+        action: endpoint.action,
+        view,
+        subject: client.subject,
+        caller: client.caller.clone(),
+        volume: volume.to_owned(),
+        query: Query::parse(http.uri().query().unwrap_or_default()),
+    };
+    open.until_revoked(handle(request, http.into_body())).await?
+}
+
+/// From now on, a change of the client's rights revokes `open`.
+fn authorize_and_watch(
+    port: &Port,
+    client: &Client,
+    right: Right,
+    state: State,
+    open: &OpenRequest,
+) -> ApiResult<View> {
+    let principal = Principal::of(&state, client.subject, crate::now())?;
+    principal.require(right)?;
+
+    port.watchdog.watch(open, client.subject, principal.clone());
+    Ok(View { state, principal })
+}
+
+async fn record_if_refused(
+    port: &Port,
+    client: &Client,
+    action: &str,
+    right: Right,
+    target: &str,
+    result: ApiResult,
+) -> ApiResult {
+    let Err(error) = result else { return result };
+
+    let is_denied = matches!(error, ApiError::Unauthenticated(_) | ApiError::Denied(_));
+    // An exec in another stack gets status 404.
+    let is_hidden = right == Right::Exec && error.status() == StatusCode::NOT_FOUND;
+    if is_denied || is_hidden {
+        let record = audit::refused(describe(port, client, action, target), &error);
+        record_refusal(&port.context, record).await;
+    }
+
+    Err(error)
 }
 
 fn describe(port: &Port, client: &Client, action: &str, object: &str) -> AuditRecord {

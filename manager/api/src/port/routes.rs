@@ -8,10 +8,7 @@ use super::{
     request::PortRequest,
     system, watch,
 };
-use crate::{
-    endpoints::declare_endpoints,
-    volume_archives::{EXPORT_PATH, IMPORT_PATH},
-};
+use crate::endpoints::declare_endpoints;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
 use swarm_admission::status::ApiResult;
@@ -62,16 +59,6 @@ declare_endpoints! {
     /// - `images`: The tags of the image, with commas and without a registry.
     route("POST", "/swarm/build", "image.build", Right::Cluster, |call| build::build_image(call).boxed())
         => build_image(Binary) -> 200 Lines<BuildEvent>;
-    /// Read a volume as a tar archive. A failure breaks the response before the end of the archive.
-    /// The header `Swarm-Volume-In-Use` says whether a container runs with the volume.
-    /// - `node`: The default is the only node with the volume.
-    route("POST", EXPORT_PATH, "volume.export", Right::Cluster, |call| volumes::export(call).boxed()) => export_volume() -> 200 Tar;
-    /// Fill a new or empty volume from a tar archive. The volume gets all files or none. The
-    /// cluster records its node.
-    /// - `node`: The default is the only node with the volume or else this manager.
-    /// - `labels`: A JSON object.
-    route("POST", IMPORT_PATH, "volume.import", Right::Cluster, |call| volumes::import(call).boxed())
-        => import_volume(Tar) -> 200 ImportedVolume;
     route("GET", "/volumes", "volume.list", Right::Read, |call| volumes::list(call).boxed());
     route("POST", "/auth", "registry.login", Right::Deploy, |call| distribution::login(call).boxed());
     route("GET", "/distribution/{name}/json", "image.resolve", Right::Deploy, |call| distribution::inspect(call).boxed());

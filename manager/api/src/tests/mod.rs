@@ -323,3 +323,19 @@ async fn requests_fail_until_the_cluster_exists() {
     let (status, _) = world.post("/services/create", &spec("web")).await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
 }
+
+#[tokio::test]
+async fn the_private_socket_serves_a_transfer_only_to_the_local_admin() {
+    let world = World::new();
+    for action in ["export", "import"] {
+        let post = || Request::post(format!("/swarm/volumes/db/{action}?node=m1"));
+        let forwarded = post().extension(crate::ForwardedMarker);
+        let for_user = post().header(swarm_protocol::headers::SUBJECT, "ann");
+
+        // This world has no streams to nodes, so the handler responds with 503.
+        for (request, status) in [(post(), 503), (forwarded, 404), (for_user, 404)] {
+            let response = world.send(request.body(Body::empty()).unwrap()).await;
+            assert_eq!(response.status().as_u16(), status, "{action}");
+        }
+    }
+}
