@@ -9,6 +9,16 @@
 //!
 //! A module has the name of its command, so `swarm backup` is in `backup/`. The other layers name
 //! a subject in the plural.
+//!
+//! Invariants:
+//! - The CLI changes the cluster only through the API, so every client can do what it does.
+//! - The cluster never holds the root login that `host` and `adopt` need.
+//!
+//! # Where to look
+//!
+//! - `wording.rs` adapts the API's errors, which keep Docker's texts.
+//! - `host/`, `adopt/` and `node/drain.rs` have the procedures that run in the client and stop with
+//!   it: `host add`, `host upgrade`, `host reboot`, `adopt` and `node drain --move-volumes`.
 
 #![cfg_attr(
     test,

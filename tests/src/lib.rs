@@ -1,5 +1,8 @@
 //! Shared assertions and helpers of the cluster tests.
 //!
+//! For example, `tests/cluster/faults/failover/kills.rs` starts real managers, and repeatedly kills
+//! the leader's processes while a client writes.
+//!
 //! The tests are [scenarios](scenario::Scenario) in `cluster/`, one file per topic. They are
 //! black-box tests: they see only what a user, a Docker client, openssl or dockerd sees.
 

@@ -35,6 +35,25 @@
 //!   task, so connections survive.
 //! - The proxies reach a task on its own network, so a route needs no shared network and turning
 //!   the proxy on restarts no task.
+//! - The chain that drops forwarded packets outlasts the agent, so no crash, leave or removal turns
+//!   the host into a router.
+//! - An encrypted network has no route outside the WireGuard tunnel, so a failure drops packets
+//!   instead of exposing them.
+//!
+//! # Where to look
+//!
+//! - `devices/` holds links and routes, and `netfilter/` balances VIPs and published ports.
+//! - `netfilter/isolation.rs` keeps containers from the VXLAN port, and `netfilter/task_filter.rs`
+//!   keeps restricted tasks from the hosts. The tests read the table of allowed connections from
+//!   `docs/concepts/networking.md`.
+//! - `netfilter/firewall.rs` lets the mesh pass iptables and firewalld.
+//!   `netfilter/lost_masquerade.rs` replaces dockerd's rules after a flush.
+//! - `port_reservation.rs` keeps a published port for its first holder on this host, also while the
+//!   agent restarts. The node's status reports a conflict.
+//! - `reachability/` probes the nodes in use, and removes the backends on those that fail.
+//!   `agent/src/network/avoidance.rs` does so for DNS and the proxy.
+//! - `forwarding/` alone turns the host's IP forwarding on. Its `decision.rs` is the table of which
+//!   program drops what the host does not need.
 
 mod compare;
 mod dataplane;

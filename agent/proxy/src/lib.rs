@@ -20,6 +20,14 @@
 //!   of that stack.
 //! - In a handover the old process accepts until the new one is ready, so a successor that fails
 //!   changes nothing.
+//! - Rules and middlewares pay a `WorkMeter` before they work, so one stack cannot stall another.
+//!
+//! # Where to look
+//!
+//! - `process/` receives a `ProxyConfig` from the agent on the control socket. The proxy knows
+//!   nothing else of the cluster.
+//! - hyper serves HTTP/1.1. `server/http2/` uses h2 directly, for status 100 and for windows that
+//!   grow within the limits of `admission.rs`.
 
 mod access_log;
 mod admission;

@@ -1,4 +1,7 @@
 //! The `swarm-proxy` binary: parses the flags and runs the proxy.
+//!
+//! For example, the operator turns the proxy on. The agent then starts this program, and sends it
+//! the routes over its control socket.
 
 #![deny(
     clippy::print_stderr,

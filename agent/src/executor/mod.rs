@@ -7,9 +7,9 @@
 //!   task.
 //! - Only containers with this node's or this agent's label are listed, so several agents can share
 //!   one engine.
-//! - The engine hangs only if it neither answers a ping nor works (`backend/patience.rs`), because
-//!   a repetition adds load. The limit on starts (`executor/throttle.rs`) holds while the engine is
-//!   busy. The managers choose which tasks start first (`start_priority.rs`).
+//! - The engine hangs only if it neither answers a ping nor works (`agent/engine/src/patience.rs`),
+//!   because a repetition adds load. The limit on starts (`executor/throttle.rs`) holds while the
+//!   engine is busy. The managers choose which tasks start first (`start_priority.rs`).
 //! - The assignment says whether a task is restricted (`executor/docker/restricted/`), because an
 //!   image can bring any label.
 //! - A restricted container starts only after the packet filter covers it, so it has no moment

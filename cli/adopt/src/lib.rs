@@ -23,6 +23,11 @@
 //!   anonymous volumes.
 //!
 //! The crate has no clock, randomness or I/O.
+//!
+//! # Where to look
+//!
+//! `transfer/steps.rs` orders the move of one group. `cli/src/adopt` reads the inventory, runs the
+//! steps and keeps the journal of the adoption.
 
 mod inventory;
 mod plan;

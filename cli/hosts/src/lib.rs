@@ -14,6 +14,12 @@
 //!   problems.
 //! - A reboot stores the boot id and the earlier availability in the write that drains the node, so
 //!   any client can finish it.
+//!
+//! # Where to look
+//!
+//! - `host.rs` reaches a host as root, locally or through `ssh`.
+//! - `checks.rs` checks the host, and `scripts/` installs Swarm.
+//! - `maintenance/` decides the order of upgrades, reboots and removals.
 
 mod addresses;
 mod archive;

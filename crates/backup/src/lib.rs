@@ -19,6 +19,15 @@
 //!   (`server/append.rs`).
 //! - Each blob that is read is compared with its ID (`repository/pack.rs`).
 //! - Each reader of a node's or the target's bytes has a size limit. `docs/security.md` lists them.
+//! - Each of these readers also has a fuzz target.
+//! - No process holds the parsed entries of a whole directory, which may be a million.
+//! - A hole is never read or hashed (`repository/zeros.rs`), because a task creates terabytes of
+//!   them in an instant.
+//!
+//! # Where to look
+//!
+//! The server reaches the target through `repository/` and `store/`. The daemons use
+//! `crates/backup/job`, so only this program links `rustic_core` and `object_store`.
 
 #![cfg_attr(
     test,

@@ -20,6 +20,18 @@
 //!
 //! On a manager the crate reads only the request (`upload/`). Each step that can multiply its input
 //! first pays from a budget.
+//!
+//! Invariants:
+//! - A rule that depends on the dialect asks `follows_compose` or adds to `DialectDifferences`, so
+//!   the warning misses none.
+//!
+//! # Where to look
+//!
+//! - `load/` interpolates and merges the files, and `stack/` converts the result.
+//! - `MergeRules` holds what `docker stack` and Compose merge differently.
+//!   `crates/compose/tests/differential` compares the loader with both tools.
+//! - `Dialect` is the flag `--compose`. A stack remembers it in a label of the services of its last
+//!   deployment (`is_compose_stack`).
 
 mod decode;
 mod dialect;

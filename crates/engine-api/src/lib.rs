@@ -12,6 +12,10 @@
 //!   the engine read the same request. If a body has two spellings of one key, their objects merge
 //!   and the exact spelling wins a scalar. dockerd takes the later scalar. For a body that stays
 //!   untyped, the gateway's `body.rs` lists the keys that handlers look up.
+//!
+//! # Where to look
+//!
+//! `go_json.rs` reads JSON by Go's rules. `query.rs`, `filters.rs` and `percent.rs` read the URL.
 
 mod filters;
 mod go_json;

@@ -9,6 +9,15 @@
 //!
 //! The temporary file has a fixed name ([`temp_path`]). With random names each crash would leave
 //! another file, which may hold a key that the operator has since encrypted or deleted.
+//!
+//! # Where to look
+//!
+//! - A `Directory` (`beneath/directory.rs`) is an open descriptor, and its methods take single
+//!   names.
+//! - `beneath/resolve.rs` alone turns a path into a descriptor. Its `LinkPolicy` decides which
+//!   symbolic links to follow.
+//! - `clippy-for-users.toml` forbids the calls that take a path in the agent, `swarm-backup`, the
+//!   CLI and `crates/volumes`. Each exception says why no other party can write there.
 
 pub mod beneath;
 mod record;

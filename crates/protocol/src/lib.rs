@@ -13,6 +13,11 @@
 //!
 //! This crate has no I/O and no clock. `swarm-rpc` is the client, and `manager/src/server/mod.rs`
 //! is the server.
+//!
+//! # Where to look
+//!
+//! `questions.rs` has the questions to nodes, `volumes/` the messages of a volume stream, and
+//! `error.rs` the error codes.
 
 pub mod ca;
 pub mod call;

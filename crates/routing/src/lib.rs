@@ -22,6 +22,16 @@
 //!   readings have that route.
 //!
 //! The crate has no I/O, no clock and no randomness.
+//!
+//! # Where to look
+//!
+//! - `labels/` reads both `swarm.route` and Traefik's labels.
+//! - `table_budget/` has the sizes and the limits. `compile/allocation.rs` charges each router to
+//!   its stack before a route is built.
+//! - The proxy's settings add the entry points (`compile/entry_points.rs`) and middlewares without
+//!   a service. `cli/src/route/import` derives them from Traefik's files, and
+//!   `manager/api/src/routes/import.rs` stores them with the certificates in one batch.
+//! - `route_encoding.rs` keeps a route readable for the nodes of the last release.
 
 mod go_syntax;
 mod meter;

@@ -16,6 +16,18 @@
 //!   always be replicated.
 //!
 //! The crate has no clock, randomness or I/O, and does not know how the state is stored or planned.
+//!
+//! # Where to look
+//!
+//! - `extensions/` parses our own `swarm.*` labels into `Extensions`.
+//! - `extensions/claims.rs` alone decides which mounts hold data.
+//! - `extensions/bound_ports.rs` keeps a port with an address out of the endpoint spec, so a reader
+//!   that ignores the address opens nothing.
+//! - `status_text.rs` alone interprets the error of a task, and our other texts that are formats.
+//!   `TaskCause` has what Docker's error omits.
+//! - `framing.rs` reads and writes frames with a length.
+//! - `ReadLimit` bounds what the parser of a library buffers. The programs also share `ApiVersion`,
+//!   `Backoff` and `error_chain`.
 
 mod api_version;
 mod backoff;

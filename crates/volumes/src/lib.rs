@@ -19,6 +19,15 @@
 //!   (`node/receipt.rs`).
 //! - A pass skips a file only if it had no writer and an old change time when it was read, because
 //!   times do not reveal every write.
+//! - A container is in the journal (`node/backups/freeze_journal.rs`) before a backup pauses it, so
+//!   the freeze ends after any crash. The agent ignores the health checks that overlap it
+//!   (`agent/src/executor/docker/frozen_health.rs`).
+//!
+//! # Where to look
+//!
+//! - `node/project_survey.rs` reports which paths and volumes of a Compose project a node has.
+//! - `node/backups/frozen/` is the copy that a backup reads. `node/backups/` makes it in a process
+//!   of its own, runs dump commands, and installs restores.
 
 #![cfg_attr(
     test,

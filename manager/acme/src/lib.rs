@@ -6,6 +6,10 @@
 //!
 //! [`settings`], [`limits`] and [`schedule`] decide without I/O, and the others act. The crate
 //! knows names and certificates, but no services and no routes.
+//!
+//! # Where to look
+//!
+//! `dns/` reaches the provider of a zone through the crate `manager/acme/dns-providers`.
 
 pub mod limits;
 pub mod schedule;

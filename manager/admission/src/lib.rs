@@ -10,6 +10,11 @@
 //! program: a login with the engine ([`registries`]), and a new root with an external CA ([`ca`]).
 //! The rules for objects that no stack contains, such as nodes and users, lie beside their
 //! handlers.
+//!
+//! # Where to look
+//!
+//! `services/` completes and checks the spec of a service. `stacks/step.rs` admits the due steps of
+//! a deployment.
 
 // The pipeline of a write.
 pub mod audit;

@@ -19,6 +19,12 @@
 //!
 //! The agent's gateway serves host-local endpoints such as `/swarm/init` and `/info`. The planner
 //! decides where tasks run.
+//!
+//! # Where to look
+//!
+//! - Each subject, such as `nodes/`, has one folder with its handlers.
+//! - `port/` is the TLS port for users, with the containers of tasks and the web UI.
+//! - `summaries/` serves the results of `manager/core/summary`.
 
 // The pipeline of a request.
 mod context;

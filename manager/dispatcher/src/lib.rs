@@ -18,6 +18,18 @@
 //! - A new leader gives every node time to reconnect before it marks the node as down.
 //! - A worker receives only the names and the layers of its own images, and its claims displace no
 //!   other node's (`leader/node_claims.rs`), because a worker may be compromised.
+//! - A new epoch exceeds every epoch that a node has proved, so a wrong clock cannot defeat a
+//!   restore.
+//!
+//! # Where to look
+//!
+//! - `session/assignments.rs` sends the difference between the state and what the session has sent.
+//!   An assignment that the agent cannot receive waits, and the node's status says so.
+//! - `session/wake_ups.rs` merges the wake-ups while the planner changes thousands of tasks.
+//! - `claim_table.rs` lists the claimed data of each node.
+//! - `networks/` builds the network tables and that of the proxies (`proxy_table.rs`).
+//! - `leader/` commits reports and the liveness of nodes.
+//! - `epoch_choice.rs` chooses an epoch that the nodes accept.
 
 mod claim_table;
 mod draining;

@@ -7,6 +7,11 @@
 //!
 //! To let a controller report something new, add a field to [`LeaderStatus`], and pass only that
 //! field to the controller.
+//!
+//! # Where to look
+//!
+//! - `problem_survey.rs` finds the problems for the doctor, the web UI and the metrics.
+//! - `alerts/missing_leader.rs` runs on every manager, because no controller runs without a quorum.
 
 pub mod alerts;
 mod autoscale_statuses;

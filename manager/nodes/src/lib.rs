@@ -7,6 +7,11 @@
 //! access.
 //!
 //! All of them reach a session through [`relay`], which also asks many nodes one question.
+//!
+//! # Where to look
+//!
+//! - `streams/images/rules.rs` decides which node may choose, learn of and fetch an image.
+//! - `registries.rs` runs credential helpers.
 
 pub mod events;
 pub mod logs;

@@ -14,6 +14,21 @@
 //! - The messages have the encoding of openraft 0.9, which release 0.1.0 uses.
 //! - Raft ids are never reused. A node gets a new one each time it becomes a manager.
 //! - A member is its Raft id and its certificate, so its address may change at any time.
+//!
+//! # Where to look
+//!
+//! - `replication/proposer.rs` compresses a large entry. Under many concurrent writes it waits up
+//!   to 40 ms for more batches.
+//! - `replication/pipeline.rs` sends an entry without waiting for the previous one, from a round
+//!   trip of 50 ms on.
+//! - The election timer, the lease (`election/`, `leadership.rs`) and the read index
+//!   (`store_backend.rs`) replace those of openraft, because our timeouts grow with the round trip.
+//! - `election/clock_check.rs` compares the wall clocks of the managers.
+//! - `state_machine.rs` applies the entries, and `snapshot/` compacts the log and sends snapshots.
+//! - `membership/removed_member.rs` detects a removal that this manager missed, and
+//!   `membership/announce.rs` reports a new address.
+//! - `disk_space.rs` rejects additions when the disk is nearly full, and removals only when the
+//!   log's reserve is used up.
 
 pub mod disk_space;
 mod election;

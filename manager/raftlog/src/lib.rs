@@ -37,12 +37,19 @@
 //!   freed space at once.
 //! - The log is purged only up to the newest snapshot file, so a restart always finds the whole
 //!   state.
+//! - A vote never completes before an earlier append, because openraft then acknowledges that
+//!   append too.
 //!
 //! The crate never repairs a log. The manager calls [`set_aside`] or [`wipe`] on a damaged log and
 //! rejoins *as a new member*, because a member that lost its vote could vote twice.
 //!
 //! sled reports damaged pages by panicking. This crate catches those panics, which requires
 //! `panic = "unwind"` (the default).
+//!
+//! # Where to look
+//!
+//! `sled_backend/value_log.rs` appends each entry of 16 KiB or more to a plain file, because sled
+//! rewrites each value about three times.
 
 mod backend;
 mod codec;

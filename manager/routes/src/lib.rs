@@ -15,6 +15,10 @@
 //!   restarts and elections.
 //! - The CA for routes is apart from that of the nodes, so no route can name the identity of a
 //!   node.
+//!
+//! # Where to look
+//!
+//! `plan.rs` decides about the certificates, and `status.rs` explains why a route fails.
 
 mod compile;
 mod secret_budget;

@@ -9,6 +9,15 @@
 //! ([`call`], [`authorization`], [`connection_limits`]), and run work ([`loops`], [`blocking`]).
 //!
 //! Invariant: the crate knows the state, and neither openraft nor the planner.
+//!
+//! # Where to look
+//!
+//! - `version_gate.rs` decides whether the releases of the managers allow a new kind, a new label
+//!   or a join. For a batch that needs more than `Cluster::min_release`, the leader queries
+//!   `MemberStatus::version` of all voters and learners.
+//! - `peer/latency.rs` lets the timeouts between managers grow with the round trip to the nearest
+//!   majority.
+//! - `outbound_tls.rs` is the TLS client for registries, webhooks and ACME.
 
 pub mod authorization;
 pub mod blocking;

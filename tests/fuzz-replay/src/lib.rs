@@ -1,5 +1,8 @@
 //! Runs each target of `fuzz/` on its seeds, as a plain test.
 //!
+//! For example, a change makes the Compose loader panic on a file of `fuzz/seeds/`. The test of
+//! that target then fails in `make test`.
+//!
 //! `fuzz/` is a workspace of its own, which CI does not build. A renamed function would break a
 //! target until the next `make fuzz`. This crate compiles the same files with a stand-in for
 //! libFuzzer's macro, so `make check` and `make test` notice that.

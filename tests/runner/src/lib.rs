@@ -1,8 +1,15 @@
 //! Runs the scenarios and the tests of all crates, each in its own process. `scripts/test.sh`
 //! builds them and starts this runner.
 //!
+//! For example, `make unit ONLY=drain REPEAT=20` selects the tests with `drain` in their names, and
+//! runs each 20 times.
+//!
 //! A run passes only if it has run something, and nothing has failed or was skipped. It needs no
 //! tool besides Cargo, so a fresh machine runs the same tests as that of a developer.
+//!
+//! # Where to look
+//!
+//! `size.rs` decides which target of `make` runs each test.
 
 mod crate_tests;
 mod results;

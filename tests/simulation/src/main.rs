@@ -1,6 +1,9 @@
 //! A deterministic simulation of managers, agents and clients on one thread with virtual time. One
 //! seed defines one *world*.
 //!
+//! For example, a world cuts the leader off from the other managers while a client writes. If the
+//! new leader lacks an acknowledged write, the world fails, and its seed repeats that run exactly.
+//!
 //! The network, disks, engine, clock and random bytes are simulated; everything else is production
 //! code. A world first injects faults while an operator promotes and demotes nodes, and checks the
 //! invariants at every step. It then heals, and the cluster must converge. Finally the clients'

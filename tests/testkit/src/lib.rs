@@ -1,5 +1,8 @@
 //! Creates test hosts on one machine, and Swarm clusters on them.
 //!
+//! For example, `Cluster::formed(3, 1)` returns a swarm of three managers and one worker, on four
+//! hosts that run real containers.
+//!
 //! A [`Testbed`] is a group of hosts on a common switch. Each host has its own network, PID, mount
 //! and UTS namespaces, its own `/run` and its own dockerd. A [`Cluster`] adds one agent to each
 //! host.

@@ -1,6 +1,9 @@
 //! Checks rules of the repository that the compiler does not know. `cargo run -p xtask` runs all
 //! checks, `… -- cycles` runs one.
 //!
+//! For example, a change makes the agent depend on `manager/core/state`. That compiles, but
+//! `arrows.rs` reports it, because the crate lies in the folder of another program.
+//!
 //! The checks only read. The tests of this crate run them too, so `make test` fails on a violation.
 
 mod arrows;

@@ -19,8 +19,26 @@
 //!   grants, because they share namespaces.
 //! - The manager enters or pauses a task, and reads or writes a mount, only with one of the
 //!   [`proofs`].
+//! - No other module can create a proof. `NodeStreams::enter_task` and
+//!   `manager/nodes/src/streams/volumes/requests.rs` demand one. A proof judges names, and
+//!   `crates/volumes/src/node/scope.rs` checks on the node what they stand for.
+//! - A deployer's spec, secret or config keeps its author, and each later use passes `user_data/`,
+//!   so neither an admin nor the leader lends it rights. Writes reach that check through
+//!   `manager/admission/src/stack_policy.rs`, and the planner through `SpecAdmission`.
 //!
 //! The crate has no clock, randomness or I/O.
+//!
+//! # Where to look
+//!
+//! - `principal.rs` looks up the rights of a client, and `view.rs` hides other stacks.
+//! - `admission/` checks and completes the specs of deployers, and `quota.rs` counts.
+//! - A stack with a deployer is *restricted*, and the nodes and the routes then isolate it.
+//!   `admission/restriction.rs` finds what that would break.
+//! - `registries.rs` chooses the login for a pull or a look-up.
+//! - `stack_budget/` charges a stack for the copies of its specs before they exist. A new copy per
+//!   task, target or network needs a term in its `cost.rs`.
+//! - `names.rs` decides which stack owns a name.
+//! - `credentials.rs` records the issuers of a credential, and suspends all after a recovery.
 
 mod client_group;
 mod credentials;

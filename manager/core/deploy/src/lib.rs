@@ -13,8 +13,20 @@
 //!   changes no other service.
 //! - A plan and a revision name the versions of secrets, and hold neither their data nor a digest.
 //! - The change of another client fails a deployment, because the next step would undo that change.
+//! - The batch that fails or rolls back a deployment cancels its waiting migrations
+//!   (`deployment/jobs.rs`), so none starts later.
 //!
-//! The crate has no clock, randomness or I/O. The manager's API admits and writes the services.
+//! The crate has no clock, randomness or I/O. It writes through a `StackWriter`, which
+//! `manager/admission` implements.
+//!
+//! # Where to look
+//!
+//! - `order.rs` orders the services, and `history/` keeps the revisions.
+//! - `deployment/` decides the due steps and the verdict.
+//! - `deployment/obstacles.rs` tells each waiting command of the CLI about dead slots, stopped
+//!   dependencies and rejected rotations.
+//! - `project/` decides from a survey of the nodes what the mounts of a Compose project become. It
+//!   runs before admission.
 
 mod deployment;
 mod diff;

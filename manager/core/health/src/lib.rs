@@ -11,8 +11,19 @@
 //! - A normal start, update or drain is no problem.
 //! - A task in a crash loop stays a problem until it has outlived its predecessor, so the list does
 //!   not flicker.
+//! - The delivery of an alert is confirmed after its success, so an election repeats a message at
+//!   worst. A failed write delays no message.
 //!
 //! The crate has no clock, randomness or I/O.
+//!
+//! # Where to look
+//!
+//! - `tally.rs` rates the services, and `reasons.rs` explains a task.
+//! - `clean_exit.rs` decides whether an exit with 0 is a fault, also for deployments and the CLI.
+//! - `alerts/` decides which problems each channel receives, and when.
+//! - `backups/` rates each source once, for `swarm backup ls`, the web UI, the metrics and the
+//!   problems.
+//! - `manager/monitoring/src/problem_survey.rs` gathers the input of the rules.
 
 mod reference;
 mod usage;

@@ -16,9 +16,53 @@
 //! - Planning is idempotent. A batch that failed is planned again. After it applies, the plan is
 //!   empty until the state changes or a timer expires.
 //! - The planner never overcommits a node and never assigns a host port twice.
+//! - All causes together stop no more slots than the parallelism allows, so the service keeps its
+//!   capacity. With parallelism 1, a drain waits while an update has one slot down.
+//! - The date of a snapshot only advances, and a repository is marked before a backup writes to it,
+//!   so a stack can neither erase its history nor hide bytes from its share.
+//! - One batch places a task, its sidecars and the records of its data, including what it leaves
+//!   behind, so no election separates them.
 //!
 //! The planner has no clock, randomness or I/O: time and ids are arguments. The dispatcher decides
 //! whether a node is down.
+//!
+//! # Where to look
+//!
+//! Each module decides one question.
+//!
+//! - `orchestrator/`: which tasks a service has; `scaling.rs` counts the slots, and `slot.rs`
+//!   reconciles one.
+//! - `orchestrator/causes/`: which slots want a replacement: for a drain, an update, an affinity, a
+//!   rebalance, a move, or because their task has ended.
+//! - `orchestrator/replacement/`: when a replacement begins (`parallelism_budget.rs`), and how it
+//!   passes its phases (`phase.rs`).
+//! - `orchestrator/update/`: when an update starts, completes, pauses or rolls back.
+//! - `allocator/`: subnets, addresses, VIPs and ingress ports; `accounting/quarantine.rs` makes the
+//!   addresses of a removed node's tasks the last choice for a day.
+//! - `scheduler/`: the node of each task, and of a container of the cluster socket
+//!   (`standalone.rs`).
+//! - `canary/`: when an update starts with a canary, and the automatic verdict;
+//!   `orchestrator/update/canary.rs` runs its tasks.
+//! - `payloads/`: which version of a secret or config a service gets, and which versions are
+//!   deleted.
+//! - `rotations.rs`, `rollbacks.rs`: which versions of a secret are revoked, and which ones a
+//!   rollback restores.
+//! - `revisions.rs`: whether a change of a service is a revision.
+//! - `volumes/`: the home of local data, its writers, and what the nodes must protect.
+//!   `missing_data.rs` holds the tasks of a restored cluster until their data is back.
+//! - `volume_moves/`: the phases of a move, and of a restore, which is a move from a backup.
+//!   `recovery.rs` places the data of a restored cluster.
+//! - `backups/`: which data gets a backup, when a run starts, its steps, and which snapshots stay.
+//!   `pauses.rs` decides whose labels count for shared data. `turns.rs` shares the leader and the
+//!   nodes between stacks, and `bounds.rs` limits the time of each step, move and restore.
+//!   `expiry.rs` dates each snapshot, `pace.rs` bounds their number, and `share.rs` the bytes of a
+//!   stack.
+//! - `cron/`: when a run of a job starts. `orchestrator/scheduled_job.rs` runs and judges its
+//!   tasks.
+//! - `autoscale/`: the count of a service, from samples that never enter the log.
+//! - `sidecars/`: the tasks beside those of a primary; each task of the primary is one slot of its
+//!   sidecar. `serving.rs` takes it out of service for the sidecar's update.
+//! - `rebalance/`: the moves that improve the spread.
 
 // A pass and its stages.
 pub mod allocator;

@@ -21,8 +21,19 @@
 //!   erase those of another.
 //! - An address or an ingress port has one holder (`claims.rs`). The manager rejects a second
 //!   service on a published port.
+//! - Task states only advance, so a late report cannot revive a task.
 //!
 //! The crate has no clock, randomness or I/O.
+//!
+//! # Where to look
+//!
+//! - `objects/` has the stored objects, and `apply.rs` applies a batch.
+//! - `objects/task_marks.rs` names each question about the private marks of a task, and each
+//!   change.
+//! - `rows.rs` keeps tasks, secrets and configs in the order of their creation, and `row_index.rs`
+//!   finds them by a hash.
+//! - `task_table.rs` counts the tasks per service and state.
+//! - `snapshot.rs` loads a state in two threads. This exception to purity affects no result.
 
 mod access;
 mod alerts;

@@ -8,6 +8,10 @@
 //! - Rows are built only for the requested page.
 //!
 //! The crate has no clock, randomness or I/O.
+//!
+//! # Where to look
+//!
+//! `reports/` holds what the nodes report outside Raft: an hour of usage, and their volumes.
 
 mod inputs;
 mod page;
