@@ -399,6 +399,7 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         | Object::VolumeMove(_)
         | Object::AuditRecord(_) => "",
     };
+
     (name, object.stack())
 }
 

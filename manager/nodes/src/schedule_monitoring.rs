@@ -40,12 +40,15 @@ pub(crate) fn schedule_events(old: &Service, new: &Service) -> Vec<ScheduleEvent
 }
 
 fn describe_run(run: &Run) -> Vec<(String, String)> {
+    let skipped = if run.skipped > 0 { Some(run.skipped.to_string()) } else { None };
+    let message = if run.message.is_empty() { None } else { Some(run.message.clone()) };
+
     let attributes = [
         ("run", run.number.map(|number| number.to_string())),
         ("state", Some(run.state.to_string())),
         ("scheduled", run.scheduled_at.map(|at| at.to_string())),
-        ("skipped", (run.skipped > 0).then(|| run.skipped.to_string())),
-        ("message", (!run.message.is_empty()).then(|| run.message.clone())),
+        ("skipped", skipped),
+        ("message", message),
     ];
     attributes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }

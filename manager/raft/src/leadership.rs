@@ -136,6 +136,7 @@ pub(crate) fn leadership_of(metrics: &Metrics, raft_id: u64) -> Leadership {
             // predecessor acknowledged.
             let caught_up =
                 metrics.last_applied.is_some_and(|l| l.leader_id.term == metrics.current_term);
+
             if metrics.state == ServerState::Leader && caught_up {
                 Leadership::Local { term: metrics.current_term }
             } else {

@@ -3,7 +3,7 @@
 use swarm_planner::specs::Constraint;
 use swarm_routing::{ManagerPorts, RouteSet, StackBoundaries};
 use swarm_state::{Event, Node, Object, State};
-use swarm_types::{Labels, NodeState, ProxySpec, ServiceId, ServiceSpec};
+use swarm_types::{Labels, NodeState, ProxySpec, ServiceId, ServiceSpec, access::Grants};
 
 /// Tells by its labels whether messages may name an object.
 pub(crate) type Visibility<'a> = &'a dyn Fn(&Labels) -> bool;
@@ -53,11 +53,14 @@ pub fn web_ui(state: &State) -> Option<(String, ManagerPorts)> {
 
 /// Ignores a policy that a write under a quota has only renewed.
 pub fn changes_restriction(event: &Event) -> bool {
-    let [old, new] = [&event.old, &event.new].map(|object| match object {
+    restricted_grants(event.old.as_ref()) != restricted_grants(event.new.as_ref())
+}
+
+fn restricted_grants(object: Option<&Object>) -> Option<&Grants> {
+    match object {
         Some(Object::StackPolicy(policy)) if policy.restricted => Some(&policy.grants),
         _ => None,
-    });
-    old != new
+    }
 }
 
 /// Whether the node should run a proxy. A drained node does, because DNS still points to it.

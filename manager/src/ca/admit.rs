@@ -117,6 +117,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         status: NodeStatus { state: NodeState::Unknown, ..NodeStatus::default() },
         manager_status: None,
     };
+
     Node {
         api,
         role,

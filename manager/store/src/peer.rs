@@ -252,10 +252,12 @@ impl ConnectionPool {
         let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
         *request.uri_mut() =
             format!("https://{addr}{path}").parse::<Uri>().map_err(|e| RpcError::codec(addr, e))?;
+
         let mut is_retry = false;
         loop {
             let connection = self.connection(addr).await?;
             let mut sender = connection.sender();
+
             // A request that is queued while the connection closes stays in hyper's queue as long
             // as a sender exists, and the pool keeps one. This happens when the peer rejects our
             // certificate, which a TLS client learns only after its handshake.
@@ -270,6 +272,7 @@ impl ConnectionPool {
                 Ok(response) => return Ok(response.map(Body::new)),
                 Err(error) => error,
             };
+
             // hyper returns the request only if it was never sent, for example after a restart of
             // the peer.
             match error.take_message() {

@@ -330,13 +330,16 @@ impl Store {
     /// before it meets an unknown kind.
     async fn raise_min_release(&self, requirement: &Requirement) -> Result<(), ProposeError> {
         let _guard = self.lock_membership().await;
+
         let query = async |peer: Peer| (peer.raft_id, self.log.member_version(&peer).await);
         let mut versions: BTreeMap<_, _> =
             join_all(self.peers().into_iter().map(query)).await.into_iter().collect();
+
         let state = self.state();
         if state.min_release() >= requirement.release {
             return Ok(());
         }
+
         let member = |peer: Peer| {
             let hostname = state
                 .node(peer.node_id)
@@ -351,10 +354,12 @@ impl Store {
         // queries.
         let members: Vec<_> = self.peers().into_iter().map(member).collect();
         version_gate::check_members(requirement, &members).map_err(Box::new)?;
+
         let stored = state.cluster().ok_or(ProposeError::NotLeader(None))?;
         let cluster = Cluster { min_release: Some(requirement.release), ..(**stored).clone() };
         let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
         self.log.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await?;
+
         tracing::info!(release = %requirement.release, feature = %requirement.feature, "all managers need this release from now on");
         Ok(())
     }

@@ -121,6 +121,7 @@ pub(crate) fn issue(
         CredentialKind::Token => {
             let secret = new_secret::<32>()?;
             let token = format!("{TOKEN_PREFIX}{user}-{secret}");
+
             Ok(CredentialMaterial {
                 digest: credential_digest(token.as_bytes()),
                 token,
@@ -134,6 +135,7 @@ pub(crate) fn issue(
                 now,
                 credential.expires_at.since(credential.created_at),
             )?;
+
             Ok(CredentialMaterial {
                 certificate: issued.chain,
                 key: issued.key.to_string(),

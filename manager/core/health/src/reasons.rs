@@ -265,6 +265,7 @@ fn explain_phase(state: &State, task: &Task, now: Timestamp) -> Reason {
                 TaskState::Starting => ("its start or its first health check", READ_LOG),
                 _ => ("its node", "Check the agent and the engine of the node."),
             };
+
             Reason::new(
                 format!(
                     "the task has waited more than {} seconds for {activity}",

@@ -676,6 +676,7 @@ fn handle_report(
                 replace_control(&mut status.err);
                 status.cause.iter_mut().for_each(|cause| replace_control(&mut cause.health_output));
             }
+
             outbox.report(seq, reports);
             Ok(())
         }
