@@ -97,8 +97,8 @@ pub fn describe_remote_access(state: &State, access: &AccessRecord) -> Option<Au
         access.container_name.clone()
     };
     let stack = task.and_then(|task| stack_of(state.task_owner_labels(task)?));
-    // Arguments may hold passwords.
-    let program = attribute("command").and_then(|command| command.split(' ').next());
+    // Arguments and variables may hold passwords.
+    let program = attribute("command").and_then(|command| command.split(['=', ' ']).next());
     let caller = Caller::from_header(attribute("client").unwrap_or_default());
 
     Some(AuditRecord {

@@ -135,3 +135,17 @@ async fn an_exec_from_a_local_socket_is_recorded_without_its_arguments() {
         ["(local)", "uid 0", "task.exec", "shop", "login"]
     );
 }
+
+#[tokio::test]
+async fn an_exec_from_a_local_socket_is_recorded_without_the_value_of_a_variable() {
+    let world = World::new();
+    let attributes = json!({"operation": "exec", "client": "uid 0", "command": "PASSWORD=x login"});
+    let access = json!({
+        "node": node_id(1), "container_id": "c1", "container_name": "web", "attributes": attributes,
+    });
+    let access = serde_json::from_value(access).unwrap();
+
+    let record = swarm_admission::audit::describe_remote_access(&world.store.state(), &access);
+
+    assert_eq!(record.unwrap().detail, "PASSWORD");
+}
