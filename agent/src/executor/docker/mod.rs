@@ -681,7 +681,7 @@ async fn until_removed(engine: &Engine, id: &ContainerId) {
 }
 
 #[cfg(test)]
-mod stub_dockerd;
+pub(crate) mod stub_dockerd;
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! An HTTP server with scripted responses, for the unit tests of the Docker executor.
+//! An HTTP server with scripted responses, for the unit tests that need an engine.
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -9,7 +9,7 @@ use tokio::{
 pub(super) const SILENT: u16 = 0;
 
 /// Starts the server. Returns the directory of its socket and its address.
-pub(super) fn engine(
+pub(crate) fn engine(
     mut respond: impl FnMut(&str) -> (u16, String) + Send + 'static,
 ) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().unwrap();

@@ -3,10 +3,7 @@
 //! The engine copies all mounts of the source. If the source has one of the agent, the gateway
 //! lists the others in the request instead.
 
-use crate::gateway::{
-    http::{reply::parse_success, status::ApiError},
-    task_containers::edit_inspection,
-};
+use crate::gateway::{http::status::ApiError, task_containers::edit_inspection};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use swarm_engine::Engine;
@@ -20,10 +17,15 @@ pub(super) async fn resolve_volumes_from(
     let mut has_agent_mounts = false;
     for entry in items(&config["HostConfig"]["VolumesFrom"]).filter_map(Value::as_str) {
         let (name, mode) = entry.split_once(':').unwrap_or((entry, ""));
+        // The engine accepts `/web` as a source, but redirects a path with two slashes.
+        let name = name.trim_start_matches('/');
+        if name.is_empty() {
+            // The engine reports the malformed entry.
+            return Ok(false);
+        }
+
         // The engine reports a missing container.
-        let Some(mut source) =
-            parse_success::<Value>(&engine.inspect_container(name).response().await?)
-        else {
+        let Some(mut source) = engine.inspect_container(name).json().optional().await? else {
             return Ok(false);
         };
 
@@ -104,6 +106,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::executor::docker::stub_dockerd;
 
     #[test]
     fn the_mounts_of_the_sources_become_explicit() {
@@ -121,5 +124,24 @@ mod tests {
             {"Type": "bind", "Source": "/srv", "Target": "/srv", "ReadOnly": true, "BindOptions": {"Propagation": "rslave"}},
         ]);
         assert_eq!((&host["Mounts"], &host["VolumesFrom"]), (&expected, &Value::Null));
+    }
+
+    #[tokio::test]
+    async fn a_failed_inspection_refuses_the_request_unless_the_source_is_missing() {
+        for (status, expected) in [(404, Ok(false)), (500, Err(500))] {
+            let (_dir, address) = stub_dockerd::engine(move |request| {
+                if request.contains("/containers/") {
+                    (status, r#"{"message":"failed"}"#.to_owned())
+                } else {
+                    (200, r#"{"ApiVersion":"1.41"}"#.to_owned())
+                }
+            });
+            let engine = Engine::at(&address).unwrap();
+            let mut config = json!({"HostConfig": {"VolumesFrom": ["web"]}});
+
+            let result = resolve_volumes_from(&engine, &mut config).await;
+
+            assert_eq!(result.map_err(|error| error.status.as_u16()), expected);
+        }
     }
 }
