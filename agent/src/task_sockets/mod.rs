@@ -85,6 +85,11 @@ impl TaskSockets {
         self.dir.join(task.as_str())
     }
 
+    #[cfg(test)]
+    pub(crate) fn stack_of(&self, task: TaskId) -> Option<String> {
+        self.lock()[&task].stack.clone()
+    }
+
     /// Waits for a connection of any task. Cancel-safe.
     pub(crate) async fn accept(&self) -> TaskConnection {
         self.connections_rx.lock().await.recv().await.expect("this value holds a sender")

@@ -1,6 +1,7 @@
 use super::{events::container_event, *};
 use crate::executor::ContainerEventKind;
 use crate::executor::throttle::SLOW_AFTER;
+use crate::task_labels::{LABEL_STACK, stack_text};
 use serde_json::json;
 
 #[test]
@@ -84,4 +85,23 @@ async fn impatient_callers_share_one_request_for_the_version() {
         }
     }
     assert_eq!(*requests_rx.borrow(), 1);
+}
+
+#[tokio::test]
+async fn a_restored_socket_counts_for_the_stack_of_its_task() {
+    let dir = tempfile::tempdir().unwrap();
+    let sockets = Arc::new(TaskSockets::new(dir.path().join("s")));
+    let mut executor = DockerExecutor::connect("unix:///nonexistent", "sw", dir.path()).unwrap();
+    executor.task_sockets = Some(Arc::clone(&sockets));
+    let task = TaskId::from_random([1; 16]);
+    let labels = json!({LABEL_TASK_ID: task, LABEL_STACK: stack_text(task, "shop")});
+    let inspected =
+        json!({"Config": {"Labels": labels}, "Mounts": [{"Source": sockets.path(task)}]});
+    let inspected = serde_json::from_value(inspected).unwrap();
+    let mut container =
+        Container { id: ContainerId::new("c0ffee"), phase: crate::executor::Phase::Created };
+
+    mounts::service_account::restore_socket(&executor, &inspected, &mut container).await.unwrap();
+
+    assert_eq!(sockets.stack_of(task).as_deref(), Some("shop"));
 }

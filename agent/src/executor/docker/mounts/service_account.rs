@@ -7,6 +7,7 @@ use crate::{
         Container, ContainerConfig, ExecutorError, Health, Phase,
         docker::{DockerExecutor, container_state::task_of},
     },
+    task_labels::{LABEL_STACK, parse_stack},
     task_sockets::TaskSockets,
 };
 use std::{io, path::Path};
@@ -59,8 +60,9 @@ pub(crate) async fn restore_socket(
     let stack = inspected
         .config
         .as_ref()
-        .and_then(|config| config.labels.as_ref()?.get(crate::task_labels::LABEL_STACK));
-    let listening = sockets.ensure_listening(task, stack.map(String::as_str), true);
+        .and_then(|config| config.labels.as_ref()?.get(LABEL_STACK))
+        .and_then(|text| parse_stack(task, text));
+    let listening = sockets.ensure_listening(task, stack, true);
     let Phase::Running(running) = &mut container.phase else {
         return listening.map_err(|error| transient("create", error));
     };
