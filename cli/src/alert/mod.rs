@@ -118,6 +118,11 @@ async fn silence(args: &SilenceArgs, invocation: &Invocation, cli: &Cli) -> CliR
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
 
+    // An unset variable in a script must not silence the whole cluster.
+    if args.args.iter().any(String::is_empty) {
+        return Err(invocation.flag_error("the subject is empty; omit it to silence all alerts"));
+    }
+
     let duration = args.duration.ok_or_else(|| {
         invocation.flag_error("specify --for DURATION, because a silence always ends")
     })?;

@@ -48,3 +48,14 @@ fn the_commands_send_their_requests_and_list_the_failures() {
         );
     }
 }
+
+#[test]
+fn an_empty_subject_silences_nothing() {
+    let daemon = FakeDaemon::new(|_| None);
+
+    let output = daemon.command("alert silence --for 2h").arg("").output().unwrap();
+
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("the subject is empty"), "{error}");
+    assert!(daemon.writes().is_empty());
+}
