@@ -57,7 +57,7 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
     tasks.retain(|task| task.slot > 0 && task.node_id.is_some() && task.job_iteration.is_none());
 
     // The map keeps the last task of each slot: one that should run, or else the newest.
-    tasks.sort_by_key(|task| (task.desired_state <= TaskState::Running, task.created_at));
+    tasks.sort_by_key(|task| (task.desired_state.is_desired(), task.created_at));
     let newest: BTreeMap<_, _> =
         tasks.iter().map(|task| ((task.service_id, task.slot), task)).collect();
     let is_moved = |task: &&Task| {
