@@ -71,3 +71,7 @@ impl ComposeError {
 
 /// Starts each warning that lists options after a colon.
 pub(crate) const IGNORING_UNSUPPORTED: &str = "Ignoring unsupported";
+/// Starts the warning that lists one option per line after a colon.
+pub(crate) const IGNORING_DEPRECATED: &str = "Ignoring deprecated options";
+/// Starts the warning that names a port with its address in parentheses.
+pub(crate) const IGNORING_ADDRESS: &str = "ignoring IP-address";

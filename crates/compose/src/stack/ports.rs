@@ -3,7 +3,7 @@
 
 use super::context::StackContext;
 use crate::ComposeError;
-use crate::error::Result;
+use crate::error::{IGNORING_ADDRESS, Result};
 use crate::node::Node;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -83,7 +83,7 @@ pub(super) fn warnings(context: &StackContext<'_>, service: &Node<'_>) -> Result
         // The text is Docker's.
         _ if !context.follows_compose("ports with an address") => bound
             .iter()
-            .map(|port| format!("ignoring IP-address ({port}) service will listen on '0.0.0.0'"))
+            .map(|port| format!("{IGNORING_ADDRESS} ({port}) service will listen on '0.0.0.0'"))
             .collect(),
         _ if bound.len() == ports.len() => Vec::new(),
         _ => vec![format!(

@@ -3,7 +3,7 @@
 
 use super::context::{StackContext, external};
 use crate::ComposeError;
-use crate::error::{IGNORING_UNSUPPORTED, Result};
+use crate::error::{IGNORING_DEPRECATED, IGNORING_UNSUPPORTED, Result};
 use crate::node::Node;
 use std::collections::BTreeSet;
 
@@ -211,7 +211,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
 
     let deprecated = explain(context, DEPRECATED);
     if !deprecated.is_empty() {
-        warnings.push(format!("Ignoring deprecated options:\n\n{}\n", deprecated.join("\n")));
+        warnings.push(format!("{IGNORING_DEPRECATED}:\n\n{}\n", deprecated.join("\n")));
     }
 
     warnings.extend(super::dependencies::warnings(context)?);

@@ -2,7 +2,7 @@
 
 use super::FILE_NAME;
 use crate::decode::{marked_document, split_mark};
-use crate::error::IGNORING_UNSUPPORTED;
+use crate::error::{IGNORING_ADDRESS, IGNORING_DEPRECATED, IGNORING_UNSUPPORTED};
 use crate::work_budget::Budget;
 use crate::{ComposeError, clean_path};
 use serde_norway::Value;
@@ -127,7 +127,7 @@ impl LineIndex {
             Some((head, list)) if head.starts_with(IGNORING_UNSUPPORTED) => {
                 ("Ignoring unsupported option ", list.trim().split(", ").collect())
             }
-            Some(("Ignoring deprecated options", list)) => {
+            Some((IGNORING_DEPRECATED, list)) => {
                 ("Ignoring deprecated option ", list.trim().lines().collect())
             }
             _ => ("", vec![warning]),
@@ -143,7 +143,7 @@ impl LineIndex {
     /// Finds what a text names before its first colon.
     fn find_subject(&self, text: &str) -> Option<usize> {
         let subject = text.split(':').next()?.trim_start_matches("Ignoring ");
-        if let Some(address) = subject.strip_prefix("ignoring IP-address (") {
+        if let Some(address) = subject.strip_prefix(&format!("{IGNORING_ADDRESS} (")) {
             return self.find(|entry| {
                 entry.option.starts_with("ports") && entry.text.starts_with(address)
             });
