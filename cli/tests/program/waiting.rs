@@ -225,6 +225,29 @@ fn an_update_guesses_about_an_exit_with_0_only_if_the_manager_does_not_answer() 
 }
 
 #[test]
+fn a_running_update_reports_an_exit_with_0_only_if_it_is_a_fault() {
+    for may_exit in [true, false] {
+        let service = json!({
+            "ID": id('s'), "Version": {"Index": 1},
+            "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
+            "Spec": {"Name": "web"},
+            "UpdateStatus": {"State": "updating"},
+        });
+        let extra = [("/web", service), ("/obstacles", json!({"MayExit": may_exit}))];
+        let daemon = daemon_with(&extra, "ready", "active", |poll| match poll {
+            0 | 1 => vec![task(11, "complete", "shutdown")],
+            // This update never ends, so a malformed task ends the wait.
+            _ => vec![json!("no task")],
+        });
+
+        let run = daemon.run("service update --label-add a=1 web");
+
+        let is_reported = format!("{run:?}").contains("needs --mode replicated-job");
+        assert_eq!(is_reported, !may_exit, "{run:?}");
+    }
+}
+
+#[test]
 fn an_exit_after_docker_stop_fails_an_update_although_the_service_may_exit() {
     let service = json!({
         "ID": id('s'), "Version": {"Index": 1},

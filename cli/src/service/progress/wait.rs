@@ -1,7 +1,7 @@
 //! Polls the API until a service has converged.
 
 use super::canary::observe_canary;
-use super::clean_exit::has_exited_as_intended;
+use super::clean_exit::{has_exited_as_intended, may_exit};
 use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, is_updating};
 use super::message::ProgressMessage;
 use super::obstacles::{read_obstacles, wait_for_dependencies};
@@ -20,7 +20,7 @@ use crate::wait::outlast_outage;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use swarm_types::{
-    Node, NodeState, Service, Task, TaskId, UpdateState,
+    Node, NodeState, Service, Task, TaskId, TaskState, UpdateState,
     deploy::{CanaryStatus, ServiceObstacles},
     status_text::{reword_update_message, task_in_update_message},
 };
@@ -278,7 +278,7 @@ impl<'a> ServiceWait<'a> {
         } else {
             read_obstacles(service.id.as_str(), self.cli).await?
         };
-        let (tasks, nodes) = futures_util::future::try_join(
+        let (mut tasks, nodes) = futures_util::future::try_join(
             api.get::<Vec<Task>>(&path),
             api.get::<Vec<Node>>("/nodes"),
         )
@@ -315,7 +315,17 @@ impl<'a> ServiceWait<'a> {
 
         // A task that was meant to exit has not failed, and its slot is not dead.
         if has_exited {
+            messages.push(ProgressMessage::line("verify", "Tasks have exited with 0, as intended"));
             return Ok(outcome);
+        }
+
+        // A running update judges its tasks itself, and an intended exit needs no report meanwhile.
+        let is_complete = |task: &Task| task.status.state == TaskState::Complete;
+        if is_updating(service) && tasks.iter().any(is_complete) {
+            let answer = read_obstacles(service.id.as_str(), self.cli).await?;
+            if may_exit(service, answer.as_ref()) {
+                tasks.retain(|task| !is_complete(task));
+            }
         }
 
         let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else {

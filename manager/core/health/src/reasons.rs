@@ -1,6 +1,7 @@
 //! Puts into plain words why a task waits or has ended.
 
 use crate::{
+    clean_exit::CleanExit,
     slots::{Phase, image_name},
     usage::limits,
 };
@@ -125,6 +126,12 @@ impl Reason {
             TaskState::Complete if crate::is_stopped_by_client(task) => {
                 Self::new("a client of the engine stopped the container", "")
             }
+            // The task may exit, so only an update has taken that for a fault.
+            TaskState::Complete if !CleanExit::of_task(state, task).is_fault() => Self::new(
+                "the container exited with code 0, which an update accepts only with the failure \
+                 action continue",
+                "",
+            ),
             TaskState::Complete => Self::new(
                 "the container exited with code 0, but a service must keep running",
                 RUN_IN_FOREGROUND,

@@ -1,7 +1,7 @@
 //! Tests the check `tasks`, its causes, and the health of a service.
 
 use crate::world::{DAY, START, World, at};
-use swarm_health::{CleanExit, Health, Tally};
+use swarm_health::{CleanExit, Health, Reason, Tally};
 use swarm_state::{Object, Service, Task};
 use swarm_types::{RestartCondition, TaskState, UpdateState, UpdateStatus};
 
@@ -116,6 +116,22 @@ fn the_meaning_of_an_exit_with_zero_depends_on_the_restart_policy_and_the_client
 
         assert_eq!(meaning, expected, "{condition} {delay_seconds} {label}");
     }
+}
+
+#[test]
+fn a_periodic_program_is_not_told_to_keep_running() {
+    let mut world = World::new();
+    let backup = world.add_service("shop_backup", |spec| {
+        let policy = spec.task_template.restart_policy.get_or_insert_default();
+        policy.condition = RestartCondition::Any;
+        policy.delay = Some(60_000_000_000);
+    });
+    world.add_task(&backup, TaskState::Complete, |_| {});
+    let task = world.state.tasks().next().unwrap();
+
+    let reason = Reason::of_fault(&world.state, task, task.updated_at);
+
+    assert!(reason.text.ends_with("the failure action continue"), "{}", reason.text);
 }
 
 #[test]
