@@ -17,6 +17,8 @@ impl Release {
 
     pub const V0_2: Self = Self::new(0, 2);
 
+    pub const V0_3: Self = Self::new(0, 3);
+
     pub const CURRENT: Self = match (
         u32::from_str_radix(env!("CARGO_PKG_VERSION_MAJOR"), 10),
         u32::from_str_radix(env!("CARGO_PKG_VERSION_MINOR"), 10),
