@@ -66,7 +66,7 @@ pub use extensions::schedule;
 pub use extensions::sidecar;
 pub use extensions::volumes;
 pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL, host_access};
-pub use extensions::{autoscale, bound_ports, canary, claims};
+pub use extensions::{autoscale, bound_ports, canary, claims, restart};
 pub use ids::*;
 pub use mount::*;
 pub use network::*;

@@ -10,6 +10,7 @@ mod devices;
 pub mod host_access;
 pub mod placement;
 pub(crate) mod port_handover;
+pub mod restart;
 pub mod schedule;
 pub mod sidecar;
 pub mod volumes;
@@ -44,6 +45,7 @@ pub struct Extensions {
     pub service_account: Option<ServiceAccount>,
     /// The value of [`RELOAD_LABEL`], without the prefix `SIG`.
     pub reload_signal: Option<&'static str>,
+    pub restart: restart::RestartSettings,
     pub canary: CanaryPolicy,
     pub schedule: schedule::SchedulePolicy,
 }
@@ -243,6 +245,22 @@ const LABELS: &[Label] = &[
         since: Release::V0_2,
         expected: "one or many",
         parse: |_, value| value.parse::<volumes::VolumeWriters>().ok().map(drop),
+    },
+    Label {
+        name: restart::RESTART_LABEL,
+        since: Release::V0_3,
+        expected: "in-place or replace",
+        parse: |extensions, value| {
+            restart::RestartMode::parse(value).map(|mode| extensions.restart.mode = mode)
+        },
+    },
+    Label {
+        name: restart::NODE_WAIT_LABEL,
+        since: Release::V0_3,
+        expected: "a duration of up to 24h, such as 10m, or 0",
+        parse: |extensions, value| {
+            period::parse_period(value).map(|wait| extensions.restart.node_wait = wait)
+        },
     },
     targets_label(claims::SHARED_LABEL),
     targets_label(claims::DISPOSABLE_LABEL),

@@ -139,6 +139,9 @@ pub struct TaskStatus {
     /// Docker does not have this field. Few tasks have one, so it is boxed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<Box<TaskCause>>,
+    /// `None` until the node restarts the container in place. Docker does not have this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<Box<crate::restart::TaskRestarts>>,
 }
 
 /// The facts that Docker's error of a task omits.
@@ -183,6 +186,14 @@ impl TaskStatus {
         status
     }
 
+    /// Whether the node is starting the container again. The state does not tell this, because it
+    /// never goes back.
+    #[must_use]
+    pub fn is_restarting(&self) -> bool {
+        !self.state.is_terminal()
+            && self.restarts.as_ref().is_some_and(|restarts| restarts.in_progress)
+    }
+
     /// Truncates the texts to the stored length.
     pub fn truncate_texts(&mut self) {
         truncate_status_text(&mut self.message);
@@ -192,6 +203,10 @@ impl TaskStatus {
         }
         if let Some(cause) = &mut self.cause {
             truncate_status_text(&mut cause.health_output);
+        }
+        if let Some(restarts) = &mut self.restarts {
+            truncate_status_text(&mut restarts.err);
+            truncate_status_text(&mut restarts.cause.health_output);
         }
     }
 }
