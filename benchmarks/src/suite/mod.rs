@@ -39,6 +39,7 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     volume_backup::BENCHMARK,
     volume_backup::MEMORY,
     hosts::BENCHMARK,
+    faults::crash::BENCHMARK,
     faults::outage::BENCHMARK,
     faults::power_cut::BENCHMARK,
     faults::soak::BENCHMARK,

@@ -1,5 +1,6 @@
-//! The benchmarks of failed hosts and paths.
+//! The benchmarks of failed containers, hosts and paths.
 
+pub(super) mod crash;
 pub(super) mod failover;
 pub(super) mod host_gone;
 pub(super) mod outage;
