@@ -15,6 +15,7 @@ mod incidents;
 mod installation;
 mod operator;
 mod plan;
+mod restarts;
 mod traffic;
 mod verdicts;
 
@@ -25,6 +26,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use installation::Installation;
 use operator::{Operator, find_database};
 use plan::{INCIDENTS, Incident, Operation, Round, Target};
+use restarts::DatabaseRestarts;
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicBool, Ordering},
@@ -50,6 +52,7 @@ struct History {
     /// Whether each attempt has succeeded.
     operations: BTreeMap<Operation, Vec<bool>>,
     outages: Vec<Outage>,
+    restarts: DatabaseRestarts,
 }
 
 /// Runs rounds for `duration`, and prints what happens. The error names each failed verdict.
@@ -82,6 +85,7 @@ fn run_application(installation: &Installation, duration: Duration, seed: u64) -
                 verdicts::check_recovery(installation, &traffic)
                     .context("the cluster needs an operator")
             })
+            .and_then(|()| log_restarts(installation, &mut history.restarts))
             .and_then(|()| verdicts::check_operations(installation, &operator, &traffic));
         stop.store(true, Ordering::Relaxed);
         history.outages.extend(
@@ -101,6 +105,14 @@ fn run_application(installation: &Installation, duration: Duration, seed: u64) -
     );
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     verdicts::check_restore(installation, &traffic)
+}
+
+fn log_restarts(installation: &Installation, restarts: &mut DatabaseRestarts) -> Result<()> {
+    restarts.observe(installation)?;
+
+    let DatabaseRestarts { all, needless, .. } = restarts;
+    installation.log(&format!("{needless} of {all} restarts of the database were needless"));
+    Ok(())
 }
 
 fn run_rounds(
@@ -144,6 +156,9 @@ fn run_round(
             Target::Database => (incident, database),
             Target::Host(host) => (incident, host),
         }));
+    history.restarts.observe(installation)?;
+    history.restarts.record_reasons(round, &incidents, database);
+
     let affected = Vec::from_iter(
         incidents.iter().flat_map(|(incident, target)| incident.affected_hosts(*target)),
     );
