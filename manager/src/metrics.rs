@@ -194,7 +194,7 @@ impl MetricSources {
         );
         out.add_counters(
             "service_restarts",
-            "Tasks that ended by themselves and were replaced",
+            "Tasks that ended by themselves and were replaced or restarted in place",
             restarted,
         );
     }

@@ -4,7 +4,7 @@ use super::driver::{Controller, LeaderTerm, PassResult};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_access::user_data::USER_DATA_ADMISSION;
 use swarm_metrics::{Counter, Histogram, duration_histogram};
-use swarm_planner::{Planner, waiting::is_restart};
+use swarm_planner::{Planner, waiting::count_restarts};
 use swarm_state::{Batch, Event, Object, State};
 use swarm_store::{Committed, ProposeError, Store};
 use swarm_types::{Actor, ServiceId, Timestamp};
@@ -42,10 +42,13 @@ impl PlannerMetrics {
     fn count_restarts(&self, events: &[Event]) {
         for event in events {
             match (&event.old, &event.new) {
-                (Some(Object::Task(old)), Some(Object::Task(new))) if is_restart(old, new) => {
+                (Some(Object::Task(old)), Some(Object::Task(new))) => {
                     let Some(service) = new.service_id else { continue };
-                    self.restarts
-                        .send_modify(|restarts| *restarts.entry(service).or_default() += 1);
+                    let count = count_restarts(old, new);
+                    if count > 0 {
+                        self.restarts
+                            .send_modify(|restarts| *restarts.entry(service).or_default() += count);
+                    }
                 }
                 (Some(Object::Service(removed)), None) => self.restarts.send_modify(|restarts| {
                     restarts.remove(&removed.id);

@@ -74,4 +74,8 @@ pub struct TaskRestarts {
     pub err: String,
     #[serde(skip_serializing_if = "is_default")]
     pub cause: TaskCause,
+    /// The task is a sidecar, and last restarted only to rejoin its primary. That is no crash. The
+    /// leader sets this field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_rejoin: bool,
 }

@@ -175,13 +175,22 @@ impl TaskCause {
 }
 
 impl TaskStatus {
-    /// Returns the status without what only the managers read.
+    /// Returns the status without what only the managers read. Docker's clients know no restart in
+    /// place, so a restarting task is `starting`, and has the error of its crash.
     #[must_use]
     pub fn to_api(&self) -> Self {
         let mut status = self.clone();
         if let Some(container) = &mut status.container_status {
             container.has_anonymous_volume = false;
             container.has_exited = false;
+            container.healthy &= !self.is_restarting();
+        }
+
+        status.state = self.current_state();
+        if let Some(crash) = self.unhealed_crash()
+            && status.err.is_empty()
+        {
+            status.err = crash.err;
         }
         status
     }
@@ -192,6 +201,57 @@ impl TaskStatus {
     pub fn is_restarting(&self) -> bool {
         !self.state.is_terminal()
             && self.restarts.as_ref().is_some_and(|restarts| restarts.in_progress)
+    }
+
+    /// Returns the state, but `starting` while the container restarts.
+    #[must_use]
+    pub fn current_state(&self) -> TaskState {
+        if self.is_restarting() { self.state.min(TaskState::Starting) } else { self.state }
+    }
+
+    #[must_use]
+    pub fn restart_count(&self) -> u64 {
+        self.restarts.as_ref().map_or(0, |restarts| restarts.count)
+    }
+
+    /// Counts the restarts that an earlier status of the same task lacks.
+    #[must_use]
+    pub fn restarts_since(&self, earlier: &Self) -> u64 {
+        let count = self.restart_count();
+        // An agent that has lost its record of the task counts from zero again.
+        count.checked_sub(earlier.restart_count()).unwrap_or(count)
+    }
+
+    /// Returns the status with which the task would have ended without its last restart in place.
+    #[must_use]
+    pub fn last_crash(&self) -> Option<Self> {
+        let restarts = self.restarts.as_ref().filter(|restarts| !restarts.is_rejoin)?;
+        let container_status = self.container_status.as_ref().map(|container| ContainerStatus {
+            container_id: container.container_id.clone(),
+            exit_code: restarts.exit_code,
+            ..ContainerStatus::default()
+        });
+
+        Some(Self {
+            timestamp: restarts.exited_at,
+            state: if restarts.err.is_empty() { TaskState::Complete } else { TaskState::Failed },
+            err: restarts.err.clone(),
+            container_status,
+            cause: restarts.cause.clone().into_field(),
+            ..Self::default()
+        })
+    }
+
+    /// Like [`Self::last_crash`], but `None` once the task runs again or has ended.
+    #[must_use]
+    pub fn unhealed_crash(&self) -> Option<Self> {
+        if self.is_restarting() { self.last_crash() } else { None }
+    }
+
+    /// Whether the program has exited with 0, and the task has completed or awaits its restart.
+    #[must_use]
+    pub fn has_exited_cleanly(&self) -> bool {
+        self.unhealed_crash().map_or(self.state, |crash| crash.state) == TaskState::Complete
     }
 
     /// Truncates the texts to the stored length.

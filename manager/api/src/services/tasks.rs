@@ -12,7 +12,7 @@ use swarm_admission::{
     status::{ApiResult, json, json_list},
 };
 use swarm_engine_api::Filters;
-use swarm_planner::specs::is_up_to_date;
+use swarm_planner::{specs::is_up_to_date, waiting::prolong_restart};
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId, TaskSpec, TaskState};
 
@@ -34,7 +34,12 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
     tasks.sort_by_cached_key(|task| task.id);
 
     let view = view.clone();
-    json_list(tasks.into_iter().filter_map(move |task| to_api(&view, &task)))
+    let is_for_progress = filter.up_to_date;
+    let now = crate::now();
+    json_list(tasks.into_iter().filter_map(move |task| {
+        let task = if is_for_progress { prolong_restart(task, now) } else { task };
+        to_api(&view, &task)
+    }))
 }
 
 pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {

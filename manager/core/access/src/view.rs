@@ -128,11 +128,16 @@ impl View {
     pub fn redact_status(&self, status: &mut TaskStatus) {
         self.redact_error(&mut status.err);
 
-        if let Some(cause) = &mut status.cause
-            && !cause.health_output.is_empty()
-            && !self.principal.rights.has(Right::Logs)
-        {
-            REDACTED.clone_into(&mut cause.health_output);
+        let mut causes = Vec::from_iter(status.cause.as_deref_mut());
+        if let Some(restarts) = &mut status.restarts {
+            self.redact_error(&mut restarts.err);
+            causes.push(&mut restarts.cause);
+        }
+
+        for cause in causes {
+            if !cause.health_output.is_empty() && !self.principal.rights.has(Right::Logs) {
+                REDACTED.clone_into(&mut cause.health_output);
+            }
         }
     }
 

@@ -51,7 +51,7 @@ pub use backups::{
 pub use clean_exit::{CleanExit, awaited_conditions, is_stopped_by_client};
 pub use observations::{LoginFailure, LoginOwner, Observations, SlowBackup};
 pub use problem::{Problem, StartTimes};
-pub use reasons::{Reason, explain_cause, health_output};
+pub use reasons::{Reason, explain_cause, explain_last_crash, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
 pub use rules::{find_problems, nodes::merge_nodes};
 pub use slots::{

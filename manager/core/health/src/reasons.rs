@@ -171,10 +171,31 @@ pub fn health_output(view: &View, task: &Task) -> String {
 /// nothing.
 #[must_use]
 pub fn explain_cause(view: &View, task: &Task) -> String {
-    if task.status.cause.is_none() || task.status.err.is_empty() {
+    if task.status.err.is_empty() {
+        return explain_last_crash(view, task);
+    }
+
+    if task.status.cause.is_some() { explain_error(view, task) } else { String::new() }
+}
+
+/// Says in sentences why the node last restarted the task in place. Empty if it never has.
+#[must_use]
+pub fn explain_last_crash(view: &View, task: &Task) -> String {
+    if task.status.restarts.is_none() {
         return String::new();
     }
 
+    let cause = match task.last_crash() {
+        None => "The sidecar followed its primary.".to_owned(),
+        Some(crash) if crash.status.err.is_empty() => {
+            "The container exited with code 0.".to_owned()
+        }
+        Some(crash) => explain_error(view, &crash),
+    };
+    format!("Last restart: {cause}")
+}
+
+fn explain_error(view: &View, task: &Task) -> String {
     let reason = Reason::of(&view.state, task, task.updated_at).to_sentence(view);
     match health_output(view, task) {
         output if output.is_empty() => reason,
@@ -263,6 +284,9 @@ fn explain_phase(state: &State, task: &Task, now: Timestamp) -> Reason {
             READ_LOG,
         ),
         Phase::Lost => Reason::new("the node of the task is down or was removed", ""),
+        Phase::Starting if task.status.is_restarting() => {
+            Reason::new("the node starts the container again", READ_LOG)
+        }
         Phase::Starting | Phase::Waiting if is_slow_start(task, now) => {
             let (activity, advice) = match task.status.state {
                 TaskState::Preparing => (

@@ -64,7 +64,7 @@ impl Phase {
                 .is_none_or(|node| node.api.status.state == NodeState::Down)
         };
 
-        match task.status.state {
+        match task.status.current_state() {
             TaskState::Failed | TaskState::Rejected => Self::Failed,
             TaskState::Complete => Self::Complete,
             TaskState::Orphaned => Self::Lost,
@@ -143,6 +143,10 @@ impl Fault {
         ended: Option<&Arc<Task>>,
         now: Timestamp,
     ) -> Option<Self> {
+        // A task that has restarted in place is its own predecessor.
+        let crash = task.last_crash().map(Arc::new);
+        let ended = crash.as_ref().or(ended);
+
         let (kind, task) = match task.status.state {
             // The end of a run in a loop keeps the fault until the successor exists.
             TaskState::Complete
@@ -213,7 +217,7 @@ fn is_restarting(state: &State, task: &Task, ended: Option<&Arc<Task>>, now: Tim
     let Some(ended_at) = ended_at.filter(|at| task.created_at.since(*at) < SUCCESSION) else {
         return false;
     };
-    let Some(running_since) = task.running_since else { return true };
+    let Some(running_since) = task.up_since() else { return true };
 
     // The stop of an engine or a host says nothing about the program.
     let cause = ended.and_then(|ended| ended.status.cause.as_ref());
@@ -222,7 +226,7 @@ fn is_restarting(state: &State, task: &Task, ended: Option<&Arc<Task>>, now: Tim
     }
 
     let last_run = ended
-        .and_then(|ended| ended.running_since)
+        .and_then(|ended| ended.up_since())
         .map_or(Duration::ZERO, |start| ended_at.since(start));
     let may_be_loop = last_run < SHORT_RUN || task.failures.len() > 1;
     may_be_loop && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)

@@ -137,7 +137,7 @@ impl Tally {
             }
             if phase == Phase::Running {
                 let is_steady = fault.is_none()
-                    || task.running_since.is_none_or(|since| now.since(since) >= PROBATION_MIN);
+                    || task.up_since().is_none_or(|since| now.since(since) >= PROBATION_MIN);
                 let is_updated =
                     task.spec == service.current.template || comparisons.is_up_to_date(state, task);
                 counts.running += 1;

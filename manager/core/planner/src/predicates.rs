@@ -1,7 +1,7 @@
 //! Classifies tasks, specs and nodes in the terms that the orchestrator, the allocator and the
 //! scheduler share.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
     Availability, EndpointSpec, Labels, NodeId, NodeState, PortConfig, PublishMode, ROUTE_LABEL,
@@ -51,6 +51,22 @@ pub fn is_unschedulable(task: &Task) -> bool {
 pub fn ended_by_itself(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
         && !is_misassigned(task)
+}
+
+/// Returns the task if it ended by itself, and otherwise its last crash in the form of such a task.
+/// A verdict asks this, so that it does not depend on how a crash was healed.
+pub fn last_end(task: &Task) -> Option<Cow<'_, Task>> {
+    if ended_by_itself(task) {
+        Some(Cow::Borrowed(task))
+    } else {
+        task.last_crash().map(Cow::Owned)
+    }
+}
+
+/// Whether the task has neither run nor failed yet. An update waits only for such a task: it has
+/// judged a crash, and awaits a restart in place no more than the successor of a failed task.
+pub(crate) fn awaits_first_run(task: &Task) -> bool {
+    is_live(task) && task.status.state < TaskState::Running && !task.has_crashed()
 }
 
 /// Whether the task ended only because the scheduler does not know the architecture of an unpinned

@@ -1,7 +1,7 @@
 //! Decides whether a change of a service is a revision, and how a revision ended.
 
 use crate::{
-    predicates::{ended_by_itself, is_desired},
+    predicates::{is_desired, last_end},
     rotations::{follow_rotations_again, rotated_version},
     service_status::{job_size, service_status},
     specs::{
@@ -161,11 +161,8 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
         (None, Some(_)) => status.completed_tasks > 0 && status.desired_tasks == 0,
         (None, None) => {
             status.desired_tasks == 0
-                || tasks().any(|task| {
-                    task.status.state == TaskState::Running
-                        && is_desired(task)
-                        && is_up_to_date(state, task)
-                })
+                || tasks()
+                    .any(|task| task.is_running() && is_desired(task) && is_up_to_date(state, task))
         }
     };
 
@@ -174,8 +171,7 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
     }
 
     let has_failed = tasks().any(|task| {
-        ended_by_itself(task)
-            && task.status.state != TaskState::Complete
+        last_end(task).is_some_and(|ended| ended.status.state != TaskState::Complete)
             && is_up_to_date(state, task)
     });
     if has_failed {

@@ -1,8 +1,16 @@
 //! Checks the task statuses that agents report, and turns them into changes.
 
+use crate::specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW};
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_state::{Change, Key, Object, State, Task};
-use swarm_types::{Actor, NodeId, Resources, TaskCause, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_state::{Change, Key, NodeFailure, Object, State, Task};
+use swarm_types::{
+    Actor, NodeId, Resources, TaskCause, TaskId, TaskState, TaskStatus, Timestamp,
+    restart::TaskRestarts,
+};
+
+/// A higher count of restarts is stored as this one, so that sums of reported counts do not
+/// overflow. One restart per second reaches it after a century.
+const RESTARTS_MAX: u64 = 1 << 32;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ReportOutcome {
@@ -69,7 +77,7 @@ fn record(
     let status = bounded_status(status.clone(), state, stored);
     let from = stored.status.state;
     let to = status.state;
-    if from == to && stored.status == status {
+    if from == to && (stored.status == status || is_overtaken(&status, &stored.status)) {
         return Ok(None);
     }
 
@@ -86,8 +94,8 @@ fn record(
     }
 
     let mut task = (**stored).clone();
-    task.status = status;
-    task.updated_at = now;
+    task.record_status(status, now);
+    record_failures(&mut task, &stored.status, NodeFailure { node, at: now });
 
     // The agent does not know that the task was shut down. After a reboot it would report a
     // failure.
@@ -99,11 +107,34 @@ fn record(
             ..task.status
         };
     }
-    if to == TaskState::Running {
-        task.running_since.get_or_insert(now);
-    }
 
     Ok(Some(task))
+}
+
+/// Whether the report precedes the stored one. The manager of an earlier session may deliver the
+/// report of a crash after that of the restart, which would leave the task out of service.
+fn is_overtaken(reported: &TaskStatus, stored: &TaskStatus) -> bool {
+    let position = |status: &TaskStatus| (status.restart_count(), !status.is_restarting());
+
+    // An agent that has lost its records also reports a lower count, but with a later time.
+    position(reported) < position(stored) && reported.timestamp < stored.timestamp
+}
+
+/// Adds the new crashes to the failure history of the slot, as a successor would inherit them.
+fn record_failures(task: &mut Task, earlier: &TaskStatus, failure: NodeFailure) {
+    let crashes = task.status.restarts_since(earlier);
+    let has_failed = task.status.last_crash().is_some_and(|crash| crash.state == TaskState::Failed);
+    if crashes == 0 || !has_failed {
+        return;
+    }
+
+    task.failures.retain(|old| failure.at.since(old.at) < FAILURE_WINDOW);
+    for _ in (0..crashes).take(FAILURE_HISTORY_MAX) {
+        if task.failures.len() >= FAILURE_HISTORY_MAX {
+            task.failures.remove(0);
+        }
+        task.failures.push(failure);
+    }
 }
 
 /// Limits the size of a reported status: truncates its texts, and keeps no more ports than the task
@@ -117,6 +148,14 @@ pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> Tas
         .cause
         .and_then(|cause| TaskCause { shortage: Resources::default(), ..*cause }.into_field());
 
+    status.restarts = status.restarts.filter(|restarts| restarts.count > 0);
+    if let Some(restarts) = &mut status.restarts {
+        restarts.count = restarts.count.min(RESTARTS_MAX);
+        restarts.attempts = restarts.attempts.min(restarts.count);
+        restarts.cause.shortage = Resources::default();
+        restarts.is_rejoin = is_rejoin(restarts, task);
+    }
+
     let published = state
         .spec(task.spec)
         .and_then(|spec| spec.endpoint.as_ref())
@@ -126,4 +165,17 @@ pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> Tas
     ports.iter_mut().for_each(|port| port.name.clear());
 
     status
+}
+
+/// A sidecar that follows its primary reports a restart without an error, and uses no attempt.
+fn is_rejoin(reported: &TaskRestarts, task: &Task) -> bool {
+    if task.primary().is_none() || !reported.err.is_empty() {
+        return false;
+    }
+
+    match &task.status.restarts {
+        Some(stored) if stored.count == reported.count => stored.is_rejoin,
+        Some(stored) => stored.attempts == reported.attempts,
+        None => reported.attempts == 0,
+    }
 }

@@ -1,18 +1,21 @@
-//! Classifies waiting and restarted tasks for the metrics, the doctor and the web UI.
+//! Classifies waiting and restarted tasks for the metrics, the doctor and the clients.
 
 use crate::predicates::{ended_by_itself, is_desired};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use swarm_state::Task;
 use swarm_types::{TaskState, Timestamp, status_text::TaskError};
 
 /// A task without an error counts as waiting after this time in one state.
 pub const SLOW_START: Duration = Duration::from_secs(60);
+/// Ten polls of the docker CLI.
+const SHOWN_RESTART_MIN: Duration = Duration::from_secs(2);
 
 /// Whether a start takes too long. A task in its desired state waits on purpose, for a restart
 /// delay or an update.
 #[must_use]
 pub fn is_slow_start(task: &Task, now: Timestamp) -> bool {
     task.status.state < TaskState::Running
+        && !task.status.is_restarting()
         && task.status.state != task.desired_state
         && now.since(task.updated_at) > SLOW_START
 }
@@ -20,7 +23,7 @@ pub fn is_slow_start(task: &Task, now: Timestamp) -> bool {
 /// Returns one of a fixed set of words for a task that should run and does not yet.
 #[must_use]
 pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
-    let state = task.status.state;
+    let state = task.status.current_state();
     if !is_desired(task) || state >= TaskState::Running {
         return None;
     }
@@ -37,10 +40,30 @@ pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
     })
 }
 
+/// Returns the task for a client that waits for its service: a restart in place appears to take a
+/// minimum time. The docker CLI would miss a restart between two polls, and report a crash loop as
+/// converged.
+#[must_use]
+pub fn prolong_restart(mut task: Arc<Task>, now: Timestamp) -> Arc<Task> {
+    let Some(crashed_at) = task.last_crash_at() else { return task };
+
+    // The clock of this manager may be behind the leader's.
+    let is_recent = now.since(crashed_at).max(crashed_at.since(now)) < SHOWN_RESTART_MIN;
+    if is_recent && let Some(restarts) = &mut Arc::make_mut(&mut task).status.restarts {
+        restarts.in_progress = true;
+    }
+    task
+}
+
+/// Counts the restarts in this change of a task, in place or by a successor.
+#[must_use]
+pub fn count_restarts(old: &Task, new: &Task) -> u64 {
+    new.status.restarts_since(&old.status) + u64::from(is_replaced_after_end(old, new))
+}
+
 /// Whether this change gives up the slot of a task that ended by itself, so that a successor takes
 /// it.
-#[must_use]
-pub fn is_restart(old: &Task, new: &Task) -> bool {
+fn is_replaced_after_end(old: &Task, new: &Task) -> bool {
     let is_completed_job = new.job_iteration.is_some() && new.status.state == TaskState::Complete;
     is_desired(old)
         && !is_desired(new)

@@ -30,6 +30,7 @@
 //! - `objects/` has the stored objects, and `apply.rs` applies a batch.
 //! - `objects/task_marks.rs` names each question about the private marks of a task, and each
 //!   change.
+//! - `objects/task_crashes.rs` says what a restart in place means to the readers of a task.
 //! - `rows.rs` keeps tasks, secrets and configs in the order of their creation, and `row_index.rs`
 //!   finds them by a hash.
 //! - `task_table.rs` counts the tasks per service and state.

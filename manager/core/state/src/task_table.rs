@@ -21,7 +21,7 @@ impl TaskClass {
     pub fn of(task: &Task) -> Self {
         Self {
             job_iteration: task.job_iteration,
-            observed: task.status.state,
+            observed: task.status.current_state(),
             desired: task.desired_state,
         }
     }

@@ -28,6 +28,10 @@ struct TaskRow {
     reason: String,
     /// What its failed health check printed. Empty without the right to read logs.
     health_output: String,
+    /// How often its node has restarted the container in place.
+    restarts: u64,
+    /// Why the node last did so. Empty without restarts.
+    restart_reason: String,
     /// The time of the last change of its state.
     since: Timestamp,
     /// Whether a container has run, so that a log may exist.
@@ -172,7 +176,7 @@ impl TaskRow {
     fn new(inputs: &Inputs<'_>, task: &Task) -> Self {
         let state = &inputs.view.state;
         let phase = Phase::of(task, state);
-        let since = match task.running_since {
+        let since = match task.up_since() {
             Some(running_since) if phase == Phase::Running => running_since,
             _ => task.updated_at,
         };
@@ -186,6 +190,8 @@ impl TaskRow {
             phase,
             reason: Reason::of(state, task, inputs.now).to_sentence(inputs.view),
             health_output: swarm_health::health_output(inputs.view, task),
+            restarts: task.status.restart_count(),
+            restart_reason: swarm_health::explain_last_crash(inputs.view, task),
             since,
             has_container: has_container(task),
             usage: task_usage(inputs, task),

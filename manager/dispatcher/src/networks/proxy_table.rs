@@ -154,6 +154,7 @@ impl ProxyTable {
         let readiness = if task.is_in_service() {
             Readiness::InService
         } else if (task.is_part_of_update() || task.is_part_of_move())
+            && !task.has_crashed()
             && task.desired_state <= TaskState::Running
         {
             Readiness::Expected

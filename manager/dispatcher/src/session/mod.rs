@@ -675,6 +675,10 @@ fn handle_report(
                 replace_control(&mut status.message);
                 replace_control(&mut status.err);
                 status.cause.iter_mut().for_each(|cause| replace_control(&mut cause.health_output));
+                if let Some(restarts) = &mut status.restarts {
+                    replace_control(&mut restarts.err);
+                    replace_control(&mut restarts.cause.health_output);
+                }
             }
 
             outbox.report(seq, reports);

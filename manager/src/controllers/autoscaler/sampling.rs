@@ -9,7 +9,7 @@ use swarm_routes::runs_on;
 use swarm_state::State;
 use swarm_summary::USAGE_STEP;
 use swarm_types::{
-    NodeState, TaskState,
+    NodeState,
     autoscale::{AutoscalePolicy, Metric},
 };
 
@@ -69,8 +69,7 @@ fn select_usage(state: &State) -> (ClusterSelection, Duration) {
 
         selection.routes_of.extend(policy.targets.contains_key(&Metric::Requests).then_some(id));
         if policy.targets.keys().any(|metric| *metric != Metric::Requests) {
-            let running =
-                state.tasks_of_service(id).filter(|task| task.status.state == TaskState::Running);
+            let running = state.tasks_of_service(id).filter(|task| task.is_running());
             for node in running.filter_map(|task| task.node_id) {
                 selection.tasks_of.entry(node).or_default().insert(id);
                 entries += 1;

@@ -36,7 +36,7 @@ pub(in crate::port) async fn list(call: PortRequest) -> ApiResult {
                 || filters.matches_labels("label", &labels_of(&container))
         };
 
-        (shows_all || state_of(&container) == "running")
+        (shows_all || matches!(state_of(&container), "running" | "restarting"))
             && filters.matches_exactly("status", state_of(&container))
             && filters.matches_prefix("id", container.id)
             && matches_name()
@@ -62,7 +62,7 @@ pub(in crate::port) async fn list(call: PortRequest) -> ApiResult {
 
 fn summary(view: &View, container: &TaskContainer<'_>, now: Timestamp) -> Value {
     let TaskContainer { task, spec, id, .. } = container;
-    let status = task.status.container_status.clone().unwrap_or_default();
+    let status = task.status.to_api().container_status.unwrap_or_default();
     let age = |since: Timestamp| human::duration(now.as_nanos().saturating_sub(since.as_nanos()));
     let status_text = match state_of(container) {
         "running" => format!(
@@ -71,6 +71,10 @@ fn summary(view: &View, container: &TaskContainer<'_>, now: Timestamp) -> Value 
             if status.healthy { " (healthy)" } else { "" }
         ),
         "exited" => format!("Exited ({}) {} ago", status.exit_code, age(task.status.timestamp)),
+        "restarting" => {
+            let exit_code = task.status.restarts.as_ref().map_or(0, |restarts| restarts.exit_code);
+            format!("Restarting ({exit_code}) {} ago", age(task.updated_at))
+        }
         _ => "Created".to_owned(),
     };
 
@@ -118,7 +122,7 @@ pub(in crate::port) async fn inspect(call: PortRequest) -> ApiResult {
     let api_task = tasks::to_api(view, task);
     let redacted_env =
         api_task.as_ref().and_then(|task| task.spec.container_spec.as_ref()).map(|spec| &spec.env);
-    let status = task.status.container_status.clone().unwrap_or_default();
+    let status = task.status.to_api().container_status.unwrap_or_default();
     let state = state_of(&container);
     let start_time = if state == "created" { Timestamp::default() } else { started_at(&container) };
     let finish_time = if state == "exited" { task.status.timestamp } else { Timestamp::default() };
@@ -160,7 +164,11 @@ pub(in crate::port) async fn inspect(call: PortRequest) -> ApiResult {
 
 /// The container of a starting task runs, and waits for its health check.
 fn state_of(container: &TaskContainer<'_>) -> &'static str {
-    match container.task.status.state {
+    let status = &container.task.status;
+    let has_process = status.container_status.as_ref().is_some_and(|container| container.pid != 0);
+
+    match status.state {
+        _ if status.is_restarting() && !has_process => "restarting",
         TaskState::Starting | TaskState::Running => "running",
         state if state.is_terminal() => "exited",
         _ => "created",
@@ -168,7 +176,8 @@ fn state_of(container: &TaskContainer<'_>) -> &'static str {
 }
 
 fn started_at(container: &TaskContainer<'_>) -> Timestamp {
-    container.task.running_since.unwrap_or(container.task.created_at)
+    let task = &container.task;
+    task.up_since().or(task.last_crash_at()).unwrap_or(task.created_at)
 }
 
 fn labels_of(container: &TaskContainer<'_>) -> Labels {

@@ -7,7 +7,7 @@ use super::{
     waiting::{DeploymentView, has_failed, is_open},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_planner::predicates::ended_by_itself;
+use swarm_planner::predicates::last_end;
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
 use swarm_types::{
     RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase, status_text::has_failed_update,
@@ -53,7 +53,7 @@ impl Judge<'_> {
             step.message = observed
                 .describe_trouble(self.state)
                 .unwrap_or_else(|| "its tasks keep failing".to_owned());
-            step.failed_task = observed.last_failure.map(|task| task.id);
+            step.failed_task = observed.last_failure.as_ref().map(|task| task.id);
             return stop_job_retries(observed);
         } else if is_open(step.phase)
             || !observed.is_ready()
@@ -161,7 +161,8 @@ impl Judge<'_> {
         let failed = self
             .state
             .tasks_of_service(service.id)
-            .filter(|task| ended_by_itself(task) && task.created_at >= step.started_at);
+            .filter(|task| task.created_at >= step.started_at)
+            .filter_map(|task| last_end(task));
 
         step.phase = phase;
         step.message = service.update.iter().map(|update| &*update.message).collect();
@@ -187,7 +188,8 @@ impl Judge<'_> {
 
             // A long migration may fail and be restarted. Its restart policy or a crash loop ends
             // the attempts.
-            let failed_attempt = if service.job.is_some() { observed.last_failure } else { None };
+            let failed_attempt =
+                if service.job.is_some() { observed.last_failure.as_ref() } else { None };
             since = since.max(failed_attempt.map(|task| task.updated_at).unwrap_or_default());
 
             let spec = &service.current.spec;

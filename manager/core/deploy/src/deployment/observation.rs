@@ -1,9 +1,9 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 use swarm_health::{CleanExit, Reason, awaited_conditions, is_stopped_by_client};
 use swarm_planner::{
-    predicates::{ended_by_itself, is_desired, is_unschedulable},
+    predicates::{ended_by_itself, is_desired, is_unschedulable, last_end},
     service_status::{job_size, replicas},
     specs::{is_up_to_date, parse_constraints},
 };
@@ -44,7 +44,7 @@ pub(super) struct Observation<'a> {
     /// The tasks that have exited with 0 for good, and that probably were servers. They count as
     /// ready, and a step starts them again.
     pub(super) stopped: Vec<&'a Task>,
-    pub(super) last_failure: Option<&'a Task>,
+    pub(super) last_failure: Option<Cow<'a, Task>>,
     /// The time of the last failure in a crash loop.
     pub(super) crashed_at: Option<Timestamp>,
     /// The time since which all running tasks have run.
@@ -115,14 +115,14 @@ impl<'a> Observation<'a> {
         let is_job = self.service.job.is_some();
         let policy = self.service.current.spec.task_template.restart_policy.as_ref();
 
-        let has_exit = tasks.iter().any(|task| task.status.state == TaskState::Complete);
+        let has_exit = tasks.iter().any(|task| task.status.has_exited_cleanly());
         // The rule walks the dependencies of the whole stack, and few slots need it.
         let clean_exit =
             if has_exit { Some(CleanExit::of_service(state, self.service)) } else { None };
         let may_exit = clean_exit.is_some_and(|exit| !exit.is_fault());
         let is_periodic = clean_exit == Some(CleanExit::EndOfPeriod);
 
-        let is_complete = |task: &Task| task.status.state == TaskState::Complete && may_exit;
+        let is_complete = |task: &Task| task.status.has_exited_cleanly() && may_exit;
         let runs = |task: &Task| {
             !is_job && is_desired(task) && task.is_in_service() && !task.status.has_failed_reload()
         };
@@ -141,7 +141,7 @@ impl<'a> Observation<'a> {
         };
 
         if runs(task) || is_complete(task) {
-            let ready_at = match task.running_since {
+            let ready_at = match task.up_since() {
                 Some(running_since) if runs(task) => running_since,
                 _ => task.updated_at,
             };
@@ -156,7 +156,8 @@ impl<'a> Observation<'a> {
             }
 
             let is_complete_for_good = is_complete(task) && !is_periodic;
-            let is_first_attempt = task.failures.is_empty() && !task.has_restart_delay();
+            let is_first_attempt =
+                task.failures.is_empty() && !task.has_restart_delay() && !task.has_crashed();
             if is_complete_for_good || is_first_attempt {
                 self.progressed_at = self.progressed_at.max(ready_at);
             }
@@ -164,11 +165,11 @@ impl<'a> Observation<'a> {
         }
 
         let failed = || {
-            tasks.iter().copied().filter(|task| {
-                ended_by_itself(task) && !is_complete(task) && task.updated_at > since
-            })
+            let ended = tasks.iter().copied().filter_map(last_end);
+            ended.filter(|task| !is_complete(task) && task.updated_at > since)
         };
-        self.last_failure = failed().chain(self.last_failure).max_by_key(|task| task.updated_at);
+        self.last_failure =
+            failed().chain(self.last_failure.take()).max_by_key(|task| task.updated_at);
         if !is_desired(task) {
             self.exhausted.push(task);
             return;
@@ -183,7 +184,12 @@ impl<'a> Observation<'a> {
             && policy.is_some_and(|policy| {
                 policy.max_attempts.unwrap_or(0) > 0 && policy.window.unwrap_or(0) == 0
             });
-        if !has_own_limit && failed().count().max(inherited().count()) >= CRASH_LOOP_FAILURES {
+        // An exit with 0 that is restarted in place leaves neither a task nor a failure behind.
+        let loops_in_place = task.status.has_exited_cleanly()
+            && task.status.restart_count() >= CRASH_LOOP_FAILURES as u64;
+        let is_loop =
+            loops_in_place || failed().count().max(inherited().count()) >= CRASH_LOOP_FAILURES;
+        if !has_own_limit && is_loop {
             self.crashed_at = failed()
                 .map(|task| task.updated_at)
                 .chain(inherited())
@@ -246,7 +252,7 @@ impl<'a> Observation<'a> {
     /// Says why the service is not ready. `None` if nothing has gone wrong.
     pub(super) fn describe_trouble(&self, state: &State) -> Option<String> {
         let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
-        let task = self.exhausted.first().or(blocked).copied().or(self.last_failure);
+        let task = self.exhausted.first().or(blocked).copied().or(self.last_failure.as_deref());
         task.map(|task| Reason::of_fault(state, task, task.updated_at).text)
             .filter(|text| !text.is_empty())
     }
@@ -263,8 +269,7 @@ pub(super) fn may_execute(task: &Task) -> bool {
 fn has_started(task: &Task) -> bool {
     let has_process =
         task.status.container_status.as_ref().is_some_and(|container| container.pid != 0);
-    task.status.state == TaskState::Running
-        || task.status.state == TaskState::Starting && has_process
+    task.is_running() || task.status.current_state() == TaskState::Starting && has_process
 }
 
 /// Returns the number of nodes that must have a task. A node that reconnects after an election

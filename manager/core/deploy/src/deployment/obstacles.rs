@@ -171,7 +171,7 @@ fn judge_dependency(
 
     let is_steady = |task: &Task| {
         task.failures.is_empty()
-            || task.running_since.is_none_or(|since| now.since(since) >= RESTART_PROBATION)
+            || task.up_since().is_none_or(|since| now.since(since) >= RESTART_PROBATION)
     };
     if state.tasks_of_service(service.id).any(|task| task.can_serve() && is_steady(task)) {
         return None;
@@ -180,6 +180,10 @@ fn judge_dependency(
     let observed = Observation::of(state, service, Timestamp::default());
     // The task of an update may be the cure, or may wait for the place of its predecessor.
     let is_stuck = |task: &&Task| {
+        if task.status.is_restarting() {
+            return observed.crashed_at.is_some();
+        }
+
         !task.is_part_of_update()
             && (is_unschedulable(task)
                 || observed.crashed_at.is_some() && task.status.state < TaskState::Starting)

@@ -6,17 +6,15 @@ use super::{
     waiting::{DeploymentView, is_open},
 };
 use crate::history::{count_of, revision_of, visible_stack};
+use std::borrow::Cow;
 use swarm_access::View;
 use swarm_health::Reason;
 use swarm_planner::{
     canary::{canary_count, canary_tasks},
-    predicates::is_desired,
+    predicates::{is_desired, last_end},
 };
 use swarm_state::{DeploymentStep, Service, Stack, State};
-use swarm_types::{
-    TaskState,
-    deploy::{Deployment, Outcome, ServicePhase, ServiceProgress},
-};
+use swarm_types::deploy::{Deployment, Outcome, ServicePhase, ServiceProgress};
 
 /// Returns the deployment with this number, or the newest. Only the newest lists its services.
 #[must_use]
@@ -84,7 +82,7 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
                 }
                 _ => step.message.clone(),
             },
-            failed_task: step.failed_task.or_else(|| Some(observed?.last_failure?.id)),
+            failed_task: step.failed_task.or_else(|| Some(observed?.last_failure.as_ref()?.id)),
         };
 
         match observed {
@@ -115,12 +113,14 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
 fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) -> ServiceProgress {
     let desired = canary_count(service);
     let running = canary_tasks(state, service)
-        .filter(|task| is_desired(task) && task.status.state == TaskState::Running)
+        .filter(|task| is_desired(task) && task.is_running())
         .count() as u64;
 
-    let troubled = canary_tasks(state, service).filter(|task| !task.status.err.is_empty());
+    let troubled = canary_tasks(state, service)
+        .map(|task| last_end(task).unwrap_or(Cow::Borrowed(task)))
+        .filter(|task| !task.status.err.is_empty());
     let message = match troubled.max_by_key(|task| task.updated_at) {
-        Some(task) if running < desired => Reason::of(state, task, task.updated_at).text,
+        Some(task) if running < desired => Reason::of(state, &task, task.updated_at).text,
         _ => progress.message,
     };
 

@@ -14,7 +14,7 @@ use swarm_state::{
     Change, DeploymentAuthor, DeploymentStep, Object, Stack, StackDeployment, StackRevision, State,
 };
 use swarm_types::{
-    IdSource, TaskState, Timestamp,
+    IdSource, Timestamp,
     deploy::{Outcome, RollbackScope},
 };
 
@@ -151,7 +151,7 @@ fn live_outcome(state: &State, stack: &str) -> Outcome {
             observed.desired > 0
                 && !state
                     .tasks_of_service(observed.service.id)
-                    .any(|task| !task.is_canary() && task.status.state == TaskState::Running)
+                    .any(|task| !task.is_canary() && task.is_running())
         }
         None => observed.service.is_paused() || !observed.is_ready() && !observed.is_starting(),
     });

@@ -142,7 +142,7 @@ fn run_round<W: StackWriter>(
             step.message = observed
                 .describe_trouble(&state)
                 .unwrap_or_else(|| "its tasks are not ready".to_owned());
-            step.failed_task = observed.last_failure.map(|task| task.id);
+            step.failed_task = observed.last_failure.as_ref().map(|task| task.id);
             writer.add(Vec::new(), stop_job_retries(observed))?;
         }
 

@@ -262,3 +262,19 @@ fn the_return_to_an_earlier_spec_awaits_its_new_run() {
         3
     );
 }
+
+#[test]
+fn a_crash_loop_in_place_fails_a_deployment() {
+    let mut world = World::new();
+    world.start("web=1", Service);
+    world.run_until(|world| !world.running("web").is_empty());
+
+    for _ in 0..2 {
+        world.report_with("web", swarm_fixtures::crashed);
+        world.report_with("web", swarm_fixtures::healed);
+        world.run_for(4);
+    }
+    world.report_with("web", swarm_fixtures::crashed);
+
+    assert_eq!(world.finish(), "failed service web: the container exited with code 3");
+}

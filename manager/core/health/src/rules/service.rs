@@ -7,7 +7,7 @@ use crate::{
 };
 use std::time::Duration;
 use swarm_planner::{
-    predicates::{ended_by_itself, is_unschedulable},
+    predicates::{ended_by_itself, is_unschedulable, last_end},
     rollbacks::has_just_rotated,
 };
 use swarm_state::Service;
@@ -166,11 +166,13 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
         .view
         .state
         .tasks_of_service(service.id)
-        .filter(|task| ended_by_itself(task) && Some(task.created_at) >= update.started_at);
+        .filter(|task| Some(task.created_at) >= update.started_at)
+        .filter_map(|task| last_end(task));
     let is_paused = severity == Severity::Error;
     let failed = tasks
         .filter(|task| (task.spec == service.current.template) == is_paused)
         .max_by_key(|task| (task.created_at, task.id));
+    let failed = failed.as_deref();
     let cause = match failed {
         Some(task) => {
             Reason::of_fault(&inputs.view.state, task, inputs.now).to_sentence(inputs.view)

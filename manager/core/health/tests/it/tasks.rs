@@ -199,3 +199,18 @@ fn a_global_service_without_a_task_is_a_problem_after_five_seconds() {
     assert_eq!(world.report(5), "");
     assert_eq!(world.report(6), "Warning tasks: shop_web runs on no node");
 }
+
+#[test]
+fn a_crash_loop_in_place_is_the_same_problem_as_one_of_new_tasks() {
+    let (world, _) = world_with_task(TaskState::Running, |task| {
+        let mut status = swarm_fixtures::crashed(task.status.clone());
+        status.restarts.get_or_insert_default().cause.oom_killed = true;
+        task.running_since = Some(START);
+        task.record_status(swarm_fixtures::healed(status), at(20));
+    });
+
+    assert_eq!(world.report(34), OUTAGE);
+    world.assert_cause(34, "for lack of memory");
+    assert_eq!(world.report(59), "Warning tasks: shop_web keeps restarting");
+    assert_eq!(world.report(60), "");
+}

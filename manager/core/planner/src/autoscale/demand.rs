@@ -10,7 +10,7 @@ use std::{
 };
 use swarm_state::{Service, State};
 use swarm_types::{
-    NodeId, ServiceId, TaskId, TaskState, Timestamp,
+    NodeId, ServiceId, TaskId, Timestamp,
     autoscale::{AutoscalePolicy, Metric, MetricFigures},
 };
 
@@ -112,12 +112,12 @@ impl SlotUsage {
             if is_unschedulable(task) {
                 slots.unschedulable.insert(task.slot);
             }
-            if task.status.state != TaskState::Running {
+            if !task.is_running() {
                 continue;
             }
             let Some(node) = task.node_id else { continue };
 
-            let since = task.running_since.unwrap_or(task.created_at);
+            let since = task.up_since().unwrap_or(task.created_at);
             // A start in the far future precedes a backward step of the clock.
             let uptime = now.since(since).max(since.since(now));
             match sample.tasks.get(&(task.id, node)) {

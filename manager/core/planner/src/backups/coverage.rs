@@ -442,7 +442,7 @@ impl<'a> DataUse<'a> {
         if self.is_reader || target != Path::new(self.target) {
             return None;
         }
-        let task = self.user.task.filter(|task| task.status.state == TaskState::Running)?;
+        let task = self.user.task.filter(|task| task.is_running())?;
 
         let dump = DumpCommand {
             task: task.id,

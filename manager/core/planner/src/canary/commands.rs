@@ -65,8 +65,8 @@ pub fn promote_canary(
 
     // A task in a crash loop runs for a moment after each restart.
     let is_steady = |task: &&Task| {
-        task.failures.is_empty()
-            || task.running_since.is_some_and(|since| now.since(since) >= UPDATE_MONITOR)
+        task.failures.is_empty() && !task.has_crashed()
+            || task.up_since().is_some_and(|since| now.since(since) >= UPDATE_MONITOR)
     };
     let running = count_running_slots(canary_tasks(state, service).filter(is_steady));
     let desired = canary_count(service);

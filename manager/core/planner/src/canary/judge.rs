@@ -25,11 +25,14 @@ pub struct ProxyReport {
     pub counts: Option<CanaryCounts>,
 }
 
+/// A task, and the number of its restarts in place.
+type TaskRun = (TaskId, u64);
+
 /// Measures how long the canary tasks have run under this leader. A new leader starts each period
 /// again, because the agents could report no failure before its election.
 #[derive(Debug, Default)]
 pub struct CanaryJudge {
-    healthy_since: BTreeMap<(ServiceId, Vec<TaskId>), Duration>,
+    healthy_since: BTreeMap<(ServiceId, Vec<TaskRun>), Duration>,
     admission: SpecAdmission,
 }
 
@@ -55,9 +58,10 @@ impl CanaryJudge {
                 continue;
             };
 
-            // The period begins again whenever the set of healthy tasks changes.
+            // The period begins again whenever the set of healthy tasks changes, or one restarts.
             let tasks = healthy_tasks(state, service);
-            let key = (service.id, tasks.iter().map(|task| task.id).collect());
+            let runs = tasks.iter().map(|task| (task.id, task.status.restart_count()));
+            let key = (service.id, runs.collect());
             let since = match earlier.get(&key) {
                 Some(since) if !tasks.is_empty() => *since,
                 _ => clock,

@@ -158,7 +158,7 @@ fn stable_since(state: &State, service: ServiceId) -> Option<Timestamp> {
         state.tasks_of_service(service).filter(|task| is_live(task) && !task.is_being_replaced());
     running
         .filter_map(|task| {
-            task.running_since
+            task.up_since()
                 .map(|at| if task.failures.is_empty() { at } else { at.after(RECOVERY_PERIOD) })
         })
         .min()

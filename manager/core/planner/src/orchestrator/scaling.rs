@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::Task;
-use swarm_types::{NodeId, TaskState, claims::DataClaim};
+use swarm_types::{NodeId, claims::DataClaim};
 
 /// Adds or removes slots to reach the desired replica count.
 pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
@@ -118,7 +118,7 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
         pass.all_slots().into_iter().filter(|key| pass.is_taken(*key) && !pass.is_canary(*key))
     {
         let tasks = pass.tasks(key);
-        let runs = tasks.iter().any(|t| is_desired(t) && t.status.state == TaskState::Running);
+        let runs = tasks.iter().any(|t| is_desired(t) && t.is_running());
         slots.push((!runs, key, only_node(&tasks)));
     }
     slots.sort();

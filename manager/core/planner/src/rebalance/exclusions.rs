@@ -8,7 +8,7 @@ use crate::{
 };
 use swarm_state::{Service, State};
 use swarm_types::{
-    RestartCondition, TaskState, UpdateState,
+    RestartCondition, UpdateState,
     claims::{DataClaim, Storage},
     host_access::HostOption,
 };
@@ -57,7 +57,7 @@ pub(super) fn exclusion_reason(
     let mut placed =
         state.tasks_of_service(service.id).filter(|task| is_live(task) && is_on_node(task));
     let is_unsettled = placed.any(|task| {
-        task.status.state != TaskState::Running
+        !task.is_running()
             || task.is_being_replaced()
             || task.is_canary()
             || task.has_open_relocation()

@@ -12,7 +12,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::Task;
-use swarm_types::{ServiceId, TaskState, is_request_label};
+use swarm_types::{ServiceId, is_request_label};
 
 /// Must follow the decisions about the `reconciled` services, so that the batch that stops a
 /// sidecar also marks its primary.
@@ -49,9 +49,10 @@ fn mark_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) {
             has_complete_group |= task.can_serve() && starting.is_empty();
 
             // The mark outlasts the restarts of a new sidecar that fails.
-            let awaits =
-                starting.iter().any(|sidecar| sidecar.is_part_of_update() || task.awaits_sidecar())
-                    && is_balanced(pass, task);
+            let is_new =
+                |sidecar: &Task| sidecar.is_part_of_update() && !sidecar.status.is_restarting();
+            let awaits = starting.iter().any(|sidecar| is_new(sidecar) || task.awaits_sidecar())
+                && is_balanced(pass, task);
             decisions.push((key, task.id, task.awaits_sidecar(), awaits));
         }
     }
@@ -72,7 +73,7 @@ fn starting_sidecar(
     primary: &Task,
 ) -> Option<Arc<Task>> {
     let tasks = pass.tasks(sidecar, SlotKey::Primary(primary.id));
-    let runs = tasks.iter().any(|task| is_live(task) && task.status.state == TaskState::Running);
+    let runs = tasks.iter().any(|task| is_live(task) && task.is_running());
     if runs { None } else { tasks.iter().rfind(|task| is_live(task)).cloned() }
 }
 

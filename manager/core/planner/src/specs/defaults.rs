@@ -22,6 +22,8 @@ pub(crate) const TASK_HISTORY_LIMIT: i64 = 5;
 pub(crate) const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// A failure lowers the rank of its node for this long.
 pub(crate) const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
+/// The length of a slot's failure history. It suffices to detect a node with too many failures.
+pub(crate) const FAILURE_HISTORY_MAX: usize = 10;
 
 /// Converts an API duration. A negative duration counts as unset.
 pub(crate) fn duration(nanos: Option<Nanos>) -> Option<Duration> {

@@ -231,3 +231,18 @@ fn the_counts_of_the_proxies_decide_the_verdict_and_its_time() {
         assert_eq!(versions(&mut world), if message == "promoted" { "2 2 2" } else { "1 1 1" });
     }
 }
+
+#[test]
+fn a_crash_in_place_delays_a_promotion_and_rolls_back_an_automatic_canary() {
+    let mut manual = start_canary("0").settled();
+    let mut automatic = start_canary("1m").settled();
+
+    for world in [&mut manual, &mut automatic] {
+        world.settle_for(10);
+        world.report_crash("web.4");
+        world.report_healed("web.4");
+    }
+
+    assert_eq!(manual.promote("web"), Err(CanaryError::NotRunning { running: 0, desired: 1 }));
+    assert_eq!(versions(&mut automatic), "1 1 1");
+}

@@ -4,6 +4,7 @@
 mod autoscale;
 mod canary;
 mod clocks;
+mod crashes;
 mod devices;
 mod full_nodes;
 mod global;

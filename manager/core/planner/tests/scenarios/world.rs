@@ -293,6 +293,22 @@ impl World {
         self.record_reports(node, &[(task.id, self.status(state))]);
     }
 
+    /// Reports that the slot's newest desired task has exited with 3, and restarts in place.
+    pub(crate) fn report_crash(&mut self, task: &str) {
+        let task = self.newest(task);
+        let status =
+            swarm_fixtures::crashed(TaskStatus { timestamp: self.now, ..task.status.clone() });
+        self.record_reports(task.node_id.expect("the task is on a node"), &[(task.id, status)]);
+    }
+
+    /// Reports that the task runs again after [`Self::report_crash`].
+    pub(crate) fn report_healed(&mut self, task: &str) {
+        let task = self.newest(task);
+        let status =
+            swarm_fixtures::healed(TaskStatus { timestamp: self.now, ..task.status.clone() });
+        self.record_reports(task.node_id.expect("the task is on a node"), &[(task.id, status)]);
+    }
+
     pub(crate) fn report_task(&mut self, task: &Task, state: TaskState) {
         let node = task.node_id.expect("the task is on a node");
         self.record_reports(node, &[(task.id, self.status(state))]);

@@ -7,6 +7,7 @@ mod node;
 mod rehearsal;
 mod service;
 mod task;
+mod task_crashes;
 mod task_marks;
 
 pub use cluster::*;

@@ -1,5 +1,6 @@
 //! Defines a stored task, with the history of its slot.
 
+use super::task_crashes::CrashTimes;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use swarm_types::{
@@ -51,7 +52,7 @@ pub struct Task {
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub restarts: ThinVec<Timestamp>,
     /// The slot's recent failures with this template, oldest first. The scheduler ranks nodes with
-    /// many failures last.
+    /// many failures last. It includes the failures after which this task restarted in place.
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub failures: ThinVec<NodeFailure>,
     /// Whether the task has given up its slot: it has a successor, or the planner stopped it. An
@@ -71,10 +72,13 @@ pub struct Task {
     /// Read it with [`Task::deferred_stop`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) deferred_stop: Option<DeferredStop>,
-    /// The leader's time of the first `running` report. An update's monitor period counts from
-    /// here.
+    /// The leader's time of the first `running` report. After a restart in place, a monitor period
+    /// counts from [`Task::up_since`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_since: Option<Timestamp>,
+    /// `None` until the node restarts the container in place. `task_crashes.rs` has its questions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) crash_times: Option<Box<CrashTimes>>,
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub generic_resources: ThinVec<GenericResource>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -149,6 +153,7 @@ impl Task {
             awaits_sidecar: false,
             deferred_stop: None,
             running_since: None,
+            crash_times: None,
             generic_resources: ThinVec::new(),
             job_iteration: None,
             attachments: ThinVec::new(),

@@ -266,7 +266,7 @@ impl Task {
     /// Like [`Self::is_in_service`], regardless of the sidecars.
     #[must_use]
     pub fn can_serve(&self) -> bool {
-        self.status.state == TaskState::Running
+        self.is_running()
             && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
             && (self.desired_state.is_desired() || self.serves_after_return())
     }

@@ -1,7 +1,8 @@
 use crate::world::{World, columns, replicas};
 use serde_json::json;
+use swarm_planner::task_reports::record_statuses;
 use swarm_summary::{services, tasks};
-use swarm_types::{Availability, Finding, NodeState, TaskCause, access::UserRole};
+use swarm_types::{Actor, Availability, Finding, NodeState, TaskCause, access::UserRole};
 
 fn health(world: &World) -> Vec<String> {
     columns(&world.get(services::list, ""), "Health Running Desired")
@@ -392,5 +393,32 @@ fn the_stop_of_an_engine_is_no_problem_once_the_successor_runs() {
         world.error = None;
         world.run(8);
         assert_eq!(world.problem_text("").is_empty(), engine_stopped);
+    }
+}
+
+#[test]
+fn a_task_shows_its_restarts_and_keeps_the_output_of_its_health_check_private() {
+    let mut world = World::with_nodes(1);
+    world.deploy("web", "app:1", replicas(1));
+    world.run(5);
+    let task = world.view.state.tasks().next().unwrap().clone();
+    let mut status = swarm_fixtures::crashed(task.status.clone());
+    status.restarts.get_or_insert_default().cause.health_output = "password".into();
+
+    let reports = [(task.id, status.clone())];
+    let recorded = record_statuses(&world.view.state, world.node_id("n1"), &reports, world.now);
+    world.commit(Actor::Agent, recorded.changes);
+
+    for (role, is_shown) in [(UserRole::Operator, true), (UserRole::Viewer, false)] {
+        world.view.principal.rights.role = role;
+        let detail = world.get(tasks::detail, &format!("task={}", task.id));
+        let mut redacted = status.to_api();
+        world.view.redact_status(&mut redacted);
+
+        assert_eq!(detail["Restarts"], 1);
+        assert_eq!(detail["Phase"], "starting");
+        for text in [detail.to_string(), json!(redacted).to_string()] {
+            assert_eq!(text.contains("password"), is_shown, "{text}");
+        }
     }
 }

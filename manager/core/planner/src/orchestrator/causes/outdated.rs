@@ -43,9 +43,8 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
         }
 
         let tasks = pass.tasks(key);
-        let running = tasks.iter().find(|task| {
-            is_desired(task) && !task.is_draining() && task.status.state == TaskState::Running
-        });
+        let running =
+            tasks.iter().find(|task| is_desired(task) && !task.is_draining() && task.is_running());
         let urgency = if running.is_some_and(|task| may_outstay_drain(pass, task)) {
             Urgency::Eviction
         } else {

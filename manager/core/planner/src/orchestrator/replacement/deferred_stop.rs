@@ -63,8 +63,7 @@ fn plan_deferral(
     }
 
     let tasks = pass.tasks(key);
-    let successor_runs =
-        tasks.iter().any(|other| is_desired(other) && other.status.state == TaskState::Running);
+    let successor_runs = tasks.iter().any(|other| is_desired(other) && other.is_running());
     if successor_runs {
         return None;
     }

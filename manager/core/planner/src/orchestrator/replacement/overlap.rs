@@ -71,9 +71,7 @@ fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, ne
         .unwrap_or_default()
         .max(pass.planning.leader_since.after(PROGRESS_DEADLINE));
     match new {
-        Some(new) if new.status.state == TaskState::Running || is_unschedulable(new) => {
-            pass.stop(key, old.id, true)
-        }
+        Some(new) if new.is_running() || is_unschedulable(new) => pass.stop(key, old.id, true),
         _ if pass.planning.now < until => pass.recheck_at(until, key),
         Some(_) => pass.stop(key, old.id, true),
         None => restart(pass, key, old),
@@ -84,7 +82,7 @@ fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, ne
 fn cancel_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, new: Option<&Task>) {
     if pass.is_outdated(old) {
         pass.edit(key, old.id, Task::leave_move);
-    } else if new.is_some_and(|new| new.status.state == TaskState::Running) {
+    } else if new.is_some_and(|new| new.is_running()) {
         pass.stop(key, old.id, true);
     } else {
         if let Some(new) = new {
@@ -103,7 +101,8 @@ pub(crate) fn stop_superseded_tasks(
 ) {
     let tasks = pass.tasks(key);
     let clean = tasks.iter().filter(|t| is_live(t) && !pass.is_outdated(t));
-    let Some(kept) = clean.max_by_key(|t| (t.status.state, t.desired_state, t.created_at)).cloned()
+    let Some(kept) =
+        clean.max_by_key(|t| (t.status.current_state(), t.desired_state, t.created_at)).cloned()
     else {
         return;
     };
@@ -111,17 +110,16 @@ pub(crate) fn stop_superseded_tasks(
     let is_starting = start_first
         || task_to_replace(&tasks, &kept).is_some()
         || kept.desired_state == TaskState::Running;
-    let runs = |t: &Arc<Task>| is_desired(t) && t.status.state == TaskState::Running;
-    if is_starting
-        && kept.status.state != TaskState::Running
-        && (start_first || tasks.iter().any(runs))
-    {
+    // An old task that restarts in place keeps its files until the new one is ready.
+    let runs =
+        |t: &Arc<Task>| t.id != kept.id && is_desired(t) && t.status.state == TaskState::Running;
+    if is_starting && !kept.is_running() && (start_first || tasks.iter().any(runs)) {
         return;
     }
 
     // A cancelled drain can leave a waiting successor beside a running task. A handover makes that
     // slot respect the parallelism.
-    if kept.status.state != TaskState::Running
+    if !kept.is_running()
         && let Some(old) = tasks.iter().find(|t| runs(t))
     {
         return pass.edit(key, kept.id, |task| task.wait_for(Some(running_predecessor(old))));
@@ -168,13 +166,10 @@ pub(crate) fn stop_duplicate_tasks(
         let Some(kept) = running().max_by_key(|t| (!pass.is_outdated(t), t.created_at)) else {
             continue;
         };
+        let Some(up_since) = kept.up_since() else { continue };
 
         // An agent cannot report a failure while there is no leader.
-        let monitor_end = kept
-            .running_since
-            .unwrap_or_default()
-            .max(pass.planning.leader_since)
-            .after(settings.monitor);
+        let monitor_end = up_since.max(pass.planning.leader_since).after(settings.monitor);
         if pass.planning.now < monitor_end {
             pass.recheck_at(monitor_end, key);
             continue;

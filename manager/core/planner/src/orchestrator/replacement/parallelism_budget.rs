@@ -14,7 +14,8 @@ use super::{
 use crate::{
     orchestrator::{eligibility::is_excluded, service_pass::ServicePass},
     predicates::{
-        ended_by_itself, is_created_by_update, is_desired, is_live, is_on_node, is_unschedulable,
+        awaits_first_run, ended_by_itself, is_created_by_update, is_desired, is_live, is_on_node,
+        is_unschedulable,
     },
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
@@ -85,6 +86,7 @@ fn held_urgency(
 
     let mut held = None;
     for task in tasks.iter() {
+        // A move is over once its task has run, so a later crash holds back no cure.
         let is_starting = is_live(task) && task.status.state < TaskState::Running;
         let is_of_update =
             is_updating && task.is_part_of_update() && task.spec == service.current.template;
@@ -92,7 +94,7 @@ fn held_urgency(
         let done_at = match task.running_since {
             Some(since) => Some(since),
             None if task.status.state.is_terminal() => Some(task.updated_at),
-            None => None,
+            None => task.first_crash_at(),
         };
         let delay_end = done_at.map(|at| at.after(settings.delay));
 
@@ -101,7 +103,7 @@ fn held_urgency(
         if has_node && (is_starting || task.is_draining()) && wait_until(pass, move_end) {
             held = Some(Urgency::Eviction);
         }
-        if is_of_update && is_starting {
+        if is_of_update && awaits_first_run(task) {
             let deadline = settings.progress_deadline(task, pass.planning);
             if wait_until(pass, Some(deadline)) {
                 held = Some(Urgency::Eviction);
@@ -116,7 +118,9 @@ fn held_urgency(
             held = held.max(Some(Urgency::Optional));
         }
 
-        if task.relocation_state() == Some(Moving) || is_moved && is_starting && is_on_node(task) {
+        if task.relocation_state() == Some(Moving)
+            || is_moved && awaits_first_run(task) && is_on_node(task)
+        {
             held = held.max(Some(Urgency::Optional));
         }
     }
@@ -138,7 +142,7 @@ fn wait_until(pass: &mut ServicePass<'_, '_>, until: Option<Timestamp>) -> bool 
 /// Whether `old` may stop before its successor runs. If `old` is running, this uses up one of the
 /// slots that the parallelism allows to be down.
 pub(super) fn try_reserve_downtime(pass: &mut ServicePass<'_, '_>, old: &Task) -> bool {
-    if old.status.state != TaskState::Running {
+    if !old.is_running() {
         return true;
     }
 
@@ -158,7 +162,7 @@ pub(super) fn try_reserve_downtime(pass: &mut ServicePass<'_, '_>, old: &Task) -
 /// does not run yet.
 pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option<Timestamp> {
     let tasks = pass.tasks(key);
-    if tasks.iter().any(|t| is_desired(t) && t.status.state == TaskState::Running) {
+    if tasks.iter().any(|t| is_desired(t) && t.is_running()) {
         return None;
     }
     let new = tasks.iter().rfind(|t| is_live(t))?;
@@ -170,8 +174,12 @@ pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option
         TaskState::Shutdown => !has_failed_since(&tasks, old),
         state => !state.is_terminal(),
     });
-    let is_deliberate =
-        new.is_part_of_update() || (new.is_part_of_move() || was_stopped) && !is_unschedulable(new);
+    let is_deliberate = if new.has_crashed() {
+        // The slot is down because of the crash. Only a move goes on until the slot has run.
+        new.is_part_of_move() && new.running_since.is_none()
+    } else {
+        new.is_part_of_update() || (new.is_part_of_move() || was_stopped) && !is_unschedulable(new)
+    };
 
     let until = new.created_at.after(PROGRESS_DEADLINE);
     if !is_deliberate || pass.planning.now >= until {

@@ -17,7 +17,7 @@ pub(crate) enum SlotPhase<'t> {
     /// The only desired task does not run. It may wait for a node, for its restart delay, or for
     /// the end of the old task.
     Starting,
-    /// The only desired task runs.
+    /// The only desired task runs, or has run and restarts in place.
     Steady(&'t Arc<Task>),
     /// The old task serves while the agent of the new one pulls its image.
     Preparing { old: &'t Arc<Task>, new: &'t Arc<Task> },
@@ -33,13 +33,13 @@ impl<'t> SlotPhase<'t> {
     /// `tasks` must be ordered oldest first.
     pub(crate) fn of(tasks: &'t [Arc<Task>]) -> Self {
         let mut desired = tasks.iter().filter(|task| is_desired(task));
-        let runs = |task: &Task| task.status.state == TaskState::Running;
+        let has_run = |task: &Task| task.status.state == TaskState::Running;
         match (desired.next(), desired.next_back()) {
             (None, _) => Self::Empty,
             (Some(only), None) if only.is_being_replaced() => Self::Abandoned(only),
-            (Some(only), None) if runs(only) => Self::Steady(only),
+            (Some(only), None) if has_run(only) => Self::Steady(only),
             (Some(_), None) => Self::Starting,
-            (Some(old), Some(new)) if runs(new) => Self::Monitoring { old, new },
+            (Some(old), Some(new)) if new.is_running() => Self::Monitoring { old, new },
             (Some(old), Some(new)) if task_to_replace(tasks, new).is_some() => {
                 Self::Preparing { old, new }
             }

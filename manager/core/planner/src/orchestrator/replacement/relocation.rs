@@ -96,6 +96,10 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
     if !is_live(new) {
         return End(Failed, format!("the new task has ended: {detail}"));
     }
+    if let Some(crash) = new.status.last_crash() {
+        let detail = if crash.err.is_empty() { "exit 0" } else { crash.err.as_str() };
+        return End(Failed, format!("the new task has crashed: {detail}"));
+    }
     if new.node_id.is_some() && !has_usable_node(pass, new) {
         return End(Failed, "the new node is down or drained".to_owned());
     }

@@ -6,7 +6,10 @@ use crate::{
     orchestrator::service_pass::ServicePass,
     predicates::{ended_by_itself, is_live, is_misassigned, task_to_replace},
     slots::SlotKey,
-    specs::{defaults::FAILURE_WINDOW, template::RestartRules},
+    specs::{
+        defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW},
+        template::RestartRules,
+    },
 };
 use std::time::Duration;
 use swarm_state::{NodeFailure, Task};
@@ -14,8 +17,6 @@ use swarm_types::{Availability, RestartCondition, TaskState, Timestamp};
 
 /// A starting dockerd gives this code to each container whose process is gone.
 const LOST_PROCESS_EXIT_CODE: i64 = 255;
-/// The length of a slot's failure history. It suffices to detect a node with too many failures.
-const FAILURE_HISTORY_MAX: usize = 10;
 
 /// Whether the restart policy allows a replacement. The condition `none` forbids one even after the
 /// loss of a node.

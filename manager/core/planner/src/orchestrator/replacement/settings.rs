@@ -3,7 +3,7 @@
 
 use crate::{
     planning_pass::PlanningPass,
-    predicates::is_live,
+    predicates::awaits_first_run,
     service_status::replicas,
     specs::defaults::{
         PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration,
@@ -12,7 +12,7 @@ use crate::{
 };
 use std::time::Duration;
 use swarm_state::{Service, State, Task};
-use swarm_types::{FailureAction, HealthConfig, TaskState, Timestamp, UpdateOrder, UpdateState};
+use swarm_types::{FailureAction, HealthConfig, Timestamp, UpdateOrder, UpdateState};
 
 /// The engine's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
@@ -100,9 +100,7 @@ impl UpdateSettings {
     }
 
     pub(crate) fn is_overdue(self, task: &Task, planning: &PlanningPass<'_>) -> bool {
-        is_live(task)
-            && task.status.state < TaskState::Running
-            && planning.now >= self.progress_deadline(task, planning)
+        awaits_first_run(task) && planning.now >= self.progress_deadline(task, planning)
     }
 }
 

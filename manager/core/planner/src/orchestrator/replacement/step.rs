@@ -12,7 +12,7 @@ use crate::{
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
 };
-use std::sync::Arc;
+use std::{cmp::Reverse, sync::Arc};
 use swarm_state::Task;
 use swarm_types::TaskState;
 
@@ -39,7 +39,12 @@ pub(crate) fn begin(
     let is_worth_keeping = |t: &&Arc<Task>| {
         is_live(t) && (start_first && is_on_node(t) || t.status.state == TaskState::Running)
     };
-    let old = tasks.iter().filter(is_worth_keeping).max_by_key(|t| (t.status.state, t.created_at));
+    // A task in a crash loop runs for a moment after each restart, and must not displace one that
+    // works.
+    let old = tasks
+        .iter()
+        .filter(is_worth_keeping)
+        .max_by_key(|t| (t.status.current_state(), Reverse(t.last_crash_at()), t.created_at));
 
     for task in
         tasks.iter().filter(|task| is_desired(task) && old.is_none_or(|old| old.id != task.id))

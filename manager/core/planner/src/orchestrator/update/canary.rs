@@ -14,8 +14,8 @@ use crate::{
 };
 use swarm_types::{FailureAction, TaskState, UpdateState};
 
-/// Rolls back if the slot's canary task has ended or does not start. A manual canary does so only
-/// if its failure action says `rollback`.
+/// Rolls back if the slot's canary task has ended, has crashed or does not start. A manual canary
+/// does so only if its failure action says `rollback`.
 pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let service = pass.service();
     let Some(policy) = canary_policy(&service) else { return };
@@ -38,6 +38,8 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         if is_desired(&task) { ended_by_itself(&task) } else { !task.has_given_up_slot() };
     let reason = if has_ended {
         early_exit_reason(&task)
+    } else if let Some(crash) = task.last_crash() {
+        early_exit_reason(&crash)
     } else if settings.is_overdue(&task, pass.planning) {
         overdue_reason(&task, settings)
     } else {
@@ -59,10 +61,7 @@ pub(crate) fn stop_surplus(pass: &mut ServicePass<'_, '_>) {
     }
 
     slots.sort_by_key(|key| {
-        !pass
-            .tasks(*key)
-            .iter()
-            .any(|task| is_desired(task) && task.status.state == TaskState::Running)
+        !pass.tasks(*key).iter().any(|task| is_desired(task) && task.is_running())
     });
 
     let mut allowed = canary_count(&pass.service());

@@ -15,12 +15,12 @@ use crate::{
         service_pass::ServicePass,
     },
     plan::Progress,
-    predicates::{is_created_by_update, is_live},
+    predicates::{awaits_first_run, is_created_by_update},
     slots::SlotKey,
 };
 use std::collections::BTreeSet;
 use swarm_state::Service;
-use swarm_types::{TaskState, Timestamp};
+use swarm_types::Timestamp;
 
 /// Starts an update if a slot is outdated, and ends the replacements whose new task runs. It
 /// precedes the beginning of further ones.
@@ -130,7 +130,7 @@ fn inspect_slot(
     {
         if settings.is_overdue(task, pass.planning) {
             slot.stuck = Some(overdue_reason(task, settings));
-        } else if is_live(task) && task.status.state < TaskState::Running {
+        } else if awaits_first_run(task) {
             slot.is_unfinished = true;
             pass.recheck_at(settings.progress_deadline(task, pass.planning), key);
         }
@@ -172,6 +172,8 @@ fn stall_reason(
 
     let tasks = pass.tasks(first.key);
     let status = &tasks.iter().rev().find(|t| !t.status.err.is_empty()).or(tasks.last())?.status;
+    let crash = status.unhealed_crash();
+    let status = crash.as_ref().unwrap_or(status);
     let detail = if status.err.is_empty() { &status.message } else { &status.err };
     Some(format!("because it made no progress within {} s: {detail}", timeout.as_secs()))
 }

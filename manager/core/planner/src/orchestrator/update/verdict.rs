@@ -10,7 +10,7 @@ use crate::{
         replacement::settings::{UpdateSettings, is_rolling_back},
         service_pass::ServicePass,
     },
-    predicates::{ended_by_itself, is_created_by_update, is_desired},
+    predicates::{is_created_by_update, is_desired, last_end},
     rollbacks::rollback_versions,
     slots::SlotKey,
     specs::admission::SpecAdmission,
@@ -40,19 +40,24 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             return;
         }
 
-        let early =
-            task.running_since.is_none_or(|since| task.updated_at.since(since) <= settings.monitor);
-        let ended = is_desired(task) && ended_by_itself(task);
         if !is_created_by_update(task, &service) || rollout.failed.contains(&task.id) {
             continue;
         }
 
-        if ended && early {
-            record_failure(pass, &service, task.id, &early_exit_reason(task), settings);
+        if let Some(ended) = last_end(task)
+            && is_desired(task)
+            && is_early(&ended, settings)
+        {
+            record_failure(pass, &service, task.id, &early_exit_reason(&ended), settings);
         } else if settings.is_overdue(task, pass.planning) && !is_excluded(pass, key) {
             record_failure(pass, &service, task.id, &overdue_reason(task, settings), settings);
         }
     }
+}
+
+/// Whether the last run of the task ended within the monitor period.
+fn is_early(ended: &Task, settings: UpdateSettings) -> bool {
+    ended.up_since().is_none_or(|since| ended.updated_at.since(since) <= settings.monitor)
 }
 
 /// The text up to the colon is Docker's.

@@ -241,3 +241,18 @@ fn the_move_of_a_stop_first_singleton_fails_if_its_new_task_does() {
     world.settle_for(6);
     assert_eq!((states(&world), world.running(&name)), (vec!["failed"], 1));
 }
+
+#[test]
+fn a_move_keeps_the_old_task_if_the_new_one_crashes_in_place() {
+    let mut world = rebalancing(policy(2, 30));
+    let old = world.newest("web.4").id;
+    world.advance(1);
+    world.settle_for(1);
+
+    world.report_crash("web.4");
+    world.report_healed("web.4");
+    world.settle_for(10);
+
+    assert!(states(&world).contains(&"failed"));
+    assert_eq!(world.newest("web.4").id, old);
+}
