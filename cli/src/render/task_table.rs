@@ -204,6 +204,11 @@ fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -
         .collect();
     let state = capitalized(task.status.state.as_str());
     let age = ago(task.status.timestamp, now).to_lowercase();
+    let restarts = match task.status.restart_count() {
+        0 => String::new(),
+        1 => " (1 restart)".to_owned(),
+        count => format!(" ({count} restarts)"),
+    };
 
     Row::new("task.taskContext")
         .column("ID", if truncate { task.id.short() } else { task.id.as_str() })
@@ -211,7 +216,7 @@ fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -
         .column("Image", if truncate { image::display_name(&image) } else { image })
         .column("Node", names.nodes.get(&node).cloned().unwrap_or(node))
         .column("DesiredState", capitalized(task.desired_state.as_str()))
-        .column("CurrentState", format!("{state} {age}"))
+        .column("CurrentState", format!("{state} {age}{restarts}"))
         .column("Error", if error.is_empty() { error } else { format!("\"{error}\"") })
         .column("Ports", ports.join(","))
 }
@@ -278,6 +283,15 @@ t2t2t2t2t2t2    \\_ web.2   nginx:1   node-1    Running         Failed 45 second
 t1t1t1t1t1t1   web.10      nginx:1   node-1    Running         Running 5 minutes ago                                      *:8080->80/tcp
 ";
         assert_eq!(table(tasks(), &names(), true), expected);
+    }
+
+    #[test]
+    fn restarts_follow_the_current_state() {
+        let status = json!({"Timestamp": NOW, "State": "running", "Restarts": {"Count": 2}});
+
+        let text = table(vec![task(1, 1, NOW, status)], &names(), true);
+
+        assert!(text.contains(" ago (2 restarts) "), "{text}");
     }
 
     #[test]

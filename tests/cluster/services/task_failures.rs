@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use swarm_testkit::{Cluster, EXIT, HEALTH, Request, SLEEP};
 use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::services::{
-    create, expect_lines, format_tasks, inspect, remove, swarm_stdout, update, wait_for_container,
-    wait_for_replacement,
+    create, expect_failure, expect_lines, format_tasks, inspect, remove, swarm_stdout, update,
+    wait_for_container, wait_for_replacement,
 };
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, text_at};
 
@@ -24,6 +24,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("an unhealthy container is replaced", unhealthy_container_is_replaced),
             ("the restart delay applies", the_restart_delay_applies),
             ("attempts are limited", attempts_are_limited),
+            ("a crash loop in place fails the commands", crash_loop_in_place_fails_the_commands),
             ("restart conditions", restart_conditions),
             ("a global task is replaced on its node", global_task_is_replaced_on_its_node),
             ("an image that cannot start", image_that_cannot_start),
@@ -217,6 +218,19 @@ fn attempts_are_limited(cluster: &Cluster) -> Result<()> {
     update(cluster, "thrice", "--args 1000")?;
     wait_for_container(cluster, "thrice")?;
     remove(cluster, &["thrice"])
+}
+
+fn crash_loop_in_place_fails_the_commands(cluster: &Cluster) -> Result<()> {
+    let flags = "--no-resolve-image --label swarm.restart=in-place --update-monitor 20s";
+    let line = format!("service create --name looping {flags} {EXIT} 1 3");
+    expect_failure(cluster, &line, 1, "the cluster keeps restarting it")?;
+
+    let states = swarm_stdout(cluster, "service ps --format {{.CurrentState}} looping")?;
+    ensure!(states.lines().count() == 1 && states.ends_with(" restarts)"), "{states}");
+
+    let forced = ["service", "update", "--no-resolve-image", "--force", "looping"];
+    cluster.docker(1, &forced)?.fails_with("update paused due to failure")?;
+    remove(cluster, &["looping"])
 }
 
 fn restart_conditions(cluster: &Cluster) -> Result<()> {

@@ -53,6 +53,10 @@
         <dl class="card padded">
           <dt>State</dt>
           <dd>{capitalize(task.Phase)} <Time time={task.Since} /></dd>
+          {#if task.Restarts}
+            <dt>Restarts</dt>
+            <dd>{task.Restarts} · {task.RestartReason}</dd>
+          {/if}
           <dt>Node</dt>
           <dd>
             {#if task.Node}<a class="link" href={pathOf(task.Node)}>{task.Node.Name}</a>{/if}

@@ -10,6 +10,7 @@
   import Table, { tableParams } from "../components/Table.svelte";
   import Time from "../components/Time.svelte";
   import UsageCells from "../components/UsageCells.svelte";
+  import { count } from "../lib/format";
   import { pathOf, pathTo, route, setParams } from "../lib/router.svelte";
 
   let { scope }: { scope: Params } = $props();
@@ -26,11 +27,13 @@
         >{earlier} earlier</button
       >
     {/if}
+    {#if task.Restarts}<span class="tag">{count(task.Restarts, "restart")}</span>{/if}
     <small>{task.Image} · {task.ID.slice(0, 7)}</small>
   </td>
   <td class="state">
     <span class="row"><Status state={task.Phase} /><Time time={task.Since} /></span>
     {#if task.Reason}<small><Prose text={task.Reason} /></small>{/if}
+    {#if task.RestartReason}<small>{task.RestartReason}</small>{/if}
   </td>
   <td class="nowrap"
     >{#if task.Node}<a href={pathOf(task.Node)}>{task.Node.Name}</a>{/if}</td

@@ -21,7 +21,10 @@ pub(super) fn has_exited_as_intended(
         return false;
     }
 
-    let has_state = |state| tasks.iter().any(|task| task.status.state == state);
+    // The last run stands for a task that awaits its restart in place.
+    let last_run =
+        |task: &Task| task.status.unhealed_crash().unwrap_or_else(|| task.status.clone());
+    let has_state = |state| tasks.iter().any(|task| last_run(task).state == state);
     // An update completes without a task that finds no node, if its slot ran nothing before.
     let lacks_node = |task: &Task| {
         task.desired_state.is_desired()
@@ -30,9 +33,9 @@ pub(super) fn has_exited_as_intended(
     };
     // A program that `docker stop` has ended has not done its work.
     let is_stopped_by_client =
-        |task: &Task| task.status.cause.as_ref().is_some_and(|cause| cause.client_stopped);
+        |task: &Task| last_run(task).cause.is_some_and(|cause| cause.client_stopped);
     let has_done_work =
-        |task: &Task| task.status.state == TaskState::Complete && !is_stopped_by_client(task);
+        |task: &Task| task.status.has_exited_cleanly() && !is_stopped_by_client(task);
 
     may_exit(service, obstacles)
         && tasks.iter().any(has_done_work)

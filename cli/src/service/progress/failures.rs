@@ -17,6 +17,10 @@ pub(super) struct FailureCounter {
     /// The desired tasks of the previous poll.
     desired: BTreeMap<TaskId, SlotKey>,
     failed: BTreeMap<SlotKey, BTreeSet<TaskId>>,
+    /// The number of each task's restarts in place at the previous poll.
+    restarts: BTreeMap<TaskId, u64>,
+    /// The restarts in place during this command.
+    crashes: BTreeMap<SlotKey, u64>,
     /// The failed task to display.
     pub(super) latest: Option<Task>,
 }
@@ -50,6 +54,7 @@ impl FailureCounter {
             if is_failure(task) && self.failed.entry(slot).or_default().insert(task.id) {
                 self.latest = Some(task.clone());
             }
+            self.count_crashes(service, task, slot);
 
             let entry = newest.entry(slot).or_insert(task);
             *entry = std::cmp::max_by_key(*entry, task, |task| {
@@ -74,7 +79,8 @@ impl FailureCounter {
                 return Some((slot, NOT_RESTARTED.to_owned()));
             }
 
-            let count = self.failed.get(&slot)?.len() as u64;
+            let failed = self.failed.get(&slot).map_or(0, BTreeSet::len) as u64;
+            let count = failed + self.crashes.get(&slot).copied().unwrap_or_default();
             let is_down = task.status.state < TaskState::Running || is_failure(task);
             if count >= failures_max && count > attempts && is_down {
                 let reason =
@@ -90,6 +96,21 @@ impl FailureCounter {
             .max_by_key(|task| task.created_at);
         self.latest = last_failure.cloned().or(self.latest.take());
         Some(reason)
+    }
+
+    fn count_crashes(&mut self, service: &Service, task: &Task, slot: SlotKey) {
+        let count = task.status.restart_count();
+        let known = match self.restarts.insert(task.id, count) {
+            Some(known) => known,
+            // An older task has had its restarts before this command.
+            None if task.created_at < service.updated_at => count,
+            None => 0,
+        };
+
+        if count > known && task.status.last_crash().is_some() {
+            *self.crashes.entry(slot).or_default() += count - known;
+            self.latest = Some(task.clone());
+        }
     }
 }
 
@@ -119,13 +140,17 @@ pub(super) fn describe_failure(
     hostname: Option<&str>,
     log: &str,
 ) -> String {
-    let cause = match (task.status.state, task.status.err.as_str()) {
+    // After a restart in place the task may run again, or a rollback may have stopped it.
+    let crash = if has_failed(task) { None } else { task.status.last_crash() };
+    let status = crash.as_ref().unwrap_or(&task.status);
+
+    let cause = match (status.state, status.err.as_str()) {
         (TaskState::Complete, _) => {
             "exit 0; a program that ends by itself needs --mode replicated-job".to_owned()
         }
         (state, "") if !state.is_terminal() => "its node is down or drained".to_owned(),
         (state, "") => state.to_string(),
-        _ => task.status.short_error(),
+        _ => status.short_error(),
     };
     let cause =
         if task.explanation.is_empty() { cause } else { format!("{cause}. {}", task.explanation) };

@@ -30,7 +30,7 @@ pub(crate) async fn wait_for_slots(
 
     let mut wait = SlotWait {
         placed_by: Instant::now() + placement_timeout,
-        awaited: BTreeSet::new(),
+        awaited: BTreeMap::new(),
         running_since: BTreeMap::new(),
     };
     poll(START_TIMEOUT, async || wait.check_services(slots, cli).await).await??;
@@ -40,9 +40,9 @@ pub(crate) async fn wait_for_slots(
 
 struct SlotWait {
     placed_by: Instant,
-    /// The tasks that have been the newest of their slot. A failure from before the wait does not
-    /// count.
-    awaited: BTreeSet<TaskId>,
+    /// The tasks that have been the newest of their slot, with the restart attempts that they had
+    /// used in place by then. A failure from before the wait does not count.
+    awaited: BTreeMap<TaskId, u64>,
     running_since: BTreeMap<TaskId, Instant>,
 }
 
@@ -67,7 +67,7 @@ impl SlotWait {
 
             let filters = Filters::from_flags(&[format!("service={}", service.id)]);
             let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
-            let has_exit = tasks.iter().any(|task| task.status.state == TaskState::Complete);
+            let has_exit = tasks.iter().any(|task| task.status.has_exited_cleanly());
             let is_exit_intended = if has_exit {
                 let obstacles = read_obstacles(service.id.as_str(), cli).await?;
                 may_exit(service, obstacles.as_ref())
@@ -106,7 +106,20 @@ impl SlotWait {
         let Some(newest) = newest.filter(|task| task.desired_state != TaskState::Remove) else {
             return SlotState::Works;
         };
-        self.awaited.insert(newest.id);
+
+        let attempts = newest.status.restarts.as_ref().map_or(0, |restarts| restarts.attempts);
+        let earlier_attempts = *self.awaited.entry(newest.id).or_insert(attempts);
+        if is_exit_intended && newest.status.is_restarting() && newest.status.has_exited_cleanly() {
+            return SlotState::Works;
+        }
+        if attempts > earlier_attempts
+            && let Some(crash) = newest.status.last_crash()
+        {
+            return match crash.state {
+                TaskState::Complete => SlotState::Failed("its program exited with 0".to_owned()),
+                _ => SlotState::Failed(crash.err),
+            };
+        }
 
         let is_late = Instant::now() > self.placed_by;
         let last_end = tasks
@@ -115,13 +128,15 @@ impl SlotWait {
             .max_by_key(|task| task.created_at);
         let has_completed = is_exit_intended
             && last_end.is_some_and(|task| task.status.state == TaskState::Complete);
-        let failed = tasks.iter().filter(|task| self.awaited.contains(&task.id)).find(|task| {
-            match task.status.state {
+        let failed =
+            tasks.iter().filter(|task| self.awaited.contains_key(&task.id)).find(|task| match task
+                .status
+                .state
+            {
                 TaskState::Failed | TaskState::Rejected => true,
                 TaskState::Complete => !is_exit_intended,
                 state => state < TaskState::Assigned && !task.status.err.is_empty() && is_late,
-            }
-        });
+            });
 
         match (failed, newest.status.state) {
             (Some(task), _) if task.status.err.is_empty() => {

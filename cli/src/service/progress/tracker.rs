@@ -28,6 +28,8 @@ pub(crate) enum PollOutcome {
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     converged_at: Option<Duration>,
+    /// The restarts in place of all tasks at the previous poll.
+    restarts: u64,
     monitor: Option<Duration>,
     /// The leader's time of the change that the command waits for. It replaces the client's clock,
     /// which may be wrong.
@@ -168,6 +170,11 @@ impl Tracker {
             let replicas = mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1);
             self.replicated(replicas, tasks, active, out)
         };
+
+        // A task may have crashed and restarted between two polls.
+        let restarts: u64 = tasks.iter().map(|task| task.status.restart_count()).sum();
+        let has_crashed = std::mem::replace(&mut self.restarts, restarts) < restarts;
+        let converged = converged && !has_crashed;
 
         if converged && self.are_tasks_stable(service, tasks, active, now) {
             // The first poll may precede the planner's reaction to the change, so a second poll
@@ -452,6 +459,21 @@ mod tests {
                  verify: Detected task failure\noverall progress: 1 out of 1 tasks\n{VERIFIED}"
             )
         );
+    }
+
+    #[test]
+    fn a_restart_between_two_polls_restarts_the_monitoring_period() {
+        let service = service(&replicated(1), &json!(null));
+        let active = BTreeSet::from([id('x')]);
+        let mut tasks = tasks("1 x running");
+        let mut tracker = Tracker::default();
+        tracker.observe_tasks("web", &service, &tasks, &active, Duration::ZERO, &mut Vec::new());
+        assert!(tracker.has_converged());
+
+        tasks[0].status.restarts.get_or_insert_default().count = 1;
+        tracker.observe_tasks("web", &service, &tasks, &active, Duration::ZERO, &mut Vec::new());
+
+        assert!(!tracker.has_converged());
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::wait::outlast_outage;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use swarm_types::{
-    Node, NodeState, Service, Task, TaskId, TaskState, UpdateState,
+    Node, NodeState, Service, Task, TaskId, UpdateState,
     deploy::{CanaryStatus, ServiceObstacles},
     status_text::{reword_update_message, task_in_update_message},
 };
@@ -320,7 +320,7 @@ impl<'a> ServiceWait<'a> {
         }
 
         // A running update judges its tasks itself, and an intended exit needs no report meanwhile.
-        let is_complete = |task: &Task| task.status.state == TaskState::Complete;
+        let is_complete = |task: &Task| task.status.has_exited_cleanly();
         if is_updating(service) && tasks.iter().any(is_complete) {
             let answer = read_obstacles(service.id.as_str(), self.cli).await?;
             if may_exit(service, answer.as_ref()) {
@@ -350,11 +350,14 @@ impl<'a> ServiceWait<'a> {
         let Some(slot) = dead_slots.into_iter().find(|slot| slot.is_canary == is_canary) else {
             return Ok(None);
         };
-        let Some(task) = self.cli.api.find::<Task>(&format!("/tasks/{}", slot.last_task)).await?
+        let Some(mut task) =
+            self.cli.api.find::<Task>(&format!("/tasks/{}", slot.last_task)).await?
         else {
             return Ok(None);
         };
 
+        // A crash that was healed does not explain a dead slot.
+        task.status.restarts = None;
         self.failure_report = fetch_failure_report(&slot.service, &task, self.cli).await;
         self.failures.latest = None;
         let advice = format!("`swarm service update --force {}` starts it again.", slot.service);
