@@ -40,6 +40,8 @@ pub(crate) struct Paths {
     pub(crate) confirmed_images: PathBuf,
     /// The logs of removed tasks.
     pub(crate) kept_logs: PathBuf,
+    /// What this node has seen of the managers.
+    pub(crate) history_marks: PathBuf,
     pub(crate) manager: ManagerDir,
     pub(crate) manager_socket: PathBuf,
     /// The manager process holds this file locked.
@@ -63,6 +65,7 @@ impl Paths {
             resolvers: state_dir.join("resolvers"),
             confirmed_images: state_dir.join("confirmed-images.json"),
             kept_logs: state_dir.join("kept-logs"),
+            history_marks: state_dir.join("history-marks"),
             manager: ManagerDir::new(&state_dir),
             manager_socket: state_dir.join("manager.sock"),
             manager_lock: state_dir.join(crate::supervisor::MANAGER_LOCK),
@@ -95,6 +98,7 @@ impl Paths {
         remove_dir(&self.resolvers)?;
         remove_dir(&self.kept_logs)?;
         remove_file(&self.confirmed_images)?;
+        remove_file(&self.history_marks)?;
         // The WireGuard key belongs to one membership.
         remove_file(&self.state_dir.join(crate::network::TUNNEL_KEY))?;
         remove_file(&self.restore_socket)?;

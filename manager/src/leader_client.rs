@@ -10,7 +10,10 @@ use std::{
 };
 use swarm_dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture};
 use swarm_nodes::relay::{NO_TIME_LIMIT, OtherManagers};
-use swarm_protocol::{EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, calls, paths};
+use swarm_protocol::{
+    EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, calls, history::ManagerHistory,
+    paths,
+};
 use swarm_raft::{MembershipError, membership::Membership};
 use swarm_rpc::RpcError;
 use swarm_store::{Leadership, Store, peer::Peers};
@@ -20,6 +23,7 @@ use swarm_types::{NodeId, RemoteManager, Timestamp};
 const DEPOSED_GRACE: Duration = Duration::from_millis(300);
 /// Callers retry after each of these timeouts.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
 const HAS_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct LeaderClient {
@@ -159,6 +163,11 @@ impl LeaderLink for LeaderClient {
 
     fn is_leaderless(&self) -> LinkFuture<'_, bool> {
         Box::pin(self.has_no_leader())
+    }
+
+    fn read_other_histories(&self) -> LinkFuture<'_, Vec<ManagerHistory>> {
+        let time_limit = HISTORY_TIMEOUT + self.peers.latency().margin();
+        self.others.call_all::<calls::ReadHistory>(&(), time_limit)
     }
 
     fn clock(&self) -> Option<Timestamp> {

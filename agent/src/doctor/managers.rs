@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{LiveIdentity, NodeIdentity, Role, RootBundle};
-use swarm_protocol::calls;
+use swarm_protocol::{calls, history::MANAGER_COPY_ADVICE};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::{Finding, NodeId, RemoteManager, Severity};
 use tokio::{sync::watch, time::timeout};
@@ -22,6 +22,8 @@ pub(crate) struct ManagerChecks {
     pub(crate) roots: watch::Receiver<RootBundle>,
     pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
     pub(crate) session: watch::Receiver<SessionState>,
+    /// The addresses of the copies of managers that this node refuses.
+    pub(crate) manager_copies_rx: watch::Receiver<Vec<String>>,
 }
 
 impl ManagerChecks {
@@ -54,6 +56,10 @@ impl ManagerChecks {
             check_clock(state.clock_fault),
             check_certificate(self.identity.current().identity(), SystemTime::now()),
         ]
+    }
+
+    pub(super) fn check_manager_copies(&self) -> Vec<Finding> {
+        self.manager_copies_rx.borrow().iter().map(|addr| describe_manager_copy(addr)).collect()
     }
 
     /// Opens new connections, because an established session survives a new firewall rule.
@@ -120,6 +126,14 @@ impl ManagerChecks {
         )
         .await
     }
+}
+
+fn describe_manager_copy(addr: &str) -> Finding {
+    Finding::error(
+        "epoch",
+        format!("the manager at {addr} is a copy or an old snapshot, and this node refuses it"),
+        MANAGER_COPY_ADVICE,
+    )
 }
 
 fn check_certificate(identity: &NodeIdentity, now: SystemTime) -> Finding {

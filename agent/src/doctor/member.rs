@@ -215,6 +215,7 @@ impl MemberChecks {
             Vec::from_iter(former),
             rules,
             self.managers.check_session(),
+            self.managers.check_manager_copies(),
             self.check_networks(),
             self.check_proxy(),
             managers,
@@ -427,11 +428,15 @@ impl NetworkInspector for MemberChecks {
         let mut status = self.networks.status();
         let mut proxy_rx = self.networks.proxy.status_rx.clone();
         let mut failed_paths = self.failed_paths.subscribe();
+        let mut manager_copies_rx = self.managers.manager_copies_rx.clone();
         Box::pin(async move {
             loop {
                 let mut problems = self.path_problems();
                 problems.extend(status.borrow_and_update().problems().cloned());
                 problems.extend_from_slice(&proxy_rx.borrow_and_update().problems);
+                for copy in self.managers.check_manager_copies() {
+                    problems.push(format!("{}. {}", copy.message, copy.advice));
+                }
                 if problems != reported {
                     return problems;
                 }
@@ -440,6 +445,7 @@ impl NetworkInspector for MemberChecks {
                 tokio::select! {
                     Ok(()) = status.changed() => {}
                     Ok(()) = proxy_rx.changed() => {}
+                    Ok(()) = manager_copies_rx.changed() => {}
                     _ = failed_paths.changed() => {}
                 }
             }

@@ -1,10 +1,12 @@
 //! The requests on port 2377 with which a node joins, renews its certificate and leaves.
 
 use bytes::Bytes;
+use http::StatusCode;
 use std::sync::Arc;
 use swarm_pki::{LiveIdentity, NodeIdentity, RootBundle};
 use swarm_protocol::{
     IssueRequest, IssueResponse, RenewExpiredRequest, RenewRequest, RenewResponse, calls,
+    history::HistoryMarks,
 };
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::NodeId;
@@ -60,10 +62,38 @@ pub async fn issue(
     Ok((issued, connection))
 }
 
+/// Fails if the history of the manager lacks what this node has seen. It precedes each request to a
+/// manager that has not accepted the session.
+pub(crate) async fn check_history(
+    connection: &mut Connection,
+    history: &HistoryMarks,
+) -> Result<(), RpcError> {
+    if history.by_raft_id.is_empty() {
+        return Ok(());
+    }
+
+    match connection.call::<calls::CheckHistory>(history).await {
+        // A manager of 0.2.0 lacks the call. It may be the original after a downgrade.
+        Err(RpcError::Status { status: StatusCode::NOT_FOUND, .. }) => Ok(()),
+        checked => checked,
+    }
+}
+
+/// Connects for [`check_history`] alone. The certificate lets the doctor of a copy name this node.
+pub(crate) async fn verify_history(
+    addr: &str,
+    identity: Arc<LiveIdentity>,
+    roots: &RootBundle,
+    history: &HistoryMarks,
+) -> Result<(), RpcError> {
+    check_history(&mut connect(addr, identity, roots).await?, history).await
+}
+
 pub async fn renew(
     addr: &str,
     identity: Arc<LiveIdentity>,
     roots: &RootBundle,
+    history: &HistoryMarks,
     csr: String,
 ) -> Result<RenewResponse, RpcError> {
     let mut connection = Connection::open(
@@ -73,6 +103,7 @@ pub async fn renew(
         ConnectOptions::AGENT,
     )
     .await?;
+    check_history(&mut connection, history).await?;
     connection.call::<calls::RenewCertificate>(&RenewRequest { csr }).await
 }
 
@@ -80,13 +111,14 @@ pub async fn renew(
 pub(super) async fn renew_expired(
     addr: &str,
     roots: &RootBundle,
+    history: &HistoryMarks,
     request: &RenewExpiredRequest,
 ) -> Result<RenewResponse, RpcError> {
     let tls = swarm_pki::client_config_ca(roots).into();
-    Connection::open(addr, tls, swarm_pki::ca_server_name(), ConnectOptions::AGENT)
-        .await?
-        .call::<calls::RenewExpiredCertificate>(request)
-        .await
+    let mut connection =
+        Connection::open(addr, tls, swarm_pki::ca_server_name(), ConnectOptions::AGENT).await?;
+    check_history(&mut connection, history).await?;
+    connection.call::<calls::RenewExpiredCertificate>(request).await
 }
 
 /// Connects to a manager with this node's certificate.

@@ -19,7 +19,9 @@ use std::{
 use swarm_pki::{
     CertStore, ClockFault, Credentials, LiveIdentity, NodeIdentity, NodeKey, RootBundle, StoreError,
 };
-use swarm_protocol::{ErrorCode, RenewExpiredRequest, RenewRequest, RenewResponse, calls};
+use swarm_protocol::{
+    ErrorCode, RenewExpiredRequest, RenewRequest, RenewResponse, calls, history::HistoryMarks,
+};
 use swarm_rpc::RpcError;
 use swarm_types::{Backoff, NodeId, RemoteManager, Role};
 use tokio::{sync::watch, time::Instant};
@@ -96,6 +98,8 @@ pub struct Renewal {
     /// A renewal may replace the roots.
     pub roots: Arc<watch::Sender<RootBundle>>,
     pub managers: watch::Receiver<Vec<RemoteManager>>,
+    /// A manager that lacks these marks decides neither the role, the roots nor a removal.
+    pub history_rx: watch::Receiver<HistoryMarks>,
     /// The socket exists only while a manager runs on this host.
     pub local_manager_socket: PathBuf,
     pub manager_dir: ManagerDir,
@@ -348,6 +352,7 @@ impl Renewal {
         let csr = key.csr_pem()?;
 
         let mut managers = self.managers.borrow().clone();
+        let history = self.history_rx.borrow().clone();
         let mut last_error = RenewError::NoManager;
         while !managers.is_empty() {
             let manager = managers.swap_remove(rand::random_range(0..managers.len()));
@@ -356,6 +361,7 @@ impl Renewal {
                 &manager.addr,
                 Arc::clone(&self.identity),
                 &roots,
+                &history,
                 csr.clone(),
             )
             .await;
@@ -401,9 +407,11 @@ impl Renewal {
 
         let managers = self.managers.borrow().clone();
         let roots = self.roots.borrow().clone();
+        let history = self.history_rx.borrow().clone();
         let mut result = Err(RenewError::NoManager);
         for manager in managers {
-            let renewed = manager_requests::renew_expired(&manager.addr, &roots, &request).await;
+            let renewed =
+                manager_requests::renew_expired(&manager.addr, &roots, &history, &request).await;
             result = renewed
                 .map_err(RenewError::from)
                 .and_then(|renewed| self.install(&renewed, current.key()));

@@ -1,6 +1,7 @@
 //! Sends the network attachment requests of standalone containers to the managers, over port 2377.
 
 use crate::{
+    identity::manager_requests::check_history,
     network::{AttachmentApi, ManagersUnavailable},
     session::SessionState,
 };
@@ -9,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{
     AttachRequest, AttachResponse, Call, DetachRequest, FindNetworkRequest, FindNetworkResponse,
-    calls,
+    calls, history::HistoryMarks,
 };
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::RemoteManager;
@@ -29,6 +30,7 @@ pub(super) struct AttachmentClient {
     pub(super) identity: Arc<LiveIdentity>,
     pub(super) roots: watch::Receiver<RootBundle>,
     pub(super) managers: watch::Receiver<Vec<RemoteManager>>,
+    pub(super) history_rx: watch::Receiver<HistoryMarks>,
     /// The manager that holds the session is tried first.
     pub(super) session: watch::Receiver<SessionState>,
 }
@@ -48,6 +50,12 @@ impl AttachmentClient {
             ConnectOptions::AGENT,
         )
         .await?;
+
+        let has_session = self.session.borrow().manager.as_deref() == Some(addr);
+        if !has_session {
+            let history = self.history_rx.borrow().clone();
+            check_history(&mut connection, &history).await?;
+        }
 
         connection.call::<C>(request).await
     }

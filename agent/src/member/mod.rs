@@ -6,6 +6,7 @@
 
 mod addresses;
 mod attachment_client;
+mod history_file;
 mod lifecycle;
 mod manager;
 mod session_runner;
@@ -41,7 +42,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, LiveIdentity, RootBundle, StoredIdentity};
-use swarm_protocol::NodeConfig;
+use swarm_protocol::{NodeConfig, history::HistoryMarks};
 use swarm_types::{
     JoinRequest, LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults,
     TlsInfo,
@@ -65,6 +66,7 @@ pub(crate) struct Member {
     address_check: AddressCheckTimer,
     /// The address of a manager that the session may not know.
     hint_tx: watch::Sender<String>,
+    history_tx: watch::Sender<HistoryMarks>,
     /// The description that the session sends to the managers.
     description: watch::Sender<Option<NodeDescription>>,
     node_config: Arc<watch::Sender<Option<NodeConfig>>>,
@@ -133,12 +135,15 @@ impl Member {
         let renewal_state = Arc::new(renewal_state);
         let (worker, worker_rx) = watch::channel(None);
         let (renewal_request_tx, request_rx) = watch::channel(RenewalRequest::default());
+        let (history_tx, history_rx) =
+            watch::channel(history_file::load_marks(&host.paths.history_marks));
 
         let renewal = Renewal {
             certificates: certificates.clone(),
             identity: Arc::clone(&identity),
             roots: Arc::clone(&roots),
             managers: managers_rx,
+            history_rx,
             local_manager_socket: host.paths.manager_socket.clone(),
             manager_dir: host.paths.manager.clone(),
             request_rx,
@@ -156,6 +161,7 @@ impl Member {
             local_manager_addrs: watch::channel(Vec::new()).0,
             address_check: AddressCheckTimer::new(),
             hint_tx: watch::Sender::default(),
+            history_tx,
             description: watch::channel(None).0,
             node_config: Arc::new(node_config),
             session_state: Arc::new(session_state),
@@ -628,6 +634,7 @@ impl Member {
             listen_addr: self.record.listen_addr.clone(),
             hint_tx: self.hint_tx.clone(),
             hint_rx: self.hint_tx.subscribe(),
+            history_tx: self.history_tx.clone(),
             stored_fallback_addrs: self.record.fallback_addrs.clone(),
             stored_config_generation: self.record.config_generation,
             state: Arc::clone(&self.session_state),

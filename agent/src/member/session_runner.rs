@@ -1,7 +1,10 @@
 //! Opens the worker, then maintains the session with a manager and serves the calls for logs,
 //! streams and images.
 
-use super::{attachment_client::AttachmentClient, task_tunnels::serve_task_sockets};
+use super::{
+    attachment_client::AttachmentClient, history_file::store_marks,
+    task_tunnels::serve_task_sockets,
+};
 use crate::{
     chain,
     doctor::ManagerChecks,
@@ -16,7 +19,7 @@ use crate::{
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{Generation, NodeConfig};
+use swarm_protocol::{Generation, NodeConfig, history::HistoryMarks};
 use swarm_types::{Backoff, NodeDescription, NodeId, RemoteManager};
 use tokio::{
     sync::{mpsc, watch},
@@ -40,6 +43,7 @@ pub(crate) struct SessionRunner {
     pub(crate) listen_addr: String,
     pub(crate) hint_rx: watch::Receiver<String>,
     pub(crate) hint_tx: watch::Sender<String>,
+    pub(crate) history_tx: watch::Sender<HistoryMarks>,
     pub(crate) stored_fallback_addrs: Vec<String>,
     pub(crate) local_manager_addrs: watch::Receiver<Vec<String>>,
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
@@ -61,6 +65,7 @@ impl SessionRunner {
         let tunnel =
             tokio::task::spawn_blocking(move || networks.tunnel_end()).await.unwrap_or_default();
         let calls = AttachmentClient {
+            history_rx: self.history_tx.subscribe(),
             identity: Arc::clone(&self.identity),
             roots: self.roots.clone(),
             managers: self.managers.clone(),
@@ -83,6 +88,7 @@ impl SessionRunner {
             .images
             .join(ImageRpc { dialer: dialer.clone(), session: self.state.subscribe() });
 
+        let (manager_copies_tx, manager_copies_rx) = watch::channel(Vec::new());
         let hints = HintListener {
             listen_addr: self.listen_addr,
             node_id: self.node_id,
@@ -90,9 +96,13 @@ impl SessionRunner {
             managers: self.managers.clone(),
             session: self.state.subscribe(),
             hint_tx: self.hint_tx,
+            identity: Arc::clone(&self.identity),
+            history_rx: self.history_tx.subscribe(),
+            manager_copies_tx,
         };
 
         let manager_checks = ManagerChecks {
+            manager_copies_rx,
             identity: Arc::clone(&self.identity),
             roots: self.roots.clone(),
             managers: self.managers.clone(),
@@ -112,6 +122,7 @@ impl SessionRunner {
         });
 
         let epoch_guard = EpochGuard {
+            history_rx: self.history_tx.subscribe(),
             manager_dir: self.host.paths.manager.clone(),
             managers: self.managers.clone(),
         };
@@ -137,6 +148,7 @@ impl SessionRunner {
             }),
             managers: self.managers,
             hint_rx: Some(self.hint_rx),
+            history_tx: self.history_tx.clone(),
             stored_fallback_addrs: self.stored_fallback_addrs,
             local_manager_addrs: self.local_manager_addrs,
             description: self.description,
@@ -156,6 +168,7 @@ impl SessionRunner {
             () = accepted => {}
             () = task_tunnels => {}
             () = hints.run() => {}
+            () = store_marks(&self.host.paths.history_marks, self.history_tx.subscribe()) => {}
             () = checks.monitor_paths() => {}
             () = logs.run(log_subscriptions_rx) => {}
             () = self.host.images.remove_old_images(self.host.config.image_gc_threshold) => {}

@@ -1,7 +1,10 @@
 //! Opens the bidirectional frame stream of a session.
 
 use super::machine::SessionEnd;
-use crate::{identity::manager_dir::ManagerDir, streams::manager_dialer::chunk_body};
+use crate::{
+    identity::{manager_dir::ManagerDir, manager_requests::verify_history},
+    streams::manager_dialer::chunk_body,
+};
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
@@ -12,7 +15,7 @@ use http::{Method, StatusCode};
 use http_body_util::BodyStream;
 use std::sync::Arc;
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{ErrorCode, headers, paths};
+use swarm_protocol::{ErrorCode, headers, history::HistoryMarks, paths};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::RemoteManager;
 use tokio::sync::{mpsc, watch};
@@ -45,11 +48,13 @@ pub struct TlsDialer {
 }
 
 /// Keeps a host with a manager's state out of a newer epoch that only a hint or a fallback address
-/// leads to. That epoch may come from an old backup.
+/// leads to. That epoch may come from an old backup. Also keeps a node from believing a copy of its
+/// managers that calls it removed.
 pub struct EpochGuard {
     pub(crate) manager_dir: ManagerDir,
     /// Includes the address that the operator gave to `swarm reconnect`.
     pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
+    pub(crate) history_rx: watch::Receiver<HistoryMarks>,
 }
 
 impl EpochGuard {
@@ -93,7 +98,19 @@ impl Dialer for TlsDialer {
             outgoing.try_send(first).expect("the queue is new");
             let sent =
                 connection.send(Method::POST, paths::SESSION, headers::MSGPACK, chunk_body(queue));
-            let response = sent.await.map_err(failed)?;
+            let response = sent.await.map_err(failed);
+
+            // A manager rejects a removed node before it reads the marks in the Hello.
+            if matches!(response, Err(SessionEnd::Removed))
+                && let Some(guard) = &self.epoch_guard
+            {
+                let history = guard.history_rx.borrow().clone();
+                let roots = self.roots.borrow().clone();
+                verify_history(addr, Arc::clone(&self.identity), &roots, &history)
+                    .await
+                    .map_err(failed)?;
+            }
+            let response = response?;
 
             let incoming = BodyStream::new(response.into_body()).filter_map(move |frame| {
                 // Keeps the connection open as long as the stream exists.

@@ -4,8 +4,8 @@ use std::{net::IpAddr, time::Duration};
 use swarm_pki::ClockFault;
 use swarm_protocol::{
     Assignment, CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, Hello,
-    LogSubscription, NodeConfig, PROTOCOL_VERSION, StatusReport, encode, images::ImageQuery,
-    node_stream::StreamCall, questions::EncodedQuestion,
+    LogSubscription, NodeConfig, PROTOCOL_VERSION, StatusReport, encode, history::HistoryMarks,
+    images::ImageQuery, node_stream::StreamCall, questions::EncodedQuestion,
 };
 use swarm_types::{
     Nanos, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
@@ -57,6 +57,7 @@ pub enum Effect {
     CollectReports,
     Acknowledged(Vec<StatusReport>),
     Configure(NodeConfig),
+    RecordHistory(HistoryMarks),
     ReadLogs(LogSubscription),
     OpenStream(StreamCall),
     /// Runs the handler of the question and sends the result.
@@ -124,6 +125,14 @@ pub struct SessionMachine {
     description: NodeDescription,
 }
 
+/// What the node has received in earlier sessions.
+#[derive(Debug, Clone)]
+pub struct KnownState {
+    pub assignment_generation: Generation,
+    pub config_generation: Generation,
+    pub history: HistoryMarks,
+}
+
 /// The calls of managers that this agent serves.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeServices {
@@ -138,8 +147,7 @@ impl SessionMachine {
     pub fn start(
         node_id: NodeId,
         description: NodeDescription,
-        assignment_generation: Generation,
-        config_generation: Generation,
+        known: KnownState,
         data_path_addr: Option<IpAddr>,
         tunnel: Option<TunnelEndpoint>,
         services: NodeServices,
@@ -148,18 +156,19 @@ impl SessionMachine {
             protocol: PROTOCOL_VERSION,
             node_id,
             description: description.clone(),
-            generation: assignment_generation,
+            generation: known.assignment_generation,
             data_path_addr,
             tunnel,
             has_logs: services.has_logs,
             remote_access: Some(services.has_streams),
             has_images: services.has_images,
             accepts_large_frames: true,
+            history: known.history,
         };
 
         let machine = Self {
             phase: Phase::AwaitingWelcome,
-            config_generation,
+            config_generation: known.config_generation,
             batch: None,
             next_seq: 1,
             has_new_statuses: false,
@@ -238,6 +247,7 @@ impl SessionMachine {
                 vec![Effect::Configure(node_config)]
             }
             FromManager::Assign(assign) => vec![Effect::Assign(assign)],
+            FromManager::History(marks) => vec![Effect::RecordHistory(marks)],
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
             FromManager::OpenStream(call) => vec![Effect::OpenStream(call)],
             FromManager::Question { request_id, question } => {
@@ -377,8 +387,11 @@ mod tests {
         let (machine, first) = SessionMachine::start(
             node_id,
             NodeDescription::default(),
-            Generation::of(5),
-            Generation::of(3),
+            KnownState {
+                assignment_generation: Generation::of(5),
+                config_generation: Generation::of(3),
+                history: HistoryMarks::default(),
+            },
             None,
             None,
             NodeServices::default(),

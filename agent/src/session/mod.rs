@@ -7,6 +7,7 @@
 //! - The agent resends each task status until a manager acknowledges it.
 //! - The agent rejects assignments and node configurations that are older than the generation it
 //!   has.
+//! - Each Hello has what the node has seen of the managers, so a copy of them opens no session.
 //! - Losing all managers changes nothing on this host.
 
 mod dial;

@@ -3,7 +3,7 @@
 
 use super::{
     dial::{Dialer, SessionStream},
-    machine::{Effect, Event, NodeServices, SessionEnd, SessionMachine},
+    machine::{Effect, Event, KnownState, NodeServices, SessionEnd, SessionMachine},
     manager_selection::{self, FallbackRotation, RECONNECT_BACKOFF},
     questions::QuestionHandlers,
     tasks::TaskWorker,
@@ -22,6 +22,7 @@ use swarm_pki::ClockFault;
 use swarm_protocol::{
     COPY_REPORTS_MAX, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation,
     LARGE_FRAME_BYTES_MAX, LogSubscription, NodeConfig, encode, encode_with_max,
+    history::HistoryMarks,
     images::{ImageCopy, ImageList, ImageQuery, ImageRequest},
     node_stream::StreamCall,
     usage::{UsageReport, UsageSelection, VolumeList},
@@ -122,6 +123,8 @@ pub struct Session<T> {
     /// The verified address of a manager. Each one interrupts a session or an attempt with another
     /// manager.
     pub hint_rx: Option<watch::Receiver<String>>,
+    /// What this node has seen of the managers. The owner stores it across restarts.
+    pub history_tx: watch::Sender<HistoryMarks>,
     /// In order of preference.
     pub local_manager_addrs: watch::Receiver<Vec<String>>,
     /// `None` while the engine is unavailable. The agent has no session then.
@@ -316,11 +319,15 @@ impl<T: TaskWorker> Session<T> {
             .borrow()
             .as_ref()
             .map_or(self.stored_config_generation, |node_config| node_config.generation);
+        let known = KnownState {
+            assignment_generation: self.tasks.generation(),
+            config_generation,
+            history: self.history_tx.borrow().clone(),
+        };
         let (mut machine, hello) = SessionMachine::start(
             self.node_id,
             description,
-            self.tasks.generation(),
-            config_generation,
+            known,
             self.data_path_addr,
             self.tunnel,
             NodeServices {
@@ -517,6 +524,10 @@ impl<T: TaskWorker> Session<T> {
             }
             Effect::Configure(node_config) => {
                 self.node_config.send_replace(Some(node_config));
+                Ok(None)
+            }
+            Effect::RecordHistory(marks) => {
+                self.history_tx.send_replace(marks);
                 Ok(None)
             }
             Effect::ReadLogs(subscription) => {

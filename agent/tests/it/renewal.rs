@@ -62,6 +62,7 @@ impl Fixture {
             identity: Arc::clone(&identity),
             roots: Arc::new(watch::channel(cluster.shared.ca.roots().clone()).0),
             managers: watch::channel(vec![cluster.remote()]).1,
+            history_rx: watch::Sender::default().subscribe(),
             local_manager_socket: dir.path().join("manager.sock"),
             manager_dir: swarm_agent::identity::manager_dir::ManagerDir::new(dir.path()),
             request_rx: renewal_request_tx.subscribe(),

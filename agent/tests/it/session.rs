@@ -119,6 +119,7 @@ impl Fixture {
             }),
             managers: managers.subscribe(),
             hint_rx: None,
+            history_tx: watch::Sender::default(),
             stored_fallback_addrs: vec![],
             local_manager_addrs: watch::channel(own).1,
             description: description.subscribe(),

@@ -236,6 +236,7 @@ impl Node {
             dialer,
             managers: managers_seen,
             hint_rx: None,
+            history_tx: watch::Sender::default(),
             stored_fallback_addrs: vec![],
             local_manager_addrs: own_seen,
             description: description_seen,

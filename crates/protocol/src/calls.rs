@@ -18,6 +18,7 @@ use crate::{
     IssueResponse, LeaderMessage, LeaderResponse, LogSubscriptionRelay, ManagerAddresses,
     ManagerStatus, MemberStatus, RaftJoinRequest, ReadIndexRequest, RenewExpiredRequest,
     RenewRequest, RenewResponse, UnlockRequest, declare_calls,
+    history::{HistoryMarks, ManagerHistory},
     images::{
         CredentialsRequest, FindImageRequest, FindImageResponse, ImageGrant, ImageName,
         ImageSearch, ImageSearchRequest,
@@ -62,6 +63,10 @@ declare_calls! {
     SelectNeededImages: POST "/images/needed",
         Msgpack(BTreeSet<String>) => Msgpack(BTreeSet<String>);
 
+    /// Fails if a node with these marks must not follow the receiver. It needs no certificate,
+    /// because a copy may have removed the node, and the certificate may have expired.
+    CheckHistory: POST "/history/check", Msgpack(HistoryMarks) => Msgpack(());
+
     /// The calling node leaves the cluster.
     LeaveCluster: POST "/leave", Empty() => Empty();
 
@@ -91,6 +96,9 @@ declare_calls! {
     /// A manager tells the leader about its agents.
     ReportToLeader: POST "/dispatch/leader-message",
         Msgpack(LeaderMessage) => Msgpack(LeaderResponse);
+
+    /// Returns the runs of the receiver, and its newest mark.
+    ReadHistory: POST "/history/read", Msgpack(()) => Msgpack(ManagerHistory);
 
     /// Returns whether the receiver knows a leader.
     HasLeader: POST "/dispatch/has-leader", Msgpack(()) => Msgpack(bool);

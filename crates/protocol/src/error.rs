@@ -25,6 +25,8 @@ pub enum ErrorCode {
     LastManager,
     /// The remaining managers would have no quorum.
     QuorumLoss,
+    /// The manager is a copy or an old snapshot, and lacks what the calling node has seen.
+    IncompleteHistory,
 }
 
 impl ErrorCode {
@@ -35,14 +37,21 @@ impl ErrorCode {
             Self::NodeDemoted => "node-demoted",
             Self::LastManager => "last-manager",
             Self::QuorumLoss => "quorum-loss",
+            Self::IncompleteHistory => "incomplete-history",
         }
     }
 
     /// Returns `None` for an unknown code, which a newer version may send.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::NodeRemoved, Self::NodeDemoted, Self::LastManager, Self::QuorumLoss]
-            .into_iter()
-            .find(|code| code.as_str() == text)
+        [
+            Self::NodeRemoved,
+            Self::NodeDemoted,
+            Self::LastManager,
+            Self::QuorumLoss,
+            Self::IncompleteHistory,
+        ]
+        .into_iter()
+        .find(|code| code.as_str() == text)
     }
 }

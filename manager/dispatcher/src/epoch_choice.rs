@@ -12,6 +12,7 @@
 //!   choose nor exhaust the epoch.
 
 use std::time::SystemTime;
+use swarm_protocol::history::MANAGER_COPY_ADVICE;
 use swarm_state::{Cluster, Node, State};
 use swarm_store::epochs::CHECK;
 use swarm_types::{EpochClaim, Finding, NodeId};
@@ -102,16 +103,35 @@ pub(crate) fn explain_refusal(
     now: u64,
 ) -> Finding {
     let node = state.node(node_id);
+    let name = node.map_or(node_id.as_str(), |node| swarm_health::node_name(node));
+
+    // Within one epoch, only a disk that went back in time knows less than a node.
+    if node.is_some() && state.cluster().is_some_and(|cluster| cluster.epoch == claim.epoch) {
+        let message = format!(
+            "node {name} gets no session, because this manager is a copy or an old snapshot, and \
+             lacks what the node has seen"
+        );
+        return Finding::error(CHECK, message, copy_advice());
+    }
+
     let epoch_max = pass_proved_epochs(state, now)
         .max(claim.certified_epoch)
         .saturating_add(UNPROVED_STEP_MICROS);
     let advice = if node.is_some() && claim.epoch < epoch_max { FORCE_ADVICE } else { JOIN_ADVICE };
 
-    let name = node.map_or(node_id.as_str(), |node| swarm_health::node_name(node));
     Finding::error(
         CHECK,
         format!("node {name} gets no session, because it knows a newer state than the managers"),
         advice,
+    )
+}
+
+/// Only the operator knows which side is the copy, and whether it is staging or a rollback.
+pub(crate) fn copy_advice() -> String {
+    format!(
+        "{MANAGER_COPY_ADVICE}. Only if the original is gone and its nodes must go back to this \
+         state, run `swarm init --force-new-cluster` on the copy. If that manager is the \
+         original, the node has followed a copy, and must leave and join again"
     )
 }
 

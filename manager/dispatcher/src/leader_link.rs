@@ -1,7 +1,7 @@
 //! Defines how the dispatcher reaches the leader and the other managers.
 
 use std::{future::Future, pin::Pin};
-use swarm_protocol::{EndpointsRemoved, LeaderMessage, LeaderResponse};
+use swarm_protocol::{EndpointsRemoved, LeaderMessage, LeaderResponse, history::ManagerHistory};
 use swarm_types::Timestamp;
 
 /// The dispatcher's connection to the leader, which may be this manager, and to the other managers.
@@ -14,6 +14,11 @@ pub trait LeaderLink: Send + Sync {
     /// Whether a quorum of the managers, including this one, reports that there is no leader.
     fn is_leaderless(&self) -> LinkFuture<'_, bool> {
         Box::pin(std::future::ready(false))
+    }
+
+    /// Returns the histories of the other managers that respond within about a second.
+    fn read_other_histories(&self) -> LinkFuture<'_, Vec<ManagerHistory>> {
+        Box::pin(std::future::ready(Vec::new()))
     }
 
     /// This manager's time; `None` if the other managers contradict its clock.

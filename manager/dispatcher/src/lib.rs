@@ -15,6 +15,7 @@
 //!   start elsewhere.
 //! - Heartbeats and sessions are not replicated. Only the resulting node states enter the log.
 //! - A manager that has applied less than the agent knows catches up before it sends an assignment.
+//! - A manager whose history lacks what a node has seen does not register that node.
 //! - A new leader gives every node time to reconnect before it marks the node as down.
 //! - A worker receives only the names and the layers of its own images, and its claims displace no
 //!   other node's (`leader/node_claims.rs`), because a worker may be compromised.
@@ -30,10 +31,12 @@
 //! - `networks/` builds the network tables and that of the proxies (`proxy_table.rs`).
 //! - `leader/` commits reports and the liveness of nodes.
 //! - `epoch_choice.rs` chooses an epoch that the nodes accept.
+//! - `history.rs` lets the nodes tell this manager from a copy of it.
 
 mod claim_table;
 mod draining;
 pub mod epoch_choice;
+mod history;
 mod leader;
 mod leader_link;
 mod leader_probe;
@@ -49,6 +52,7 @@ mod usage_reports;
 #[cfg(test)]
 mod tests;
 
+pub use history::{HistoryError, HistoryStorage, SaveRunLog};
 pub use leader::Timing;
 pub use leader_link::{LeaderLink, LinkError, LinkFuture};
 pub use session::assignments::complete_assignment;
@@ -68,6 +72,7 @@ use swarm_pki::NodeIdentity;
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, EndpointsRemoved, FindNetworkRequest,
     FindNetworkResponse, LeaderMessage, LeaderResponse,
+    history::{HistoryMarks, ManagerHistory},
 };
 use swarm_store::{Leadership, Store, connection_limits::Quota, loops::Loops, now};
 use swarm_types::{NodeId, error_chain::chain};
@@ -84,9 +89,17 @@ pub struct Dispatcher {
 
 impl Dispatcher {
     #[must_use]
-    pub fn start(store: Store, link: Arc<dyn LeaderLink>, timing: Timing) -> Self {
+    pub fn start(
+        store: Store,
+        link: Arc<dyn LeaderLink>,
+        timing: Timing,
+        storage: HistoryStorage,
+    ) -> Self {
         let loops = Loops::default();
         let leader = leader::LeaderHandle::start(&loops, store.clone(), timing, Arc::clone(&link));
+
+        let history = Arc::new(history::History::new(store.clone(), Arc::clone(&link), storage));
+        loops.spawn("history", Arc::clone(&history).run());
 
         // Subscribing before reading the state ensures that no entry is missed.
         let changes = store.subscribe();
@@ -96,6 +109,7 @@ impl Dispatcher {
             store,
             link,
             timing,
+            history,
             sessions: Mutex::default(),
             opening: Quota::new(session::OPENING_MAX),
             unread: Quota::new(session::UNREAD_BYTES_MAX),
@@ -138,6 +152,21 @@ impl Dispatcher {
         body: Body,
     ) -> BoxFuture<'_, Response> {
         Box::pin(async move { session::open(Arc::clone(&self.shared), peer, from, body) })
+    }
+
+    /// Fails if a node with these marks must not follow this manager. A refusal of the `caller` is
+    /// recorded for the doctor.
+    pub async fn check_history(
+        &self,
+        caller: Option<&NodeIdentity>,
+        marks: &HistoryMarks,
+    ) -> Result<(), HistoryError> {
+        self.shared.check_history(caller, marks).await
+    }
+
+    #[must_use]
+    pub fn describe_history(&self) -> ManagerHistory {
+        self.shared.history.describe()
     }
 
     /// Whether this manager knows a leader.

@@ -1,8 +1,8 @@
 //! Holds the state that the dispatcher's loops and sessions share, including the table of sessions.
 
 use crate::{
-    LeaderLink, Timing, draining, leader, networks::change_journal, responses::PendingRequests,
-    usage_reports::SessionUsage,
+    LeaderLink, Timing, draining, history::History, leader, networks::change_journal,
+    responses::PendingRequests, usage_reports::SessionUsage,
 };
 use std::{
     collections::{BTreeSet, HashMap},
@@ -28,6 +28,7 @@ pub(crate) struct DispatcherState {
     pub(crate) store: Store,
     pub(crate) link: Arc<dyn LeaderLink>,
     pub(crate) timing: Timing,
+    pub(crate) history: Arc<History>,
     pub(crate) sessions: Mutex<HashMap<NodeId, SessionHandle>>,
     /// Sessions that are being opened, by the node of the certificate.
     pub(crate) opening: Quota<String>,

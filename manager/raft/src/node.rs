@@ -52,6 +52,8 @@ pub(crate) struct RestartState {
 pub struct RaftNode {
     pub raft: Raft,
     pub raft_id: u64,
+    /// The last index in the log or the snapshot when this member started.
+    pub index_at_start: u64,
     /// Connections to the other managers.
     pub peers: Arc<Peers>,
     pub(crate) store: Store,

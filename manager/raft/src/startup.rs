@@ -103,6 +103,9 @@ impl RaftNode {
             }
         };
 
+        let snapshot_index = machine.meta().last_log_id.map_or(0, |id| id.index);
+        let index_at_start = log.index_range().end.saturating_sub(1).max(snapshot_index);
+
         let publisher = machine.publisher();
         let changes_since_snapshot = Arc::clone(&machine.changes_since_snapshot);
         let config = build_config(tuning)?;
@@ -157,6 +160,7 @@ impl RaftNode {
         let node = Self {
             raft,
             raft_id,
+            index_at_start,
             peers,
             store,
             roles,

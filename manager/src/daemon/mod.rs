@@ -154,8 +154,14 @@ async fn start(
         raft.suspend();
     }
 
-    let Modules { handlers, leader_client, nodes, events, context } =
-        Modules::start(&raft, &peers, identity.node_id, identity.cluster_id, config.web_files);
+    let Modules { handlers, leader_client, nodes, events, context } = Modules::start(
+        &config.state_dir,
+        &raft,
+        &peers,
+        identity.node_id,
+        identity.cluster_id,
+        config.web_files,
+    );
     let Handlers { store, port: api_port, dispatcher, raft: RaftRoutes { membership, .. }, .. } =
         handlers.clone();
 

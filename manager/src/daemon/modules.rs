@@ -1,7 +1,7 @@
 //! Connects the modules that serve requests.
 
-use crate::{ca, leader_client::LeaderClient, server::Handlers};
-use std::sync::Arc;
+use crate::{ca, leader_client::LeaderClient, recovery::runs, server::Handlers};
+use std::{path::Path, sync::Arc};
 use swarm_admission::ca::external::ExternalCaClient;
 use swarm_dispatcher::{Dispatcher, Timing};
 use swarm_nodes::{events::EventLog, logs::Logs, relay::Nodes, streams::NodeStreams};
@@ -20,6 +20,7 @@ pub(super) struct Modules {
 impl Modules {
     /// Also starts the loops of the dispatcher.
     pub(super) fn start(
+        state_dir: &Path,
         raft: &RaftNode,
         peers: &Arc<Peers>,
         node_id: NodeId,
@@ -38,6 +39,7 @@ impl Modules {
             store.clone(),
             Arc::clone(&leader_client) as Arc<_>,
             Timing::default(),
+            runs::open(state_dir, raft),
         );
         leader_client.set_dispatcher(dispatcher.clone());
 

@@ -8,3 +8,4 @@ pub mod member;
 pub mod rebuild;
 mod rehearsal;
 pub(crate) mod restore;
+pub mod runs;

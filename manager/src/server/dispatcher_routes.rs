@@ -4,11 +4,12 @@
 use axum::{Extension, body::Body, extract::State, response::Response};
 use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_dispatcher::Dispatcher;
+use swarm_dispatcher::{Dispatcher, HistoryError};
 use swarm_pki::Peer;
 use swarm_protocol::{
-    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved,
+    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, ErrorCode,
     FindNetworkRequest, FindNetworkResponse, LeaderMessage, LeaderResponse, LogSubscriptionRelay,
+    history::{HistoryMarks, ManagerHistory},
     images::{ImageSearch, ImageSearchRequest},
     node_stream::{CallDelivery, StreamCallRelay},
     questions::{EncodedValue, QuestionRelay},
@@ -31,6 +32,30 @@ pub(super) async fn session(
     body: Body,
 ) -> Result<Response, CallError> {
     Ok(dispatcher.session(caller(&peer)?.clone(), from, body).await)
+}
+
+pub(super) async fn check_history(
+    State(dispatcher): State<Dispatcher>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(marks): Msgpack<HistoryMarks>,
+) -> Result<Msgpack<()>, CallError> {
+    match dispatcher.check_history(peer.identity(), &marks).await {
+        Ok(()) => Ok(Msgpack(())),
+        Err(HistoryError::Incomplete(reason)) => Err(CallError {
+            code: Some(ErrorCode::IncompleteHistory),
+            ..CallError::new(StatusCode::CONFLICT, reason)
+        }),
+        Err(error @ HistoryError::Undecided) => {
+            Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+        }
+    }
+}
+
+pub(super) async fn read_history(
+    State(dispatcher): State<Dispatcher>,
+    Msgpack(()): Msgpack<()>,
+) -> Msgpack<ManagerHistory> {
+    Msgpack(dispatcher.describe_history())
 }
 
 /// Marks the calling node as down.

@@ -100,6 +100,8 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         call(calls::RenewExpiredCertificate, Anyone, ca::renew_expired, ca),
         call(calls::RecordCertificate, ManagerOnly, ca::record, ca),
         call(calls::AnnounceEpoch, ManagerCertificate, epochs::receive_announcement, store),
+        call(calls::CheckHistory, Anyone, dispatcher_routes::check_history, dispatcher),
+        call(calls::ReadHistory, ManagerOnly, dispatcher_routes::read_history, dispatcher),
         call(calls::FindNetwork, Node, dispatcher_routes::find_network, dispatcher),
         call(calls::AttachContainer, Node, dispatcher_routes::attach, dispatcher),
         call(calls::DetachContainers, Node, dispatcher_routes::detach, dispatcher),

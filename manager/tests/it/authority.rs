@@ -107,8 +107,13 @@ async fn world() -> World {
     let membership = Membership::new(node.clone());
     let leader_client =
         Arc::new(LeaderClient::new(store.clone(), Arc::clone(&peers), id(1), membership.clone()));
-    let dispatcher =
-        Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, Timing::default());
+    let storage = swarm_manager::recovery::runs::open(dir.path(), &node);
+    let dispatcher = Dispatcher::start(
+        store.clone(),
+        Arc::clone(&leader_client) as Arc<_>,
+        Timing::default(),
+        storage,
+    );
     leader_client.set_dispatcher(dispatcher.clone());
     let nodes = Nodes::new(store.clone(), Arc::clone(&peers), id(1), Arc::new(dispatcher.clone()));
     let logs = Logs::new(store.clone(), nodes.clone());

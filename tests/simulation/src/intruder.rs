@@ -146,6 +146,7 @@ impl Intruder {
             generation: Generation::default(),
             data_path_addr: None,
             tunnel: None,
+            history: Default::default(),
             has_logs: true,
             remote_access: None,
             has_images: false,

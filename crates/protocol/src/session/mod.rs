@@ -2,6 +2,7 @@
 
 pub mod assignment;
 pub mod dispatch;
+pub mod history;
 pub mod payloads;
 
 use serde::{Deserialize, Serialize};
@@ -156,6 +157,9 @@ pub struct Hello {
     /// [`LARGE_FRAME_BYTES_MAX`](crate::LARGE_FRAME_BYTES_MAX).
     #[serde(default)]
     pub accepts_large_frames: bool,
+    /// The newest [`FromManager::History`]. A manager whose history lacks it refuses the session.
+    #[serde(default)]
+    pub history: history::HistoryMarks,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -197,6 +201,8 @@ pub enum FromManager {
         run_checks: bool,
     },
     HeartbeatPeriod(Nanos),
+    /// Replaces the marks that the agent stores for its next [`Hello`]. An agent of 0.2.0 skips it.
+    History(history::HistoryMarks),
     /// The manager's clock, as in `Welcome`. Follows each message of an agent that reports a wrong
     /// clock, because the manager's own clock may have been corrected since.
     Clock(Option<Timestamp>),
@@ -245,7 +251,7 @@ pub const CLUSTER_PORT: u16 = 2377;
 /// know.
 ///
 /// The hint is not authenticated. The agent verifies the manager with TLS, and follows it only when
-/// the known managers fail.
+/// the known managers fail and its [history] contains what the node has seen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerHint {
     /// The receiver. Other nodes ignore the hint.

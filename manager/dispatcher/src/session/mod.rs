@@ -4,13 +4,14 @@
 pub(crate) mod assignments;
 pub(crate) mod digests;
 pub(crate) mod outbox;
+mod refusals;
 mod start_priority;
 pub(crate) mod wake_ups;
 
 use crate::{
     LinkError,
     draining::drain,
-    epoch_choice,
+    history::MarkFeed,
     shared::{DispatcherState, SessionInbox},
 };
 use assignments::SentAssignments;
@@ -255,6 +256,12 @@ impl Session {
                 return Err(redirect(&reason));
             }
 
+            // A manager with an intact disk asks no other one, so a dead leader delays no session.
+            if self.shared.history.lacks(&hello.history) {
+                let checked = self.shared.check_history(Some(peer), &hello.history).await;
+                checked.map_err(|error| redirect(&error.to_string()))?;
+            }
+
             let mut states = self.shared.store.watch_state();
             // A node that has lost its assignments still has its certificate, and accepts none of
             // an older epoch.
@@ -270,7 +277,7 @@ impl Session {
                 Err(_) => {
                     let claim =
                         EpochClaim { epoch: generation.epoch, certified_epoch: peer.epoch() };
-                    let reason = self.report_refusal(&newest, hello.node_id, claim).await;
+                    let reason = self.shared.report_refusal(&newest, hello.node_id, claim).await;
                     Err(redirect(&reason))
                 }
             }
@@ -301,27 +308,6 @@ impl Session {
         }
 
         Ok(())
-    }
-
-    /// Reports a node that knows a newer state to the leader. Returns the error for its agent.
-    async fn report_refusal(&self, state: &State, node_id: NodeId, claim: EpochClaim) -> String {
-        let reason = epochs::describe(&epoch_choice::explain_refusal(
-            state,
-            node_id,
-            claim,
-            epoch_choice::unix_time(),
-        ));
-        tracing::warn!(%node_id, ?claim, "{reason}");
-
-        let message = LeaderMessage::Problems {
-            node_id,
-            // COMPAT_0_1: Later leaders read only the claim.
-            problems: vec![reason.clone()],
-            epoch_claim: Some(claim),
-        };
-        // The agent's next attempt repeats a lost report.
-        drop(self.shared.link.send(message).await);
-        reason
     }
 
     async fn register(
@@ -381,6 +367,7 @@ impl Session {
         self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
 
         let mut outbox = Outbox::new(Arc::clone(&self.shared), node_id);
+        let mut mark_feed = MarkFeed::new(Arc::clone(&self.shared.history));
         // Only messages from the agent reset the timeout.
         let mut received_at = Instant::now();
         let mut reports_clock_fault = false;
@@ -388,6 +375,7 @@ impl Session {
         loop {
             let timeout = self.shared.timing.session_timeout(&self.shared.store.state());
             let postponed_until = self.postponed_until;
+            let delivered_index = self.delivered.index;
             outbox.set_session_problem(postponed_until.map(|_| POSTPONED_PROBLEM));
 
             tokio::select! {
@@ -445,6 +433,9 @@ impl Session {
                 Some(tasks) = draining.next(), if !draining.is_empty() => {
                     sent.release(&tasks);
                     self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
+                }
+                marks = mark_feed.next_marks(delivered_index) => {
+                    self.send(&FromManager::History(marks)).await?;
                 }
                 Some(call) = calls_rx.recv() => self.send(&call).await?,
                 acked = outbox.next_acked() => {

@@ -1,10 +1,11 @@
 //! A dispatcher over a log without Raft, and fake agents that connect to it.
 
-use crate::{Dispatcher, LeaderLink, LinkError, LinkFuture, Timing};
+use crate::{Dispatcher, HistoryStorage, LeaderLink, LinkError, LinkFuture, Timing};
 use axum::body::{Body, Bytes};
-use futures_util::StreamExt;
+use futures_util::{FutureExt as _, StreamExt};
 use std::{
     convert::Infallible,
+    io,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -15,6 +16,7 @@ use swarm_pki::{NodeIdentity, StateIndex};
 use swarm_protocol::{
     EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello,
     LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, encode,
+    history::{HistoryMarks, RunLog},
 };
 use swarm_state::{Batch, Change, Cluster, Object, State, Task};
 use swarm_store::{Leadership, Store, testing::LocalLog};
@@ -23,6 +25,8 @@ use swarm_types::{
     TaskStatus, Timestamp, TlsInfo,
 };
 use tokio::sync::{mpsc, watch};
+
+pub(crate) const RAFT_ID: u64 = 100;
 
 /// Messages to the leader come back to the same dispatcher.
 #[derive(Default)]
@@ -78,6 +82,9 @@ pub(crate) struct World {
     pub(crate) certificate_validity: Duration,
     pub(crate) certified_epoch: u64,
     pub(crate) accepts_large_frames: bool,
+    /// The marks in the next Hello.
+    pub(crate) history: HistoryMarks,
+    pub(crate) is_disk_full: Arc<AtomicBool>,
 }
 
 pub(crate) fn node(n: u8) -> NodeId {
@@ -126,7 +133,9 @@ pub(crate) async fn world() -> World {
     put(&store, Actor::Operator, objects).await;
     let link = Arc::new(LoopbackLink::default());
     let timing = Timing { period: Some(Duration::from_millis(400)) };
-    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing);
+    let is_disk_full = Arc::new(AtomicBool::new(false));
+    let storage = history_storage(Arc::clone(&is_disk_full));
+    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing, storage);
     assert!(link.dispatcher.set(dispatcher.clone()).is_ok());
     World {
         store,
@@ -137,6 +146,20 @@ pub(crate) async fn world() -> World {
         certificate_validity: Duration::from_secs(3600),
         certified_epoch: 0,
         accepts_large_frames: true,
+        history: HistoryMarks::default(),
+        is_disk_full,
+    }
+}
+
+fn history_storage(is_disk_full: Arc<AtomicBool>) -> HistoryStorage {
+    HistoryStorage {
+        runs: RunLog::resume(None, RAFT_ID),
+        log_index: 0,
+        save: Box::new(move |_| {
+            let is_full = is_disk_full.load(Ordering::Relaxed);
+            let saved = if is_full { Err(io::Error::other("the disk is full")) } else { Ok(()) };
+            std::future::ready(saved).boxed()
+        }),
     }
 }
 
@@ -216,6 +239,7 @@ impl Agent {
             remote_access: None,
             has_images: false,
             accepts_large_frames: world.accepts_large_frames,
+            history: world.history.clone(),
         };
         agent.send(FromAgent::Hello(Box::new(hello))).await;
         agent

@@ -28,7 +28,9 @@ use swarm_agent::{
 };
 use swarm_pki::StateIndex;
 use swarm_protocol::{
-    Generation, NodeConfig, paths,
+    Generation, NodeConfig,
+    history::HistoryMarks,
+    paths,
     usage::{ResourceUsage, UsageReport, UsageSelection, VolumeList},
 };
 use swarm_types::{NodeDescription, NodeDevice, Platform, RemoteManager, Resources};
@@ -47,6 +49,8 @@ pub(crate) struct PersistedState {
     pub(crate) managers: Vec<RemoteManager>,
     pub(crate) fallback_addrs: Vec<String>,
     pub(crate) orders: Generation,
+    /// A clone shares this channel, so a copy of a host needs a new one.
+    pub(crate) history_tx: watch::Sender<HistoryMarks>,
 }
 
 /// The handles through which the checks observe a running agent.
@@ -131,6 +135,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         dialer: Arc::new(SimulatedDialer(setup.connector)),
         managers: managers_rx,
         hint_rx: None,
+        history_tx: persisted.history_tx,
         stored_fallback_addrs: persisted.fallback_addrs,
         local_manager_addrs: setup.local_manager,
         description: description_rx,

@@ -19,6 +19,7 @@ use swarm_manager::{
     ca,
     controllers::{self, HintSender},
     leader_client::LeaderClient,
+    recovery::runs,
     server::{self, Handlers},
 };
 use swarm_nodes::{logs::Logs, relay::Nodes};
@@ -110,7 +111,12 @@ pub(crate) async fn run(setup: ManagerSetup) {
         membership.clone(),
     ));
     let timing = Timing { period: setup.heartbeat_period };
-    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, timing);
+    let dispatcher = Dispatcher::start(
+        store.clone(),
+        Arc::clone(&leader_client) as Arc<_>,
+        timing,
+        runs::open(&setup.dir, &raft),
+    );
     leader_client.set_dispatcher(dispatcher.clone());
     let nodes = Nodes::new(
         store.clone(),

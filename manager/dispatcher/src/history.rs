@@ -1,0 +1,231 @@
+//! Counts the ticks of this manager, gives the sessions the marks of all voters, and checks the
+//! marks that a node presents. [`swarm_protocol::session::history`] has the rule and an example.
+//!
+//! The ticks are in a file of each manager, so an idle cluster still writes nothing to its log.
+
+use crate::LeaderLink;
+use futures_util::future::BoxFuture;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use swarm_protocol::history::{HistoryMark, HistoryMarks, HistoryVerdict, ManagerHistory, RunLog};
+use swarm_store::Store;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+
+/// The original must outlive the moment of a copy by this time, which is less than a boot takes.
+/// Each tick syncs one small file.
+const TICK_PERIOD: Duration = Duration::from_secs(2);
+/// A session pauses this long for each node between two messages with marks. All sessions together
+/// thus send at most 50 per second.
+const PAUSE_PER_NODE: Duration = Duration::from_millis(20);
+
+/// Replaces the stored run log, and returns once that is durable.
+pub type SaveRunLog = Box<dyn Fn(RunLog) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
+
+/// The disk of a starting manager.
+pub struct HistoryStorage {
+    pub runs: RunLog,
+    /// The last index in the Raft log or its snapshot, before this process has appended any.
+    pub log_index: u64,
+    pub save: SaveRunLog,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryError {
+    /// The text names this manager, and has the advice for the operator.
+    #[error("{0}")]
+    Incomplete(String),
+    #[error("the disk of this manager was rolled back, and too few other managers respond")]
+    Undecided,
+}
+
+pub(crate) struct History {
+    store: Store,
+    link: Arc<dyn LeaderLink>,
+    raft_id: u64,
+    save: SaveRunLog,
+    /// Has only the ticks that are on the disk. Only [`Self::run`] changes it.
+    runs: Mutex<RunLog>,
+    must_end_run: AtomicBool,
+    /// The newest marks of the other members, by Raft id. Changes after each tick.
+    other_marks: watch::Sender<BTreeMap<u64, HistoryMark>>,
+}
+
+impl History {
+    pub(crate) fn new(store: Store, link: Arc<dyn LeaderLink>, storage: HistoryStorage) -> Self {
+        let HistoryStorage { mut runs, log_index, save } = storage;
+        runs.begin_run(rand::random(), log_index);
+
+        Self {
+            store,
+            link,
+            raft_id: runs.raft_id,
+            save,
+            runs: Mutex::new(runs),
+            must_end_run: AtomicBool::new(false),
+            other_marks: watch::Sender::default(),
+        }
+    }
+
+    /// Runs until Raft stops.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let leadership_rx = self.store.leadership();
+        let mut previous_addr = None;
+
+        while leadership_rx.has_changed().is_ok() {
+            let next_tick_at = Instant::now() + TICK_PERIOD;
+
+            // A clone with the memory of a virtual machine never restarts, but it moves.
+            let addr = self.own_addr();
+            let has_moved = previous_addr.is_some() && previous_addr != addr;
+            previous_addr = addr;
+            if self.must_end_run.swap(false, Ordering::Relaxed) || has_moved {
+                let mut runs = self.lock_runs();
+                runs.begin_run(rand::random(), self.store.state().applied());
+            }
+
+            // A copy cannot take a node from a cluster of one host, so that disk may rest.
+            let is_needed = self.store.state().node_count() > 1 || self.own_mark().is_none();
+            if is_needed {
+                self.store_tick().await;
+                self.collect_marks().await;
+            }
+
+            sleep_until(next_tick_at).await;
+        }
+    }
+
+    async fn store_tick(&self) {
+        let mut ticked = self.lock_runs().clone();
+        ticked.tick();
+
+        match (self.save)(ticked.clone()).await {
+            Ok(()) => *self.lock_runs() = ticked,
+            Err(error) => tracing::warn!(
+                %error,
+                "could not store the runs of this manager; nodes cannot recognize a new copy of it"
+            ),
+        }
+    }
+
+    async fn collect_marks(&self) {
+        let histories = self.link.read_other_histories().await;
+        let members = self.member_ids();
+
+        // A silent manager keeps its last mark, which stays true.
+        self.other_marks.send_modify(|marks| {
+            marks.extend(histories.iter().filter_map(|it| Some((it.runs.raft_id, it.mark?))));
+            marks.retain(|raft_id, _| members.contains(raft_id));
+        });
+    }
+
+    pub(crate) fn describe(&self) -> ManagerHistory {
+        let mark = self.own_mark();
+        ManagerHistory { mark, runs: self.lock_runs().clone() }
+    }
+
+    /// Returns `None` if the nodes must keep their marks, because this manager has none yet.
+    pub(crate) fn marks(&self) -> Option<HistoryMarks> {
+        let own_mark = self.own_mark()?;
+        let peers = self.store.peers();
+        let voters: BTreeSet<u64> =
+            peers.iter().filter(|peer| peer.voter).map(|peer| peer.raft_id).collect();
+
+        let mut by_raft_id = self.other_marks.borrow().clone();
+        by_raft_id.insert(self.raft_id, own_mark);
+        by_raft_id.retain(|raft_id, _| voters.contains(raft_id));
+        if by_raft_id.is_empty() {
+            return None;
+        }
+
+        Some(HistoryMarks { voter_count: voters.len(), by_raft_id })
+    }
+
+    /// Whether this manager's own disk lacks its mark.
+    pub(crate) fn lacks(&self, marks: &HistoryMarks) -> bool {
+        self.lock_runs().lacks(marks)
+    }
+
+    /// May wait a second for the other managers.
+    pub(crate) async fn judge(&self, marks: &HistoryMarks) -> HistoryVerdict {
+        let own = self.lock_runs().clone();
+        if own.is_current_run_behind(marks) {
+            self.must_end_run.store(true, Ordering::Relaxed);
+        }
+
+        let members = self.member_ids();
+        let has_own_mark = marks.by_raft_id.contains_key(&self.raft_id) && !own.lacks(marks);
+        let names_a_member = members.iter().any(|id| marks.by_raft_id.contains_key(id));
+        let histories = if names_a_member && !has_own_mark {
+            self.link.read_other_histories().await
+        } else {
+            Vec::new()
+        };
+
+        let others: Vec<RunLog> = histories.into_iter().map(|history| history.runs).collect();
+        marks.judge(&own, &others, &members)
+    }
+
+    pub(crate) fn own_addr(&self) -> Option<String> {
+        let own = self.store.peers().into_iter().find(|peer| peer.raft_id == self.raft_id)?;
+        Some(own.addr)
+    }
+
+    /// The index is read under the lock, so that it precedes the start of the next run.
+    fn own_mark(&self) -> Option<HistoryMark> {
+        let runs = self.lock_runs();
+        runs.mark(self.store.state().applied())
+    }
+
+    fn member_ids(&self) -> BTreeSet<u64> {
+        self.store.peers().iter().map(|peer| peer.raft_id).collect()
+    }
+
+    fn lock_runs(&self) -> MutexGuard<'_, RunLog> {
+        self.runs.lock().expect("the lock is not poisoned")
+    }
+}
+
+/// Paces the marks of one session. They are due at its start, after a tick and after an assignment.
+pub(crate) struct MarkFeed {
+    history: Arc<History>,
+    ticks_rx: watch::Receiver<BTreeMap<u64, HistoryMark>>,
+    paused_until: Instant,
+    /// The value of `delivered_index` when the marks were last due.
+    marked_index: Option<u64>,
+}
+
+impl MarkFeed {
+    pub(crate) fn new(history: Arc<History>) -> Self {
+        let ticks_rx = history.other_marks.subscribe();
+        Self { history, ticks_rx, paused_until: Instant::now(), marked_index: None }
+    }
+
+    /// `delivered_index` is that of the session's last assignment. Cancel-safe.
+    pub(crate) async fn next_marks(&mut self, delivered_index: u64) -> HistoryMarks {
+        loop {
+            sleep_until(self.paused_until).await;
+            if self.marked_index == Some(delivered_index) {
+                self.ticks_rx.changed().await.expect("`history` has the sender");
+            }
+
+            let node_count = self.history.store.state().node_count();
+            let pause = PAUSE_PER_NODE * u32::try_from(node_count).unwrap_or(u32::MAX);
+            self.paused_until = Instant::now() + pause;
+            self.marked_index = Some(delivered_index);
+
+            if let Some(marks) = self.history.marks() {
+                return marks;
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Refuses a node that has seen more than this cluster has, and records that for the doctor.
+
+use crate::{epoch_choice, history::HistoryError, shared::DispatcherState};
+use swarm_pki::NodeIdentity;
+use swarm_protocol::{
+    LeaderMessage,
+    history::{HistoryMarks, HistoryVerdict},
+};
+use swarm_state::State;
+use swarm_store::epochs;
+use swarm_types::{EpochClaim, NodeId};
+
+impl DispatcherState {
+    /// Fails if a node with these marks must not follow this manager. `caller` is `None` for a node
+    /// whose certificate has expired.
+    pub(crate) async fn check_history(
+        &self,
+        caller: Option<&NodeIdentity>,
+        marks: &HistoryMarks,
+    ) -> Result<(), HistoryError> {
+        match self.history.judge(marks).await {
+            HistoryVerdict::Complete => return Ok(()),
+            HistoryVerdict::Undecided => return Err(HistoryError::Undecided),
+            HistoryVerdict::Incomplete => {}
+        }
+
+        // If the node has a session here, the caller is a copy of it that has followed a copy of
+        // this manager.
+        let state = self.store.state();
+        if let Some(caller) = caller
+            && let Some(cluster) = state.cluster()
+            && let Ok(node_id) = NodeId::parse(&caller.node_id)
+            && !self.serves_node(node_id)
+        {
+            let claim = EpochClaim { epoch: cluster.epoch, certified_epoch: caller.epoch() };
+            self.report_refusal(&state, node_id, claim).await;
+        }
+
+        let manager = match self.history.own_addr() {
+            Some(addr) => format!("the manager at {addr}"),
+            None => "this manager".to_owned(),
+        };
+        Err(HistoryError::Incomplete(format!(
+            "{manager} is a copy or an old snapshot, and lacks what this node has seen. {}",
+            epoch_choice::copy_advice()
+        )))
+    }
+
+    fn serves_node(&self, node_id: NodeId) -> bool {
+        self.sessions.lock().expect("the lock is not poisoned").contains_key(&node_id)
+    }
+
+    /// Reports a node that knows a newer state to the leader. Returns the error for its agent.
+    pub(super) async fn report_refusal(
+        &self,
+        state: &State,
+        node_id: NodeId,
+        claim: EpochClaim,
+    ) -> String {
+        let reason = epochs::describe(&epoch_choice::explain_refusal(
+            state,
+            node_id,
+            claim,
+            epoch_choice::unix_time(),
+        ));
+        tracing::warn!(%node_id, ?claim, "{reason}");
+
+        let message = LeaderMessage::Problems {
+            node_id,
+            // COMPAT_0_1: Later leaders read only the claim.
+            problems: vec![reason.clone()],
+            epoch_claim: Some(claim),
+        };
+        // The agent's next attempt repeats a lost report.
+        drop(self.link.send(message).await);
+        reason
+    }
+}
