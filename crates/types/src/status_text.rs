@@ -9,7 +9,7 @@
 //! field, as in [`crate::TaskCause`], a variant of an error, or an error code of the protocol.
 
 use crate::{
-    Finding, TaskId, TaskState, TaskStatus, UpdateStatus,
+    Finding, Node, NodeState, TaskId, TaskState, TaskStatus, UpdateStatus,
     access::{Right, Rights},
 };
 
@@ -332,6 +332,14 @@ pub fn find_restore_failure(error: &str) -> Option<usize> {
 }
 
 // The status message of a node, which lists the problems that its agent reports.
+
+/// The message of a node that is down because of `swarm leave`.
+pub const NODE_LEFT: &str = "node left the swarm";
+
+#[must_use]
+pub fn has_left_swarm(node: &Node) -> bool {
+    node.status.state == NodeState::Down && node.status.message == NODE_LEFT
+}
 
 /// Begins a problem that the agent relays for its proxy.
 pub const PROXY_PREFIX: &str = "proxy: ";

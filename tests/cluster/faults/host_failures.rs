@@ -46,6 +46,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ),
                 ("a node that returns serves until the successors run", recovery::node_returns),
                 (
+                    "an absence ends no task that nothing has replaced",
+                    recovery::absence_ends_no_task,
+                ),
+                (
                     "the mesh drops a task whose exit the engine does not report",
                     recovery::exit_is_unreported,
                 ),

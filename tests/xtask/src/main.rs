@@ -16,14 +16,15 @@ mod profile;
 mod protocol;
 mod records;
 mod source;
+mod stops;
 mod tidy;
 
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 10] = [
+const CHECKS: [&str; 11] = [
     "arrows", "imports", "tidy", "cycles", "helpers", "protocol", "formats", "pins", "profile",
-    "records",
+    "records", "stops",
 ];
 
 fn main() -> Result<()> {
@@ -52,6 +53,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
             "pins" => pins::check()?,
             "profile" => profile::check(&files)?,
             "records" => records::check(&files),
+            "stops" => stops::check(&files),
             _ => bail!("usage: xtask [{} | list-formats]", CHECKS.join(" | ")),
         });
     }
@@ -65,7 +67,7 @@ mod tests {
     fn the_sources_pass_all_checks() {
         super::run_checks(&[
             "imports", "tidy", "cycles", "helpers", "protocol", "formats", "pins", "profile",
-            "records",
+            "records", "stops",
         ])
         .unwrap();
     }

@@ -6,7 +6,7 @@
 
 use crate::{ApiError, status::ApiResult};
 use std::collections::BTreeSet;
-use swarm_planner::predicates::is_desired;
+use swarm_planner::predicates::is_stop_final;
 use swarm_state::{Guard, Key, Service, State, Table};
 use swarm_types::{
     FailureAction, GenericResource, Labels, ServiceSpec, SwarmSpec, UpdateState,
@@ -109,7 +109,7 @@ fn active_labels<'a>(state: &'a State, service: &'a Service) -> impl Iterator<It
 
     let live = state
         .tasks_of_service(service.id)
-        .filter(|task| is_desired(task) && !task.status.state.is_terminal());
+        .filter(|task| !is_stop_final(task) && !task.status.state.is_terminal());
     let templates =
         BTreeSet::from_iter(live.map(|task| task.spec)).into_iter().filter_map(|id| state.spec(id));
 

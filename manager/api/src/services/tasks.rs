@@ -101,7 +101,7 @@ impl TaskFilter {
         let Some(spec) = state.spec(task.spec) else { return false };
 
         self.nodes.as_ref().is_none_or(|nodes| task.node_id.is_some_and(|id| nodes.contains(&id)))
-            && (self.desired.is_empty() || self.desired.contains(&task.desired_state))
+            && (self.desired.is_empty() || self.desired.contains(&task.effective_desired_state()))
             && filters.matches_prefix("id", task.id.as_str())
             && (filters.get("name").is_none()
                 || filters.matches_prefix("name", &task.full_name(spec)))

@@ -6,7 +6,7 @@ use crate::{
     user_data::{check_canary_quota, check_within_grants},
 };
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_planner::predicates::is_desired;
+use swarm_planner::predicates::is_stop_final;
 use swarm_state::{Service, State, VersionContent};
 use swarm_types::{
     PIN_LABEL, PayloadId, ServiceSpec,
@@ -133,7 +133,7 @@ pub fn payload_usage(view: &View, kind: GrantKind) -> Vec<PayloadUsage> {
     for service in view.services() {
         let live = state
             .tasks_of_service(service.id)
-            .filter(|task| is_desired(task) && !task.status.state.is_terminal());
+            .filter(|task| !is_stop_final(task) && !task.status.state.is_terminal());
         let templates: BTreeSet<_> =
             live.map(|task| task.spec).chain([service.current.template]).collect();
         let templates = templates.into_iter().filter_map(|id| state.spec(id));

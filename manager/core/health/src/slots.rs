@@ -69,7 +69,7 @@ impl Phase {
             TaskState::Complete => Self::Complete,
             TaskState::Orphaned => Self::Lost,
             TaskState::Shutdown | TaskState::Remove => Self::Stopped,
-            // The planner stops every task of a node that is down.
+            // Every task of a node that is down is stopped or absent.
             _ if !is_desired(task) && is_on_node(task) && is_node_down() => Self::Lost,
             _ if !is_desired(task) => Self::Stopping,
             TaskState::Running => Self::Running,

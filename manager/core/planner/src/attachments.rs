@@ -5,8 +5,10 @@
 
 use crate::{
     allocator::addresses,
-    commands::orphaned_status,
-    orchestrator::orphans::{OrphanDecision, orphan_decision},
+    orchestrator::{
+        orphans::{OrphanDecision, orphan_decision},
+        replacement::stop::plan_orphaning,
+    },
     predicates::is_on_node,
 };
 use std::{
@@ -277,13 +279,7 @@ pub(crate) fn reap_attachments(
         } else if is_on_node(task) {
             let node = task.node_id.and_then(|id| state.node(id)).map(|n| &**n);
             match orphan_decision(node, now) {
-                OrphanDecision::Orphan(message) => {
-                    let task = Task::clone(task).with(|copy| {
-                        copy.status = orphaned_status(task, message, now);
-                        copy.updated_at = now;
-                    });
-                    changes.push(Change::update(Object::Task(Arc::new(task))));
-                }
+                OrphanDecision::Orphan(message) => changes.push(plan_orphaning(task, message, now)),
                 OrphanDecision::RecheckAt(at) => {
                     next_check = Some(next_check.map_or(at, |other: Timestamp| other.min(at)))
                 }

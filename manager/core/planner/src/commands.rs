@@ -6,19 +6,17 @@ use crate::{
     autoscale::{keep_count, restore_count},
     canary::continue_or_start_canary,
     cron::follow_spec,
+    orchestrator::{orphans::NODE_DELETED, replacement::stop::plan_orphaning},
     predicates::is_on_node,
     rotations::raise_newest_versions,
     specs::{defaults::duration, template::new_template},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
+use swarm_state::{Change, Object, Service, State, StoredSpec};
 use swarm_types::{
-    IdSource, JobStatus, NodeId, RegistryAuth, ServiceId, ServiceSpec, TaskState, TaskStatus,
-    Timestamp, UpdateState, UpdateStatus, Version, deploy::PayloadVersions,
+    IdSource, JobStatus, NodeId, RegistryAuth, ServiceId, ServiceSpec, Timestamp, UpdateState,
+    UpdateStatus, Version, deploy::PayloadVersions,
 };
-
-/// The status message of the tasks of a deleted node.
-pub const NODE_DELETED: &str = "Task belonged to a node that has been deleted";
 
 /// Applies if the cluster spec sets no validity.
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
@@ -229,12 +227,10 @@ const ORPHANS_PER_REMOVAL_MAX: usize = 1000;
 pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     let Some(node) = state.node(id) else { return Vec::new() };
 
-    let orphans = state.tasks_of_node(id).filter(|t| is_on_node(t)).map(|task| {
-        let mut orphan = Task::clone(task);
-        orphan.status = orphaned_status(task, NODE_DELETED, now);
-        orphan.updated_at = now;
-        Change::update(Object::Task(Arc::new(orphan)))
-    });
+    let orphans = state
+        .tasks_of_node(id)
+        .filter(|t| is_on_node(t))
+        .map(|task| plan_orphaning(task, NODE_DELETED, now));
     let mut changes: Vec<Change> = orphans.take(ORPHANS_PER_REMOVAL_MAX).collect();
     changes.push(Change::delete(&Object::Node(Arc::clone(node))));
 
@@ -263,13 +259,4 @@ fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
         && a.endpoint_spec == b.endpoint_spec
         && a.name == b.name
         && a.labels == b.labels
-}
-
-pub(crate) fn orphaned_status(task: &Task, message: &str, now: Timestamp) -> TaskStatus {
-    TaskStatus {
-        state: TaskState::Orphaned,
-        timestamp: now,
-        message: message.to_owned(),
-        ..task.status.clone()
-    }
 }

@@ -40,6 +40,10 @@ impl DirtySet {
         self.services.entry(service).or_default();
     }
 
+    pub(crate) fn is_marked(&self, service: ServiceId) -> bool {
+        self.services.contains_key(&service)
+    }
+
     pub(crate) fn mark_all_slots(&mut self, service: ServiceId) {
         self.services.entry(service).or_default().all = true;
     }

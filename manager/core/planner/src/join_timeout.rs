@@ -5,17 +5,11 @@
 
 use crate::commands::remove_node;
 use std::{collections::BTreeSet, time::Duration};
-use swarm_state::{Change, Node, State};
-use swarm_types::{NodeDescription, NodeId, NodeState, Timestamp};
+use swarm_state::{Change, State};
+use swarm_types::{NodeId, NodeState, Timestamp};
 
 /// Applies if the cluster spec sets no join timeout.
 const JOIN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(24 * 3600);
-
-/// Whether the node's agent has never registered. A Raft member is exempt, because the quorum needs
-/// it.
-pub(crate) fn is_unregistered(node: &Node) -> bool {
-    node.raft_id.is_none() && node.api.description == NodeDescription::default()
-}
 
 /// Removes the first of these nodes whose join timeout has expired, and returns the time of the
 /// next check.

@@ -15,6 +15,7 @@
 //!   observed every event.
 //! - Planning is idempotent. A batch that failed is planned again. After it applies, the plan is
 //!   empty until the state changes or a timer expires.
+//! - No task stops unless a client has asked for that, or its slot gains by it.
 //! - The planner never overcommits a node and never assigns a host port twice.
 //! - All causes together stop no more slots than the parallelism allows, so the service keeps its
 //!   capacity. With parallelism 1, a drain waits while an update has one slot down.
@@ -35,7 +36,7 @@
 //! - `orchestrator/causes/`: which slots want a replacement: for a drain, an update, an affinity, a
 //!   rebalance, a move, or because their task has ended.
 //! - `orchestrator/replacement/`: when a replacement begins (`parallelism_budget.rs`), and how it
-//!   passes its phases (`phase.rs`).
+//!   passes its phases (`phase.rs`). `stop.rs` decides whether a task stops, for all causes.
 //! - `orchestrator/update/`: when an update starts, completes, pauses or rolls back.
 //! - `allocator/`: subnets, addresses, VIPs and ingress ports; `accounting/quarantine.rs` makes the
 //!   addresses of a removed node's tasks the last choice for a day.

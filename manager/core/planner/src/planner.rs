@@ -6,11 +6,19 @@ use crate::{
     attachments::reap_attachments,
     clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
-    join_timeout::{is_unregistered, remove_overdue},
-    orchestrator::{causes::volume_move::advance_moves, orphans::evictions, reconcile_service},
+    join_timeout::remove_overdue,
+    orchestrator::{
+        causes::volume_move::advance_moves,
+        orphans::evictions,
+        reconcile_service,
+        replacement::{
+            absence::{end_absences, stop_replaced_tasks},
+            node_wait::hold_successors,
+        },
+    },
     plan::{CHANGES_PER_PASS_MAX, Plan, Progress},
     planning_pass::PlanningPass,
-    predicates::{is_drained, is_on_node},
+    predicates::{is_drained, is_on_node, is_unregistered},
     scheduler::{
         claims::claim_nodes,
         schedule,
@@ -46,6 +54,8 @@ pub struct Planner {
     waiting: BTreeSet<ServiceId>,
     /// The services with a relocation that waits or runs.
     relocating: BTreeSet<ServiceId>,
+    /// The services with absent tasks.
+    absent: BTreeSet<ServiceId>,
     /// The unschedulable tasks that fit once all their predecessors stop together.
     swappable: BTreeSet<TaskId>,
     /// The tasks without a service.
@@ -78,6 +88,7 @@ impl Planner {
             globals: BTreeSet::new(),
             waiting: BTreeSet::new(),
             relocating: BTreeSet::new(),
+            absent: BTreeSet::new(),
             swappable: BTreeSet::new(),
             attachments: BTreeMap::new(),
             dirty_set: DirtySet::default(),
@@ -137,6 +148,7 @@ impl Planner {
         for event in events {
             mark_groups(&mut self.dirty_set, state, event);
             self.mark_next_writers(event, state);
+            self.mark_absences(event);
 
             match (&event.key, &event.old, &event.new) {
                 (Key::Task(_), old, new) => self.observe_task(
@@ -271,6 +283,7 @@ impl Planner {
         pass.admission = self.admission;
         pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
 
+        end_absences(&mut pass, &self.absent);
         advance_moves(&mut pass);
         let mut progress = Progress::Complete;
         let mut reconciled = BTreeSet::new();
@@ -287,7 +300,10 @@ impl Planner {
         }
         mark_awaiting_primaries(&mut pass, &reconciled);
 
+        hold_successors(&mut pass);
         let (placement_failures, placed) = schedule(&mut pass, &reconciled, &self.waiting);
+        stop_replaced_tasks(&mut pass);
+
         let changes_left = CHANGES_PER_PASS_MAX.saturating_sub(pass.change_count());
         let mut changes = pass.finish();
 
@@ -342,6 +358,25 @@ impl Planner {
 
         self.invalidate();
         Plan { changes, next_pass_in: Some(Duration::ZERO), placement_failures: Vec::new() }
+    }
+
+    /// An absence also ends with a change of a volume. The wait for a node may depend on another
+    /// service, on its absent task, and on a restore.
+    fn mark_absences(&mut self, event: &Event) {
+        if self.absent.is_empty() {
+            return;
+        }
+
+        match (&event.key, &event.old) {
+            (Key::Volume(_), _) => {
+                for id in &self.absent {
+                    self.dirty_set.mark_service(*id);
+                }
+            }
+            (Key::Service(_) | Key::Cluster, _) => self.loads.set_changed(),
+            (_, Some(Object::Task(old))) if old.is_absent() => self.loads.set_changed(),
+            _ => {}
+        }
     }
 
     /// A task that is ready may wait for the task of another service that writes its data.
@@ -444,6 +479,7 @@ impl Planner {
         view.replace(old.map(|t| &**t), new);
         set_membership(&mut self.waiting, service, !view.unplaced().is_empty());
         set_membership(&mut self.relocating, service, !view.relocations().is_empty());
+        set_membership(&mut self.absent, service, !view.absences().is_empty());
         if view.is_empty() {
             self.views.remove(&service);
         }

@@ -61,7 +61,7 @@ pub(crate) struct PlanningPass<'a> {
     pub(crate) loads: &'a mut Loads,
     pub(crate) dirty_set: &'a mut DirtySet,
     pub(crate) ids: &'a mut dyn IdSource,
-    /// The tasks that must leave overcommitted nodes.
+    /// The tasks for which overcommitted nodes have no room.
     pub(crate) evicted: BTreeSet<TaskId>,
     /// The unschedulable tasks that fit once all their predecessors stop together.
     pub(crate) swappable: &'a BTreeSet<TaskId>,
@@ -69,6 +69,10 @@ pub(crate) struct PlanningPass<'a> {
     pub(crate) volumes: VolumeRecords<'a>,
     /// The slots whose tasks a move of volumes replaces.
     pub(crate) moving_slots: BTreeSet<(ServiceId, SlotKey)>,
+    /// The slots that may have an absent task and a successor for another node.
+    pub(crate) absent_replicas: BTreeSet<(ServiceId, SlotKey)>,
+    /// The tasks that the scheduler must keep pending, with the reason.
+    pub(crate) held_successors: BTreeMap<TaskId, String>,
     services: BTreeMap<ServiceId, Arc<Service>>,
     slots: BTreeMap<ServiceId, BTreeMap<SlotKey, SlotDrafts>>,
     /// The slots whose new tasks carry a failure history.
@@ -109,6 +113,8 @@ impl<'a> PlanningPass<'a> {
             allocations: Allocations::default(),
             volumes: VolumeRecords::new(state),
             moving_slots: BTreeSet::new(),
+            absent_replicas: BTreeSet::new(),
+            held_successors: BTreeMap::new(),
             services: BTreeMap::new(),
             slots: BTreeMap::new(),
             failing: BTreeSet::new(),
@@ -124,6 +130,13 @@ impl<'a> PlanningPass<'a> {
     /// Counts the changes that the scheduler will add.
     pub(crate) fn expect_changes(&mut self, count: usize) {
         self.changes += count;
+    }
+
+    /// Ignores the slot of a global service or a sidecar, which has no other node.
+    pub(crate) fn add_absence(&mut self, service: ServiceId, key: SlotKey) {
+        if matches!(key, SlotKey::Number(_)) {
+            self.absent_replicas.insert((service, key));
+        }
     }
 
     pub(crate) fn service(&self, id: ServiceId) -> Option<&Arc<Service>> {

@@ -4,13 +4,19 @@
 use std::{borrow::Cow, sync::Arc};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
-    Availability, EndpointSpec, Labels, NodeId, NodeState, PortConfig, PublishMode, ROUTE_LABEL,
-    ServiceSpec, SharedSpec, TaskSpec, TaskState,
+    Availability, EndpointSpec, Labels, NodeDescription, NodeId, NodeState, PortConfig,
+    PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState,
 };
 
-/// Asks [`TaskState::is_desired`] about a stored task. Its observed state does not matter.
+/// Asks [`TaskState::is_desired`] about a stored task. Its observed state does not matter. An
+/// absent task is not desired, but may be so again.
 pub fn is_desired(task: &Task) -> bool {
-    task.desired_state.is_desired()
+    task.effective_desired_state().is_desired()
+}
+
+/// Whether the task was stopped, and can never be its slot's task again.
+pub fn is_stop_final(task: &Task) -> bool {
+    !task.desired_state.is_desired()
 }
 
 /// Whether the task is desired and has not ended.
@@ -93,6 +99,12 @@ pub(crate) fn is_created_by_update(task: &Task, service: &Service) -> bool {
 /// Whether the node's availability is `drain` and the node is not down.
 pub(crate) fn is_drained(node: &Node) -> bool {
     node.api.status.state != NodeState::Down && node.api.spec.availability == Availability::Drain
+}
+
+/// Whether the node's agent has never registered. A Raft member is exempt, because the quorum needs
+/// it.
+pub(crate) fn is_unregistered(node: &Node) -> bool {
+    node.raft_id.is_none() && node.api.description == NodeDescription::default()
 }
 
 /// Whether the node is down or removed.

@@ -97,6 +97,7 @@ pub(crate) struct ServiceView {
     canaries: BTreeSet<SlotKey>,
     relocations: BTreeSet<SlotKey>,
     awaiting_sidecars: BTreeSet<SlotKey>,
+    absences: BTreeSet<SlotKey>,
 }
 
 impl Default for ServiceView {
@@ -114,6 +115,7 @@ impl Default for ServiceView {
             canaries: BTreeSet::new(),
             relocations: BTreeSet::new(),
             awaiting_sidecars: BTreeSet::new(),
+            absences: BTreeSet::new(),
         }
     }
 }
@@ -150,6 +152,7 @@ impl ServiceView {
         set_membership(&mut self.canaries, key, tasks.last().is_some_and(|t| t.is_canary()));
         set_membership(&mut self.relocations, key, tasks.iter().any(|t| t.has_open_relocation()));
         set_membership(&mut self.awaiting_sidecars, key, tasks.iter().any(|t| t.awaits_sidecar()));
+        set_membership(&mut self.absences, key, tasks.iter().any(|t| t.is_absent()));
 
         if slot.tasks.is_empty() {
             match key {
@@ -229,6 +232,11 @@ impl ServiceView {
     /// Returns the slots with a task that is out of service for the update of a sidecar.
     pub(crate) fn awaiting_sidecars(&self) -> &BTreeSet<SlotKey> {
         &self.awaiting_sidecars
+    }
+
+    /// Returns the slots with an absent task.
+    pub(crate) fn absences(&self) -> &BTreeSet<SlotKey> {
+        &self.absences
     }
 
     pub(crate) fn is_empty(&self) -> bool {

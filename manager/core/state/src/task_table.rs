@@ -22,7 +22,7 @@ impl TaskClass {
         Self {
             job_iteration: task.job_iteration,
             observed: task.status.current_state(),
-            desired: task.desired_state,
+            desired: task.effective_desired_state(),
         }
     }
 }

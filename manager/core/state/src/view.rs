@@ -53,7 +53,7 @@ impl Task {
             },
             node_id: self.node_id,
             status: self.status.to_api(),
-            desired_state: self.desired_state,
+            desired_state: self.effective_desired_state(),
             networks_attachments: Vec::new(),
             generic_resources: self.generic_resources.to_vec(),
             job_iteration: self.job_iteration,

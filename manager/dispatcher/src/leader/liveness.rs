@@ -12,7 +12,7 @@
 //!   connectivity and waits six more grace periods.
 
 use std::{collections::BTreeMap, time::Duration};
-use swarm_types::{NodeId, SessionId, Timestamp};
+use swarm_types::{NodeId, SessionId, Timestamp, status_text::NODE_LEFT};
 
 /// A node is down this long after its session broke. That is enough for the agent to restart or to
 /// find another manager, and a dead host's tasks still run elsewhere within six seconds.
@@ -190,7 +190,7 @@ impl Liveness {
 
         match self.nodes.insert(node, NodeLiveness::Down { ended }) {
             Some(NodeLiveness::Down { .. }) => Vec::new(),
-            _ => vec![LivenessChange::Down(node, "node left the swarm")],
+            _ => vec![LivenessChange::Down(node, NODE_LEFT)],
         }
     }
 

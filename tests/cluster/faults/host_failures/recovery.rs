@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, WEB_1};
 use swarm_tests::services::{create, inspect, remove, swarm, swarm_stdout, wait_for_container};
-use swarm_tests::{TIMEOUT, task_containers};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, task_containers};
 
 use super::{expect_no_restarts, wait_for_node_state, while_frozen};
 
@@ -165,33 +165,71 @@ pub(crate) fn node_returns(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     // A task becomes healthy only when the test creates this file in it.
     let health = "--health-cmd 'test -e /tmp/ready' --health-interval 1s --health-start-period 1h";
-    let mark_ready = || {
-        task_containers(host)?
-            .keys()
-            .try_for_each(|id| host.docker(&["exec", id, "touch", "/tmp/ready"])?.ok().map(drop))
-    };
-    let run_one = || {
+    let run_one_on = |number: u8| {
+        let host = cluster.host(number);
         cluster.until("one task", TIMEOUT, || {
-            mark_ready().and_then(|()| cluster.running_tasks("last")?.pop().context("none runs"))
+            for id in task_containers(host)?.keys() {
+                host.docker(&["exec", id, "touch", "/tmp/ready"])?.ok()?;
+            }
+            cluster.running_tasks("last")?.pop().context("none runs")
         })
     };
     create(cluster, &format!("--name last --publish 8081:8080 {health} {ON_WORKER} {WEB_1}"))?;
-    run_one()?;
+    run_one_on(2)?;
+    swarm_stdout(cluster, "service update --detach --constraint-rm node.hostname==h2 last")?;
     let before = task_containers(host)?;
+
     host.disconnect()?;
     wait_for_node_state(cluster, 2, "down")?;
-    host.reconnect()?;
-    cluster.until("the successor", TIMEOUT, || {
+    let started = cluster.until("the successor", TIMEOUT, || {
         cluster.containers("last")?.get(1).map(drop).context("it has not started")
-    })?;
+    });
+    host.reconnect()?;
+    started?;
+    wait_for_node_state(cluster, 2, "ready")?;
+
     wait_for_mesh(cluster, 8081)?;
     expect_no_restarts(cluster, &[2], &before)?;
-    run_one()?;
+    run_one_on(1)?;
     ensure!(
         !before.contains_key(&wait_for_container(cluster, "last")?.id()?),
         "the old task has stayed"
     );
     remove(cluster, &["last"])
+}
+
+pub(crate) fn absence_ends_no_task(cluster: &Cluster) -> Result<()> {
+    let sticky = "--label swarm.volume.sticky=true --mount src=kept,dst=/data --publish 8083:8080";
+    let services = [("kept", sticky), ("waits", "--label swarm.restart=in-place")];
+    for (name, flags) in services {
+        create(cluster, &format!("--name {name} {flags} {ON_WORKER} {WEB_1}"))?;
+        cluster.wait_running(name, 1, TIMEOUT)?;
+        let release = format!("service update --detach --constraint-rm node.hostname==h2 {name}");
+        swarm_stdout(cluster, &release)?;
+    }
+    let before = task_containers(cluster.host(2))?;
+
+    cluster.agent(2).kill()?;
+    let explained = cluster.until("no replica, and the reason", LONG_TIMEOUT, || {
+        for (name, _) in services {
+            let tasks = swarm_stdout(cluster, &format!("service ps --no-trunc {name}"))?;
+            ensure!(tasks.contains("node h2, which is down"), "{tasks}");
+            let row = swarm_stdout(cluster, &format!("service ls --filter name={name}"))?;
+            ensure!(row.contains("0/1"), "{row}");
+        }
+        Ok(())
+    });
+    cluster.agent(2).start_again()?;
+    explained?;
+
+    for (name, _) in services {
+        cluster.wait_running(name, 1, LONG_TIMEOUT)?;
+        let ids = swarm_stdout(cluster, &format!("service ps --quiet {name}"))?;
+        ensure!(ids.lines().count() == 1, "{name} has the tasks {ids}");
+    }
+    wait_for_mesh(cluster, 8083)?;
+    expect_no_restarts(cluster, &[2], &before)?;
+    remove(cluster, &["kept", "waits"])
 }
 
 pub(crate) fn exit_is_unreported(cluster: &Cluster) -> Result<()> {

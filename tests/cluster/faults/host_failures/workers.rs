@@ -42,9 +42,9 @@ pub(crate) fn partitioned(cluster: &Cluster) -> Result<()> {
     expect_no_task_on_node(cluster, "work", 6, &node)?;
     cluster.wait_running("stays", 3, TIMEOUT)?;
     println!("it runs the desired tasks after {:?}", start.elapsed());
-    // At most the container from before the partition and its replacement exist.
+    // Nothing has replaced the container from before the partition.
     let stays = all_containers(cluster, 3, "stays")?;
-    ensure!(stays.len() <= 2, "{stays:?}");
+    ensure!(stays.len() == 1, "{stays:?}");
     remove(cluster, &["work", "stays"])?;
     wait_for_cleanup(cluster, 3, &["work", "stays", "ends"])
 }

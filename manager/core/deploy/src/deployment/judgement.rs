@@ -7,7 +7,7 @@ use super::{
     waiting::{DeploymentView, has_failed, is_open},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_planner::predicates::last_end;
+use swarm_planner::{orchestrator::plan_job_cancellation, predicates::last_end};
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
 use swarm_types::{
     RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase, status_text::has_failed_update,
@@ -215,13 +215,7 @@ pub(super) fn stop_job_retries(observed: &Observation<'_>) -> Vec<Change> {
     }
 
     let retries = observed.unready.iter().filter(|task| !is_under_way(task));
-    retries
-        .map(|&task| {
-            Change::update(Object::Task(Arc::new(
-                task.clone().with(|task| task.desired_state = TaskState::Shutdown),
-            )))
-        })
-        .collect()
+    retries.map(|&task| plan_job_cancellation(task)).collect()
 }
 
 /// Without a restart delay, a task is desired to run from its creation. It can then be stopped

@@ -134,7 +134,7 @@ impl<'a> Observation<'a> {
 
         // While a periodic task waits for its next start, its last run stands for the slot.
         let last_run = tasks.iter().copied().rfind(|task| ended_by_itself(task));
-        let awaits_next_run = is_periodic && task.desired_state == TaskState::Ready;
+        let awaits_next_run = is_periodic && task.effective_desired_state() == TaskState::Ready;
         let task = match last_run {
             Some(run) if awaits_next_run && is_complete(run) => run,
             _ => task,
@@ -260,7 +260,7 @@ impl<'a> Observation<'a> {
 
 /// Whether the agent may run the container of a job's task at this moment.
 pub(super) fn may_execute(task: &Task) -> bool {
-    task.desired_state == TaskState::Complete
+    task.effective_desired_state() == TaskState::Complete
         && !task.status.state.is_terminal()
         && !is_unschedulable(task)
 }

@@ -78,6 +78,10 @@ fn describe_fault(
 
     let mut advice = reason.advice.to_owned();
     let context = match (kind, tally.lost_node.and_then(|id| inputs.view.state.node(id))) {
+        (FaultKind::NotRestarted, _) if task.is_absent() => {
+            advice = format!("Start the node, or run `swarm service update --force {name}`.");
+            "The task's node is down, and the restart policy allows no replacement.".to_owned()
+        }
         (FaultKind::NotRestarted, _) if service.schedule.is_none() => {
             advice = format!("{advice} `swarm service update --force {name}` starts it again.")
                 .trim_start()

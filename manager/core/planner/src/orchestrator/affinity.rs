@@ -4,7 +4,7 @@
 //! Invariant: the scheduler gives no successor a node that it must leave again, and only one of two
 //! rivals leaves. Moves therefore end.
 
-use super::service_pass::ServicePass;
+use super::{replacement::stop_cause::StopCause, service_pass::ServicePass};
 use crate::{
     accounting::affinities::{Affinities, AffinityRules, Rival},
     predicates::{is_desired, is_live, is_on_node},
@@ -188,7 +188,7 @@ pub(super) fn hold_pending_tasks(pass: &mut ServicePass<'_, '_>) {
             && awaits_displaced_task(pass, &task)
             && !pass.is_full()
         {
-            pass.remove(key, &task);
+            pass.remove(key, &task, StopCause::NoContainer);
             pass.create(key, |new| {
                 *new = (*task).clone().with(|task| {
                     task.id = new.id;

@@ -4,9 +4,17 @@
 //! job again. A slot is finished when a task of the current iteration completes or the restart
 //! policy allows no further attempt.
 
-use super::{orphans, reaper, replacement::step, service_pass::ServicePass, slot::reconcile_slot};
+use super::{
+    orphans, reaper,
+    replacement::{step, stop_cause::StopCause},
+    service_pass::ServicePass,
+    slot::reconcile_slot,
+};
 use crate::{
-    dirty_set::DirtySlots, plan::Progress, predicates::is_live, service_status::job_size,
+    dirty_set::DirtySlots,
+    plan::Progress,
+    predicates::{is_live, is_stop_final},
+    service_status::job_size,
     slots::SlotKey,
 };
 use std::collections::BTreeSet;
@@ -40,8 +48,8 @@ fn reconcile_slots(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> Progre
 fn stop_unstarted_tasks(pass: &mut ServicePass<'_, '_>) {
     for key in pass.all_slots() {
         for task in pass.tasks(key).iter() {
-            if is_live(task) && task.status.state < TaskState::Starting {
-                pass.stop(key, task.id, false);
+            if !is_stop_final(task) && task.status.state < TaskState::Starting {
+                pass.shut_down(key, task.id, StopCause::RunEnded, false);
             }
         }
     }

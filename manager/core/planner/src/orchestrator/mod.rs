@@ -21,7 +21,9 @@ mod update;
 
 pub use affinity::nodes_excluded_by_affinity;
 pub use reaper::tasks_per_slot;
-pub use replacement::settings::UpdateSettings;
+pub use replacement::{
+    node_wait::waits_for_node, settings::UpdateSettings, stop::plan_job_cancellation,
+};
 
 use crate::{
     dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass,

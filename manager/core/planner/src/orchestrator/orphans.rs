@@ -1,10 +1,10 @@
 //! Ends tasks without a report from their agent. Orphans the tasks of nodes that are deleted or
-//! stay down, and rejects the tasks that no longer fit their node.
+//! stay down, and rejects the tasks that no longer fit their node. `replacement/stop.rs` may keep
+//! such a task.
 
-use super::service_pass::ServicePass;
+use super::{replacement::stop_cause::StopCause, service_pass::ServicePass};
 use crate::{
     accounting::resources::GenericUsage,
-    commands::{NODE_DELETED, orphaned_status},
     predicates::{is_desired, is_on_node, is_ready},
     slots::SlotKey,
     specs::{
@@ -16,10 +16,10 @@ use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{Node, State, Task};
 use swarm_types::{
     Availability, NodeId, NodeState, Role, TaskId, TaskState, Timestamp, access::GrantKind,
-    status_text::ENFORCER_MESSAGE,
 };
 
-const ENFORCER_ERROR: &str = "assigned node no longer meets constraints";
+/// The status message of the tasks of a deleted node.
+pub(crate) const NODE_DELETED: &str = "Task belonged to a node that has been deleted";
 const NODE_DOWN: &str = "node has been down for 24 hours";
 /// Covers a restart or an upgrade of the agent, and a short partition.
 const NODE_RETURN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -84,39 +84,35 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 
         let node = pass.planning.node(task.node_id).map(|n| &**n);
         match orphan_decision(node, now) {
-            OrphanDecision::Orphan(message) => {
-                let status = orphaned_status(task, message, now);
-                pass.edit(key, task.id, |task| task.status = status);
-            }
+            OrphanDecision::Orphan(message) => pass.orphan(key, task, message),
             OrphanDecision::RecheckAt(at) => pass.recheck_at(at, key),
-            OrphanDecision::Keep
-                if should_reject(pass, task, node)
-                    || node.is_some_and(|node| is_on_forbidden_manager(pass, task, node)) =>
-            {
-                pass.edit(key, task.id, |task| {
-                    task.status.state = TaskState::Rejected;
-                    task.status.timestamp = now;
-                    ENFORCER_MESSAGE.clone_into(&mut task.status.message);
-                    ENFORCER_ERROR.clone_into(&mut task.status.err);
-                });
-            }
-            OrphanDecision::Keep => {}
+            OrphanDecision::Keep => reject_if_unfit(pass, key, task),
         }
+    }
+}
+
+fn reject_if_unfit(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
+    let Some(node) = pass.planning.node(task.node_id) else { return };
+    if violates_constraints(pass, task, node) || is_on_forbidden_manager(pass, task, node) {
+        pass.reject(key, task, StopCause::Placement);
+        return;
+    }
+
+    let is_evicted = is_desired(task) && pass.planning.evicted.contains(&task.id);
+    if is_evicted && pass.reject(key, task, StopCause::NodeShrunk) {
+        // The successor may take the last free room, so the next pass decides on the other tasks.
+        pass.planning.evicted.clear();
     }
 }
 
 /// Whether the task must leave its ready node.
 ///
-/// It must if it is evicted, or if the node violates the constraints of both the task's template
-/// and the service's current template. The updater moves a task that violates only the current
-/// template. A global service checks its constraints per node instead.
-fn should_reject(pass: &ServicePass<'_, '_>, task: &Task, node: Option<&Node>) -> bool {
-    let Some(node) = node else { return false };
+/// It must if the node violates the constraints of both the task's template and the service's
+/// current template. The updater moves a task that violates only the current template. A global
+/// service checks its constraints per node instead.
+fn violates_constraints(pass: &ServicePass<'_, '_>, task: &Task, node: &Node) -> bool {
     if !is_ready(node) || !is_desired(task) {
         return false;
-    }
-    if pass.planning.evicted.contains(&task.id) {
-        return true;
     }
 
     let is_checked_per_node = pass.is_global && !pass.is_sidecar;
@@ -141,7 +137,7 @@ fn is_on_forbidden_manager(pass: &ServicePass<'_, '_>, task: &Task, node: &Node)
     policy.is_some_and(|policy| !policy.grants.has(GrantKind::Managers, ""))
 }
 
-/// Returns the tasks that must leave an overcommitted node. The oldest tasks stay.
+/// Returns the tasks for which an overcommitted node has no room. The oldest tasks stay.
 pub(crate) fn evictions(state: &State, id: NodeId, templates: &Templates) -> BTreeSet<TaskId> {
     let Some(node) = state.node(id).filter(|n| is_ready(n)) else { return BTreeSet::new() };
     let mut tasks: Vec<_> =

@@ -12,19 +12,20 @@ use super::{
         handover,
         predecessor::{stopping_predecessor, waits_until},
         restart::inherited_history,
+        stop_cause::StopCause,
     },
     service_pass::ServicePass,
 };
 use crate::{
     cron::{
+        next_run_at,
         occurrences::{follow_clock_back, handle_due},
         runs::{end_run, iteration_of, run_of, run_size, store_schedule},
     },
-    join_timeout::is_unregistered,
     plan::Progress,
     predicates::{
-        ended_by_itself, is_desired, is_live, is_misassigned, is_on_node, is_unplaced,
-        may_run_tasks,
+        ended_by_itself, is_live, is_misassigned, is_on_node, is_stop_final, is_unplaced,
+        is_unregistered, may_run_tasks,
     },
     slots::SlotKey,
 };
@@ -130,14 +131,14 @@ fn last_attempts(pass: &ServicePass<'_, '_>, run: u64) -> BTreeMap<SlotKey, Arc<
     pass.all_slots().into_iter().filter_map(last).collect()
 }
 
-/// Whether the task may still complete or get a successor.
+/// Whether the task may still complete or get a successor. An absent task may complete.
 fn is_open(task: &Task) -> bool {
-    is_desired(task) && task.status.state != TaskState::Complete
+    !is_stop_final(task) && task.status.state != TaskState::Complete
 }
 
 /// The current spec may have corrected the constraint for which the task waits.
 fn renew_unplaced(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
-    pass.remove(key, task);
+    pass.remove(key, task, StopCause::NoContainer);
     pass.create(key, |new| {
         new.job_iteration = task.job_iteration;
         new.inherit_restart_delay(task);
@@ -147,6 +148,13 @@ fn renew_unplaced(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
 
 /// The loss of a node uses an attempt too, which bounds the tasks of a run.
 fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
+    if task.is_absent() {
+        if is_next_run_due(pass) {
+            pass.shut_down(key, task.id, StopCause::RunEnded, false);
+        }
+        return;
+    }
+
     let has_lost_node = task.node_id.is_some()
         && !may_run_tasks(pass.planning.node(task.node_id).map(|node| &**node));
     let is_excluded = pass.is_global && !takes_part(pass, key);
@@ -175,7 +183,14 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
         return;
     }
 
-    pass.stop(key, task.id, retries);
+    let cause = if !has_lost_node {
+        StopCause::NoContainer
+    } else if !retries && is_next_run_due(pass) {
+        StopCause::RunEnded
+    } else {
+        StopCause::NodeUnavailable
+    };
+    pass.shut_down(key, task.id, cause, retries);
     if !retries {
         return;
     }
@@ -196,6 +211,11 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
         }
         new.failures = failures.into();
     });
+}
+
+/// A run waits for an absent task only until then, so that a dead node blocks no schedule.
+fn is_next_run_due(pass: &ServicePass<'_, '_>) -> bool {
+    next_run_at(&pass.service()).is_some_and(|at| at <= pass.planning.now)
 }
 
 /// Whether the node gets a task of a global job. A node that reconnects after an election does.
@@ -271,9 +291,9 @@ fn retire_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
             pass.tasks(key).iter().filter(|task| !schedule.active.contains_key(&run_of(task)))
         {
             if is_open(task) {
-                pass.stop(key, task.id, false);
+                pass.shut_down(key, task.id, StopCause::RunEnded, false);
             } else if schedule.run(run_of(task)).is_none() && !pass.is_full() {
-                pass.remove(key, task);
+                pass.remove(key, task, StopCause::RunEnded);
             }
         }
     }

@@ -1,4 +1,5 @@
 //! Provides the operations on the tasks of one service that all parts of the orchestrator use.
+//! `replacement/stop.rs` has those that end a task.
 
 use super::{
     affinity::{OccupiedNodes, awaits_displaced_task},
@@ -8,7 +9,6 @@ use crate::{
     dirty_set::DirtySlots,
     plan::CHANGES_PER_PASS_MAX,
     planning_pass::PlanningPass,
-    predicates::is_desired,
     sidecars::{attach, is_sidecar_service, primary_task, sidecars_of},
     slots::{Occupancy, ServiceView, SlotKey},
     specs::{
@@ -178,44 +178,6 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         self.planning.dirty_set.mark_at(at, self.id, Some(key));
     }
 
-    /// Stops a task and keeps it as history. `frees_slot` is false only if the restart policy
-    /// allows no replacement.
-    pub(crate) fn stop(&mut self, key: SlotKey, task: TaskId, frees_slot: bool) {
-        let now = self.planning.now;
-        self.edit(key, task, |task| {
-            task.desired_state = task.desired_state.max(TaskState::Shutdown);
-            if frees_slot {
-                task.give_up_slot();
-            }
-            end_if_unplaced(task, now);
-        });
-    }
-
-    /// Deletes a task that is not on a node. Otherwise sets its desired state to `remove`.
-    pub(crate) fn remove(&mut self, key: SlotKey, task: &Task) {
-        if task.status.state < TaskState::Assigned || task.status.state.is_terminal() {
-            self.planning.delete(self.id, key, task.id);
-        } else if task.desired_state < TaskState::Remove {
-            self.edit(key, task.id, |task| task.desired_state = TaskState::Remove);
-        }
-    }
-
-    pub(crate) fn remove_all(&mut self, key: SlotKey) {
-        for task in self.tasks(key).iter() {
-            self.remove(key, task);
-        }
-    }
-
-    /// Finishes the removal or shutdown of a task that is no longer desired.
-    pub(crate) fn finish_stopping(&mut self, key: SlotKey, task: &Task) {
-        if task.desired_state >= TaskState::Remove {
-            self.remove(key, task);
-        } else if !is_desired(task) && task.status.state < TaskState::Assigned {
-            let now = self.planning.now;
-            self.edit(key, task.id, |task| end_if_unplaced(task, now));
-        }
-    }
-
     pub(crate) fn target_state(&self) -> TaskState {
         if self.is_job { TaskState::Complete } else { TaskState::Running }
     }
@@ -313,15 +275,6 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let needs_reload = old.spec.payload_versions != new.spec.payload_versions;
         needs_reload
             && (self.planning.admission.check_reload)(self.planning.state, desired, task).is_err()
-    }
-}
-
-/// A task that never reached a node has no agent to report its shutdown.
-fn end_if_unplaced(task: &mut Task, now: Timestamp) {
-    if task.status.state < TaskState::Assigned {
-        task.status.state = TaskState::Shutdown;
-        task.status.timestamp = now;
-        "shutdown".clone_into(&mut task.status.message);
     }
 }
 

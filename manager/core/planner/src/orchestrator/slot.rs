@@ -3,7 +3,7 @@
 use super::{
     causes::ended,
     eligibility::{NodeEligibility, eligibility},
-    replacement::{handover, overlap, step},
+    replacement::{handover, overlap, step, stop_cause::StopCause},
     service_pass::ServicePass,
 };
 use crate::{
@@ -29,7 +29,7 @@ pub(super) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         let is_record_of_completion =
             pass.is_job && is_desired(task) && task.status.state == TaskState::Complete;
         if pass.is_job && task.job_iteration != iteration {
-            pass.remove(key, task);
+            pass.remove(key, task, StopCause::Outdated);
         } else if !is_record_of_completion {
             ended::reconcile_task(pass, key, task, eligibility);
         }

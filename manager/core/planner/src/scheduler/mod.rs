@@ -153,6 +153,11 @@ fn with_addresses(
     let mut ready = Group::new();
     let mut reasons = BTreeMap::new();
     for (key, task) in tasks {
+        if let Some(reason) = pass.held_successors.get(&task.id).cloned() {
+            keep_pending(pass, service, key, &task, &reason, &mut reasons);
+            continue;
+        }
+
         let attachments = endpoint_result
             .clone()
             .and_then(|()| allocate_task_addresses(pass, &template.spec, &task.attachments));

@@ -43,15 +43,15 @@ fn drained_and_dead_nodes_get_their_task_again_when_they_are_back() {
     world.drain("n1");
     world.down("n2");
     world.availability("n3", Availability::Pause);
-    assert_eq!(world.step(), "stop agent.n1 on n1\nstop agent.n2 on n2\n");
+    assert_eq!(world.step(), "stop agent.n1 on n1\nmiss agent.n2 on n2\n");
     world.settle();
     world.activate("n1");
     assert_eq!(world.step(), "create agent.n1 on n1\n");
     // The old task may still run on the node that was down.
     world.node_state("n2", NodeState::Ready);
-    assert_eq!(world.step(), "serve agent.n2 on n2\ncreate agent.n2 on n2\n");
+    assert_eq!(world.step(), "reinstate agent.n2 on n2\n");
     world.run_agents();
-    assert_eq!(world.step(), "release agent.n2 on n2\n");
+    assert_eq!(world.step(), "");
 }
 
 #[test]

@@ -132,6 +132,23 @@ fn a_task_leaves_a_node_that_is_drained_or_down() {
 }
 
 #[test]
+fn a_completion_counts_after_a_long_absence() {
+    for world in [world(1, replicated(1, 1)), global(1)] {
+        let mut world = world.settled();
+        let task = world.state.tasks().next().unwrap().clone();
+        world.down("n1");
+        world.advance(3600);
+        world.settle();
+
+        world.node_state("n1", NodeState::Ready);
+        world.report_task(&task, TaskState::Complete);
+        world.settle();
+
+        assert_eq!((counts(&world).2, world.state.task_count()), (1, 1));
+    }
+}
+
+#[test]
 fn a_global_job_runs_once_on_every_node() {
     let mut world = global(2);
     assert_eq!(world.step(), "create job.n1 on n1\ncreate job.n2 on n2\n");
@@ -230,7 +247,7 @@ proptest! {
             event.apply(&mut world);
             world.step();
             let iteration = world.get("job").job.map(|job| job.job_iteration);
-            let desired: Vec<_> = world.state.tasks().filter(|t| t.desired_state <= TaskState::Complete).cloned().collect();
+            let desired: Vec<_> = world.state.tasks().filter(|t| t.effective_desired_state() <= TaskState::Complete).cloned().collect();
             let live = desired.iter().filter(|t| !t.status.state.is_terminal()).count() as u64;
             prop_assert!(live <= concurrent, "{live} are live:\n{}", world.tasks("job"));
             prop_assert!(desired.iter().all(|t| t.job_iteration == iteration && t.slot <= total), "{}", world.tasks("job"));

@@ -1,5 +1,6 @@
 //! Tests how tasks react when nodes are drained, lost, removed or changed.
 
+mod absences;
 mod bound_ports;
 mod full_disk;
 mod returns;

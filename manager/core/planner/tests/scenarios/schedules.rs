@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_planner::{
     cron::{RunError, next_run_at, run_job, schedule_status, suspend_job},
-    predicates::is_desired,
+    predicates::is_stop_final,
     service_status::service_status,
 };
 use swarm_types::{schedule::*, *};
@@ -325,6 +325,24 @@ fn a_global_run_awaits_a_reconnecting_node_and_fails_with_a_lost_one() {
     assert_eq!(history(&world), [&["22:14 succeeded"], &failures[..]].concat());
 }
 
+#[test]
+fn a_run_waits_for_an_absent_task_until_the_next_one_is_due() {
+    for (absence, expected) in [(600, "23:00 succeeded"), (HOUR, "23:00 failed")] {
+        let mut world = World::with_nodes(1);
+        world.add_service("job", global(), label(SCHEDULE_LABEL, "@hourly"));
+        world.settle();
+        wait(&mut world, 2800);
+
+        world.down("n1");
+        wait(&mut world, 200);
+        wait(&mut world, absence - 200);
+        world.node_state("n1", NodeState::Ready);
+        end_tasks(&mut world, TaskState::Complete);
+
+        assert!(history(&world)[0].starts_with(expected), "{:?}", history(&world));
+    }
+}
+
 fn disturb(world: &mut World, operation: u8, amount: u64) {
     match operation {
         0 => world.elect_leader_after(amount),
@@ -364,7 +382,7 @@ proptest! {
             prop_assert!(counts(&world).1 <= tasks_max);
             prop_assert!(next_run_at(world.get("job")).unwrap().since(world.now).as_secs() <= 120);
             for RunStatus { run, tasks } in status(&world).runs {
-                let is_open = |task: &RunTask| task.state != TaskState::Complete && is_desired(world.state.task(task.id).unwrap());
+                let is_open = |task: &RunTask| task.state != TaskState::Complete && !is_stop_final(world.state.task(task.id).unwrap());
                 prop_assert_eq!(tasks.iter().any(is_open), run.state == RunState::Running);
                 if let Some((at, number)) = run.scheduled_at.zip(run.number) {
                     prop_assert_eq!(*numbers.entry(at).or_insert(number), number);

@@ -316,10 +316,9 @@ impl World {
 
     /// Returns the newest desired task of a slot such as `web.2` or `agent.n1`.
     pub(crate) fn newest(&self, name: &str) -> Arc<Task> {
-        let tasks = self
-            .state
-            .tasks()
-            .filter(|t| t.desired_state <= TaskState::Complete && self.task_name(t) == name);
+        let tasks = self.state.tasks().filter(|t| {
+            t.effective_desired_state() <= TaskState::Complete && self.task_name(t) == name
+        });
         let newest = tasks.max_by_key(|t| t.created_at).unwrap_or_else(|| panic!("no task {name}"));
         Arc::clone(newest)
     }
@@ -479,7 +478,7 @@ impl World {
         for task in self
             .state
             .tasks_of_service(self.get(service).id)
-            .filter(|t| t.desired_state <= TaskState::Running)
+            .filter(|t| t.effective_desired_state() <= TaskState::Running)
         {
             if let Some(count) = task.node_id.and_then(|id| counts.get_mut(&id)) {
                 *count += 1;
@@ -493,7 +492,8 @@ impl World {
         let tasks = self.state.tasks_of_service(self.get(service).id);
         tasks
             .filter(|t| {
-                t.desired_state == TaskState::Running && t.status.state == TaskState::Running
+                t.effective_desired_state() == TaskState::Running
+                    && t.status.state == TaskState::Running
             })
             .count()
     }
@@ -564,6 +564,9 @@ impl World {
             (true, TaskState::Running | TaskState::Complete) => format!("start {name} on {node}"),
             (true, TaskState::Shutdown) => format!("stop {name} on {node}"),
             (true, TaskState::Remove) => format!("remove {name} on {node}"),
+            _ if old.is_absent() != new.is_absent() => {
+                format!("{} {name} on {node}", if new.is_absent() { "miss" } else { "reinstate" })
+            }
             _ if old.deferred_stop() != new.deferred_stop() => {
                 format!(
                     "{} {name} on {node}",

@@ -30,6 +30,7 @@ pub struct Task {
     pub node_id: Option<NodeId>,
     pub spec: SpecId,
     pub status: TaskStatus,
+    /// What the agent is told. See also [`Task::effective_desired_state`].
     pub desired_state: TaskState,
     /// The end of the restart delay. The desired state stays `ready` until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -69,6 +70,9 @@ pub struct Task {
     /// Whether the task gets no new connections, because an update replaces one of its sidecars.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) awaits_sidecar: bool,
+    /// Read it with [`Task::is_absent`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) absent: bool,
     /// Read it with [`Task::deferred_stop`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) deferred_stop: Option<DeferredStop>,
@@ -151,6 +155,7 @@ impl Task {
             by_update: false,
             canary: false,
             awaits_sidecar: false,
+            absent: false,
             deferred_stop: None,
             running_since: None,
             crash_times: None,

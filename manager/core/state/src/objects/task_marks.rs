@@ -29,20 +29,20 @@ impl Task {
     /// Whether the task is desired only until its successor runs or is ready.
     #[must_use]
     pub fn is_being_replaced(&self) -> bool {
-        self.desired_state.is_desired() && self.replaced
+        self.effective_desired_state().is_desired() && self.replaced
     }
 
     /// Whether the task is desired, and no replacement of it has begun.
     #[must_use]
     pub fn is_staying(&self) -> bool {
-        self.desired_state.is_desired() && !self.replaced
+        self.effective_desired_state().is_desired() && !self.replaced
     }
 
     /// Whether the task was stopped and keeps its slot, because the restart policy allows no
     /// successor.
     #[must_use]
     pub fn is_stopped_for_good(&self) -> bool {
-        self.desired_state == TaskState::Shutdown && !self.replaced
+        self.effective_desired_state() == TaskState::Shutdown && !self.replaced
     }
 
     /// Lets a successor take the slot. Spreading no longer counts the task.
@@ -53,6 +53,37 @@ impl Task {
     /// Makes the task the slot's own again, after its replacement was abandoned.
     pub fn reclaim_slot(&mut self) {
         self.replaced = false;
+    }
+}
+
+/// The absence of the task's node.
+impl Task {
+    /// Whether the task's node is down, and no successor has another node. The task counts as
+    /// stopped, but its agent is not told so, and it becomes the slot's again if the node returns.
+    #[must_use]
+    pub fn is_absent(&self) -> bool {
+        self.absent && self.desired_state.is_desired()
+    }
+
+    /// Returns the desired state that clients see, and by which the managers count. It is
+    /// `shutdown` during an absence. The stored one stays, because it cannot go back.
+    #[must_use]
+    pub fn effective_desired_state(&self) -> TaskState {
+        if self.is_absent() { TaskState::Shutdown } else { self.desired_state }
+    }
+
+    pub fn begin_absence(&mut self) {
+        self.absent = true;
+        self.deferred_stop = None;
+        // A manager of 0.2.0 drops `absent`. This mark keeps the task out of its network tables.
+        self.awaits_sidecar = self.primary.is_none();
+    }
+
+    /// Does nothing to a task that is not absent.
+    pub fn end_absence(&mut self) {
+        if std::mem::take(&mut self.absent) {
+            self.awaits_sidecar = false;
+        }
     }
 }
 
@@ -268,13 +299,13 @@ impl Task {
     pub fn can_serve(&self) -> bool {
         self.is_running()
             && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
-            && (self.desired_state.is_desired() || self.serves_after_return())
+            && (self.effective_desired_state().is_desired() || self.serves_after_return())
     }
 
     /// Whether the task gets no new connections, because an update replaces one of its sidecars.
     #[must_use]
     pub fn awaits_sidecar(&self) -> bool {
-        self.awaits_sidecar
+        self.awaits_sidecar && !self.absent
     }
 
     /// Says why the agent must not learn yet that the task is stopped. Returns `None` once the task

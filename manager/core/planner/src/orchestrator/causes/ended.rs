@@ -9,6 +9,7 @@ use crate::{
             overlap::may_outstay_drain,
             predecessor::waits_until,
             restart::{restart, should_restart},
+            stop_cause::StopCause,
         },
         service_pass::ServicePass,
     },
@@ -39,9 +40,10 @@ pub(crate) fn reconcile_task(
     if eligibility == NodeEligibility::Unavailable {
         let frees_slot = should_restart(pass, task);
         defer_if_node_is_down(pass, key, task);
-        pass.stop(key, task.id, frees_slot);
+        pass.shut_down(key, task.id, StopCause::NodeUnavailable, frees_slot);
     } else if eligibility == NodeEligibility::Unsuitable {
-        pass.stop(key, task.id, true);
+        let cause = if pass.is_sidecar { StopCause::PrimaryStopped } else { StopCause::Placement };
+        pass.stop(key, task.id, cause);
     } else if task.status.state.is_terminal() {
         match waits_until(pass, key, task) {
             Some(at) => pass.recheck_at(at, key),

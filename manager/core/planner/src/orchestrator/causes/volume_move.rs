@@ -6,7 +6,10 @@
 //! because only a pass assigns tasks.
 
 use crate::{
-    orchestrator::{replacement::step, service_pass::ServicePass},
+    orchestrator::{
+        replacement::{step, stop_cause::StopCause},
+        service_pass::ServicePass,
+    },
     planning_pass::PlanningPass,
     predicates::{
         is_desired, is_live, is_node_gone, is_on_node, is_unplaced, is_unschedulable, may_run_tasks,
@@ -115,6 +118,11 @@ impl<'a> MovePass<'_, 'a> {
             };
         }
 
+        // This pass ends the absence of a task whose node has returned, and the next one moves it.
+        if old_nodes().flat_map(|node| state.tasks_of_node(node)).any(|task| task.is_absent()) {
+            return Ok(*phase);
+        }
+
         // A successor without a container does not wait for the images of its sidecars.
         let sidecars = successors
             .iter()
@@ -144,7 +152,11 @@ impl<'a> MovePass<'_, 'a> {
 
         for (service, task) in old_tasks {
             if self.planning.moving_slots.contains(&(service, SlotKey::of(task))) {
-                self.service_pass(service).stop(SlotKey::of(task), task.id, true);
+                self.service_pass(service).stop(
+                    SlotKey::of(task),
+                    task.id,
+                    StopCause::DataReplaced,
+                );
             }
         }
         Ok(MovePhase::Stopping)
@@ -199,6 +211,15 @@ impl<'a> MovePass<'_, 'a> {
         }
 
         for task in &users {
+            // The task must not return to the files that the restore replaces.
+            if task.is_absent()
+                && is_on_node(task)
+                && let Some(service) = task.service_id
+            {
+                let mut pass = self.service_pass(service);
+                pass.shut_down(SlotKey::of(task), task.id, StopCause::DataReplaced, false);
+            }
+
             if task.job_iteration.is_none() && task.primary().is_none() && !is_unplaced(task) {
                 self.restart_slot(task);
             }
@@ -224,7 +245,7 @@ impl<'a> MovePass<'_, 'a> {
             return;
         }
 
-        pass.stop(key, task.id, true);
+        pass.stop(key, task.id, StopCause::DataReplaced);
         if task.slot > 0 && !pass.is_taken(key) {
             step::fill(&mut pass, key);
         }
@@ -287,7 +308,10 @@ impl<'a> MovePass<'_, 'a> {
             return false;
         }
 
-        tasks.iter().filter(|task| is_unplaced(task)).for_each(|task| pass.remove(key, task));
+        tasks
+            .iter()
+            .filter(|task| is_unplaced(task))
+            .for_each(|task| pass.remove(key, task, StopCause::NoContainer));
         pass.create(key, |task| {
             task.node_id = Some(*target);
             task.desired_state = TaskState::Ready;
@@ -371,7 +395,7 @@ impl<'a> MovePass<'_, 'a> {
         for (service, successor) in &successors {
             let key = SlotKey::of(successor);
             let mut pass = self.service_pass(*service);
-            pass.remove(key, successor);
+            pass.remove(key, successor, StopCause::DataReplaced);
             if !pass.tasks(key).iter().any(|task| is_desired(task)) {
                 step::fill(&mut pass, key);
             }

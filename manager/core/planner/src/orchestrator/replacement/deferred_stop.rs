@@ -1,7 +1,7 @@
 //! Lets a task whose node was down serve again until its successor runs.
 //!
 //! The planner replaces the tasks of a node that is down, although they may still run. If the node
-//! returns before the successors run, these tasks may be the last that can serve. Their desired
+//! returns while the successors start, these tasks may be the last that can serve. Their desired
 //! state is `shutdown`, as in Docker, and the dispatcher withholds it.
 //!
 //! Invariant: the stop of a task that must not run twice is never deferred.

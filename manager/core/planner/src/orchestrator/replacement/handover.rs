@@ -8,6 +8,7 @@ use super::{
     parallelism_budget::{down_until, try_reserve_downtime},
     phase::SlotPhase,
     predecessor::{running_predecessor, stopping_predecessor, waits_until},
+    stop_cause::StopCause,
 };
 use crate::{
     orchestrator::{affinity::awaits_displaced_task, service_pass::ServicePass},
@@ -49,18 +50,18 @@ fn try_stop_old_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, n
     }
 
     if try_reserve_downtime(pass, old) {
-        pass.stop(key, old.id, true);
+        pass.stop(key, old.id, StopCause::Superseded);
     } else if new.is_part_of_update() && !old.is_draining() && blocks_down_slot(pass, new) {
         // A slot that is down may need this task's node, while this task waits for that slot to
         // run. Removing the task ends that deadlock. The update creates another successor later.
-        pass.remove(key, new);
+        pass.remove(key, new, StopCause::Superseded);
     }
 }
 
 fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let target_state = pass.target_state();
     for mut task in pass.tasks(key).iter().cloned() {
-        if task.desired_state != TaskState::Ready || task.status.state.is_terminal() {
+        if task.desired_state != TaskState::Ready || !is_live(&task) {
             continue;
         }
 
@@ -114,7 +115,7 @@ pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey
     }
 
     // The desired state of a task cannot go back to `ready`, so another task takes its place.
-    pass.remove(key, new);
+    pass.remove(key, new, StopCause::NoContainer);
     pass.create(key, |task| {
         task.wait_for(Some(running_predecessor(old)));
         task.join_update();

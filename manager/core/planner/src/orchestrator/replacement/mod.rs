@@ -4,11 +4,16 @@
 //! phases of `phase.rs`. `overlap.rs` decides how long the old task stays, and `handover.rs` when
 //! the new one starts. A task that has ended needs no budget: `restart.rs` replaces it at once.
 //!
+//! `stop.rs` decides on every stop. The task of a node that is down is absent (`absence.rs`) until
+//! its successor has a node, which `node_wait.rs` may delay. `deferred_stop.rs` takes over then.
+//!
 //! Invariant: the marks on the two tasks are the whole state of a replacement, so a new leader
 //! continues it. `task_marks.rs` of the crate `state` has their questions and transitions.
 
+pub(crate) mod absence;
 pub(crate) mod deferred_stop;
 pub(crate) mod handover;
+pub(crate) mod node_wait;
 pub(crate) mod overlap;
 pub(crate) mod parallelism_budget;
 pub(crate) mod phase;
@@ -18,3 +23,5 @@ pub(crate) mod request;
 pub(crate) mod restart;
 pub(crate) mod settings;
 pub(crate) mod step;
+pub(crate) mod stop;
+pub(crate) mod stop_cause;

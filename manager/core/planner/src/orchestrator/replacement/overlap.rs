@@ -8,6 +8,7 @@ use super::{
     restart::{restart, should_restart},
     settings::UpdateSettings,
     step,
+    stop_cause::StopCause,
 };
 use crate::{
     orchestrator::service_pass::ServicePass,
@@ -71,9 +72,11 @@ fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, ne
         .unwrap_or_default()
         .max(pass.planning.leader_since.after(PROGRESS_DEADLINE));
     match new {
-        Some(new) if new.is_running() || is_unschedulable(new) => pass.stop(key, old.id, true),
+        Some(new) if new.is_running() || is_unschedulable(new) => {
+            pass.stop(key, old.id, StopCause::Drain)
+        }
         _ if pass.planning.now < until => pass.recheck_at(until, key),
-        Some(_) => pass.stop(key, old.id, true),
+        Some(_) => pass.stop(key, old.id, StopCause::Drain),
         None => restart(pass, key, old),
     }
 }
@@ -83,10 +86,10 @@ fn cancel_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, new
     if pass.is_outdated(old) {
         pass.edit(key, old.id, Task::leave_move);
     } else if new.is_some_and(|new| new.is_running()) {
-        pass.stop(key, old.id, true);
+        pass.stop(key, old.id, StopCause::Superseded);
     } else {
         if let Some(new) = new {
-            pass.stop(key, new.id, true);
+            pass.stop(key, new.id, StopCause::Superseded);
         }
         step::keep(pass, key, old);
     }
@@ -126,7 +129,7 @@ pub(crate) fn stop_superseded_tasks(
     }
 
     for task in tasks.iter().filter(|t| is_desired(t) && t.id != kept.id) {
-        pass.stop(key, task.id, true);
+        pass.stop(key, task.id, StopCause::Superseded);
     }
 
     // Only a task that has yet to start has a predecessor.
@@ -178,7 +181,9 @@ pub(crate) fn stop_duplicate_tasks(
             return Progress::Partial;
         }
 
-        running().filter(|t| t.id != kept.id).for_each(|task| pass.stop(key, task.id, true));
+        running()
+            .filter(|t| t.id != kept.id)
+            .for_each(|task| pass.stop(key, task.id, StopCause::Superseded));
         pass.edit(key, kept.id, Task::reclaim_slot);
     }
 

@@ -8,6 +8,7 @@ use super::{
     restart::should_restart,
     settings::{UpdateSettings, is_stop_first_singleton},
     step,
+    stop_cause::StopCause,
 };
 use crate::{
     orchestrator::{affinity::conflicting_services, service_pass::ServicePass},
@@ -66,7 +67,7 @@ pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         RelocationStep::Wait(Some(until)) => pass.recheck_at(until, key),
         RelocationStep::Complete | RelocationStep::HandOver => {
             if matches!(step, RelocationStep::Complete) {
-                pass.stop(key, old.id, true);
+                pass.stop(key, old.id, StopCause::Superseded);
             }
 
             pass.edit(key, old.id, Task::forget_relocation);
@@ -76,8 +77,8 @@ pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         }
         RelocationStep::End(state, error) => {
             match successor {
-                Some(new) if is_unplaced(new) => pass.remove(key, new),
-                Some(new) if is_desired(old) => pass.stop(key, new.id, true),
+                Some(new) if is_unplaced(new) => pass.remove(key, new, StopCause::NoContainer),
+                Some(new) if is_desired(old) => pass.stop(key, new.id, StopCause::Superseded),
                 _ => {}
             }
             if is_desired(old) {

@@ -1,7 +1,10 @@
 //! Decides whether a task that ended or lost its node is restarted, and how long its replacement
 //! waits.
 
-use super::predecessor::{running_predecessor, stopping_predecessor};
+use super::{
+    predecessor::{running_predecessor, stopping_predecessor},
+    stop_cause::StopCause,
+};
 use crate::{
     orchestrator::service_pass::ServicePass,
     predicates::{ended_by_itself, is_live, is_misassigned, task_to_replace},
@@ -76,7 +79,8 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     let predecessor = task_to_replace(&tasks, task).map(|old| running_predecessor(old));
     let rolled_back = pass.is_rolled_back(task);
 
-    pass.stop(key, task.id, allowed || has_successor);
+    let cause = if is_live(task) { StopCause::NodeUnavailable } else { StopCause::NoContainer };
+    pass.shut_down(key, task.id, cause, allowed || has_successor);
     if !allowed || has_successor {
         return;
     }
@@ -124,13 +128,22 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     });
 }
 
-/// Whether the task probably ended together with the previous leader, which therefore never
-/// declared its node down. A program that exits with the same code skips its restart delay once per
-/// election.
+/// Whether the task probably ended with its host: while its node was down, or together with the
+/// previous leader, which therefore never declared the node down. A program that exits with the
+/// same code skips its restart delay once per election or return.
 fn has_lost_power(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    let Some(since) = task.running_since else { return false };
     let container = task.status.container_status.as_ref();
-    container.is_some_and(|container| container.exit_code == LOST_PROCESS_EXIT_CODE)
-        && task.running_since.is_some_and(|since| since < pass.planning.leader_since)
+    let has_lost_process =
+        container.is_some_and(|container| container.exit_code == LOST_PROCESS_EXIT_CODE);
+
+    let has_node_returned =
+        pass.planning.node(task.node_id).is_some_and(|node| since < node.state_since);
+    if has_node_returned {
+        has_lost_process || task.status.cause.as_ref().is_some_and(|cause| cause.engine_stopped)
+    } else {
+        has_lost_process && since < pass.planning.leader_since
+    }
 }
 
 /// Returns the restart and failure history that the task's successor inherits.

@@ -5,6 +5,7 @@ use super::{
     request::{OnFailure, Replacement},
     restart::inherited_history,
     settings::UpdateSettings,
+    stop_cause::StopCause,
 };
 use crate::{
     orchestrator::service_pass::ServicePass,
@@ -49,7 +50,7 @@ pub(crate) fn begin(
     for task in
         tasks.iter().filter(|task| is_desired(task) && old.is_none_or(|old| old.id != task.id))
     {
-        pass.stop(key, task.id, true);
+        pass.stop(key, task.id, StopCause::Outdated);
     }
     if let Some(old) = old {
         pass.edit(key, old.id, |task| {

@@ -8,7 +8,10 @@
 use super::verdict::{early_exit_reason, overdue_reason};
 use crate::{
     canary::{canary_count, canary_policy, roll_back_canary},
-    orchestrator::{replacement::settings::UpdateSettings, service_pass::ServicePass},
+    orchestrator::{
+        replacement::{settings::UpdateSettings, stop_cause::StopCause},
+        service_pass::ServicePass,
+    },
     predicates::{ended_by_itself, is_desired, is_live},
     slots::SlotKey,
 };
@@ -29,7 +32,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
 
     let Some(task) = pass.tasks(key).last().cloned() else { return };
-    if !pass.is_taken(key) || pass.is_outdated(&task) {
+    if !pass.is_taken(key) || pass.is_outdated(&task) || task.is_absent() {
         return;
     }
 
@@ -72,8 +75,8 @@ pub(crate) fn stop_surplus(pass: &mut ServicePass<'_, '_>) {
         } else if keeps_history(pass, key) {
             tasks
                 .iter()
-                .filter(|task| is_desired(task) || !task.has_given_up_slot())
-                .for_each(|task| pass.stop(key, task.id, true));
+                .filter(|task| is_desired(task) || task.is_absent() || !task.has_given_up_slot())
+                .for_each(|task| pass.stop(key, task.id, StopCause::SlotRemoved));
         } else {
             pass.remove_all(key);
         }

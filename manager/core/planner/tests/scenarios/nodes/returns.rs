@@ -9,9 +9,10 @@ fn count_in_service(world: &World) -> usize {
     world.state.tasks().filter(|task| task.is_in_service()).count()
 }
 
-/// No agent acts meanwhile.
+/// The successors get the node n2. No agent acts meanwhile.
 fn lose_and_regain_node(world: World) -> World {
     let mut world = world.settled();
+    world.add_node("n2");
     world.down("n1");
     world.step();
     assert_eq!(count_in_service(&world), 0);
@@ -36,19 +37,14 @@ fn each_task_serves_until_its_own_successor_runs() {
 }
 
 #[test]
-fn a_task_that_must_not_or_cannot_run_twice_stops_at_once() {
-    let edits: [fn(&mut ServiceSpec); 4] = [
-        super::stop_first,
-        |spec| {
-            spec.task_template
-                .container_spec
-                .get_or_insert_default()
-                .mounts
-                .push(Mount { source: "data".into(), ..Mount::default() })
-        },
-        |spec| host_port(80)(spec),
-        |spec| reserve_memory(6 * GIB)(spec),
-    ];
+fn a_task_that_must_not_run_twice_stops_at_once() {
+    let edits: [fn(&mut ServiceSpec); 2] = [super::stop_first, |spec| {
+        spec.task_template
+            .container_spec
+            .get_or_insert_default()
+            .mounts
+            .push(Mount { source: "data".into(), ..Mount::default() })
+    }];
     for edit in edits {
         let mut world = lose_and_regain_node(World::with_nodes(1).service_with("web", 1, edit));
         assert!(
@@ -57,6 +53,21 @@ fn a_task_that_must_not_or_cannot_run_twice_stops_at_once() {
             world.tasks("web")
         );
         world.settle();
+        assert_eq!(world.running("web"), 1);
+    }
+}
+
+#[test]
+fn a_replaced_task_makes_room_for_a_successor_that_fits_nowhere_else() {
+    let edits: [fn(&mut ServiceSpec); 2] =
+        [|spec| host_port(80)(spec), |spec| reserve_memory(6 * GIB)(spec)];
+    for edit in edits {
+        let mut world = lose_and_regain_node(World::with_nodes(1).service_with("web", 1, edit));
+
+        world.remove_node("n2");
+        world.settle();
+
+        assert!(world.state.tasks().all(|task| task.deferred_stop().is_none()));
         assert_eq!(world.running("web"), 1);
     }
 }

@@ -3,6 +3,7 @@
 
 mod operator;
 mod sidecars;
+mod stops;
 mod whole_stack;
 
 use crate::world::{GIB, World, constrain, host_port, label, restart};
@@ -149,7 +150,7 @@ impl Chaos {
                     self.world.remove_node(&name);
                 }
             }
-            Event::Pass => drop(self.world.step()),
+            Event::Pass => stops::run_checked_pass(&mut self.world),
             Event::LostPass => drop(self.world.plan()),
             Event::NewLeader => self.world.planner = swarm_planner::Planner::new(&self.world.state),
             Event::Advance(time) => {
@@ -320,7 +321,7 @@ impl Chaos {
             .world
             .state
             .tasks()
-            .filter(|t| t.desired_state <= TaskState::Running && !is_on_target(t))
+            .filter(|t| t.effective_desired_state() <= TaskState::Running && !is_on_target(t))
         {
             let desired = slots
                 .entry((

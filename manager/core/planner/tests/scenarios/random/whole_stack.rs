@@ -18,7 +18,7 @@ use swarm_planner::{
     commands::rollback_service,
     cron::run_job,
     payloads::{plan_payloads, replace_payload_data},
-    predicates::is_desired,
+    predicates::{is_desired, is_on_node, is_stop_final},
     rebalance::{cancel_rebalance, plan_rebalance, rebalance_status},
     service_status::{replicas, service_status},
     specs::is_up_to_date,
@@ -120,6 +120,7 @@ fn add_feature(spec: &mut ServiceSpec, kind: u8) {
         3 => label(NEVER_WITH_LABEL, other)(spec),
         4 => label(AUTOSCALE_LABEL, "min=1,max=6,cpu=1")(spec),
         5 => label("swarm.reload", "SIGHUP")(spec),
+        6 if kind >= 64 => label(restart::RESTART_LABEL, "in-place")(spec),
         6 => spec.task_template.force_update += 1,
         _ => remove_features(spec),
     }
@@ -328,7 +329,7 @@ fn run_round(world: &mut World) {
         .flat_map(|moving| end_copy_pass(&world.state, moving, Ok(()), world.now));
     world.commit(Actor::Planner, copies.collect());
     Operator(world).advance_deployment();
-    world.step();
+    super::stops::run_checked_pass(world);
     world.run_agents();
     world.advance(1);
 }
@@ -338,9 +339,8 @@ fn check_stack(chaos: &Chaos) {
     let world = &chaos.world;
     let state = &world.state;
     let tasks_of = |name| state.tasks_of_service(world.get(name).id);
-    let started = tasks_of(SINGLETON).filter(|task| {
-        task.desired_state == TaskState::Running && !task.status.state.is_terminal()
-    });
+    let started = tasks_of(SINGLETON)
+        .filter(|task| task.desired_state == TaskState::Running && is_on_node(task));
     assert!(started.count() <= 1, "the singleton runs twice:\n{}", world.tasks(SINGLETON));
 
     let copies = Vec::from_iter(
@@ -358,7 +358,7 @@ fn check_stack(chaos: &Chaos) {
             .volumes()
             .moves()
             .filter(|it| it.restore.is_some() && it.phase >= MovePhase::Finishing);
-        !is_desired(task)
+        is_stop_final(task)
             && restores.any(|it| {
                 Some(it.source) == task.node_id
                     && it.source != it.target
@@ -375,7 +375,7 @@ fn check_stack(chaos: &Chaos) {
         );
     }
 
-    for task in state.tasks().filter(|task| is_desired(task)) {
+    for task in state.tasks().filter(|task| !is_stop_final(task)) {
         let spec = state.spec(task.spec).expect("a task has its template");
         let has_data = |version: PayloadVersionId| {
             state.payload_data(version.payload, version.number).is_some()

@@ -1,0 +1,257 @@
+//! Decides whether a task stops, and writes every stop, removal, rejection and orphaning.
+//!
+//! **No task stops unless a client has asked for that, or its slot gains by it.** For example, n1
+//! reports 20 MiB less memory after a new kernel, and the reservation of `db.1` no longer fits. The
+//! task stops only if a successor has a node to run on.
+//!
+//! To add a cause, add a variant to [`StopCause`] and its condition to [`decide_stop`].
+//! `tests/xtask/src/stops.rs` fails if another file of the manager ends a task.
+
+use super::{
+    absence::find_final_cause, node_wait::restarts_in_place, restart::should_restart,
+    stop_cause::StopCause,
+};
+use crate::{
+    orchestrator::service_pass::ServicePass,
+    predicates::{is_desired, is_on_node, is_stop_final},
+    scheduler::filters::PlacementRequest,
+    sidecars::sidecar_tasks,
+    slots::SlotKey,
+    volumes::mounts::has_anonymous_data,
+};
+use std::sync::Arc;
+use swarm_state::{Change, Object, Task};
+use swarm_types::{TaskId, TaskState, Timestamp, status_text::ENFORCER_MESSAGE};
+
+const ENFORCER_ERROR: &str = "assigned node no longer meets constraints";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StopDecision {
+    Stop,
+    /// The slot gains only once a successor has another node. `absence.rs` continues.
+    MarkAbsent,
+    Keep,
+}
+
+fn decide_stop(
+    pass: &ServicePass<'_, '_>,
+    key: SlotKey,
+    task: &Task,
+    cause: StopCause,
+) -> StopDecision {
+    use StopDecision::{Keep, MarkAbsent, Stop};
+
+    // The task has no container, or an earlier decision has stopped it.
+    if !is_on_node(task) || is_stop_final(task) {
+        return Stop;
+    }
+
+    match cause {
+        StopCause::SlotRemoved
+        | StopCause::Outdated
+        | StopCause::RunEnded
+        | StopCause::Drain
+        | StopCause::NodeRemoved
+        | StopCause::Placement
+        | StopCause::DataReplaced => Stop,
+
+        StopCause::NodeUnavailable | StopCause::PrimaryStopped => {
+            match find_final_cause(pass, key, task) {
+                Some(_) => Stop,
+                None => MarkAbsent,
+            }
+        }
+
+        StopCause::Superseded if has_other_task(pass, key, task) => Stop,
+        StopCause::NodeShrunk if gains_by_eviction(pass, task) => Stop,
+        StopCause::Superseded | StopCause::NodeShrunk => Keep,
+
+        // Time alone ends no task that nothing has replaced.
+        StopCause::NodeLost | StopCause::NoContainer => Keep,
+    }
+}
+
+fn has_other_task(pass: &ServicePass<'_, '_>, key: SlotKey, task: &Task) -> bool {
+    pass.tasks(key).iter().any(|other| other.id != task.id && !is_stop_final(other))
+}
+
+/// Whether a successor would get the reservation that the task has lost, and leave no data behind.
+fn gains_by_eviction(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    let planning = &*pass.planning;
+    let loads = &*planning.loads;
+
+    // A task cannot work without its GPU, and only a successor can claim another one.
+    if !task.generic_resources.is_empty()
+        && let Some(node) = planning.node(task.node_id)
+        && let Some(load) = loads.node(node.id())
+        && !load.generic.is_within(&node.api.description.resources.generic_resources)
+    {
+        return true;
+    }
+
+    let rejected = task.clone().with(|task| write_rejection(task, planning.now));
+    if pass.is_global || pass.is_job || !should_restart(pass, &rejected) {
+        return false;
+    }
+
+    let binding = planning.volumes.binding(task, planning.templates);
+    let has_local_files = binding.home().is_some()
+        || has_anonymous_data(planning.state, task)
+        || restarts_in_place(&pass.service());
+    if has_local_files {
+        return false;
+    }
+
+    let request = PlacementRequest::of(planning.state, pass.id, pass.template_for(task));
+    loads.nodes().any(|(node, _)| binding.allows(node) && request.check(node, loads).is_ok())
+}
+
+/// Each of these ends a task only if [`decide_stop`] agrees.
+impl ServicePass<'_, '_> {
+    /// Stops a task, keeps it as history, and lets a successor take its slot.
+    pub(crate) fn stop(&mut self, key: SlotKey, id: TaskId, cause: StopCause) {
+        self.shut_down(key, id, cause, true);
+    }
+
+    /// Like [`Self::stop`]. `frees_slot` is false if the stop must not bring a successor.
+    pub(crate) fn shut_down(
+        &mut self,
+        key: SlotKey,
+        id: TaskId,
+        cause: StopCause,
+        frees_slot: bool,
+    ) {
+        let tasks = self.tasks(key);
+        let Some(task) = tasks.iter().find(|task| task.id == id) else { return };
+        let now = self.planning.now;
+
+        match decide_stop(self, key, task, cause) {
+            StopDecision::Keep => return,
+            StopDecision::MarkAbsent => {
+                self.edit(key, id, Task::begin_absence);
+                self.planning.add_absence(self.id, key);
+            }
+            StopDecision::Stop => {
+                self.edit(key, id, |task| write_shutdown(task, now));
+                self.stop_absent_sidecars(task);
+            }
+        }
+
+        if frees_slot {
+            self.edit(key, id, Task::give_up_slot);
+        }
+    }
+
+    /// Deletes a task that is not on a node. Otherwise sets its desired state to `remove`.
+    pub(crate) fn remove(&mut self, key: SlotKey, task: &Task, cause: StopCause) {
+        if decide_stop(self, key, task, cause) != StopDecision::Stop {
+            return;
+        }
+
+        if task.status.state < TaskState::Assigned || task.status.state.is_terminal() {
+            self.planning.delete(self.id, key, task.id);
+        } else if task.desired_state < TaskState::Remove {
+            self.edit(key, task.id, |task| {
+                task.end_absence();
+                task.desired_state = TaskState::Remove;
+            });
+        }
+    }
+
+    /// Removes the tasks of a slot that the service no longer has.
+    pub(crate) fn remove_all(&mut self, key: SlotKey) {
+        for task in self.tasks(key).iter() {
+            self.remove(key, task, StopCause::SlotRemoved);
+        }
+    }
+
+    /// Ends a task that no longer fits its node. Returns whether it did.
+    pub(crate) fn reject(&mut self, key: SlotKey, task: &Task, cause: StopCause) -> bool {
+        if decide_stop(self, key, task, cause) != StopDecision::Stop {
+            return false;
+        }
+
+        let now = self.planning.now;
+        self.edit(key, task.id, |task| write_rejection(task, now));
+        true
+    }
+
+    /// Ends a task whose agent cannot report its end.
+    pub(crate) fn orphan(&mut self, key: SlotKey, task: &Task, message: &str) {
+        let cause = match self.planning.node(task.node_id) {
+            Some(_) => StopCause::NodeLost,
+            None => StopCause::NodeRemoved,
+        };
+
+        if decide_stop(self, key, task, cause) == StopDecision::Stop {
+            let now = self.planning.now;
+            self.edit(key, task.id, |task| write_orphaning(task, message, now));
+        }
+    }
+
+    /// Finishes the removal or shutdown of a task that is no longer desired.
+    pub(crate) fn finish_stopping(&mut self, key: SlotKey, task: &Task) {
+        if task.desired_state >= TaskState::Remove {
+            self.remove(key, task, StopCause::NoContainer);
+        } else if !is_desired(task) && task.status.state < TaskState::Assigned {
+            self.shut_down(key, task.id, StopCause::NoContainer, false);
+        }
+    }
+
+    /// The pass may have reconciled the sidecars already, and one batch stops the whole group.
+    fn stop_absent_sidecars(&mut self, primary: &Task) {
+        let now = self.planning.now;
+        let key = SlotKey::Primary(primary.id);
+
+        for sidecar in sidecar_tasks(self.planning, primary) {
+            if sidecar.is_absent()
+                && let Some(service) = sidecar.service_id
+            {
+                self.planning.edit(service, key, sidecar.id, |task| write_shutdown(task, now));
+            }
+        }
+    }
+}
+
+/// Stops the task of a job whose deployment has failed. It keeps its slot, so no other follows.
+#[must_use]
+pub fn plan_job_cancellation(task: &Task) -> Change {
+    let mut stopped = task.clone();
+    stopped.end_absence();
+    stopped.desired_state = TaskState::Shutdown;
+    Change::update(Object::Task(Arc::new(stopped)))
+}
+
+/// Orphans a task outside a slot's pass: one of a node that the operator removes, or the attachment
+/// of a standalone container.
+pub(crate) fn plan_orphaning(task: &Task, message: &str, now: Timestamp) -> Change {
+    let orphan = task.clone().with(|task| write_orphaning(task, message, now));
+    Change::update(Object::Task(Arc::new(orphan)))
+}
+
+fn write_shutdown(task: &mut Task, now: Timestamp) {
+    task.end_absence();
+    task.desired_state = task.desired_state.max(TaskState::Shutdown);
+
+    // A task that never reached a node has no agent to report its shutdown.
+    if task.status.state < TaskState::Assigned {
+        task.status.state = TaskState::Shutdown;
+        task.status.timestamp = now;
+        "shutdown".clone_into(&mut task.status.message);
+    }
+}
+
+fn write_rejection(task: &mut Task, now: Timestamp) {
+    task.updated_at = now;
+    task.status.state = TaskState::Rejected;
+    task.status.timestamp = now;
+    ENFORCER_MESSAGE.clone_into(&mut task.status.message);
+    ENFORCER_ERROR.clone_into(&mut task.status.err);
+}
+
+fn write_orphaning(task: &mut Task, message: &str, now: Timestamp) {
+    task.updated_at = now;
+    task.status.state = TaskState::Orphaned;
+    task.status.timestamp = now;
+    message.clone_into(&mut task.status.message);
+}

@@ -1,0 +1,34 @@
+//! Lists the causes for which the managers may end a task. `stop.rs` decides on each.
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopCause {
+    // A client has asked for these, with a command or with a spec.
+    /// The service was removed or scaled down, or its canary has ended. The slot of a global
+    /// service goes with its node, and that of a sidecar with its primary.
+    SlotRemoved,
+    /// An update, a rollback or the next iteration of a job has outdated the task.
+    Outdated,
+    /// The job was cancelled, or its run has timed out or makes way for the next one.
+    RunEnded,
+    Drain,
+    /// The node was removed, or has left the swarm.
+    NodeRemoved,
+    /// The node breaks a constraint, a rule about another service, or the policy of the stack.
+    Placement,
+    /// The task's data is moved, restored, adopted by another node, or given up.
+    DataReplaced,
+
+    // No client has asked for these, so the slot must gain by the stop.
+    /// The task has no container to lose: it has ended, or has no node.
+    NoContainer,
+    /// Another task of the slot takes or keeps its place.
+    Superseded,
+    /// The primary of this sidecar is no longer live.
+    PrimaryStopped,
+    /// The node is down, drained or removed.
+    NodeUnavailable,
+    /// The node is down, and the managers no longer wait for its report of the task's end.
+    NodeLost,
+    /// The node reports less than its tasks have reserved.
+    NodeShrunk,
+}

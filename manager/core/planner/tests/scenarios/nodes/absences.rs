@@ -1,0 +1,204 @@
+//! Tests that neither the absence of a node nor a smaller node ends a task without a gain.
+
+use crate::{
+    sidecars::sidecar_of,
+    world::{GIB, World, constrain, label, reserve_memory, restart},
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_planner::{
+    predicates::is_stop_final, service_status::service_status, volumes::forget_volume,
+};
+use swarm_state::{Change, Cluster, Object};
+use swarm_types::{
+    Actor, Mount, NodeState, RestartCondition, ServiceSpec, TaskId, TaskState,
+    placement::WITH_LABEL,
+    restart::{NODE_WAIT_LABEL, RESTART_LABEL},
+    status_text::NODE_LEFT,
+    volumes::STICKY_LABEL,
+};
+
+fn sticky(spec: &mut ServiceSpec) {
+    let mount = Mount { source: "data".into(), target: "/data".into(), ..Mount::default() };
+    spec.task_template.container_spec.get_or_insert_default().mounts.push(mount);
+    label(STICKY_LABEL, "true")(spec);
+}
+
+fn in_place(spec: &mut ServiceSpec) {
+    label(RESTART_LABEL, "in-place")(spec);
+}
+
+/// Runs `db.1` on n1.
+fn database(nodes: usize, edit: impl FnOnce(&mut ServiceSpec)) -> World {
+    World::with_nodes(nodes).service_with("db", 1, edit).settled()
+}
+
+fn list_tasks(world: &World) -> BTreeMap<TaskId, (TaskState, bool, bool)> {
+    let tasks = world.state.tasks();
+    tasks
+        .map(|task| (task.id, (task.desired_state, task.is_staying(), task.is_in_service())))
+        .collect()
+}
+
+fn lose_node(world: &mut World, seconds: u64) {
+    world.down("n1");
+    world.settle();
+    world.elect_leader_after(seconds);
+    world.settle();
+}
+
+#[test]
+fn a_task_that_nothing_has_replaced_returns_with_its_node() {
+    let worlds = [
+        database(1, |_| {}),
+        database(2, sticky),
+        database(2, constrain(&["node.hostname==n1"])),
+        database(2, restart(RestartCondition::None, Duration::ZERO, 0)),
+        database(2, reserve_memory(6 * GIB)).service_with("big", 1, reserve_memory(6 * GIB)),
+        database(2, sticky).service_with("log", 1, sidecar_of("db", 0)),
+        database(2, sticky).service_with("web", 1, label(WITH_LABEL, "db")),
+        World::with_nodes(1).global("db"),
+    ];
+    for (index, world) in worlds.into_iter().enumerate() {
+        let mut world = world.settled();
+        let before = list_tasks(&world);
+
+        lose_node(&mut world, 48 * 3600);
+        assert_eq!(service_status(&world.state, world.get("db")).running_tasks, 0, "{index}");
+        assert!(!world.state.tasks_of_node(world.node_id("n1")).any(|task| task.is_in_service()));
+        world.node_state("n1", NodeState::Ready);
+        world.settle();
+
+        assert_eq!(list_tasks(&world), before, "case {index}");
+    }
+}
+
+#[test]
+fn an_update_continues_with_the_tasks_that_it_had() {
+    let mut world = database(1, |_| {});
+    world.image("db", "image:2");
+    world.step();
+    let before = list_tasks(&world);
+
+    lose_node(&mut world, 3);
+    world.node_state("n1", NodeState::Ready);
+    world.step();
+
+    assert_eq!(list_tasks(&world), before);
+    world.settle_for(6);
+    assert_eq!(world.update_status("db"), "completed: update completed");
+    assert_eq!((world.running("db"), world.state.task_count()), (1, 2));
+}
+
+#[test]
+fn the_restart_policy_judges_an_exit_during_the_absence() {
+    for (exit, running) in [(TaskState::Complete, 0), (TaskState::Failed, 1)] {
+        let mut world = database(1, restart(RestartCondition::OnFailure, Duration::ZERO, 0));
+        let task = world.newest("db.1");
+        lose_node(&mut world, 12);
+
+        world.node_state("n1", NodeState::Ready);
+        world.report_task(&task, exit);
+        world.settle();
+
+        assert_eq!(world.state.task(task.id).unwrap().status.state, exit);
+        assert_eq!(world.running("db"), running);
+    }
+}
+
+#[test]
+fn the_batch_that_assigns_the_successor_stops_the_task_and_its_sidecar() {
+    let mut world = database(1, |_| {}).service_with("log", 1, sidecar_of("db", 0)).settled();
+    lose_node(&mut world, 12);
+
+    world.add_node("n2");
+    world.step();
+
+    assert!(world.state.tasks_of_node(world.node_id("n1")).all(|task| is_stop_final(task)));
+}
+
+#[test]
+fn a_command_makes_the_stop_final_without_another_node() {
+    let commands: [fn(&mut World); 4] = [
+        |world| world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap()),
+        |world| world.drain("n1"),
+        |world| world.scale("db", 0),
+        |world| world.image("db", "image:2"),
+    ];
+    for command in commands {
+        let mut world = database(1, sticky);
+        let id = world.newest("db.1").id;
+        lose_node(&mut world, 12);
+
+        command(&mut world);
+        world.settle_for(6);
+
+        assert!(is_stop_final(world.state.task(id).unwrap()), "{}", world.tasks("db"));
+    }
+}
+
+#[test]
+fn the_only_replica_that_restarts_in_place_waits_with_its_partner() {
+    let world = database(2, |_| {}).service_with("app", 1, |spec| {
+        in_place(spec);
+        label(WITH_LABEL, "db")(spec);
+    });
+    let mut world = world.settled();
+
+    lose_node(&mut world, 299);
+    for slot in ["app.1", "db.1"] {
+        assert!(world.newest(slot).status.err.contains("for node n1, which is down"), "{slot}");
+    }
+    world.settle_for(1);
+
+    assert_eq!([world.spread("app"), world.spread("db")], [[0, 1], [0, 1]]);
+}
+
+#[test]
+fn the_operator_ends_the_wait_for_a_node() {
+    let commands: [fn(&mut World); 6] = [
+        |world| world.drain("n1"),
+        |world| world.remove_node("n1"),
+        |world| world.image("db", "image:2"),
+        |world| world.scale("db", 2),
+        |world| world.update("db", label(NODE_WAIT_LABEL, "10s")),
+        |world| {
+            world.history_limit(5);
+            let mut cluster = Cluster::clone(world.state.cluster().unwrap());
+            cluster.restored_at = Some(world.now);
+            world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
+        },
+    ];
+    for (index, command) in commands.into_iter().enumerate() {
+        let mut world = database(2, in_place);
+        lose_node(&mut world, 12);
+        assert_eq!(world.running("db"), 0);
+
+        command(&mut world);
+        world.settle();
+
+        assert_eq!(world.newest("db.1").node_id, Some(world.node_id("n2")), "case {index}");
+    }
+}
+
+#[test]
+fn no_task_waits_for_a_node_that_has_left() {
+    let mut world = database(2, in_place);
+
+    world.edit_node("n1", |node| {
+        node.api.status.state = NodeState::Down;
+        node.api.status.message = NODE_LEFT.into();
+    });
+
+    assert_eq!(world.step(), "stop db.1 on n1\ncreate db.1 on n2\n");
+}
+
+#[test]
+fn a_smaller_node_keeps_a_task_until_another_one_has_room() {
+    let mut world = database(1, reserve_memory(8 * GIB));
+
+    world.edit_node("n1", |node| node.api.description.resources.memory_bytes -= 4096);
+    assert_eq!(world.step(), "");
+    world.add_node("n2");
+
+    assert!(world.step().starts_with("reject db.1 on n1"));
+}
