@@ -12,7 +12,7 @@ use swarm_dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture};
 use swarm_nodes::relay::{NO_TIME_LIMIT, OtherManagers};
 use swarm_protocol::{
     EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, calls, history::ManagerHistory,
-    paths,
+    paths, questions::QuestionRelay,
 };
 use swarm_raft::{MembershipError, membership::Membership};
 use swarm_rpc::RpcError;
@@ -172,6 +172,12 @@ impl LeaderLink for LeaderClient {
 
     fn clock(&self) -> Option<Timestamp> {
         if self.membership.clock_fault().is_some() { None } else { Some(crate::now()) }
+    }
+
+    fn has_remote_response<'a>(&'a self, relay: &'a QuestionRelay) -> LinkFuture<'a, bool> {
+        let time_limit = relay.time_limit + self.peers.latency().margin();
+        let responses = self.others.call_all::<calls::RelayQuestion>(relay, time_limit);
+        Box::pin(async { responses.await.iter().any(|by_node| !by_node.is_empty()) })
     }
 
     fn wait_for_remote_drain<'a>(&'a self, removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {

@@ -56,6 +56,7 @@ fn list_scenarios() -> Vec<Scenario> {
         one_host::remote_access::scenarios,
         one_host::cluster_containers::scenarios,
         membership::addresses::scenarios,
+        membership::copies::scenarios,
         membership::manager_copies::scenarios,
         operations::backup::scenarios,
         operations::upgrade::scenarios,

@@ -11,7 +11,7 @@ use std::{
 use swarm_pki::{LiveIdentity, NodeIdentity, Role, RootBundle};
 use swarm_protocol::{calls, history::MANAGER_COPY_ADVICE};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
-use swarm_types::{Finding, NodeId, RemoteManager, Severity};
+use swarm_types::{Finding, NodeId, RemoteManager, Severity, hosts::COPY_ADVICE};
 use tokio::{sync::watch, time::timeout};
 
 /// The same as for opening a session.
@@ -41,9 +41,12 @@ impl ManagerChecks {
 
     pub(super) fn check_session(&self) -> Vec<Finding> {
         let state = self.session.borrow().clone();
-        let session = match state.manager {
-            Some(addr) => Finding::ok("session", format!("the agent has a session with {addr}")),
-            None => Finding::error(
+        let session = match (state.copy_refusal, state.manager) {
+            (Some(reason), _) => Finding::error("identity", reason, COPY_ADVICE),
+            (None, Some(addr)) => {
+                Finding::ok("session", format!("the agent has a session with {addr}"))
+            }
+            (None, None) => Finding::error(
                 "session",
                 format!("the agent has no session: {}", state.error).trim_end_matches(": "),
                 "Fix the other findings first. If the managers moved, run `swarm reconnect \

@@ -71,6 +71,9 @@ pub struct NodeRecord {
     /// See [`NodeConfig::fallback_addrs`](swarm_protocol::NodeConfig::fallback_addrs).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fallback_addrs: Vec<String>,
+    /// Why the leader refused this host as a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_refusal: Option<String>,
     /// The generation of the newest node configuration.
     #[serde(default)]
     pub config_generation: Generation,
@@ -92,6 +95,7 @@ impl NodeRecord {
             managers: vec![],
             alternate_addrs: vec![],
             fallback_addrs: vec![],
+            copy_refusal: None,
             config_generation: Generation::default(),
         }
     }

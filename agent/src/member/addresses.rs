@@ -115,6 +115,10 @@ impl Member {
             self.adopt_addresses(record).await;
         }
 
+        if self.is_copy() {
+            self.clear_copy_refusal().await;
+        }
+
         self.chosen_epoch = chosen_epoch;
         if let Some(addr) = manager {
             send_if_changed(&self.managers, self.record.manager_addrs());

@@ -3,6 +3,8 @@
 //! The manager runs if and only if the node's certificate has the manager role. The agent persists
 //! nothing else about a promotion or a demotion, so a crash may interrupt either at any step. A
 //! manager that starts on the Raft state of a demoted one learns of its removal again.
+//!
+//! The one exception is a host that the leader has refused as a copy. It runs no manager.
 
 use super::manager::RunningManager;
 use crate::supervisor::ManagerState;

@@ -6,6 +6,7 @@
 
 mod addresses;
 mod attachment_client;
+mod copied_host;
 mod history_file;
 mod lifecycle;
 mod manager;
@@ -32,6 +33,7 @@ use crate::{
     worker::WorkerHandle,
 };
 use addresses::AddressCheckTimer;
+use copied_host::renew_unless_copy;
 use futures_util::future::OptionFuture;
 use lifecycle::ManagerLifecycle;
 use manager::{data_path_addr, local_manager_addresses};
@@ -45,7 +47,7 @@ use swarm_pki::{CertStore, LiveIdentity, RootBundle, StoredIdentity};
 use swarm_protocol::{NodeConfig, history::HistoryMarks};
 use swarm_types::{
     JoinRequest, LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults,
-    TlsInfo,
+    TlsInfo, hosts::COPY_ADVICE,
 };
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -130,7 +132,10 @@ impl Member {
         let roots = Arc::new(roots);
         let (managers, managers_rx) = watch::channel(record.manager_addrs());
         let (node_config, node_config_rx) = watch::channel(None);
-        let (session_state, session_rx) = watch::channel(SessionState::default());
+        let (session_state, session_rx) = watch::channel(SessionState {
+            copy_refusal: record.copy_refusal.clone(),
+            ..SessionState::default()
+        });
         let (renewal_state, renewal_rx) = watch::channel(RenewalState::default());
         let renewal_state = Arc::new(renewal_state);
         let (worker, worker_rx) = watch::channel(None);
@@ -170,7 +175,7 @@ impl Member {
             worker: Arc::new(worker),
             subscriptions: Subscriptions {
                 node_config: node_config_rx,
-                session: session_rx,
+                session: session_rx.clone(),
                 renewal: renewal_rx,
                 worker: worker_rx,
                 description,
@@ -181,12 +186,13 @@ impl Member {
             chain,
             seal,
             task_defaults: TaskDefaults::default(),
-            renewal: tokio::spawn(renewal.run()),
+            renewal: tokio::spawn(renew_unless_copy(renewal, session_rx)),
             session: None,
             was_ready: false,
             record,
             host,
         };
+        member.publish_replaced_addresses();
         member.start_session();
         member
     }
@@ -231,6 +237,7 @@ impl Member {
     }
 
     pub(crate) async fn reconcile(&mut self) {
+        self.store_copy_refusal();
         self.follow_host_addresses().await;
         self.apply_node_config().await;
         self.apply_renewed_certificate().await;
@@ -249,6 +256,7 @@ impl Member {
 
         if self.is_ready_now() {
             self.was_ready = true;
+            self.host.networks.replaced_addresses_tx.send_modify(|replaced| replaced.clear());
         }
     }
 
@@ -264,10 +272,11 @@ impl Member {
         let is_expired = clock_fault.is_none()
             && matches!(renewal, RenewalState::Failing { is_expired: true, .. });
 
-        let error = match (&renewal, &manager_state) {
+        let error = match (&session.copy_refusal, &renewal, &manager_state) {
             _ if session.is_removed => session.error,
-            (RenewalState::Removed(error), _) => error.clone(),
-            (_, Some(ManagerState::Failed(error))) => error.clone(),
+            (Some(reason), ..) => format!("{reason}. {COPY_ADVICE}"),
+            (_, RenewalState::Removed(error), _) => error.clone(),
+            (_, _, Some(ManagerState::Failed(error))) => error.clone(),
             _ if has_session => String::new(),
             _ => clock_fault.map(|fault| fault.to_string()).unwrap_or_default(),
         };
@@ -387,6 +396,11 @@ impl Member {
     /// Notifies another manager that this node leaves, so that the cluster does not wait for the
     /// heartbeat timeout.
     pub(crate) async fn announce_leave(&self) {
+        // The node stays on the original.
+        if self.is_copy() {
+            return;
+        }
+
         let roots = self.roots.borrow().clone();
         for addr in self.record.other_manager_addrs(Some(self.node_id)) {
             let identity = Arc::clone(&self.identity);
@@ -526,6 +540,15 @@ impl Member {
 
     /// Starts or stops the manager to match the role in the certificate.
     async fn ensure_manager(&mut self) {
+        // The state stays, because the operator may still choose this host.
+        if self.is_copy() {
+            if let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) {
+                manager.stop(StopMode::StopManager).await;
+                self.local_manager_addrs.send_replace(Vec::new());
+            }
+            return;
+        }
+
         let is_removed = self.manager.state() == Some(ManagerState::NotMember);
         let should_run = self.role() == Role::Manager;
         let next =

@@ -132,6 +132,8 @@ pub(super) struct DataplaneLoop {
     pub(super) reconciled_tx: watch::Sender<NetworkConfig>,
     /// The addresses of this node that an interface has or had. Each pass reads them.
     pub(super) once_local_tx: watch::Sender<BTreeSet<IpAddr>>,
+    /// The addresses that this host had lost when the agent started. Each pass reads them.
+    pub(super) replaced_addresses_tx: watch::Sender<BTreeSet<IpAddr>>,
     /// The lowest MTU towards another node, if it is below that of the interface.
     pub(super) path_mtu_tx: watch::Sender<Option<u16>>,
     dns: Arc<DnsService>,
@@ -173,6 +175,7 @@ impl DataplaneLoop {
             applied_generation,
             reconciled_tx: watch::Sender::default(),
             once_local_tx: watch::Sender::default(),
+            replaced_addresses_tx: watch::Sender::default(),
             path_mtu_tx: watch::Sender::default(),
             dns,
             tunnel,
@@ -416,6 +419,7 @@ impl DataplaneLoop {
         let watch = Arc::clone(&self.watch);
         let monitor = Arc::clone(&self.monitor);
         let once_local = self.once_local_tx.borrow().clone();
+        let replaced = self.replaced_addresses_tx.borrow().clone();
         let path_mtu = *self.path_mtu_tx.borrow();
 
         let result = self.blocking(move |dataplane| {
@@ -425,7 +429,7 @@ impl DataplaneLoop {
                 tracing::debug!(problem, "cannot serve DNS yet");
             }
 
-            let plan = plan_pass(&member, &tunnel, &once_local, path_mtu, &avoided);
+            let plan = plan_pass(&member, &tunnel, &once_local, &replaced, path_mtu, &avoided);
             let result = plan
                 .map(|plan| apply_plan(dataplane, plan, scope, &dns, &member, &mut lock(&monitor)));
 
@@ -651,6 +655,7 @@ fn plan_pass(
     member: &MemberConfig,
     tunnel: &TunnelSettings,
     once_local: &BTreeSet<IpAddr>,
+    replaced: &BTreeSet<IpAddr>,
     path_mtu: Option<u16>,
     avoided: &AvoidedPaths,
 ) -> Result<Plan, PassError> {
@@ -661,6 +666,13 @@ fn plan_pass(
 
     let mut plan = plan(member.node, &member.view, underlay, path_mtu, tunnel)?;
     plan.desired.avoid(avoided);
+
+    // This host may be a copy. A handshake with the original's key would draw its traffic here.
+    if replaced.contains(&address)
+        && let Some(tunnel) = &mut plan.desired.tunnel
+    {
+        tunnel.peers.clear();
+    }
     Ok(plan)
 }
 

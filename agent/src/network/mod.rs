@@ -116,6 +116,8 @@ pub struct Networks {
     pub(crate) peers_rx: watch::Receiver<PeerStatus>,
     /// See [`host_network::observe_underlay`].
     pub(crate) once_local_tx: watch::Sender<std::collections::BTreeSet<std::net::IpAddr>>,
+    /// The addresses that this host had lost when the agent started. Empty after the first session.
+    pub(crate) replaced_addresses_tx: watch::Sender<std::collections::BTreeSet<std::net::IpAddr>>,
     pub(crate) path_mtu_tx: watch::Sender<Option<u16>>,
     pub(crate) forwarding: HostForwarding,
     pub(crate) egress: host_network::Ipv6Egress,
@@ -320,6 +322,7 @@ impl Networks {
             status: status_rx,
             peers_rx: loops.dataplane_loop.peers_rx.clone(),
             once_local_tx: loops.dataplane_loop.once_local_tx.clone(),
+            replaced_addresses_tx: loops.dataplane_loop.replaced_addresses_tx.clone(),
             path_mtu_tx: loops.dataplane_loop.path_mtu_tx.clone(),
             egress: host_network::Ipv6Egress::restore(state_dir, forwarding.clone()),
             forwarding,

@@ -64,7 +64,11 @@ impl NodeLoop {
         if view.manager == ManagerView::Locked && !force {
             return Err(LeaveError::Locked);
         }
-        if view.manager != ManagerView::None && !force {
+        // A copy runs no manager, but the leave would erase the state of one.
+        let has_stopped_manager =
+            member.record().copy_refusal.is_some() && self.host.paths.manager.epoch().is_some();
+        let is_manager = view.manager != ManagerView::None || has_stopped_manager;
+        if is_manager && !force {
             let counts = match view.node_id {
                 Some(local_id) => {
                     supervisor::count_managers(&self.host.paths.manager_socket, local_id).await

@@ -55,6 +55,10 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
         (StoredMembership::Member(record), Some(stored), Some(node_id)) => {
             save_recovered(&file, on_disk.as_ref(), &record);
             tracing::info!(node = %node_id, "this host is in a swarm");
+            // The previous agent may have crashed between the refusal and the stop of its manager.
+            if record.copy_refusal.is_some() {
+                stop_orphaned_manager(&host.config, &host.paths).await;
+            }
             Ok(State::Member(Box::new(Member::start(host.clone(), record, node_id, stored, None))))
         }
         (StoredMembership::Member(record), None, Some(node_id)) => {
@@ -140,6 +144,10 @@ async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
     let Some(StoredIdentity { roots, credentials }) = stored else { return };
     let Ok(local_id) = NodeId::parse(&credentials.identity().node_id) else { return };
     if role_of(credentials.identity().role) == Role::Worker {
+        return;
+    }
+    // The member stays on the original.
+    if record.copy_refusal.is_some() {
         return;
     }
 

@@ -99,6 +99,8 @@ pub enum SessionEnd {
     Removed,
     /// Retrying fails until the operator intervenes.
     Refused(String),
+    /// Another host has the identity of this node.
+    SecondHost(String),
     /// The manager's certificate has expired according to this host's clock. Another manager's may
     /// not have.
     Clock(ClockFault),
@@ -157,6 +159,8 @@ impl SessionMachine {
             node_id,
             description: description.clone(),
             generation: known.assignment_generation,
+            // The session loop knows it.
+            standing: None,
             data_path_addr,
             tunnel,
             has_logs: services.has_logs,
@@ -366,6 +370,7 @@ fn closed(reason: CloseReason) -> SessionEnd {
         CloseReason::TryAnotherManager(reason) => SessionEnd::TryAnotherManager(reason),
         CloseReason::Removed => SessionEnd::Removed,
         CloseReason::Refused(reason) => SessionEnd::Refused(reason),
+        CloseReason::SecondHost(reason) => SessionEnd::SecondHost(reason),
         CloseReason::Replaced => {
             SessionEnd::TryAnotherManager("a newer session of this node took over".to_owned())
         }

@@ -4,6 +4,8 @@
 //! manager, and `dial` connects to it.
 //!
 //! Invariants:
+//! - A host that was refused as a copy sends no hello, so it cannot take the node while the
+//!   original is away.
 //! - The agent resends each task status until a manager acknowledges it.
 //! - The agent rejects assignments and node configurations that are older than the generation it
 //!   has.

@@ -21,15 +21,16 @@ use std::{
 use swarm_pki::ClockFault;
 use swarm_protocol::{
     COPY_REPORTS_MAX, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation,
-    LARGE_FRAME_BYTES_MAX, LogSubscription, NodeConfig, encode, encode_with_max,
+    HostStanding, LARGE_FRAME_BYTES_MAX, LogSubscription, NodeConfig, encode, encode_with_max,
     history::HistoryMarks,
     images::{ImageCopy, ImageList, ImageQuery, ImageRequest},
     node_stream::StreamCall,
+    questions::Presence,
     usage::{UsageReport, UsageSelection, VolumeList},
 };
 use swarm_types::{
     NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint,
-    limits::NODE_MESSAGE_BYTES_MAX,
+    hosts::COPY_ADVICE, limits::NODE_MESSAGE_BYTES_MAX,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -49,6 +50,8 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_millis(500);
 /// These delays are long because only the operator can fix the cause.
 const REFUSED_DELAY: Duration = Duration::from_secs(30);
 const REMOVED_DELAY: Duration = Duration::from_secs(300);
+/// The leader lists a copy for four times as long.
+const COPY_NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 /// Caps the delay when the host may be partitioned: a manager is unreachable, or the local manager
 /// redirects the agent. After a partition the host sends packets to removed tasks until it has a
 /// session again.
@@ -67,8 +70,30 @@ pub struct SessionState {
     /// The reason why the last session ended or could not be opened; empty while one is open.
     pub error: String,
     pub is_removed: bool,
+    /// Why the leader refused this host as a copy. The owner of the session stores it, and sets it
+    /// again after a restart. Only the operator clears it.
+    pub copy_refusal: Option<String>,
+    /// Whether the operator has cleared `copy_refusal` since the last session.
+    pub is_chosen: bool,
     /// Set if a manager's clock or certificate contradicts this host's clock.
     pub clock_fault: Option<ClockFault>,
+}
+
+impl SessionState {
+    /// Completes the first message of a session, or replaces it on a copy.
+    fn introduce_host(&self, message: FromAgent) -> FromAgent {
+        let FromAgent::Hello(mut hello) = message else { return message };
+        if self.copy_refusal.is_some() {
+            return FromAgent::CopyNotice { data_path_addr: hello.data_path_addr };
+        }
+
+        hello.standing = Some(match (self.is_chosen, self.was_accepted) {
+            (true, _) => HostStanding::Chosen,
+            (false, true) => HostStanding::Resumed,
+            (false, false) => HostStanding::Started,
+        });
+        FromAgent::Hello(hello)
+    }
 }
 
 /// Diagnoses this host and its cluster networks.
@@ -170,6 +195,14 @@ struct Stream {
 impl<T: TaskWorker> Session<T> {
     /// Runs until stopped.
     pub async fn run(mut self) {
+        self.question_handlers = std::mem::take(&mut self.question_handlers)
+            .with::<Presence, _>(|()| std::future::ready(()));
+
+        let stored_refusal = self.state.borrow().copy_refusal.clone();
+        if let Some(reason) = stored_refusal {
+            self.stand_down(&reason).await;
+        }
+
         let mut backoff = RECONNECT_BACKOFF;
         let mut candidates = Vec::new();
         let mut previous: Option<String> = None;
@@ -217,6 +250,7 @@ impl<T: TaskWorker> Session<T> {
                 ended
             };
 
+            let is_known_copy = self.state.borrow().copy_refusal.is_some();
             let delay = match &ended {
                 SessionEnd::Stopped => return,
                 // A failed fallback must not delay the next known manager.
@@ -234,6 +268,16 @@ impl<T: TaskWorker> Session<T> {
                 | SessionEnd::Reconnect(_) => backoff.next_jittered_delay(rand::random()),
                 SessionEnd::Refused(_) => REFUSED_DELAY,
                 SessionEnd::Removed => REMOVED_DELAY,
+                SessionEnd::SecondHost(_) if is_known_copy => {
+                    backoff.reset();
+                    rotation.reset();
+                    COPY_NOTICE_INTERVAL
+                }
+                // The first notice follows at once, because it makes the leader name this host.
+                SessionEnd::SecondHost(reason) => {
+                    self.stand_down(reason).await;
+                    Duration::ZERO
+                }
             };
             self.publish_end(&ended);
 
@@ -259,6 +303,12 @@ impl<T: TaskWorker> Session<T> {
         }
     }
 
+    async fn stand_down(&self, reason: &str) {
+        tracing::error!("{reason}. {COPY_ADVICE}");
+        self.state.send_modify(|state| state.copy_refusal = Some(reason.to_owned()));
+        self.tasks.stand_down().await;
+    }
+
     fn dial_order(&mut self, previous: Option<String>) -> Vec<String> {
         let managers = self.managers.borrow_and_update().clone();
         let local = self.local_manager_addrs.borrow();
@@ -281,6 +331,7 @@ impl<T: TaskWorker> Session<T> {
             SessionEnd::TryAnotherManager(reason)
             | SessionEnd::Unreachable(reason)
             | SessionEnd::Reconnect(reason)
+            | SessionEnd::SecondHost(reason)
             | SessionEnd::Refused(reason) => reason.clone(),
             SessionEnd::Clock(fault) => fault.to_string(),
             SessionEnd::Removed => {
@@ -338,6 +389,7 @@ impl<T: TaskWorker> Session<T> {
         );
         let Effect::Send(hello) = hello else { unreachable!("a session starts with a Hello") };
 
+        let hello = self.state.borrow().introduce_host(hello);
         let transport = tokio::select! {
             () = self.stop.cancelled() => return (SessionEnd::Stopped, false),
             transport = self.open(addr, &hello) => transport,

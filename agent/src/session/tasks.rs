@@ -21,6 +21,10 @@ pub trait TaskWorker: Send + Sync + 'static {
     fn unreported(&self) -> impl Future<Output = Vec<StatusReport>> + Send;
     /// Marks these statuses as acknowledged.
     fn acknowledge(&self, reports: &[StatusReport]) -> impl Future<Output = ()> + Send;
+    /// Stops all tasks and leaves the cluster networks, because another host has this node.
+    fn stand_down(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
     /// Marks all statuses as unacknowledged.
     fn report_all_again(&self) -> impl Future<Output = ()> + Send;
 }

@@ -176,6 +176,12 @@ impl WorkerHandle {
         self.call(Request::Clear).await.ok_or(WorkerError::Stopped)?
     }
 
+    /// Begins to stop all tasks, and leaves the cluster networks. The containers and the volumes
+    /// stay, because this host may have the data that the operator wants.
+    pub async fn stand_down(&self) {
+        self.call(Request::StandDown).await;
+    }
+
     /// Stops the loops and flushes the records. Containers keep running. Idempotent.
     pub async fn shutdown(&self) {
         self.call(Request::Shutdown).await;

@@ -54,6 +54,7 @@ pub(super) enum Request {
     SetNode(Box<NodeContext>, oneshot::Sender<()>),
     Containers(Vec<TaskId>, oneshot::Sender<BTreeMap<TaskId, ContainerId>>),
     RunningTasks(oneshot::Sender<Vec<RunningTask>>),
+    StandDown(oneshot::Sender<()>),
     Clear(oneshot::Sender<Result<(), WorkerError>>),
     Shutdown(oneshot::Sender<()>),
 }
@@ -291,6 +292,10 @@ impl Reconciler {
             Request::RunningTasks(reply_tx) => {
                 let running = self.tasks.values().filter_map(TaskEntry::running_task).collect();
                 let _ = reply_tx.send(running);
+            }
+            Request::StandDown(reply_tx) => {
+                self.stand_down();
+                let _ = reply_tx.send(());
             }
             Request::Clear(reply_tx) => {
                 let _ = reply_tx.send(self.clear().await);

@@ -30,6 +30,10 @@ impl TaskWorker for WorkerHandle {
         Self::acknowledge(self, reports).await;
     }
 
+    async fn stand_down(&self) {
+        Self::stand_down(self).await;
+    }
+
     async fn report_all_again(&self) {
         Self::report_all_again(self).await;
     }

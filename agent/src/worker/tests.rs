@@ -445,6 +445,18 @@ async fn a_restarted_container_runs_until_its_task_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_stops_its_containers_and_keeps_them() {
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+
+    fixture.worker.stand_down().await;
+
+    fixture.reaches(task(1).id, TaskState::Shutdown).await;
+    assert!(fixture.engine.phase(task(1).id).is_some_and(|phase| phase != running()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn orphan_containers_are_removed_only_after_a_full_assignment() {
     let mut fixture = Fixture::new().await;
     fixture.engine.state().containers.insert(task(9).id, running());

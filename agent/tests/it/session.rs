@@ -292,6 +292,21 @@ async fn the_next_manager_is_tried_when_one_is_gone_or_silent() {
 }
 
 #[tokio::test]
+async fn a_refused_copy_sends_no_further_hello() {
+    let mut cluster = FakeCluster::start().await;
+    let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
+    let mut peer = cluster.session().await;
+    assert!(matches!(peer.receive().await, FromAgent::Hello(_)));
+
+    peer.send(&FromManager::Close(CloseReason::SecondHost("a copy".into()))).await;
+
+    let first = cluster.session().await.receive().await;
+    assert!(matches!(first, FromAgent::CopyNotice { .. }), "{first:?}");
+    assert_eq!(fixture.state.borrow().copy_refusal.as_deref(), Some("a copy"));
+    fixture.stop.cancel();
+}
+
+#[tokio::test]
 async fn a_removed_node_stops_reconnecting() {
     let mut cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);

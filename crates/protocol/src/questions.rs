@@ -41,6 +41,15 @@ pub trait Question: 'static {
     type Response: Serialize + DeserializeOwned + Send;
 }
 
+/// Every agent with a session responds at once. That proves that the session is not half-open.
+pub enum Presence {}
+
+impl Question for Presence {
+    const NAME: &str = "presence";
+    type Request = ();
+    type Response = ();
+}
+
 /// The nodes that a question is for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Selection {

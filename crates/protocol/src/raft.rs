@@ -74,6 +74,9 @@ pub struct MemberStatus {
     /// Whether the member is about to restart for an upgrade.
     #[serde(default)]
     pub is_restarting: bool,
+    /// Random for each start of the manager, so it tells a member from its copy. Zero from 0.2.0.
+    #[serde(default)]
+    pub instance: u64,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

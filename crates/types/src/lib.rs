@@ -34,6 +34,7 @@ mod backoff;
 pub mod error_chain;
 mod extensions;
 pub mod framing;
+pub mod hosts;
 pub mod ids;
 pub mod msgpack;
 mod parse_text;

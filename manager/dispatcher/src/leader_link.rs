@@ -1,7 +1,10 @@
 //! Defines how the dispatcher reaches the leader and the other managers.
 
 use std::{future::Future, pin::Pin};
-use swarm_protocol::{EndpointsRemoved, LeaderMessage, LeaderResponse, history::ManagerHistory};
+use swarm_protocol::{
+    EndpointsRemoved, LeaderMessage, LeaderResponse, history::ManagerHistory,
+    questions::QuestionRelay,
+};
 use swarm_types::Timestamp;
 
 /// The dispatcher's connection to the leader, which may be this manager, and to the other managers.
@@ -24,6 +27,11 @@ pub trait LeaderLink: Send + Sync {
     /// This manager's time; `None` if the other managers contradict its clock.
     fn clock(&self) -> Option<Timestamp> {
         None
+    }
+
+    /// Whether a node with a session on another manager responds to the question in time.
+    fn has_remote_response<'a>(&'a self, _relay: &'a QuestionRelay) -> LinkFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
     }
 
     /// Waits until the nodes with sessions on other managers have confirmed the removal.

@@ -11,6 +11,7 @@
 //!
 //! Invariants:
 //! - A session acts only for the node in its certificate.
+//! - One host has the identity of a node. The leader refuses its copies (`leader/host_choice.rs`).
 //! - No content of the state ends a session, because the node would be down and its tasks would
 //!   start elsewhere.
 //! - Heartbeats and sessions are not replicated. Only the resulting node states enter the log.
@@ -37,6 +38,7 @@ mod claim_table;
 mod draining;
 pub mod epoch_choice;
 mod history;
+mod host_check;
 mod leader;
 mod leader_link;
 mod leader_probe;
@@ -186,7 +188,12 @@ impl Dispatcher {
         message: LeaderMessage,
     ) -> LeaderResponse {
         tracing::trace!(%from, ?message, "message for the leader");
-        self.shared.leader.handle(message).await
+        host_check::check_and_handle(&self.shared, message).await
+    }
+
+    /// Whether a request of this node to leave comes from a copy of its host.
+    pub fn is_leave_of_copy(&self, node_id: NodeId) -> BoxFuture<'_, bool> {
+        Box::pin(host_check::is_leave_of_copy(&self.shared, node_id))
     }
 
     /// Waits until the nodes with sessions on this manager have confirmed the removal, or the drain

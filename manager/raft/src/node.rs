@@ -52,6 +52,8 @@ pub(crate) struct RestartState {
 pub struct RaftNode {
     pub raft: Raft,
     pub raft_id: u64,
+    /// Random for each start. A copy of this host has the same Raft id, and another instance.
+    pub(crate) instance: u64,
     /// The last index in the log or the snapshot when this member started.
     pub index_at_start: u64,
     /// Connections to the other managers.
@@ -66,7 +68,7 @@ pub struct RaftNode {
     /// Signals that another manager reports this member as removed.
     pub(crate) removal_hint: Arc<Notify>,
     /// Whether Raft messages are rejected until the membership check after a restart finishes.
-    pub(crate) is_suspended: Arc<AtomicBool>,
+    pub(crate) is_suspended: Arc<watch::Sender<bool>>,
     pub disk_space: DiskSpace,
     pub(crate) snapshots: Arc<SnapshotStore<TypeConfig>>,
     pub(crate) log_usage: LogUsage,

@@ -273,6 +273,7 @@ pub async fn status(
         has_clock_fault,
         version,
         is_restarting: routes.node.is_restarting(),
+        instance: routes.node.instance,
     }))
 }
 
@@ -377,7 +378,7 @@ fn membership_status(error: MembershipError) -> CallError {
         MembershipError::NotLeader(_) => StatusCode::MISDIRECTED_REQUEST,
         MembershipError::UnknownNode(_) => StatusCode::NOT_FOUND,
         MembershipError::TooOld(_) => StatusCode::FORBIDDEN,
-        MembershipError::Demoted(_) => StatusCode::CONFLICT,
+        MembershipError::Demoted(_) | MembershipError::Copied { .. } => StatusCode::CONFLICT,
         MembershipError::Unreachable { .. }
         | MembershipError::LastManager
         | MembershipError::LosesQuorum => StatusCode::BAD_REQUEST,

@@ -160,6 +160,7 @@ impl RaftNode {
         let node = Self {
             raft,
             raft_id,
+            instance: rand::random(),
             index_at_start,
             peers,
             store,

@@ -58,6 +58,7 @@ pub(crate) fn member_status() -> MemberStatus {
         has_clock_fault: false,
         version: String::new(),
         is_restarting: false,
+        instance: 0,
     }
 }
 

@@ -132,6 +132,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         host_addresses: Vec::new(),
         host_subnets: Vec::new(),
         epoch_claim: None,
+        hosts: Default::default(),
         drained_slots: Vec::new(),
         devices: Vec::new(),
         tunnel: None,

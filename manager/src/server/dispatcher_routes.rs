@@ -15,6 +15,7 @@ use swarm_protocol::{
     questions::{EncodedValue, QuestionRelay},
     usage::{NodeReport, UsageRequest},
 };
+use swarm_raft::routes::{self as raft_routes, RaftRoutes};
 use swarm_store::{
     call::{CallError, Msgpack, PeerAddr, caller, node_of},
     sessions::OwnSessions as _,
@@ -65,6 +66,20 @@ pub(super) async fn leave(
 ) -> Result<(), CallError> {
     dispatcher.node_left(node_of(caller(&peer)?)?).await;
     Ok(())
+}
+
+/// Removes the calling manager from Raft. Responds with 409 to a copy of its host.
+pub(super) async fn leave_raft(
+    State((dispatcher, raft)): State<(Dispatcher, RaftRoutes)>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(node_id): Msgpack<NodeId>,
+) -> Result<Msgpack<()>, CallError> {
+    let is_for_itself = caller(&peer)?.node_id == node_id.as_str();
+    if is_for_itself && dispatcher.is_leave_of_copy(node_id).await {
+        return Err(CallError::new(StatusCode::CONFLICT, "the node runs on another host"));
+    }
+
+    raft_routes::leave(State(raft), Extension(peer), Msgpack(node_id)).await
 }
 
 pub(super) async fn leader_message(

@@ -138,7 +138,12 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         call(calls::NotifyRemovedMember, ManagerOnly, raft_routes::member_removed, raft),
         call(calls::AnnounceAddress, ManagerOnly, raft_routes::announce, raft),
         call(calls::JoinRaft, ManagerCertificate, raft_routes::join, raft),
-        call(calls::LeaveRaft, ManagerCertificate, raft_routes::leave, raft),
+        call(
+            calls::LeaveRaft,
+            ManagerCertificate,
+            dispatcher_routes::leave_raft,
+            &(dispatcher.clone(), raft.clone()),
+        ),
         // A follower passes both bodies on unread, so that it drops no field of a newer release.
         raw(calls::IssueCertificate::PATH, Anyone, ca::issue, ca),
         // At least one body is a stream.

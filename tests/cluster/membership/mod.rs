@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod autolock_and_ca;
+pub(crate) mod copies;
 pub(crate) mod external_ca;
 pub(crate) mod joining;
 pub(crate) mod manager_copies;

@@ -144,6 +144,7 @@ impl Intruder {
             },
             description: NodeDescription::default(),
             generation: Generation::default(),
+            standing: None,
             data_path_addr: None,
             tunnel: None,
             history: Default::default(),

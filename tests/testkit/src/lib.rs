@@ -16,6 +16,7 @@
 mod agent;
 mod archive;
 mod cluster;
+mod copy;
 mod daemon;
 mod dockerd;
 mod faults;
@@ -36,6 +37,7 @@ mod wait;
 
 pub use agent::{AgentOptions, AgentProcess, METRICS_PORT};
 pub use cluster::{Cluster, Role};
+pub use copy::DiskSnapshot;
 pub use daemon::bin_dir;
 pub use faults::FaultInjector;
 pub use golden::GoldenSet;

@@ -1,11 +1,13 @@
 //! Halts the actors when the worker shuts down, and removes all containers when the node leaves.
+//! Stops all tasks when this host turns out to be a copy.
 
 use super::Reconciler;
 use crate::executor::stop_and_remove_all;
 use crate::network::NetworkConfig;
 use crate::worker::{WorkerError, copies::NodeClaims, step::Observation};
-use std::time::Duration;
-use swarm_protocol::{AgentView, Generation, PayloadCache};
+use std::{sync::Arc, time::Duration};
+use swarm_protocol::{AgentView, AssignedTask, Assignment, Generation, PayloadCache, SharedSpec};
+use swarm_types::TaskState;
 use tokio::time::Instant;
 
 /// After this time an actor is aborted, even during a create or a start.
@@ -39,6 +41,26 @@ impl Reconciler {
         }
         self.actor_tasks.clear();
         self.tasks.values_mut().for_each(|entry| entry.actor = None);
+    }
+
+    /// Replaces the stored assignment with one that runs nothing and has no networks, so that the
+    /// next agent resumes nothing either.
+    pub(super) fn stand_down(&mut self) {
+        let tasks = self.view.tasks.values().map(|task| AssignedTask {
+            desired_state: task.desired_state.max(TaskState::Shutdown),
+            ..task.clone()
+        });
+        let stopped = Assignment {
+            tasks: tasks.collect(),
+            specs: self.view.specs.values().map(|spec| SharedSpec::clone(spec)).collect(),
+            claims: Some(Arc::clone(&self.view.claims)),
+            ..Assignment::empty(None, self.view.generation)
+        };
+
+        if let Err(error) = self.assign(stopped) {
+            tracing::error!(%error, "could not stop the tasks of this copy");
+        }
+        self.networks.send_replace(NetworkConfig::NoCluster);
     }
 
     pub(super) async fn clear(&mut self) -> Result<(), WorkerError> {

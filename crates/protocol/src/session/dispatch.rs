@@ -2,7 +2,8 @@
 //! leader writes the state.
 
 use crate::{
-    AttachRequest, AttachResponse, CloseReason, DetachRequest, LogSubscription, StatusReport,
+    AttachRequest, AttachResponse, CloseReason, DetachRequest, HostStanding, LogSubscription,
+    StatusReport,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -11,6 +12,7 @@ use std::{
 };
 use swarm_types::{
     EpochClaim, NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint, claims::CopyReport,
+    hosts::HostAddress,
 };
 
 /// A manager's report to the leader about its agents.
@@ -27,7 +29,11 @@ pub enum LeaderMessage {
         data_path_addr: Option<IpAddr>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         tunnel: Option<TunnelEndpoint>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        standing: Option<HostStanding>,
     },
+    /// A refused copy of the node's host runs at this address.
+    CopyNotice { node_id: NodeId, address: HostAddress },
     /// The description of a node changed.
     Description { node_id: NodeId, description: Box<NodeDescription> },
     /// The problems of a node changed. The list replaces the previous one.
@@ -68,6 +74,11 @@ pub struct ClosedSession {
 pub enum LeaderResponse {
     /// All resulting writes are committed.
     Done,
+    /// Replaces `Done` for a registration with a `standing`. The session ends once the node has
+    /// made more moves.
+    Registered {
+        moves: u64,
+    },
     Attached(Box<AttachResponse>),
     /// The host names of the nodes that have a session.
     ConnectedNodes(BTreeMap<NodeId, String>),

@@ -88,6 +88,9 @@ impl From<Generation> for WireGeneration {
 pub enum FromAgent {
     /// The first message of a session.
     Hello(Box<Hello>),
+    /// Replaces the hello after [`CloseReason::SecondHost`]. It opens no session, and only tells
+    /// the managers that the copy still runs.
+    CopyNotice { data_path_addr: Option<std::net::IpAddr> },
     /// Sent once per heartbeat period.
     Heartbeat,
     /// The newest status per task. The agent resends it, in this session or a later one, until it
@@ -135,6 +138,9 @@ pub struct Hello {
     pub description: NodeDescription,
     /// The generation of the newest assignment that the agent has accepted; initially zero.
     pub generation: Generation,
+    /// `None` from an agent of 0.2.0, which does not know [`CloseReason::SecondHost`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standing: Option<HostStanding>,
     /// The host's VXLAN address. `None` stands for the source address of the connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_path_addr: Option<std::net::IpAddr>,
@@ -160,6 +166,17 @@ pub struct Hello {
     /// The newest [`FromManager::History`]. A manager whose history lacks it refuses the session.
     #[serde(default)]
     pub history: history::HistoryMarks,
+}
+
+/// What an agent knows about the right of its host to the node's identity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HostStanding {
+    /// The agent has had no session since its start, so its disk may be a copy.
+    Started,
+    /// This process has had a session.
+    Resumed,
+    /// The host was refused as a copy, and the operator has since run `swarm reconnect` there.
+    Chosen,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -238,6 +255,8 @@ pub enum CloseReason {
     /// The protocol versions are incompatible, or the Hello is invalid. Retrying fails until the
     /// operator intervenes.
     Refused(String),
+    /// Another host has the identity of this node. Final until the operator intervenes.
+    SecondHost(String),
     /// A newer session of the same node replaced this one.
     Replaced,
     /// The agent read too slowly. It may reconnect immediately.

@@ -3,6 +3,8 @@
 
 pub(crate) mod attachments;
 mod copies;
+mod copy_deadlines;
+pub(crate) mod host_choice;
 mod host_probe;
 mod liveness;
 mod node_claims;
@@ -10,6 +12,7 @@ mod node_writes;
 mod statuses;
 
 use crate::{LeaderLink, now};
+use copy_deadlines::CopyDeadlines;
 use host_probe::find_dead_hosts;
 use liveness::{Liveness, LivenessChange};
 use node_writes::{NodeUpdate, NodeWrites};
@@ -20,7 +23,7 @@ use swarm_state::{Key, Node, Object, State};
 use swarm_store::{Leadership, Store, loops::Loops};
 use swarm_types::{NodeId, NodeState, Timestamp, limits::truncate_status_text};
 use tokio::{
-    sync::{broadcast, mpsc, oneshot},
+    sync::{broadcast, mpsc, oneshot, watch},
     time::Instant,
 };
 
@@ -95,6 +98,7 @@ struct LeaderRequest {
 #[derive(Clone)]
 pub(crate) struct LeaderHandle {
     requests: mpsc::Sender<LeaderRequest>,
+    term_start_rx: watch::Receiver<Instant>,
 }
 
 impl LeaderHandle {
@@ -106,9 +110,17 @@ impl LeaderHandle {
     ) -> Self {
         let (requests, queue) = mpsc::channel(MESSAGES_WAITING_MAX);
         let (statuses, status_queue) = mpsc::channel(MESSAGES_WAITING_MAX);
-        loops.spawn("node liveness", run(store.clone(), timing, link, queue, statuses));
+        let (term_start_tx, term_start_rx) = watch::channel(Instant::now());
+        loops.spawn(
+            "node liveness",
+            run(store.clone(), timing, link, queue, statuses, term_start_tx),
+        );
         loops.spawn("task statuses", commit_statuses(store, status_queue));
-        Self { requests }
+        Self { requests, term_start_rx }
+    }
+
+    pub(crate) fn term_started_at(&self) -> Instant {
+        *self.term_start_rx.borrow()
     }
 
     pub(crate) async fn handle(&self, message: LeaderMessage) -> LeaderResponse {
@@ -128,6 +140,7 @@ async fn run(
     link: Arc<dyn LeaderLink>,
     mut queue: mpsc::Receiver<LeaderRequest>,
     statuses: mpsc::Sender<StatusRequest>,
+    term_start_tx: watch::Sender<Instant>,
 ) {
     let mut leadership = store.leadership();
     loop {
@@ -146,6 +159,9 @@ async fn run(
 
         let mut changes = store.subscribe_without_payloads();
         let mut term = LeaderTerm::new(&store, timing, &link, statuses.clone());
+        term.track_copies();
+        term_start_tx.send_replace(Instant::now());
+
         // Each term starts with fresh liveness, because agents may have reported to another leader
         // in between.
         while *leadership.borrow_and_update() == current {
@@ -206,6 +222,7 @@ struct LeaderTerm {
     /// No deadline expires before this time.
     expiry_resumes_at: Timestamp,
     liveness: Liveness,
+    copy_deadlines: CopyDeadlines,
     dead_hosts: mpsc::Receiver<NodeId>,
     writes: NodeWrites,
     copy_reports_tx: copies::CopyReportSender,
@@ -245,6 +262,7 @@ impl LeaderTerm {
             expiry_resumes_at: started_at,
             clock,
             liveness,
+            copy_deadlines: CopyDeadlines::default(),
             dead_hosts,
             writes,
             copy_reports_tx: copies::commit_copy_reports(store.clone()),
@@ -256,7 +274,16 @@ impl LeaderTerm {
         self.timing.grace(&self.store.state())
     }
 
+    fn track_copies(&mut self) {
+        let state = self.store.state();
+        for node in state.nodes() {
+            self.copy_deadlines.track(node, self.clock.now());
+        }
+    }
+
     fn resync_nodes(&mut self) {
+        self.track_copies();
+
         let state = self.store.state();
         self.liveness.retain(|id| state.node(id).is_some());
         for node in state.nodes() {
@@ -266,6 +293,9 @@ impl LeaderTerm {
 
     fn apply_events(&mut self, events: &[swarm_state::Event]) {
         for event in events {
+            if let Some(Object::Node(node)) = &event.new {
+                self.copy_deadlines.track(node, self.clock.now());
+            }
             if let Key::Node(id) = event.key {
                 match (&event.old, &event.new) {
                     (None, Some(_)) => self.liveness.added(id, self.grace(), self.clock.now()),
@@ -293,6 +323,10 @@ impl LeaderTerm {
         if gap > TICK_MAX + PAUSE_THRESHOLD {
             tracing::warn!(?gap, "this manager was paused; extending the heartbeat deadlines");
             self.liveness.extend_deadlines(gap);
+        }
+
+        for (node_id, ip) in self.copy_deadlines.take_expired(now) {
+            self.writes.queue_copy_removal(node_id, ip);
         }
 
         if now >= self.expiry_resumes_at {
@@ -324,6 +358,9 @@ impl LeaderTerm {
     /// After a failed write, queues an update for each node whose stored state differs from its
     /// liveness.
     fn requeue_liveness(&mut self) {
+        // The failed write may have been the removal of a copy.
+        self.track_copies();
+
         let state = self.store.state();
         for node in state.nodes() {
             let recorded = node.api.status.state;
@@ -351,6 +388,7 @@ impl LeaderTerm {
                 addr,
                 data_path_addr,
                 tunnel,
+                standing,
             } => {
                 if self.store.state().node(node_id).is_none() {
                     return drop(response_tx.send(LeaderResponse::Refused(CloseReason::Removed)));
@@ -359,9 +397,13 @@ impl LeaderTerm {
                 self.liveness.registered(node_id, session_id, grace, at);
                 self.writes.queue_request(
                     node_id,
-                    NodeUpdate::Register { description, addr, data_path_addr, tunnel },
+                    NodeUpdate::Register { description, addr, data_path_addr, tunnel, standing },
                     response_tx,
                 );
+            }
+            LeaderMessage::CopyNotice { node_id, address } => {
+                self.copy_deadlines.extend((node_id, address.ip()), at);
+                self.writes.queue_request(node_id, NodeUpdate::CopyRuns(address), response_tx);
             }
             LeaderMessage::Description { node_id, description } => self.writes.queue_request(
                 node_id,

@@ -4,7 +4,11 @@
 //! never overwrites a newer registration, and a thousand reconnecting nodes cost only a few
 //! commits.
 
-use super::{liveness::Liveness, node_claims::restrict_claims};
+use super::{
+    host_choice::{Candidate, record_copy},
+    liveness::Liveness,
+    node_claims::restrict_claims,
+};
 use crate::now;
 use futures_util::future::BoxFuture;
 use std::{
@@ -12,10 +16,12 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_protocol::{CloseReason, LeaderResponse};
+use swarm_protocol::{CloseReason, HostStanding, LeaderResponse};
 use swarm_state::{Change, Node, Object};
 use swarm_store::{CONFLICT_RETRIES_MAX, ProposeError, Store};
-use swarm_types::{Actor, EpochClaim, NodeDescription, NodeId, NodeState, Timestamp};
+use swarm_types::{
+    Actor, EpochClaim, NodeDescription, NodeId, NodeState, Timestamp, hosts::HostAddress,
+};
 use tokio::sync::oneshot;
 
 const WRITES_PER_COMMIT_MAX: usize = 500;
@@ -35,7 +41,12 @@ pub(crate) enum NodeUpdate {
         data_path_addr: Option<std::net::IpAddr>,
         /// The node's WireGuard endpoint for encrypted networks.
         tunnel: Option<swarm_types::TunnelEndpoint>,
+        standing: Option<HostStanding>,
     },
+    /// A refused copy of the node's host runs at this address.
+    CopyRuns(HostAddress),
+    /// The copy with this IP address has fallen silent.
+    CopyGone(Option<std::net::IpAddr>),
     Description(Box<NodeDescription>),
     /// The host's problems, for the status message; empty if there are none.
     Problems(String),
@@ -49,7 +60,14 @@ pub(crate) enum NodeUpdate {
 impl NodeUpdate {
     fn apply(&self, node: &mut Node, at: Timestamp) {
         match self {
-            Self::Register { description, addr, data_path_addr, tunnel } => {
+            Self::Register { description, addr, data_path_addr, tunnel, standing } => {
+                let candidate = Candidate {
+                    address: HostAddress { source: addr.clone(), data_path: *data_path_addr },
+                    interface_addresses: description.addresses.clone(),
+                    standing: *standing,
+                };
+                candidate.record_arrival(node, at);
+
                 node.data_path_addr = *data_path_addr;
                 node.tunnel = *tunnel;
                 node.epoch_claim = None;
@@ -57,6 +75,8 @@ impl NodeUpdate {
                 node.api.status.addr.clone_from(addr);
                 set_state(node, NodeState::Ready, "", at);
             }
+            Self::CopyRuns(address) => record_copy(node, address, at),
+            Self::CopyGone(ip) => node.hosts.copies.retain(|copy| copy.address.ip() != *ip),
             Self::Description(description) => {
                 // COMPAT_0_1: Only the hello of a session tells the release of the agent.
                 let is_outdated = node.api.description.engine.outdated_agent;
@@ -78,9 +98,12 @@ impl NodeUpdate {
     /// Whether the update still matches the node's liveness.
     fn is_current(&self, node: NodeId, liveness: &Liveness) -> bool {
         match self {
-            Self::Register { .. } | Self::Description(_) | Self::Problems(_) | Self::Refused(_) => {
-                true
-            }
+            Self::Register { .. }
+            | Self::CopyRuns(_)
+            | Self::CopyGone(_)
+            | Self::Description(_)
+            | Self::Problems(_)
+            | Self::Refused(_) => true,
             Self::Down(_) => liveness.is_down(node) == Some(true),
             Self::Ready => liveness.is_down(node) == Some(false),
         }
@@ -146,6 +169,10 @@ impl NodeWrites {
         self.waiting
             .retain(|w| w.id != id || !matches!(w.update, NodeUpdate::Down(_) | NodeUpdate::Ready));
         self.waiting.push(NodeWrite { id, update, response_tx: None });
+    }
+
+    pub(super) fn queue_copy_removal(&mut self, id: NodeId, ip: Option<std::net::IpAddr>) {
+        self.waiting.push(NodeWrite { id, update: NodeUpdate::CopyGone(ip), response_tx: None });
     }
 
     /// Starts a commit unless one is in flight. Drops outdated liveness changes.

@@ -12,6 +12,7 @@ use crate::{
     LinkError,
     draining::drain,
     history::MarkFeed,
+    host_check::describe_refusal,
     shared::{DispatcherState, SessionInbox},
 };
 use assignments::SentAssignments;
@@ -40,6 +41,7 @@ use swarm_state::State;
 use swarm_store::{connection_limits::guard_bytes, epochs};
 use swarm_types::{
     EpochClaim, NodeDescription, NodeId, SessionId, TaskId,
+    hosts::HostAddress,
     limits::{NODE_MESSAGE_BYTES_MAX, truncate_status_text},
     status_text::find_clock_fault,
 };
@@ -101,6 +103,7 @@ pub(crate) fn open(
             frames,
             decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX),
             epoch: 0,
+            moves: None,
             frame_bytes_max: FRAME_BYTES_MAX,
             delivered: Generation::default(),
             postponed_until: None,
@@ -132,6 +135,9 @@ struct Session {
     decoder: FrameDecoder,
     /// The cluster's epoch when the session began. Inside the manager, generations are log indices.
     epoch: u64,
+    /// The number of the node's moves at the registration; `None` with a leader or an agent of
+    /// 0.2.0.
+    moves: Option<u64>,
     frame_bytes_max: usize,
     /// The generation of the agent once it has read all frames.
     delivered: Generation,
@@ -157,6 +163,11 @@ impl Session {
         let mut frames = body.into_data_stream().boxed();
         let mut hello = match tokio::time::timeout(HELLO_TIMEOUT, self.next(&mut frames)).await {
             Ok(Ok(FromAgent::Hello(hello))) => hello,
+            Ok(Ok(FromAgent::CopyNotice { data_path_addr })) => {
+                let address =
+                    HostAddress { source: from.ip().to_string(), data_path: data_path_addr };
+                return SessionEnd::Close(Box::pin(self.report_copy(address)).await);
+            }
             Ok(Ok(_)) => {
                 return SessionEnd::Close(CloseReason::Refused(
                     "a session must begin with a hello".into(),
@@ -310,8 +321,24 @@ impl Session {
         Ok(())
     }
 
+    /// Tells the leader that a refused copy still runs. Returns the response for its agent.
+    async fn report_copy(&self, address: HostAddress) -> CloseReason {
+        let state = self.shared.store.state();
+        let Some(node) = NodeId::parse(&self.node_id).ok().and_then(|id| state.node(id)) else {
+            return CloseReason::TryAnotherManager("this manager does not know the node".into());
+        };
+
+        let reason = describe_refusal(node, &address);
+        let notice = LeaderMessage::CopyNotice { node_id: node.id(), address };
+        match self.shared.link.send(notice).await {
+            Ok(LeaderResponse::Done) => CloseReason::SecondHost(reason),
+            Ok(_) => CloseReason::TryAnotherManager("the leader did not record the copy".into()),
+            Err(error) => CloseReason::TryAnotherManager(error.to_string()),
+        }
+    }
+
     async fn register(
-        &self,
+        &mut self,
         hello: &Hello,
         session_id: SessionId,
         from: SocketAddr,
@@ -323,9 +350,15 @@ impl Session {
             addr: from.ip().to_string(),
             data_path_addr: hello.data_path_addr,
             tunnel: hello.tunnel,
+            standing: hello.standing,
         };
 
-        match self.shared.link.send(message).await {
+        let response = self.shared.link.send(message).await;
+        match response {
+            Ok(LeaderResponse::Registered { moves }) => {
+                self.moves = Some(moves);
+                Ok(())
+            }
             Ok(
                 LeaderResponse::Done
                 | LeaderResponse::Attached(_)
@@ -487,8 +520,12 @@ impl Session {
             (state, update)
         };
 
-        if state.node(node_id).is_none() {
+        let Some(node) = state.node(node_id) else {
             return Err(SessionEnd::Close(CloseReason::Removed));
+        };
+        // The node has a newer session, which may be on another manager.
+        if self.moves.is_some_and(|moves| node.hosts.moves > moves) {
+            return Err(SessionEnd::Close(CloseReason::Replaced));
         }
         if epoch(&state) != self.epoch {
             // The session began before `--force-new-cluster` finished. The agent would reject its
@@ -693,7 +730,7 @@ fn handle_report(
             tracing::info!(%node_id, %reason, "agent ends its session");
             Err(SessionEnd::Goodbye)
         }
-        FromAgent::Hello(_) => {
+        FromAgent::Hello(_) | FromAgent::CopyNotice { .. } => {
             Err(SessionEnd::Close(CloseReason::Refused("received a second hello".into())))
         }
     }

@@ -1,5 +1,6 @@
 //! An agent's session, frame by frame, over a log without Raft.
 
+mod copied_hosts;
 mod history;
 mod large_frames;
 mod leaders;

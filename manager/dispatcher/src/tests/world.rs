@@ -81,6 +81,8 @@ pub(crate) struct World {
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) certificate_validity: Duration,
     pub(crate) certified_epoch: u64,
+    /// The source address of the next session.
+    pub(crate) source: [u8; 4],
     pub(crate) accepts_large_frames: bool,
     /// The marks in the next Hello.
     pub(crate) history: HistoryMarks,
@@ -145,6 +147,7 @@ pub(crate) async fn world() -> World {
         leadership,
         certificate_validity: Duration::from_secs(3600),
         certified_epoch: 0,
+        source: [127, 0, 0, 1],
         accepts_large_frames: true,
         history: HistoryMarks::default(),
         is_disk_full,
@@ -214,7 +217,7 @@ impl Agent {
         let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(receiver));
         let response = world
             .dispatcher
-            .session(identity, "127.0.0.1:1".parse().expect("an address"), body)
+            .session(identity, std::net::SocketAddr::from((world.source, 1)), body)
             .await;
         let decoder = if world.accepts_large_frames {
             FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX)
@@ -233,6 +236,7 @@ impl Agent {
             node_id: hello,
             description,
             generation,
+            standing: Some(swarm_protocol::HostStanding::Started),
             data_path_addr: None,
             tunnel: None,
             has_logs: true,

@@ -112,6 +112,7 @@ pub(crate) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
     let mut timeout = ElectionTimeout::new(election_ms, requests);
     let mut roles = node.roles.clone();
     let mut may_campaign = node.may_campaign.subscribe();
+    let mut is_suspended_rx = node.is_suspended.subscribe();
 
     while may_campaign.wait_for(|may_campaign| *may_campaign).await.is_ok() {
         // openraft logs an error for a request after its shutdown.
@@ -142,7 +143,9 @@ pub(crate) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
             timeout.reset();
         }
 
-        let is_eligible = is_voter && role != ServerState::Leader;
+        // A suspended manager may be the copy of another member's host.
+        let is_held_back = *is_suspended_rx.borrow_and_update() && !is_only_voter;
+        let is_eligible = is_voter && role != ServerState::Leader && !is_held_back;
         let latency = node.peers.latency();
         let step_time = node.sync_time.average() + latency.round_trip() / 2;
         let wait = match role {
@@ -161,10 +164,11 @@ pub(crate) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
             continue;
         }
 
-        // Both are cancel-safe. The next iteration notices that Raft has stopped.
+        // All are cancel-safe. The next iteration notices that Raft has stopped.
         tokio::select! {
             () = tokio::time::sleep(remaining), if is_eligible => {}
             _ = roles.changed() => {}
+            _ = is_suspended_rx.changed() => {}
         }
     }
 }

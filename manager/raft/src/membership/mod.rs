@@ -6,6 +6,7 @@
 //! changes that were left in joint consensus.
 
 pub mod announce;
+mod copied_member;
 mod planned_restart;
 mod removed_member;
 mod roles;
@@ -52,6 +53,8 @@ pub enum MembershipError {
     NotLeader(Option<RemoteManager>),
     #[error("the new manager does not respond at {addr}: {reason}")]
     Unreachable { addr: String, reason: String },
+    #[error("this manager is a copy of the one that runs at {original}")]
+    Copied { original: String },
     #[error("node {0} not found")]
     UnknownNode(NodeId),
     /// The node's desired role is worker. The joining manager exits, because its agent may have no
@@ -430,7 +433,7 @@ impl Membership {
         }
     }
 
-    /// A manager that the leader cannot reach must not become a voter.
+    /// A manager that the leader cannot reach must not become a voter, and neither must a copy.
     async fn check_reachable(
         &self,
         request: &RaftJoinRequest,
@@ -444,10 +447,13 @@ impl Membership {
             .await;
         let status = response.map_err(|e| unreachable(crate::chain(&e)))?;
 
-        if status.node_id == request.node_id && status.raft_id == request.raft_id {
-            Ok(status)
-        } else {
-            Err(unreachable(format!("node {} responds at that address", status.node_id)))
+        if status.node_id != request.node_id || status.raft_id != request.raft_id {
+            return Err(unreachable(format!("node {} responds at that address", status.node_id)));
+        }
+
+        match self.node.find_original(request, status.instance).await {
+            Some(original) => Err(MembershipError::Copied { original }),
+            None => Ok(status),
         }
     }
 

@@ -9,7 +9,7 @@ use crate::{
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{ServerState, async_runtime::WatchReceiver};
-use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::calls;
 use swarm_rpc::RpcError;
 use swarm_store::{Leadership, ReadError};
@@ -31,26 +31,28 @@ enum MembershipResponse {
 }
 
 impl RaftNode {
-    /// Rejects Raft messages until [`Self::resume_if_member`] has run.
+    /// Rejects Raft messages, and asks for no votes, until [`Self::resume_if_member`] has run.
     ///
     /// A quorum of old members may return after `--force-new-cluster` on another manager. If they
     /// elected a leader before the check, there would be two clusters.
     pub fn suspend(&self) {
-        self.is_suspended.store(true, Ordering::Relaxed);
+        self.is_suspended.send_replace(true);
     }
 
     pub(crate) fn is_suspended(&self) -> bool {
-        self.is_suspended.load(Ordering::Relaxed)
+        *self.is_suspended.borrow()
     }
 
     /// Accepts Raft messages again, unless a leader reports this member as removed within half a
-    /// second. Returns whether it is a member.
+    /// second. Returns whether it is a member. Waits while this manager is the copy of a running
+    /// one.
     pub async fn resume_if_member(&self) -> bool {
         // The membership is loaded once openraft responds. The daemon handles a stopped Raft.
         let _ = self.raft.is_initialized().await;
 
-        let is_removed = self.is_removed(STARTUP_CHECK_TIMEOUT).await;
-        self.is_suspended.store(is_removed, Ordering::Relaxed);
+        let (is_removed, ()) =
+            tokio::join!(self.is_removed(STARTUP_CHECK_TIMEOUT), self.wait_while_copy());
+        self.is_suspended.send_replace(is_removed);
         !is_removed
     }
 

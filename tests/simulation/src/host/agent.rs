@@ -49,6 +49,7 @@ pub(crate) struct PersistedState {
     pub(crate) managers: Vec<RemoteManager>,
     pub(crate) fallback_addrs: Vec<String>,
     pub(crate) orders: Generation,
+    pub(crate) copy_refusal: Option<String>,
     /// A clone shares this channel, so a copy of a host needs a new one.
     pub(crate) history_tx: watch::Sender<HistoryMarks>,
 }
@@ -112,7 +113,10 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
     let (managers, managers_rx) = watch::channel(persisted.managers);
     let (_description, description_rx) = watch::channel(Some(description));
     let orders = Arc::new(watch::Sender::new(None));
-    let state = Arc::new(watch::Sender::new(SessionState::default()));
+    let state = Arc::new(watch::Sender::new(SessionState {
+        copy_refusal: persisted.copy_refusal,
+        ..SessionState::default()
+    }));
     let running = RunningAgent {
         orders: orders.subscribe(),
         session: state.subscribe(),
@@ -144,6 +148,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         state,
         stop: CancellationToken::new(),
     };
+    tokio::spawn(persist_copy_refusal(running.session.clone(), Arc::clone(&setup.persisted)));
     if setup.stops_on_session_loss {
         tokio::spawn(stop_container_on_session_loss(running.session, setup.engine));
     }
@@ -173,6 +178,16 @@ async fn persist_managers(
                 changed
             });
         }
+    }
+}
+
+async fn persist_copy_refusal(
+    mut session: watch::Receiver<SessionState>,
+    persisted: Arc<Mutex<PersistedState>>,
+) {
+    while session.changed().await.is_ok() {
+        let refusal = session.borrow_and_update().copy_refusal.clone();
+        persisted.lock().expect("the lock is not poisoned").copy_refusal = refusal;
     }
 }
 

@@ -4,6 +4,7 @@ mod alerts;
 mod backups;
 mod data;
 mod deployment;
+mod identity;
 pub(crate) mod nodes;
 mod registries;
 mod rehearsal;
@@ -26,6 +27,7 @@ use swarm_types::Finding;
 /// they often cause the other problems.
 const RULES: &[(&str, Rule)] = &[
     ("node", Rule::Cluster(nodes::check_nodes)),
+    ("identity", Rule::Node(identity::check_copies)),
     ("rehearsal", Rule::Cluster(rehearsal::check_rehearsal)),
     ("users", Rule::Cluster(users::check_credentials)),
     ("registry", Rule::Cluster(registries::check_logins)),

@@ -1,4 +1,4 @@
-//! Tests the checks `node`, `device` and `rehearsal`, and the findings of the nodes.
+//! Tests the checks `node`, `identity`, `device` and `rehearsal`, and the findings of the nodes.
 
 use crate::world::{START, World};
 use swarm_health::merge_nodes;
@@ -6,6 +6,7 @@ use swarm_state::{Cluster, Object, Rehearsal};
 use swarm_types::{
     Availability, ClusterId, Finding, GenericResource, NodeDevice, NodeState, TaskState,
     access::UserRole,
+    hosts::{HostAddress, OtherHost},
 };
 
 fn new_cluster() -> Cluster {
@@ -22,6 +23,19 @@ fn a_node_that_is_down_is_an_error_unless_it_is_drained() {
     world.edit_node("n1", |node| node.status.state = NodeState::Down);
     world.edit_node("n2", |node| node.status.state = NodeState::Down);
     assert_eq!(world.report(0), "Error node: n2 is down\nWarning node: n1 is down");
+}
+
+#[test]
+fn a_copy_of_a_host_is_an_error_that_names_its_address() {
+    let mut world = World::new();
+    let mut node = world.node("n1");
+
+    let address = HostAddress { source: "192.0.2.1".into(), data_path: "10.0.0.9".parse().ok() };
+    node.hosts.copies.push(OtherHost { address, since: START });
+    world.put(Object::Node(node.into()));
+
+    assert_eq!(world.report(0), "Error identity: n1 shares its identity with a second host");
+    world.assert_cause(0, "its copy at 10.0.0.9 (via 192.0.2.1)");
 }
 
 #[test]

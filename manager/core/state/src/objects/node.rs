@@ -1,7 +1,10 @@
 //! Defines a stored node.
 
 use serde::{Deserialize, Serialize};
-use swarm_types::{Node as ApiNode, NodeId, Role, ServiceId, Timestamp, Version};
+use swarm_types::{
+    Node as ApiNode, NodeId, Role, ServiceId, Timestamp, Version,
+    hosts::{HostAddress, NodeHosts},
+};
 
 /// A stored node. `api.manager_status` is never stored, because leadership and reachability are
 /// determined per request.
@@ -56,6 +59,8 @@ pub struct Node {
     /// Set from a refused session until the next accepted one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch_claim: Option<swarm_types::EpochClaim>,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub hosts: NodeHosts,
     /// The replicas that the node had when its drain began. A crash loop soon removes their old
     /// tasks from the history.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -66,5 +71,11 @@ impl Node {
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.api.id
+    }
+
+    /// The address of the host that registered last.
+    #[must_use]
+    pub fn host_address(&self) -> HostAddress {
+        HostAddress { source: self.api.status.addr.clone(), data_path: self.data_path_addr }
     }
 }

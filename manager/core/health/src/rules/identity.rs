@@ -1,0 +1,29 @@
+//! Names the hosts that the leader refuses, because they are copies of a node's host.
+
+use crate::{Observations, Problem, Reference, node_name};
+use swarm_state::Node;
+use swarm_types::{Severity, hosts::COPY_ADVICE};
+
+pub(super) fn check_copies(inputs: &Observations<'_>, node: &Node) -> Vec<Problem> {
+    let copies = &node.hosts.copies;
+    let Some(first) = copies.first() else { return Vec::new() };
+
+    // The addresses of hosts are as private as the findings of the doctor.
+    let cause = if inputs.view.principal.is_cluster_admin() {
+        let addresses: Vec<_> = copies.iter().map(|copy| copy.address.to_string()).collect();
+        format!(
+            "the node belongs to the host at {}, so the managers refuse its copy at {}",
+            node.host_address(),
+            addresses.join(" and at ")
+        )
+    } else {
+        "the managers refuse a copy of the node's host".to_owned()
+    };
+
+    let title = format!("{} shares its identity with a second host", node_name(node));
+    vec![Problem {
+        severity: Severity::Error,
+        node: Some(node.id()),
+        ..Problem::warning(Reference::node(node), first.since, title, &cause, COPY_ADVICE)
+    }]
+}
