@@ -20,14 +20,18 @@ use futures_util::StreamExt as _;
 use http::Method;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 use swarm_protocol::{
     FrameDecoder, FrameError, LogCommand, LogMessage, LogSubscription, TaskLog, encode, headers,
-    logs::{KeptLog, KeptLogSelector, cost},
+    logs::{Entry, KeptLog, KeptLogSelector, cost},
     paths,
 };
 use swarm_rpc::{ConnectOptions, RpcError};
-use swarm_types::{SubscriptionId, TaskId};
+use swarm_types::{SubscriptionId, TaskId, Timestamp};
 use tokio::{
     sync::{Semaphore, mpsc},
     task::{Id as LoopId, JoinError, JoinSet},
@@ -43,13 +47,13 @@ const SEND_QUEUE: usize = 4;
 pub(crate) struct LogReader {
     dialer: ManagerDialer,
     sources: LogSources,
-    worker: WorkerHandle,
 }
 
 #[derive(Clone)]
 struct LogSources {
     executor: Arc<dyn Executor>,
     archive: LogArchive,
+    worker: WorkerHandle,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -76,8 +80,8 @@ impl LogReader {
             sources: LogSources {
                 executor: Arc::clone(&host.executor),
                 archive: host.log_archive.clone(),
+                worker,
             },
-            worker,
         }
     }
 
@@ -158,7 +162,7 @@ impl LogReader {
                 Some(LogCommand::Credit(bytes)) => sender.credit.add_permits(bytes as usize),
                 Some(LogCommand::Read(requested)) => {
                     let tasks = requested.iter().map(|log| log.task).collect();
-                    let mut containers = self.worker.containers(tasks).await;
+                    let mut containers = self.sources.worker.containers(tasks).await;
 
                     let mut removed = Vec::new();
                     for log in requested {
@@ -239,7 +243,7 @@ async fn send_log(
     sender: LogSender,
 ) -> Result<(), ExecutorError> {
     let _permit = if log.options.follow { None } else { sender.concurrency.acquire().await.ok() };
-    let error = match send_chunks(&sources, &log, container, &sender).await {
+    let error = match send_runs(&sources, log.clone(), container, &sender).await {
         Ok(()) => String::new(),
         Err(error) if error.is_temporary() => return Err(error),
         Err(error) => chain(&error),
@@ -249,12 +253,45 @@ async fn send_log(
     Ok(())
 }
 
+/// The engine ends a followed log at each exit. It continues here after a restart in place.
+async fn send_runs(
+    sources: &LogSources,
+    mut log: TaskLog,
+    container: Option<ContainerId>,
+    sender: &LogSender,
+) -> Result<(), ExecutorError> {
+    let is_endless = log.options.follow && log.options.until.is_zero() && container.is_some();
+    let runs_rx = if is_endless { sources.worker.watch_runs(log.task).await } else { None };
+    let Some(mut runs_rx) = runs_rx else {
+        return send_chunks(sources, &log, container, sender).await.map(drop);
+    };
+
+    loop {
+        let restarts = runs_rx.borrow().restarts;
+        let opened_at = Timestamp::from_system(SystemTime::now());
+        let last_entry_at = send_chunks(sources, &log, container.clone(), sender).await?;
+
+        let has_restarted = runs_rx
+            .wait_for(|runs| runs.restarts != restarts || runs.has_task_ended)
+            .await
+            .is_ok_and(|runs| runs.restarts != restarts);
+        if !has_restarted {
+            return Ok(());
+        }
+
+        let next_entry_at = last_entry_at.map_or(opened_at, |at| at.after(Duration::from_nanos(1)));
+        log.options.since = log.options.since.max(next_entry_at);
+        log.options.tail = None;
+    }
+}
+
+/// Returns the time of the last entry.
 async fn send_chunks(
     sources: &LogSources,
     log: &TaskLog,
     container: Option<ContainerId>,
     sender: &LogSender,
-) -> Result<(), ExecutorError> {
+) -> Result<Option<Timestamp>, ExecutorError> {
     // A container with a kept log is being removed.
     let mut chunks = match container {
         Some(container) if !sources.archive.contains(log.task).await => {
@@ -263,12 +300,26 @@ async fn send_chunks(
         _ => sources.archive.read(log.task, &log.options).await?,
     };
 
+    let mut last_entry_at = None;
     while let Some(chunk) = chunks.next().await {
-        if !sender.send_entries(log.task, &chunk?).await {
+        let chunk = chunk?;
+        if !sender.send_entries(log.task, &chunk).await {
             break;
         }
+        last_entry_at = last_entry_time(&chunk).or(last_entry_at);
     }
-    Ok(())
+    Ok(last_entry_at)
+}
+
+/// Each entry starts with its time and a space.
+fn last_entry_time(mut chunk: &[u8]) -> Option<Timestamp> {
+    let mut last = None;
+    while let Ok(Some(entry)) = Entry::take(&mut chunk) {
+        last = Some(entry);
+    }
+
+    let time = last?.text.split(|byte| *byte == b' ').next()?;
+    Timestamp::parse(std::str::from_utf8(time).ok()?).ok()
 }
 
 /// Returns `None` when the manager has ended the subscription.

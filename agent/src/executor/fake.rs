@@ -8,7 +8,7 @@ mod volumes;
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor,
     ExecutorError, ExecutorFuture, ExitStatus, Health, ListedContainer, LocalData, Phase,
-    ProtectedVolumes, RunningStatus, TaskFile, container_config::DEFAULT_STOP_GRACE,
+    ProtectedVolumes, RunningStatus, StopOrigin, TaskFile, container_config::DEFAULT_STOP_GRACE,
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::{
@@ -21,6 +21,7 @@ use tokio::sync::{broadcast, watch};
 use tokio_stream::wrappers::BroadcastStream;
 
 const SIGTERM_EXIT_CODE: i64 = 143;
+const POWER_LOSS_EXIT_CODE: i64 = 255;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Operation<'a> {
@@ -83,6 +84,8 @@ pub struct FakeState<H> {
     /// The files and the signal of the last reload of each task.
     pub reloads: BTreeMap<TaskId, (Vec<TaskFile>, Option<String>)>,
     volumes: volumes::FakeVolumes,
+    /// The first process of each container has the pid 1.
+    last_restart_pid: i64,
     is_down: bool,
     events_tx: Option<broadcast::Sender<ContainerEvent>>,
 }
@@ -128,6 +131,25 @@ impl<H: Hooks> FakeEngine<H> {
             Some(Phase::Exited(ExitStatus { exit_code, error, ..ExitStatus::default() })),
             ContainerEventKind::Died { exit_code },
         );
+    }
+
+    /// Ends all processes, as a power cut does. Like dockerd, the engine then cannot tell an
+    /// earlier exit from this one.
+    pub fn reboot(&self) {
+        let mut state = self.state();
+        for (task, phase) in state.containers.clone() {
+            let mut exit = match phase {
+                Phase::Created => continue,
+                Phase::Exited(exit) => exit,
+                Phase::Running(_) => {
+                    ExitStatus { exit_code: POWER_LOSS_EXIT_CODE, ..ExitStatus::default() }
+                }
+            };
+            exit.stopped_by = Some(StopOrigin::Engine);
+
+            state.emit(task, ContainerEventKind::Died { exit_code: exit.exit_code });
+            state.containers.insert(task, Phase::Exited(exit));
+        }
     }
 
     /// Makes the engine unreachable, which closes its event streams, or reachable again.
@@ -287,14 +309,17 @@ impl<H: Hooks> Executor for FakeEngine<H> {
                 return Err(ExecutorError::Rejected("bind source path does not exist".into()));
             }
 
+            let pid = match state.containers.get(&task).ok_or_else(|| no_such_container(id))? {
+                Phase::Running(_) => return Ok(()),
+                Phase::Created => 1,
+                Phase::Exited(_) => state.last_restart_pid.max(1) + 1,
+            };
+            state.last_restart_pid = state.last_restart_pid.max(pid);
+
             let health = state.initial_health;
-            if let phase @ Phase::Created =
-                state.containers.get_mut(&task).ok_or_else(|| no_such_container(id))?
-            {
-                *phase =
-                    Phase::Running(RunningStatus { health, pid: 1, ..RunningStatus::default() });
-                state.finish(Operation::Start, task, ContainerEventKind::Started);
-            }
+            let running = RunningStatus { health, pid, ..RunningStatus::default() };
+            state.containers.insert(task, Phase::Running(running));
+            state.finish(Operation::Start, task, ContainerEventKind::Started);
             Ok(())
         })
     }

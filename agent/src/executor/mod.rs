@@ -49,7 +49,7 @@ use futures_util::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, time::Duration};
 use swarm_protocol::{LogOptions, StartPriority, logs::KeptLog, proxy::RoutedTask};
-use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId};
+use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId, Timestamp};
 
 pub trait Executor: Send + Sync + 'static {
     /// Leaves `tls_info` empty.
@@ -101,8 +101,13 @@ pub trait Executor: Send + Sync + 'static {
     /// Creates the container, or adopts the one that has the task's label.
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container>;
 
-    /// Succeeds if the container already runs. A task of a restricted stack starts only when it is
-    /// isolated.
+    /// Serves the task's service account, for an exited container of a previous agent process.
+    fn ensure_task_socket(&self, _config: &ContainerConfig) -> Result<(), ExecutorError> {
+        Ok(())
+    }
+
+    /// Starts a new or an exited container, and succeeds if it already runs. A task of a restricted
+    /// stack starts only when it is isolated.
     fn start<'a>(
         &'a self,
         task: TaskId,
@@ -201,12 +206,20 @@ pub(crate) async fn stop_and_remove(
     executor: &dyn Executor,
     container: &ListedContainer,
 ) -> Result<(), ExecutorError> {
+    stop_listed(executor, container).await?;
+    executor.remove(&container.id).await
+}
+
+/// Takes the grace period from the container.
+pub(crate) async fn stop_listed(
+    executor: &dyn Executor,
+    container: &ListedContainer,
+) -> Result<(), ExecutorError> {
     if container.running {
         let grace = executor.observe_stop_grace(&container.id).await?;
         executor.stop(&container.id, grace).await?;
     }
-
-    executor.remove(&container.id).await
+    Ok(())
 }
 
 /// Handles all containers concurrently, and returns the first failure.
@@ -254,6 +267,13 @@ pub struct Container {
     pub phase: Phase,
 }
 
+impl Container {
+    #[must_use]
+    pub fn exit(&self) -> Option<&ExitStatus> {
+        if let Phase::Exited(exit) = &self.phase { Some(exit) } else { None }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Phase {
     /// The container has never run.
@@ -279,6 +299,8 @@ pub struct ExitStatus {
     /// The engine's error message; usually empty.
     pub error: String,
     pub oom_killed: bool,
+    /// Tells one exit of the container from the next. Zero if the engine does not report it.
+    pub finished_at: Timestamp,
     /// `None` if the engine shows no sign that the program was asked to end.
     pub stopped_by: Option<StopOrigin>,
 }
@@ -287,8 +309,7 @@ pub struct ExitStatus {
 pub enum StopOrigin {
     /// The container did not outlive its engine or its host.
     Engine,
-    /// A client of the engine sent a signal, as `docker stop` does. The executor checks this only
-    /// for the exit code 0.
+    /// A client of the engine sent a signal, as `docker stop` does.
     Client,
 }
 

@@ -134,6 +134,12 @@ impl swarm_volumes::Engine for VolumeHost {
             .ok_or_else(missing)
     }
 
+    fn find_exit_time(&self, id: &str) -> Result<Option<String>, VolumeError> {
+        let container =
+            wait_for(self.engine.inspect_container(id).json().optional())?.unwrap_or_default();
+        Ok(container["State"]["FinishedAt"].as_str().map(str::to_owned))
+    }
+
     fn run_in_task(&self, task: &str, command: &str) -> Result<Box<dyn Read + '_>, VolumeError> {
         let label = format!("{LABEL_TASK_ID}={task}");
         let containers = self.list_containers(ContainerListing::Running, &[("label", &label)])?;

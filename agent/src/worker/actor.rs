@@ -5,6 +5,7 @@
 //! create or a start, so the reconciler knows which containers exist.
 
 mod reload;
+mod restart;
 
 use super::{
     copies::NodeCopies,
@@ -21,11 +22,13 @@ use crate::{
     },
     network::NetworkConfig,
 };
+use restart::RestartTimers;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{
     Backoff, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp,
     limits::truncate_status_text,
+    restart::{RestartPermit, RestartRules},
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -49,6 +52,9 @@ pub(super) struct Directive {
     pub(super) reported_exit_code: Option<i64>,
     /// False while a container that must stop first may still run.
     pub(super) may_start: bool,
+    pub(super) restart: Option<RestartPermit>,
+    /// The task has ended, and its successor waits on this node for the restart delay.
+    pub(super) is_tolerated: bool,
     /// Makes the actor exit after its current action.
     pub(super) halt: bool,
     /// Replaces the task's first template. A reload changes the versions of its secrets and configs
@@ -108,6 +114,7 @@ struct LoopState {
     first_stop_at: Option<Instant>,
     /// The template whose reload this actor has finished.
     reloaded: Option<SpecId>,
+    restart: RestartTimers,
 }
 
 #[derive(PartialEq)]
@@ -135,6 +142,7 @@ impl Actor {
             has_restart_files: None,
             first_stop_at: None,
             reloaded: None,
+            restart: RestartTimers::default(),
         };
 
         loop {
@@ -162,6 +170,14 @@ impl Actor {
                 self.record.primary_pid = directive.role.primary().and_then(|primary| primary.pid);
             }
 
+            progress.restart.observe(&self.observed);
+            let mut restart = None;
+            if let (Some(permit), Some((_, spec))) = (&directive.restart, &self.template) {
+                let rules = RestartRules::of(&spec.template);
+                self.record.update_attempts(permit, &rules, now());
+                restart = Some(progress.restart.input(permit, rules));
+            }
+
             let has_assignment = self.context.payloads.borrow().complete;
             let input = StepInput {
                 goal: directive.goal,
@@ -172,6 +188,8 @@ impl Actor {
                 start_blocked: !directive.may_start,
                 has_assignment,
                 is_job: self.template.as_ref().is_some_and(|(task, _)| task.is_job),
+                is_tolerated: directive.is_tolerated,
+                restart,
             };
 
             match directive.role.step(&self.record, &input) {
@@ -196,6 +214,8 @@ impl Actor {
                     self.record.mark_unhealthy(self.observed.container());
                     self.report_record().await;
                 }
+                // Few tasks restart, so the future does not enlarge every actor.
+                Action::Restart(step) => Box::pin(self.advance_restart(step, &mut progress)).await,
                 effect => self.perform(effect, &mut progress).await,
             }
         }
@@ -220,10 +240,15 @@ impl Actor {
             _ => self.inspect().await,
         };
 
+        // Every retry starts with an inspection, so a successful one must not reset the back-off.
+        if is_inspection && result.is_ok() {
+            return;
+        }
+        self.handle_result(result, progress).await;
+    }
+
+    async fn handle_result(&mut self, result: Result<(), StepError>, progress: &mut LoopState) {
         match result {
-            // Every retry starts with an inspection, so a successful one must not reset the
-            // back-off.
-            Ok(()) if is_inspection => {}
             Ok(()) => progress.backoff.reset(),
             Err(StepError::Final { message, text }) => {
                 self.observed = Observation::Stale;
@@ -362,8 +387,12 @@ impl Actor {
 
         let priority =
             self.template.as_ref().map(|(task, _)| task.start_priority).unwrap_or_default();
+        let primary_pid = self.directives.borrow().role.primary().and_then(|primary| primary.pid);
         let started = self.context.executor.start(self.id, &id, priority).await;
         self.observed = Observation::Stale;
+        if started.is_ok() && primary_pid.is_some() {
+            self.record.primary_pid = primary_pid;
+        }
 
         started.map_err(|error| match error {
             ExecutorError::Rejected(text) => StepError::Final {
@@ -393,8 +422,13 @@ impl Actor {
         let grace = self.record.grace;
         let primary_stays =
             self.directives.borrow().role.primary().is_some_and(|primary| !primary.has_ended);
+        let is_cut_off = self.directives.borrow().role.has_lost_namespace(&self.record);
 
         let stop = async {
+            if is_cut_off {
+                return executor.stop(&id, grace).await;
+            }
+
             // An unhealthy task gets new requests until it has ended.
             if !self.record.unhealthy {
                 wait_for_requests(
@@ -458,6 +492,10 @@ impl Actor {
                     _ => None,
                 };
 
+                // Another client or a previous agent process has started the container.
+                if running.is_some() && self.record.counted_exit.is_some() {
+                    self.record.mark_restarted();
+                }
                 self.record.set_container(observed.as_ref());
                 self.running_tx.send_replace(running);
                 self.observed = observed.map_or(Observation::Missing, Observation::Present);

@@ -2,8 +2,9 @@
 //!
 //! The `reconciler` owns the assignment and the task records. One `actor` per task performs the
 //! actions that the pure function `step` returns. The `watcher` follows the engine. Invariants:
-//! - The worker starts a container once and never again. A restarted agent adopts running
-//!   containers, even after a crash.
+//! - A task has one container. Only `worker/restart.rs` starts it again, and never after the task
+//!   has ended. A restarted agent adopts running containers, even after a crash.
+//! - The container of an ended task is stopped (`must_stay_stopped` in `worker/step.rs`).
 //! - Observed states only go forward, even if the agent lost its records.
 //! - The container of an unknown task is removed only after this process has received a full
 //!   assignment.
@@ -22,8 +23,6 @@
 //!   so updates, drains and moves wait for all of them.
 //! - A reload marks its signal as due before it writes the files (`worker/actor/reload.rs`), so a
 //!   crash loses no signal.
-//!
-//! The worker never restarts a task. The managers replace it.
 
 mod actor;
 mod copies;
@@ -32,6 +31,7 @@ mod reconciler;
 mod record;
 mod record_store;
 mod request_drain;
+mod restart;
 mod sidecars;
 mod start_gate;
 mod step;
@@ -42,7 +42,7 @@ mod watcher;
 pub use crate::executor::NodeContext;
 pub use record_store::RecordStoreError;
 
-pub(crate) use task_entry::RunningTask;
+pub(crate) use task_entry::{ContainerRuns, RunningTask};
 
 use crate::executor::{ContainerId, Executor, ExecutorError};
 use crate::network::{MemberConfig, NetworkConfig};
@@ -160,6 +160,11 @@ impl WorkerHandle {
     /// Omits the tasks that have no container.
     pub async fn containers(&self, tasks: Vec<TaskId>) -> BTreeMap<TaskId, ContainerId> {
         self.call(|reply_tx| Request::Containers(tasks, reply_tx)).await.unwrap_or_default()
+    }
+
+    /// Returns `None` for an unknown task. The channel closes when the task is removed.
+    pub(crate) async fn watch_runs(&self, task: TaskId) -> Option<watch::Receiver<ContainerRuns>> {
+        self.call(|reply_tx| Request::WatchRuns(task, reply_tx)).await.flatten()
     }
 
     /// Empty after a shutdown.

@@ -7,14 +7,14 @@ use super::{
     former_nodes::remove_former_containers,
     record::TaskRecord,
     record_store::RecordStore,
-    step::{Observation, TaskGoal, must_stay_stopped},
-    task_entry::{Reporting, TaskEntry},
+    step::{Observation, TaskGoal},
+    task_entry::{ContainerRuns, Reporting, TaskEntry},
     watcher::{EngineUpdate, watch_engine},
 };
 use crate::error_chain::chain;
 use crate::executor::{
     ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext,
-    stop_and_remove,
+    stop_and_remove, stop_listed,
 };
 use crate::network::{MemberConfig, NetworkConfig};
 use futures_util::future::OptionFuture;
@@ -53,6 +53,7 @@ pub(super) enum Request {
     ReportAllAgain(oneshot::Sender<()>),
     SetNode(Box<NodeContext>, oneshot::Sender<()>),
     Containers(Vec<TaskId>, oneshot::Sender<BTreeMap<TaskId, ContainerId>>),
+    WatchRuns(TaskId, oneshot::Sender<Option<watch::Receiver<ContainerRuns>>>),
     RunningTasks(oneshot::Sender<Vec<RunningTask>>),
     StandDown(oneshot::Sender<()>),
     Clear(oneshot::Sender<Result<(), WorkerError>>),
@@ -80,7 +81,8 @@ pub(super) struct Reconciler {
     listed_as_running: Option<BTreeSet<TaskId>>,
     /// Whether the containers of this agent's former nodes have stopped.
     former_stopped_rx: watch::Receiver<bool>,
-    /// Each removal returns its orphan, and whether it succeeded.
+    /// Each removal of an orphan or stop of a duplicate returns its container, and whether it
+    /// succeeded.
     removals: JoinSet<(ListedContainer, bool)>,
     removing: BTreeSet<ContainerId>,
     /// Also holds the monitor of the copies.
@@ -289,6 +291,9 @@ impl Reconciler {
                     |task: TaskId| Some((task, self.tasks.get(&task)?.record.container.clone()?));
                 let _ = reply_tx.send(tasks.into_iter().filter_map(container).collect());
             }
+            Request::WatchRuns(task, reply_tx) => {
+                let _ = reply_tx.send(self.tasks.get(&task).map(|entry| entry.runs_tx.subscribe()));
+            }
             Request::RunningTasks(reply_tx) => {
                 let running = self.tasks.values().filter_map(TaskEntry::running_task).collect();
                 let _ = reply_tx.send(running);
@@ -306,7 +311,7 @@ impl Reconciler {
         self.publish_open_jobs();
     }
 
-    /// A job is open until a manager has its result. No assignment follows its completion.
+    /// A job is open until a manager has its result.
     fn publish_open_jobs(&self) {
         let is_open = |entry: &TaskEntry| {
             !entry.record.status.state.is_terminal() || entry.reporting != Reporting::Acknowledged
@@ -390,6 +395,7 @@ impl Reconciler {
                 entry.directives.send_modify(|directive| {
                     directive.spec = self.view.specs.get(&task.spec).cloned();
                     directive.volumes = Some((task.awaits_volumes, task.existing_volumes.clone()));
+                    directive.restart.clone_from(&task.restart);
                 });
             }
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
@@ -487,15 +493,19 @@ impl Reconciler {
                 };
 
                 entry.record = *record;
+                entry.runs_tx.send_replace(ContainerRuns::of(&entry.record));
                 entry.watch_process(&*self.context.executor, &mut self.process_exits);
                 let is_interim = entry.has_interim_status();
                 entry.reporting = if is_interim { Reporting::Delayed } else { Reporting::Due };
                 let has_ended = entry.record.status.state.is_terminal();
+                let has_exited = entry.record.status.has_exited();
 
                 let saved = self.records.save_record(id, &entry.record);
                 self.schedule_flush(saved);
                 if has_ended {
                     self.publish_claims();
+                }
+                if has_ended || has_exited {
                     self.update_start_permissions();
                 }
 
@@ -555,20 +565,28 @@ impl Reconciler {
                 };
 
                 // The managers may give up the task and reassign its devices or its data before the
-                // next list.
+                // next list. An ended task may have a successor here.
+                let state = entry.record.status.state;
                 let has_data =
                     entry.record.written_data.as_ref().is_none_or(|names| !names.is_empty());
                 if matches!(kind, ContainerEventKind::Started)
-                    && (has_data || !entry.record.devices.is_empty())
+                    && (has_data || !entry.record.devices.is_empty() || state.is_terminal())
                     && let Some(running) = &mut self.listed_as_running
                 {
                     running.insert(task);
                 }
 
-                let state = entry.record.status.state;
                 match kind {
                     ContainerEventKind::Died { exit_code } => entry.wake(Some(exit_code)),
                     ContainerEventKind::Health | ContainerEventKind::Removed => entry.wake(None),
+                    ContainerEventKind::Started if state.is_terminal() => {
+                        self.update_start_permissions();
+                        entry.wake(None);
+                    }
+                    // Another client may have started it while the actor waits.
+                    ContainerEventKind::Started if entry.record.status.has_exited() => {
+                        entry.wake(None)
+                    }
                     // The actor started the container and inspects it anyway.
                     ContainerEventKind::Started
                         if matches!(state, TaskState::Starting | TaskState::Running) => {}
@@ -597,10 +615,18 @@ impl Reconciler {
                 continue;
             };
 
+            let is_duplicate =
+                entry.record.container.as_ref().is_some_and(|id| *id != container.id);
+            if is_duplicate && container.running && entry.must_stay_stopped() {
+                self.stop_duplicate(container);
+                continue;
+            }
+
             let matches_record = match entry.record.status.state {
+                TaskState::Running if entry.record.is_between_runs() => false,
                 TaskState::Running => container.running && !container.unhealthy,
                 TaskState::Starting => false, // A health event may have been lost.
-                state if must_stay_stopped(state) => !container.running,
+                state if state.is_terminal() => !container.running,
                 _ => true,
             };
             if !matches_record {
@@ -675,6 +701,33 @@ impl Reconciler {
                 );
             }
             (container, removed.is_ok())
+        });
+    }
+
+    /// A tool that recreates a container copies the label of its task. The actor knows only the
+    /// original.
+    fn stop_duplicate(&mut self, container: &ListedContainer) {
+        if !self.removing.insert(container.id.clone()) {
+            return;
+        }
+
+        tracing::warn!(
+            task = %container.task,
+            container = ?container.id,
+            "stopping a second container of a task that has ended"
+        );
+        let executor = Arc::clone(&self.context.executor);
+        let container = container.clone();
+        self.removals.spawn(async move {
+            let stopped = stop_listed(&*executor, &container).await;
+            if let Err(error) = &stopped {
+                tracing::warn!(
+                    container = ?container.id,
+                    error = %chain(error),
+                    "could not stop a container"
+                );
+            }
+            (container, stopped.is_ok())
         });
     }
 

@@ -1,13 +1,17 @@
 //! The persistent record of one task: its status, and the data needed to stop its container without
 //! the template.
 
-use crate::executor::{Container, ContainerId, Health, Phase, StopOrigin, container_config};
+use crate::executor::{
+    Container, ContainerId, ExitStatus, Health, Phase, StopOrigin, container_config,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{AssignedTask, SharedSpec};
 use swarm_types::{
     ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskState, TaskStatus,
-    Timestamp, host_access::held_devices,
+    Timestamp,
+    host_access::held_devices,
+    restart::{RestartPermit, RestartRules, RunEnd, TaskRestarts},
 };
 
 pub(crate) type HostPort = (PortProtocol, u32);
@@ -47,6 +51,12 @@ pub(crate) struct TaskRecord {
     /// 0.1.0 whose template is gone.
     #[serde(default)]
     pub(crate) written_data: Option<BTreeSet<String>>,
+    /// The time of the exit whose restart is counted, until the container has started.
+    #[serde(default)]
+    pub(crate) counted_exit: Option<Timestamp>,
+    /// The attempts of this task that will expire.
+    #[serde(default)]
+    pub(crate) attempt_times: Vec<Timestamp>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -60,6 +70,11 @@ pub(crate) struct Transition {
 impl Transition {
     pub(crate) fn to(state: TaskState, message: &'static str) -> Self {
         Self { state, message: Some(message), err: String::new() }
+    }
+
+    /// The container serves. This also completes a restart.
+    pub(crate) fn started() -> Self {
+        Self::to(TaskState::Running, "started")
     }
 }
 
@@ -75,6 +90,8 @@ impl TaskRecord {
             primary: task.primary,
             primary_pid: None,
             written_data: None,
+            counted_exit: None,
+            attempt_times: Vec::new(),
             name: container_config::container_name(task, shared, node_id),
             grace: spec.map(container_config::stop_grace).unwrap_or_default(),
             devices: held_devices(&task.generic_resources).cloned().collect(),
@@ -85,6 +102,11 @@ impl TaskRecord {
     /// Whether the status comes from this agent's own observation.
     pub(crate) fn is_reportable(&self) -> bool {
         !self.status.timestamp.is_zero()
+    }
+
+    /// Whether this agent ended the task after an exit that the managers had not asked for.
+    pub(crate) fn has_ended_by_exit(&self) -> bool {
+        self.is_reportable() && matches!(self.status.state, TaskState::Complete | TaskState::Failed)
     }
 
     /// Returns the host ports that the container has or will have, including those that the engine
@@ -99,7 +121,8 @@ impl TaskRecord {
     pub(crate) fn catch_up(&mut self, recorded: TaskState) -> bool {
         let behind = recorded > self.status.state;
         if behind {
-            self.status = TaskStatus { state: recorded, ..TaskStatus::default() };
+            let restarts = self.status.restarts.take();
+            self.status = TaskStatus { state: recorded, restarts, ..TaskStatus::default() };
         }
         behind
     }
@@ -125,6 +148,7 @@ impl TaskRecord {
         now: Timestamp,
     ) {
         debug_assert!(transition.state >= self.status.state, "states only go forward");
+        let ends_restart = transition.state.is_terminal() || transition == Transition::started();
 
         self.status.timestamp = now;
         self.status.state = transition.state;
@@ -133,13 +157,12 @@ impl TaskRecord {
         }
         self.status.err = transition.err;
 
-        if transition.state == TaskState::Failed {
-            self.status.cause = self.failure_cause(observed).into_field();
-        } else if let (TaskState::Complete, Some(Container { phase: Phase::Exited(exit), .. })) =
-            (transition.state, observed)
-        {
-            let client_stopped = exit.stopped_by == Some(StopOrigin::Client);
-            self.status.cause = TaskCause { client_stopped, ..TaskCause::default() }.into_field();
+        if matches!(transition.state, TaskState::Failed | TaskState::Complete) {
+            let exit = observed.and_then(Container::exit);
+            self.status.cause = self.cause_of(transition.state, exit).into_field();
+        }
+        if ends_restart && let Some(restarts) = &mut self.status.restarts {
+            restarts.in_progress = false;
         }
         self.status.truncate_texts();
 
@@ -149,10 +172,17 @@ impl TaskRecord {
         }
     }
 
-    fn failure_cause(&self, observed: Option<&Container>) -> TaskCause {
+    /// `end` is `Complete` or `Failed`.
+    pub(crate) fn cause_of(&self, end: TaskState, exit: Option<&ExitStatus>) -> TaskCause {
+        if end == TaskState::Complete {
+            let client_stopped =
+                exit.is_some_and(|exit| exit.stopped_by == Some(StopOrigin::Client));
+            return TaskCause { client_stopped, ..TaskCause::default() };
+        }
+
         let mut cause =
             TaskCause { health_output: self.health_output.clone(), ..TaskCause::default() };
-        if let Some(Container { phase: Phase::Exited(exit), .. }) = observed {
+        if let Some(exit) = exit {
             cause.oom_killed = exit.oom_killed;
             cause.engine_stopped =
                 exit.stopped_by == Some(StopOrigin::Engine) && !self.unhealthy && !exit.oom_killed;
@@ -178,6 +208,97 @@ impl TaskRecord {
         }
 
         self.status.container_status = Some(status);
+    }
+}
+
+/// Restarts in place.
+impl TaskRecord {
+    /// Whether the container has exited and does not serve again yet.
+    pub(crate) fn is_between_runs(&self) -> bool {
+        self.status.has_exited() || self.status.is_restarting()
+    }
+
+    /// Adopts the managers' counts if they are ahead, and lets old attempts expire.
+    pub(crate) fn update_attempts(
+        &mut self,
+        permit: &RestartPermit,
+        rules: &RestartRules,
+        now: Timestamp,
+    ) {
+        if let Some(recorded) = permit.recorded.as_deref()
+            && recorded.count > self.status.restart_count()
+        {
+            let in_progress = self.status.is_restarting();
+            self.status.restarts = Some(Box::new(TaskRestarts { in_progress, ..recorded.clone() }));
+            self.attempt_times = rules.date_attempts(recorded, recorded.exited_at);
+        }
+
+        let can_expire = rules.max_attempts > 0 && !rules.window.is_zero();
+        self.attempt_times.retain(|at| can_expire && rules.is_in_window(*at, now));
+        if let Some(restarts) = &mut self.status.restarts {
+            restarts.attempts_in_window = self.attempt_times.len() as u64;
+        }
+    }
+
+    /// The status keeps the ports and the anonymous volume, because the task still holds them.
+    pub(crate) fn mark_exited(&mut self, now: Timestamp) {
+        // The timestamp identifies the report.
+        let is_repeated = now == self.status.timestamp;
+        self.status.timestamp = if is_repeated { now.after(Duration::from_nanos(1)) } else { now };
+
+        if self.status.container_status.is_none() {
+            self.update_container_status(None);
+        }
+        if let Some(container) = &mut self.status.container_status {
+            container.has_exited = true;
+        }
+    }
+
+    /// `end` is `None` for a sidecar that only follows its primary.
+    pub(crate) fn begin_restart(
+        &mut self,
+        exit: &ExitStatus,
+        end: Option<Transition>,
+        now: Timestamp,
+    ) {
+        let earlier = self.status.restarts.take().unwrap_or_default();
+        let mut restarts = TaskRestarts {
+            count: earlier.count.saturating_add(1),
+            attempts: earlier.attempts,
+            attempts_in_window: earlier.attempts_in_window,
+            in_progress: true,
+            exited_at: if exit.finished_at.is_zero() { now } else { exit.finished_at },
+            ..TaskRestarts::default()
+        };
+        if let Some(end) = end {
+            restarts.exit_code = exit.exit_code;
+            restarts.cause = self.cause_of(end.state, Some(exit));
+            restarts.err = end.err;
+            if RunEnd::of(end.state, Some(&restarts.cause)).uses_attempt() {
+                restarts.attempts = restarts.attempts.saturating_add(1);
+                self.attempt_times.push(now);
+            }
+        }
+
+        self.counted_exit = Some(exit.finished_at);
+        self.status.restarts = Some(Box::new(restarts));
+        self.status.message = "restarting".to_owned();
+        self.status.err.clear();
+        self.status.truncate_texts();
+
+        self.mark_exited(now);
+        if let Some(container) = &mut self.status.container_status {
+            container.pid = 0;
+            container.healthy = false;
+        }
+    }
+
+    /// Forgets the previous run, once the container has a new process.
+    pub(crate) fn mark_restarted(&mut self) {
+        self.counted_exit = None;
+        self.unhealthy = false;
+        self.stale_socket = false;
+        self.health_output.clear();
     }
 }
 

@@ -5,13 +5,19 @@
 //!   process and stops after it.
 //! - A primary becomes `ready`, `running` and `shutdown` only after its sidecars. Updates, drains
 //!   and load balancers therefore wait for the whole group.
+//! - A primary that restarts in place has a new namespace. Its sidecars restart too, and it serves
+//!   only after them.
 
 use super::{
     record::{TaskRecord, Transition},
+    restart::RestartInput,
     step::{Action, StepInput, TaskGoal, step},
 };
 use crate::executor::Phase;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_protocol::{AssignedTask, SharedSpec};
 use swarm_types::{TaskState, limits::truncate_status_text, status_text::WAITING_FOR_SIDECARS};
 
@@ -32,6 +38,7 @@ pub(super) struct PrimaryState {
     /// The sidecar depends on the health of the primary, whose container has not passed a check
     /// yet.
     awaits_health: bool,
+    restarts_in_place: bool,
     is_stopping: bool,
     pub(super) has_ended: bool,
 }
@@ -47,6 +54,7 @@ impl PrimaryState {
             .status
             .container_status
             .as_ref()
+            .filter(|status| !status.has_exited)
             .map(|status| status.pid)
             .filter(|pid| *pid != 0);
 
@@ -57,13 +65,14 @@ impl PrimaryState {
 
         // A starting primary waits for its sidecars only once it is healthy.
         let state = record.status.state;
-        let is_healthy = state == TaskState::Running
-            || state == TaskState::Starting && record.status.is_waiting_for_sidecars();
+        let is_healthy = state == TaskState::Running && !record.status.is_restarting()
+            || state >= TaskState::Starting && record.status.is_waiting_for_sidecars();
 
         Self {
             template: if record.container.is_some() { template.cloned() } else { None },
             pid,
             awaits_health: needs_health && !is_healthy,
+            restarts_in_place: record.status.restarts.is_some(),
             is_stopping: goal >= TaskGoal::Stopped && !has_ended,
             has_ended,
         }
@@ -71,6 +80,14 @@ impl PrimaryState {
 
     pub(super) fn removed() -> Self {
         Self { has_ended: true, ..Self::default() }
+    }
+
+    /// Each start of a container gives it a new namespace.
+    fn has_left_behind(&self, sidecar: &TaskRecord) -> bool {
+        match (sidecar.primary_pid, self.pid) {
+            (Some(joined), Some(current)) => joined != current,
+            _ => false,
+        }
     }
 }
 
@@ -81,6 +98,9 @@ pub(super) struct SidecarStates {
     /// The last error of a service that does not run.
     error: String,
     have_ended: bool,
+    /// The processes of the primary beside which the started sidecars run. `None` stands for a
+    /// sidecar between two runs.
+    joined_pids: BTreeSet<Option<i64>>,
 }
 
 impl SidecarStates {
@@ -91,8 +111,22 @@ impl SidecarStates {
             services.entry(service_name).or_default().push(&record.status);
         }
 
+        let mut joined_pids = BTreeSet::new();
+        for (record, goal) in tasks {
+            let has_started =
+                matches!(record.status.state, TaskState::Starting | TaskState::Running);
+            if has_started && *goal == TaskGoal::Running {
+                joined_pids.insert(if record.is_between_runs() {
+                    None
+                } else {
+                    record.primary_pid
+                });
+            }
+        }
+
         let have_ended = tasks.iter().all(|(record, _)| record.status.state.is_terminal());
-        let mut states = Self { reached: TaskState::Running, error: String::new(), have_ended };
+        let mut states =
+            Self { reached: TaskState::Running, error: String::new(), have_ended, joined_pids };
         for (name, statuses) in services {
             let reached = statuses
                 .iter()
@@ -116,11 +150,20 @@ impl SidecarStates {
         truncate_status_text(&mut states.error);
         states
     }
+
+    fn have_joined(&self, pid: i64) -> bool {
+        self.joined_pids.iter().all(|joined| *joined == Some(pid))
+    }
 }
 
 impl GroupRole {
     pub(super) fn primary(&self) -> Option<&PrimaryState> {
         if let Self::Sidecar(primary) = self { Some(primary) } else { None }
+    }
+
+    /// Whether the task is a sidecar that no connection reaches, because its primary has restarted.
+    pub(super) fn has_lost_namespace(&self, record: &TaskRecord) -> bool {
+        self.primary().is_some_and(|primary| primary.has_left_behind(record))
     }
 
     /// Returns the action of [`step`], unless another task of the group must act first.
@@ -134,19 +177,23 @@ impl GroupRole {
 }
 
 fn step_sidecar(record: &TaskRecord, input: &StepInput<'_>, primary: &PrimaryState) -> Action {
-    // A container that another client has restarted has a new namespace.
-    let has_restarted = match (record.primary_pid, primary.pid) {
-        (Some(joined), Some(current)) => joined != current,
-        _ => false,
-    };
-    let goal = if primary.has_ended || has_restarted {
-        input.goal.max(TaskGoal::Stopped)
-    } else {
-        input.goal
-    };
-    let start_blocked = input.start_blocked || primary.pid.is_none() || primary.awaits_health;
+    let has_lost_namespace = primary.has_left_behind(record);
+    let must_rejoin = has_lost_namespace && primary.restarts_in_place && input.restart.is_some();
+    let must_end = primary.has_ended || has_lost_namespace && !must_rejoin;
+    let goal = if must_end { input.goal.max(TaskGoal::Stopped) } else { input.goal };
 
-    match step(record, &StepInput { goal, start_blocked, ..input.clone() }) {
+    let may_restart =
+        goal == TaskGoal::Running && input.restart.is_some() && !record.status.state.is_terminal();
+    match input.observed.container().map(|container| &container.phase) {
+        Some(Phase::Running(_)) if may_restart && must_rejoin => return Action::Stop,
+        // The sidecar has probably exited because its primary has, and follows what that does next.
+        Some(Phase::Exited(_)) if may_restart && primary.pid.is_none() => return Action::Wait,
+        _ => {}
+    }
+
+    let start_blocked = input.start_blocked || primary.pid.is_none() || primary.awaits_health;
+    let restart = input.restart.map(|restart| RestartInput { must_rejoin, ..restart });
+    match step(record, &StepInput { goal, start_blocked, restart, ..input.clone() }) {
         Action::Create if primary.template.is_none() => Action::Wait,
         Action::Stop if primary.is_stopping => Action::Wait,
         action => action,
@@ -156,6 +203,11 @@ fn step_sidecar(record: &TaskRecord, input: &StepInput<'_>, primary: &PrimarySta
 fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarStates) -> Action {
     let action = step(record, input);
     let status = &record.status;
+    let pid = match input.observed.container().map(|container| &container.phase) {
+        Some(Phase::Running(running)) => running.pid,
+        _ => 0,
+    };
+
     let err = match action {
         // A primary that awaits its volumes is ready without a container, which its sidecars would
         // need.
@@ -168,6 +220,13 @@ fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarSt
         {
             sidecars.error.clone()
         }
+        Action::Transition(ref next)
+            if *next == Transition::started()
+                && status.is_restarting()
+                && !sidecars.have_joined(pid) =>
+        {
+            String::new()
+        }
         Action::Transition(Transition { state: TaskState::Shutdown, .. })
             if !sidecars.have_ended =>
         {
@@ -178,10 +237,6 @@ fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarSt
         _ => return action,
     };
 
-    let pid = match input.observed.container().map(|container| &container.phase) {
-        Some(Phase::Running(running)) => running.pid,
-        _ => 0,
-    };
     // The sidecars learn of the container and of its process from the record.
     let is_recorded = status.is_waiting_for_sidecars()
         && status.err == err

@@ -46,6 +46,6 @@ impl<'a> StartGate<'a> {
 
 /// Returns `<service>.<slot>`. A service that is created again under its name uses the same
 /// volumes, so the service id does not count.
-fn slot_name(record: &TaskRecord) -> &str {
+pub(super) fn slot_name(record: &TaskRecord) -> &str {
     record.name.rsplit_once('.').map_or(&record.name, |(slot, _)| slot)
 }

@@ -1,7 +1,10 @@
 //! Decides the next action for one task from its record, its goal and its observed container.
 //! Performs no I/O.
 
-use super::record::{TaskRecord, Transition};
+use super::{
+    record::{TaskRecord, Transition},
+    restart::{RestartInput, RestartStep, plan_restart},
+};
 use crate::executor::{Container, ExitStatus, Health, Phase, StopOrigin};
 use swarm_types::TaskState;
 
@@ -58,6 +61,10 @@ impl Observation {
             Self::Unknown | Self::Stale | Self::Missing => None,
         }
     }
+
+    pub(crate) fn exit(&self) -> Option<&ExitStatus> {
+        self.container()?.exit()
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -74,6 +81,10 @@ pub(crate) struct StepInput<'a> {
     /// A manager has sent this process an assignment, so a failed task can be replaced.
     pub(crate) has_assignment: bool,
     pub(crate) is_job: bool,
+    /// The task has ended, and its successor waits on this node for the restart delay.
+    pub(crate) is_tolerated: bool,
+    /// `None` without a permit.
+    pub(crate) restart: Option<RestartInput<'a>>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -85,6 +96,7 @@ pub(crate) enum Action {
     EnsureImage,
     Create,
     Start,
+    Restart(RestartStep),
     Stop,
     Remove,
     Wait,
@@ -92,8 +104,8 @@ pub(crate) enum Action {
     Forget,
 }
 
-/// States only go forward. A container is created or started only for a desired task that has never
-/// run.
+/// States only go forward. A container is created only for a desired task that has never run. Only
+/// [`plan_restart`] starts it a second time.
 pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     if *input.observed == Observation::Stale {
         return Action::Inspect;
@@ -104,9 +116,10 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
 
     if record.status.state.is_terminal() {
         return match input.observed {
-            // Avoids an inspection of every historic task at each agent start.
+            // Avoids an inspection of every historic task at each agent start. The first list of
+            // containers wakes the actor if this one runs.
             Observation::Unknown => Action::Wait,
-            observed if must_stay_stopped(record.status.state) => {
+            observed if must_stay_stopped(record, input.is_tolerated) => {
                 stop_if_running(observed, Action::Wait, Action::Wait)
             }
             _ => Action::Wait,
@@ -124,16 +137,16 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         }
         TaskState::Preparing | TaskState::Ready => prepare(record, input),
         TaskState::Starting => start(record, input),
+        TaskState::Running if record.status.is_restarting() => start(record, input),
         TaskState::Running => keep_running(record, input),
         _ => Action::Transition(Transition::to(TaskState::Accepted, "accepted")),
     }
 }
 
-/// The managers set these states while the container may still run. In the other terminal states
-/// the agent saw the container end. If it runs again, another client started it, and it may run
-/// until its task is removed, as in Docker.
-pub(crate) fn must_stay_stopped(state: TaskState) -> bool {
-    matches!(state, TaskState::Rejected | TaskState::Orphaned)
+/// The container of a task that has ended is stopped. The one exception serves backup tools, which
+/// stop a container and start it again: it may run while its successor waits on this node.
+pub(crate) fn must_stay_stopped(record: &TaskRecord, is_tolerated: bool) -> bool {
+    record.status.state.is_terminal() && !is_tolerated
 }
 
 /// Stops a running container. Otherwise returns `stopped`, or `missing` if there is no container.
@@ -177,15 +190,17 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Present(container) => match &container.phase {
             Phase::Created if input.start_blocked => Action::Wait,
             Phase::Created => Action::Start,
-            Phase::Exited(exit) => Action::Transition(after_exit(record, exit, input)),
+            Phase::Exited(exit) => {
+                plan_restart(record, exit, after_exit(record, exit, input), input)
+            }
             Phase::Running(running) => match running.health {
                 Health::Unchecked | Health::Healthy if !record.unhealthy => {
-                    Action::Transition(Transition::to(TaskState::Running, "started"))
+                    Action::Transition(Transition::started())
                 }
                 Health::Starting if !record.unhealthy => match &record.status.container_status {
                     // A deployment reads from the pid that the container has started.
                     Some(reported) if reported.pid != running.pid => {
-                        Action::Transition(Transition::to(TaskState::Starting, "starting"))
+                        Action::Transition(Transition::to(record.status.state, "starting"))
                     }
                     _ => Action::Wait,
                 },
@@ -202,7 +217,9 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Present(container) => match &container.phase {
             // This is not the container that ran, and a task never runs twice.
             Phase::Created => Action::Transition(after_loss(record, input)),
-            Phase::Exited(exit) => Action::Transition(after_exit(record, exit, input)),
+            Phase::Exited(exit) => {
+                plan_restart(record, exit, after_exit(record, exit, input), input)
+            }
             Phase::Running(running) if running.health == Health::Unhealthy || record.unhealthy => {
                 stop_unhealthy(record)
             }
@@ -214,12 +231,13 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
             Phase::Running(running) => {
                 let reported_pid = record.status.container_status.as_ref().map(|status| status.pid);
                 let unchanged = reported_pid == Some(running.pid)
+                    && !record.status.has_exited()
                     && record.status.port_status.ports == running.ports;
                 if unchanged {
                     Action::Wait
                 } else {
                     // Another client restarted the container.
-                    Action::Transition(Transition::to(TaskState::Running, "started"))
+                    Action::Transition(Transition::started())
                 }
             }
         },
@@ -231,8 +249,8 @@ fn stop_unhealthy(record: &TaskRecord) -> Action {
 }
 
 /// A task completes only if its program has ended by itself. There is one exception, as in Docker:
-/// backup tools stop the container of a service with the restart condition `on-failure`, and rely
-/// on getting no second one. The texts for other codes than 0 are Docker's.
+/// the task of a service also completes after `docker stop`. The texts for other codes than 0 are
+/// Docker's.
 fn after_exit(record: &TaskRecord, exit: &ExitStatus, input: &StepInput<'_>) -> Transition {
     let cause = if record.unhealthy { unhealthy_cause(record) } else { &exit.error };
     match (exit.exit_code, cause) {

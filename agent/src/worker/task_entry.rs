@@ -4,7 +4,7 @@ use super::{
     actor::{Directive, Template},
     record::TaskRecord,
     sidecars::GroupRole,
-    step::TaskGoal,
+    step::{TaskGoal, must_stay_stopped},
 };
 use crate::executor::{ContainerId, Executor, RunningStatus};
 use futures_util::FutureExt as _;
@@ -24,6 +24,24 @@ pub(crate) struct RunningTask {
     pub(crate) status: RunningStatus,
 }
 
+/// Tells the reader of a log whether the container has run again, or still may.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ContainerRuns {
+    /// Excludes a restart that still waits.
+    pub(crate) restarts: u64,
+    pub(crate) has_task_ended: bool,
+}
+
+impl ContainerRuns {
+    pub(super) fn of(record: &TaskRecord) -> Self {
+        let count = record.status.restart_count();
+        Self {
+            restarts: count.saturating_sub(u64::from(record.counted_exit.is_some())),
+            has_task_ended: record.status.state.is_terminal(),
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reporting {
     /// The status waits for `INTERIM_STATUS_DELAY`.
@@ -35,6 +53,7 @@ pub(super) enum Reporting {
 pub(super) struct TaskEntry {
     pub(super) directives: watch::Sender<Directive>,
     pub(super) running_tx: watch::Sender<Option<RunningStatus>>,
+    pub(super) runs_tx: watch::Sender<ContainerRuns>,
     pub(super) record: TaskRecord,
     pub(super) template: Template,
     pub(super) reporting: Reporting,
@@ -63,6 +82,8 @@ impl TaskEntry {
             change_count: 0,
             reported_exit_code: None,
             may_start: false,
+            restart: template.as_ref().and_then(|(task, _)| task.restart.clone()),
+            is_tolerated: false,
             halt: false,
             spec: None,
             volumes: None,
@@ -71,6 +92,7 @@ impl TaskEntry {
         Self {
             directives: watch::Sender::new(directive),
             running_tx: watch::Sender::default(),
+            runs_tx: watch::Sender::new(ContainerRuns::of(&record)),
             record,
             template,
             reporting: Reporting::Due,
@@ -86,7 +108,7 @@ impl TaskEntry {
         if status.state == TaskState::Running
             && let Some(container) = &mut status.container_status
         {
-            container.has_exited = self.exited_pid == Some(container.pid);
+            container.has_exited |= self.exited_pid == Some(container.pid);
         }
         status
     }
@@ -108,6 +130,7 @@ impl TaskEntry {
         }
 
         self.watched_pid = Some(container.pid);
+        self.exited_pid = None;
         if let Some(exit) = executor.watch_process(&container.container_id, container.pid) {
             let process = (task.id, container.pid);
             exits.spawn(exit.map(move |()| process));
@@ -118,12 +141,18 @@ impl TaskEntry {
         self.directives.borrow().goal
     }
 
+    pub(super) fn must_stay_stopped(&self) -> bool {
+        must_stay_stopped(&self.record, self.directives.borrow().is_tolerated)
+    }
+
     /// Whether the task is on its way to its goal, without an error. No decision of the planner
     /// waits for such a status.
     pub(super) fn has_interim_status(&self) -> bool {
         let target =
             if self.goal() == TaskGoal::Ready { TaskState::Ready } else { TaskState::Running };
-        self.record.status.state < target && self.record.status.err.is_empty()
+        self.record.status.state < target
+            && self.record.status.err.is_empty()
+            && !self.record.status.has_exited()
     }
 
     pub(super) fn running_task(&self) -> Option<RunningTask> {

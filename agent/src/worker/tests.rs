@@ -16,6 +16,7 @@ use tempfile::TempDir;
 mod copies;
 mod losses;
 mod predecessors;
+mod restarts;
 mod sidecars;
 
 /// Long enough for all pending work to finish.
@@ -25,7 +26,10 @@ type FakeEngine = fake::FakeEngine<OperationLog>;
 
 /// The engine's operations, each as `<verb> <task id prefix>`.
 #[derive(Default)]
-struct OperationLog(Vec<String>);
+struct OperationLog {
+    operations: Vec<String>,
+    allows_restarts: bool,
+}
 
 impl Hooks for OperationLog {
     fn before(
@@ -36,7 +40,7 @@ impl Hooks for OperationLog {
     ) -> Option<Duration> {
         let has_run = phase.is_some_and(|phase| *phase != Phase::Created);
         assert!(
-            !(has_run && matches!(operation, Operation::Start)),
+            self.allows_restarts || !(has_run && matches!(operation, Operation::Start)),
             "the worker started a container twice"
         );
         None
@@ -49,13 +53,13 @@ impl Hooks for OperationLog {
             Operation::Stop => "stop",
             Operation::Remove => "remove",
         };
-        self.0.push(format!("{verb} {}", &task.as_str()[..4]));
+        self.operations.push(format!("{verb} {}", &task.as_str()[..4]));
     }
 }
 
 impl FakeEngine {
     fn take_operations(&self) -> Vec<String> {
-        std::mem::take(&mut self.state().hooks.0)
+        std::mem::take(&mut self.state().hooks.operations)
     }
 
     fn set_health(&self, task: TaskId, health: Health) {
@@ -100,6 +104,7 @@ impl Fixture {
                 spec(2, 8080),
                 losses::spec_with_secret(),
                 losses::spec_with_reload(),
+                restarts::spec_with_policy(),
             ],
             tasks: tasks.to_vec(),
             removed: vec![],
@@ -422,26 +427,49 @@ async fn a_task_that_the_managers_recorded_as_terminal_is_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_container_runs_until_its_task_is_removed() {
+async fn a_container_that_a_client_starts_again_runs_only_while_its_successor_waits_here() {
     let mut fixture = Fixture::new().await;
-    fixture.assign(&[task(1)]).await;
-    fixture.reaches(task(1).id, TaskState::Running).await;
-    fixture.engine.exit(task(1).id, 1, String::new());
-    fixture.reaches(task(1).id, TaskState::Failed).await;
-    fixture.engine.change(task(1).id, Some(running()), ContainerEventKind::Started);
-    for keep_records in [true, false, true] {
-        fixture
-            .assign(&[AssignedTask {
-                recorded_state: TaskState::Failed,
-                ..desired(TaskState::Shutdown, &task(1))
-            }])
-            .await;
-        fixture.settle().await;
-        assert_eq!(fixture.engine.phase(task(1).id), Some(running()));
+    let old = AssignedTask { spec: restarts::spec_with_policy().id, ..task(1) };
+    fixture.assign(std::slice::from_ref(&old)).await;
+    fixture.reaches(old.id, TaskState::Running).await;
+    fixture.engine.exit(old.id, 0, String::new());
+    fixture.reaches(old.id, TaskState::Complete).await;
+    let ended =
+        AssignedTask { recorded_state: TaskState::Complete, ..desired(TaskState::Shutdown, &old) };
+    fixture.assign(std::slice::from_ref(&ended)).await;
+
+    // The successor may be on another node.
+    fixture.engine.change(old.id, Some(running()), ContainerEventKind::Started);
+    fixture.settle().await;
+    assert_eq!(verbs(&fixture.engine.take_operations()), ["create", "start", "stop"]);
+
+    let successor = AssignedTask { slot: 1, ..task(2) };
+    fixture.assign(&[ended.clone(), desired(TaskState::Ready, &successor)]).await;
+    fixture.reaches(successor.id, TaskState::Ready).await;
+    fixture.engine.change(old.id, Some(running()), ContainerEventKind::Started);
+    fixture.restart(true).await;
+    fixture.settle().await;
+    assert_eq!(verbs(&fixture.engine.take_operations()), ["create"]);
+
+    fixture.assign(&[ended, successor]).await;
+    fixture.reaches(task(2).id, TaskState::Running).await;
+
+    assert_eq!(verbs(&fixture.engine.take_operations()), ["stop", "start"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_whose_end_another_host_has_reported_is_stopped() {
+    for keep_records in [true, false] {
+        let mut fixture = Fixture::new().await;
+        fixture.assign(&[task(1)]).await;
+        fixture.reaches(task(1).id, TaskState::Running).await;
         fixture.restart(keep_records).await;
+
+        fixture.assign(&[AssignedTask { recorded_state: TaskState::Failed, ..task(1) }]).await;
+        fixture.settle().await;
+
+        assert_eq!(verbs(&fixture.engine.take_operations()), ["create", "start", "stop"]);
     }
-    fixture.assign(&[]).await;
-    fixture.until("the container is removed", |engine| engine.state().containers.is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 
 mod daemons;
 mod full_disk;
+mod in_place;
 mod managers;
 mod recovery;
 mod slow_engine;
@@ -53,6 +54,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                     "the mesh drops a task whose exit the engine does not report",
                     recovery::exit_is_unreported,
                 ),
+                ("a container returns after a crash and a power cut", in_place::container_returns),
+                ("a crash is healed without a manager", in_place::crash_without_manager),
             ],
         ),
         Scenario::new(

@@ -13,7 +13,7 @@ use swarm_engine::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary,
     ContainerSummaryStateEnum, HealthStatusEnum, HealthcheckResult, PortBinding, PortMap,
 };
-use swarm_types::{NodeId, PortConfig, PublishMode, TaskId};
+use swarm_types::{NodeId, PortConfig, PublishMode, TaskId, Timestamp};
 
 /// The engine's default number of failed checks in a row that make a container unhealthy.
 const ENGINE_RETRIES: i64 = 3;
@@ -97,10 +97,15 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
             exit_code: state.exit_code.unwrap_or_default(),
             error: state.error.clone().unwrap_or_default(),
             oom_killed: state.oom_killed == Some(true),
+            finished_at: parse_time(state.finished_at.as_deref()).unwrap_or_default(),
             stopped_by: None,
         }),
     };
     Some(Container { id, phase })
+}
+
+pub(super) fn parse_time(text: Option<&str>) -> Option<Timestamp> {
+    Timestamp::parse(text?).ok().filter(|time| time.as_nanos() > 0)
 }
 
 fn running_status(inspected: &ContainerInspectResponse, state: &ContainerState) -> RunningStatus {

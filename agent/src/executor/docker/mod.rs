@@ -447,6 +447,10 @@ impl Executor for DockerExecutor {
         }))
     }
 
+    fn ensure_task_socket(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
+        mounts::service_account::socket_mount(self, config).map(drop)
+    }
+
     fn start<'a>(
         &'a self,
         task: TaskId,

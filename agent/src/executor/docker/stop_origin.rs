@@ -6,6 +6,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's or the engine's")]
 
+use super::container_state::{parse_time, stop_grace};
 use crate::executor::{ExecutorError, StopOrigin};
 use futures_util::TryStreamExt as _;
 use std::{
@@ -21,6 +22,8 @@ use swarm_types::Timestamp;
 
 /// These signals ask a program to reload or to report, and not to end.
 const RELOAD_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
+/// A starting engine gives this code to each container whose process is gone.
+const LOST_PROCESS_EXIT_CODE: i64 = 255;
 /// The engine records a signal after it has sent it, so the event may be later than the exit.
 const EVENT_DELAY_MAX: Duration = Duration::from_secs(5);
 
@@ -65,11 +68,13 @@ pub(super) async fn observe_stop_origin(
     let Some(started_at) = parse_time(state.started_at.as_deref()) else { return Ok(None) };
     let Some(finished_at) = parse_time(state.finished_at.as_deref()) else { return Ok(None) };
 
-    let run = ContainerRun { engine, id, started_at, finished_at };
+    let exit_code = state.exit_code.unwrap_or_default();
+    let grace = stop_grace(inspected);
+    let run = ContainerRun { engine, id, started_at, finished_at, exit_code, grace };
     if run.has_ended_with_engine(live_restore).await? {
         return Ok(Some(StopOrigin::Engine));
     }
-    if state.exit_code == Some(0) && run.has_received_stop_signal().await? {
+    if run.has_received_stop_signal().await? {
         return Ok(Some(StopOrigin::Client));
     }
     Ok(None)
@@ -80,6 +85,8 @@ struct ContainerRun<'a> {
     id: &'a str,
     started_at: Timestamp,
     finished_at: Timestamp,
+    exit_code: i64,
+    grace: Duration,
 }
 
 impl ContainerRun<'_> {
@@ -114,6 +121,7 @@ impl ContainerRun<'_> {
 
         let booted_at = if self.engine.is_local() { read_boot_time() } else { None };
         let could_outlive_engine = info.live_restore_enabled == Some(true)
+            && self.exit_code != LOST_PROCESS_EXIT_CODE
             && live_restore.covers(self.started_at, booted_at);
 
         // A start in the future means that the clock was set back, and proves nothing.
@@ -135,7 +143,21 @@ impl ContainerRun<'_> {
             Err(error) => Err(error),
         };
         let events = unless_rejected(events)?.unwrap_or_default();
-        Ok(events.iter().filter_map(signal_of).any(|signal| !RELOAD_SIGNALS.contains(&signal)))
+        Ok(events.iter().any(|event| self.is_stop_signal(event)))
+    }
+
+    fn is_stop_signal(&self, event: &EventMessage) -> bool {
+        match signal_of(event) {
+            None => false,
+            Some(signal) if RELOAD_SIGNALS.contains(&signal) => false,
+            Some(libc::SIGTERM | libc::SIGKILL) => true,
+            Some(_) if self.exit_code == 0 => true,
+            // A program may reload on SIGINT, and crash an hour later.
+            Some(_) => {
+                let sent_at = event.time_nano.map_or(self.finished_at, Timestamp::from_nanos);
+                self.finished_at.since(sent_at) <= self.grace + EVENT_DELAY_MAX
+            }
+        }
     }
 }
 
@@ -155,10 +177,6 @@ fn read_boot_time() -> Option<Timestamp> {
 
 fn signal_of(event: &EventMessage) -> Option<i32> {
     event.actor.as_ref()?.attributes.as_ref()?.get("signal")?.parse().ok()
-}
-
-fn parse_time(text: Option<&str>) -> Option<Timestamp> {
-    Timestamp::parse(text?).ok().filter(|time| time.as_nanos() > 0)
 }
 
 fn now() -> Timestamp {

@@ -13,6 +13,7 @@ impl Actor {
     /// A task that is still starting may lack its signal handler, so its reload waits.
     pub(super) fn is_reload_due(&self, progress: &LoopState) -> bool {
         self.record.status.state == TaskState::Running
+            && !self.record.is_between_runs()
             && progress.reloaded != self.template_id()
             && self.reload_signal().is_some()
     }

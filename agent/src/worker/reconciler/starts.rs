@@ -4,19 +4,27 @@ use super::{Reconciler, TaskEntry};
 use crate::worker::{
     copies::{NodeClaims, mounted_data},
     sidecars::{GroupRole, PrimaryState, SidecarStates},
-    start_gate::StartGate,
-    step::{TaskGoal, must_stay_stopped},
+    start_gate::{StartGate, slot_name},
+    step::TaskGoal,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::SystemTime,
+};
 use swarm_protocol::Generation;
-use swarm_types::{TaskId, TaskState};
+use swarm_types::{TaskId, TaskState, Timestamp, restart::RestartRules};
 
 impl Reconciler {
     /// Must follow each change of a goal, of a stopping task, and of the containers that run
-    /// without a task.
+    /// without a task, and each exit.
     pub(super) fn update_start_permissions(&self) {
+        self.mark_tolerated_tasks();
+
         let is_due = |entry: &&TaskEntry| {
-            entry.goal() == TaskGoal::Running && entry.record.status.state <= TaskState::Starting
+            let status = &entry.record.status;
+            entry.goal() == TaskGoal::Running
+                && (status.state <= TaskState::Starting || status.has_exited())
         };
         let mut due = Vec::from_iter(self.tasks.values().filter(is_due));
         if due.is_empty() {
@@ -39,6 +47,27 @@ impl Reconciler {
         }
     }
 
+    /// Another client may run the container of an ended task while its successor waits on this node
+    /// for the restart delay. The start gate then keeps the two apart, which it cannot do for a
+    /// successor on another node.
+    fn mark_tolerated_tasks(&self) {
+        let waiting = self.tasks.values().filter(|entry| {
+            entry.goal() == TaskGoal::Ready && !entry.record.status.state.is_terminal()
+        });
+        let waiting_slots = BTreeSet::from_iter(waiting.map(|entry| slot_name(&entry.record)));
+        let now = Timestamp::from_system(SystemTime::now());
+
+        for entry in self.tasks.values().filter(|entry| entry.record.status.state.is_terminal()) {
+            let is_tolerated = entry.record.has_ended_by_exit()
+                && waiting_slots.contains(slot_name(&entry.record))
+                && is_in_restart_delay(entry, now);
+
+            entry.directives.send_if_modified(|directive| {
+                std::mem::replace(&mut directive.is_tolerated, is_tolerated) != is_tolerated
+            });
+        }
+    }
+
     /// Returns `None` while a container may run whose slot this node does not know.
     fn start_gate(&self) -> Option<StartGate<'_>> {
         let running = self.listed_as_running.as_ref()?;
@@ -52,8 +81,12 @@ impl Reconciler {
 
         let stopping = self.tasks.iter().filter(|(id, entry)| match entry.record.status.state {
             state if state.is_terminal() => {
+                // A list may be older than the exit that the actor has seen.
+                let has_seen_exit =
+                    entry.record.is_reportable() && entry.running_tx.borrow().is_none();
                 running.contains(*id)
-                    && (must_stay_stopped(state) || entry.goal() == TaskGoal::Removed)
+                    && (entry.must_stay_stopped() && !has_seen_exit
+                        || entry.goal() == TaskGoal::Removed)
             }
             _ => entry.goal() >= TaskGoal::Stopped,
         });
@@ -144,4 +177,10 @@ impl Reconciler {
             self.update_start_permissions();
         }
     }
+}
+
+/// Tells the last task of a slot from the earlier ones.
+fn is_in_restart_delay(entry: &TaskEntry, now: Timestamp) -> bool {
+    let Some((_, spec)) = &entry.template else { return false };
+    now.since(entry.record.status.timestamp) < RestartRules::of(&spec.template).delay
 }

@@ -24,6 +24,8 @@ fn record(state: TaskState) -> TaskRecord {
         grace: Duration::from_secs(10),
         devices: Vec::new(),
         written_data: None,
+        counted_exit: None,
+        attempt_times: Vec::new(),
         host_ports: vec![(PortProtocol::Tcp, 80)],
     }
 }
@@ -50,6 +52,8 @@ fn input(goal: TaskGoal, observed: &Observation) -> StepInput<'_> {
         start_blocked: false,
         has_assignment: true,
         is_job: false,
+        is_tolerated: false,
+        restart: None,
     }
 }
 
@@ -261,16 +265,13 @@ fn a_forgotten_task_leaves_nothing() {
 }
 
 #[test]
-fn a_terminal_task_is_stopped_only_if_the_managers_ended_it() {
+fn a_task_that_has_ended_in_the_state_is_stopped() {
     use TaskState::{Complete, Failed, Orphaned, Rejected, Shutdown};
-    let ended_here = [Complete, Shutdown, Failed].map(|state| (state, Action::Wait));
-    for (state, if_running) in
-        ended_here.into_iter().chain([(Rejected, Action::Stop), (Orphaned, Action::Stop)])
-    {
+    for state in [Complete, Shutdown, Failed, Rejected, Orphaned] {
         assert_eq!(next(state, TaskGoal::Running, &Observation::Unknown), Action::Wait);
         assert_eq!(next(state, TaskGoal::Running, &Observation::Stale), Action::Inspect);
         assert_eq!(next(state, TaskGoal::Running, &Observation::Missing), Action::Wait);
-        assert_eq!(next(state, TaskGoal::Running, &running(Health::Unchecked)), if_running);
+        assert_eq!(next(state, TaskGoal::Running, &running(Health::Unchecked)), Action::Stop);
     }
 }
 
@@ -385,6 +386,7 @@ impl World {
                 self.record.apply(step, self.observed.container(), Timestamp::from_nanos(1));
             }
             Action::MarkUnhealthy => self.record.unhealthy = true,
+            Action::Restart(_) => panic!("the task has no permit"),
             Action::Forget => return false,
             Action::Wait => {}
             _ if fails => self.observed = Observation::Stale,

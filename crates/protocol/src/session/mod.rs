@@ -16,6 +16,7 @@ use swarm_types::{
     PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager, Role, Secret, SecretId, SessionId,
     SpecId, TaskId, TaskState, TaskStatus, Timestamp,
     claims::{ClaimedCopy, CopyReport},
+    restart::RestartPermit,
 };
 
 /// Increases by at most one per release. Optional fields and messages that the receiver may skip
@@ -413,6 +414,9 @@ pub struct AssignedTask {
     /// The sidecar starts only after the container of its primary has passed a health check.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub awaits_healthy_primary: bool,
+    /// Without a permit, each exit of the container ends the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<RestartPermit>,
 }
 
 /// Orders the containers that wait for a busy engine.

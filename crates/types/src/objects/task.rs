@@ -254,6 +254,13 @@ impl TaskStatus {
         self.unhealed_crash().map_or(self.state, |crash| crash.state) == TaskState::Complete
     }
 
+    /// Whether the process of the container is gone, although the task has not ended.
+    #[must_use]
+    pub fn has_exited(&self) -> bool {
+        !self.state.is_terminal()
+            && self.container_status.as_ref().is_some_and(|container| container.has_exited)
+    }
+
     /// Truncates the texts to the stored length.
     pub fn truncate_texts(&mut self) {
         truncate_status_text(&mut self.message);
@@ -288,8 +295,8 @@ pub struct ContainerStatus {
     /// image. The API omits this field.
     #[serde(rename = "AnonymousVolume", skip_serializing_if = "is_default")]
     pub has_anonymous_volume: bool,
-    /// Whether the process of a running task is gone, and the engine has not reported its exit code
-    /// yet. The API omits this field.
+    /// Whether the process is gone, and the agent has neither ended the task nor restarted its
+    /// container yet. The API omits this field.
     #[serde(rename = "Exited", skip_serializing_if = "is_default")]
     pub has_exited: bool,
 }

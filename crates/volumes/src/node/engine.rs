@@ -25,6 +25,8 @@ pub trait Engine: Send + Sync {
     fn remove_container(&self, id: &str) -> Result;
     /// Covers all containers, including stopped ones.
     fn list_mounts(&self) -> Result<Vec<ContainerMounts>>;
+    /// Returns a text that changes with each exit of the container, or `None` if it is removed.
+    fn find_exit_time(&self, id: &str) -> Result<Option<String>>;
     /// Returns the directory with the freezer of a running container.
     fn find_cgroup(&self, id: &str) -> Result<PathBuf>;
     /// Returns the standard output of a shell command. A read fails in place of its end unless the

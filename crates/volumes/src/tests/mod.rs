@@ -90,6 +90,10 @@ impl Engine for Arc<FakeEngine> {
         Ok(self.containers.lock().unwrap().clone())
     }
 
+    fn find_exit_time(&self, _: &str) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     fn find_cgroup(&self, id: &str) -> Result<PathBuf> {
         Ok(self.root.path().join(id))
     }

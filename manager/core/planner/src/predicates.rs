@@ -47,6 +47,11 @@ pub fn is_on_node(task: &Task) -> bool {
         && !task.status.state.is_terminal()
 }
 
+/// Whether the agent may start the task's container, for the first time or after an exit.
+pub(crate) fn awaits_container_start(task: &Task) -> bool {
+    task.status.state < TaskState::Running || task.status.has_exited()
+}
+
 /// Whether the scheduler found no node or no address for the task.
 pub fn is_unschedulable(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && !task.status.err.is_empty()

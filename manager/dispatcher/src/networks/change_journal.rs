@@ -16,13 +16,14 @@ use std::{
     sync::Arc,
 };
 use swarm_access::footprint;
+use swarm_planner::orchestrator::{changes_restart_permits, confirmed_exit};
 use swarm_protocol::{
     NetworkDelta, SharedNetworkDelta,
     proxy::{ProxyConfig, ProxyDelta, diff_maps},
     restriction::HostTable,
 };
 use swarm_routes::changes_restriction;
-use swarm_state::{IdMap, Key, Object, State, Task};
+use swarm_state::{Event, IdMap, Key, Object, State, Task};
 use swarm_store::Committed;
 use swarm_types::{NetworkId, NodeId, TaskState, claims::ClaimedCopy};
 
@@ -144,7 +145,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             // A bind that one stack may write to concerns the tasks of all restricted stacks.
             Key::StackPolicy(_) if changes_restriction(event) => return None,
             Key::Cluster | Key::RegistryLogin(_) => return None,
-            Key::Service(id) if changes_stack(event) => {
+            Key::Service(id) if changes_stack(event) || changes_permits(event) => {
                 nodes.extend(committed.state.tasks_of_service(id).filter_map(|task| task.node_id))
             }
             Key::Node(id) => {
@@ -199,8 +200,17 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
     Some(nodes)
 }
 
+fn changes_permits(event: &Event) -> bool {
+    match (&event.old, &event.new) {
+        (Some(Object::Service(old)), Some(Object::Service(new))) => {
+            changes_restart_permits(old, new)
+        }
+        _ => false,
+    }
+}
+
 /// Whether a task change must reach the task's node. A status change counts only if it assigns or
-/// ends the task.
+/// ends the task, or reports an exit.
 fn affects_node(old: &Task, new: &Task) -> bool {
     let key = |t: &Task| {
         (
@@ -212,7 +222,10 @@ fn affects_node(old: &Task, new: &Task) -> bool {
             t.status.state.is_terminal(),
         )
     };
+    let confirms_exit = confirmed_exit(new).is_some_and(|exit| confirmed_exit(old) != Some(exit));
+
     key(old) != key(new)
+        || confirms_exit
         || old.attachments != new.attachments
         || old.deferred_stop() != new.deferred_stop()
 }

@@ -22,7 +22,7 @@ use swarm_protocol::{
 use swarm_state::{State, Task};
 use swarm_types::{
     NetworkId, NodeId, PayloadObject, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager,
-    SpecId, TaskId, TaskState,
+    SpecId, TaskId, TaskState, restart::RestartPermit,
 };
 
 /// Limits the worker addresses that an agent receives as a fallback. The agent tries them when no
@@ -33,9 +33,7 @@ const FALLBACK_ADDRS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct SentAssignments {
     generation: Option<Generation>,
-    /// The desired state and the template of each task. Only a reload changes the template.
-    tasks: BTreeMap<TaskId, (TaskState, SpecId)>,
-    restrictions: BTreeMap<TaskId, Arc<Restriction>>,
+    tasks: BTreeMap<TaskId, SentTask>,
     specs: BTreeSet<SpecId>,
     /// Whether each version belongs to a secret.
     payloads: BTreeMap<PayloadVersionId, bool>,
@@ -53,6 +51,30 @@ pub(crate) struct SentAssignments {
     new_drain: Option<(EndpointsRemoved, Vec<TaskId>)>,
     /// Whether the shutdown of a drained task still has to be sent.
     has_released: bool,
+}
+
+/// The parts of a task whose change makes the session send it again.
+#[derive(Debug, PartialEq)]
+struct SentTask {
+    desired_state: TaskState,
+    /// Only a reload changes the template.
+    spec: SpecId,
+    /// The planner, or a copy of the host, may end a task whose container runs.
+    has_ended: bool,
+    restriction: Option<Arc<Restriction>>,
+    restart: Option<RestartPermit>,
+}
+
+impl SentTask {
+    fn of(task: &AssignedTask) -> Self {
+        Self {
+            desired_state: task.desired_state,
+            spec: task.spec,
+            has_ended: task.recorded_state.is_terminal(),
+            restriction: task.restriction.clone(),
+            restart: task.restart.clone(),
+        }
+    }
 }
 
 impl SentAssignments {
@@ -141,9 +163,7 @@ impl SentAssignments {
         let NetworkUpdate { delta: networks, complete, cursor, .. } = update;
         let from = if complete { None } else { self.generation };
         let is_changed = |task: &AssignedTask| {
-            from.is_none()
-                || self.tasks.get(&task.id) != Some(&(task.desired_state, task.spec))
-                || self.restrictions.get(&task.id) != task.restriction.as_ref()
+            from.is_none() || self.tasks.get(&task.id) != Some(&SentTask::of(task))
         };
         let changed: Vec<AssignedTask> =
             desired.values().filter(|task| is_changed(task)).cloned().collect();
@@ -179,10 +199,7 @@ impl SentAssignments {
 
         self.generation = Some(generation);
         self.specs = specs;
-        self.tasks =
-            desired.values().map(|task| (task.id, (task.desired_state, task.spec))).collect();
-        self.restrictions =
-            desired.into_values().filter_map(|task| Some((task.id, task.restriction?))).collect();
+        self.tasks = desired.values().map(|task| (task.id, SentTask::of(task))).collect();
 
         Some(Assignment {
             from,
@@ -284,7 +301,7 @@ impl SentAssignments {
 
             let version = state.task(task.id).map_or(0, |t| t.version.index);
             let was_running = match self.tasks.get(&task.id) {
-                Some((desired_state, _)) => desired_state.is_desired(),
+                Some(sent) => sent.desired_state.is_desired(),
                 None => self.generation.is_none() && version > self.initial_index,
             };
             if !was_running {
@@ -316,7 +333,7 @@ impl SentAssignments {
             } else {
                 task.desired_state
             };
-            task.desired_state = self.tasks.get(&task.id).map_or(unsent, |(sent, _)| *sent);
+            task.desired_state = self.tasks.get(&task.id).map_or(unsent, |sent| sent.desired_state);
         }
 
         self.withheld.retain(|id| desired.contains_key(id));
@@ -416,6 +433,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         start_priority: super::start_priority::choose_start_priority(state, task),
         is_job: task.job_iteration.is_some(),
         awaits_healthy_primary: swarm_deploy::awaits_healthy_primary(state, task),
+        restart: swarm_planner::orchestrator::restart_permit(state, task),
     }
 }
 

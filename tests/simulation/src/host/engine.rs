@@ -15,8 +15,6 @@ use swarm_agent::executor::{
 };
 use swarm_types::{NetworkId, PortProtocol, TaskId};
 
-const POWER_LOSS_EXIT_CODE: i64 = 255;
-
 /// The running task that holds each address, across all hosts.
 pub(crate) type Addresses = Arc<Mutex<BTreeMap<(NetworkId, IpAddr), TaskId>>>;
 
@@ -69,8 +67,9 @@ impl Engine {
     /// Kills every process. The containers still exist after the next boot.
     pub(crate) fn lose_power(&self) {
         for task in self.running() {
-            self.die(task, POWER_LOSS_EXIT_CODE, String::new());
+            self.0.state().hooks.record_exit(task);
         }
+        self.0.reboot();
     }
 }
 

@@ -90,6 +90,7 @@ impl Freeze<'_> {
             return Err(VolumeError::Interrupted(reason));
         }
 
+        let exits = self.list_exit_times(&writers)?;
         let journal = FreezeJournal::new(self.state_dir)
             .lock(writers.iter().map(|writer| writer.id.clone()).collect())?;
         (self.check)()?;
@@ -101,7 +102,7 @@ impl Freeze<'_> {
         if freezers.is_empty() {
             drop(journal);
             run_passes(copies, self.check)?;
-            return self.require_no_other_writer(&writers);
+            return self.require_no_other_writer(&writers, &exits);
         }
 
         let limit = self.order.limit;
@@ -130,11 +131,15 @@ impl Freeze<'_> {
             })
         })?;
 
-        self.require_no_other_writer(&writers)
+        self.require_no_other_writer(&writers, &exits)
     }
 
     /// The writers that ran before were frozen. Each other one must have kept its state.
-    fn require_no_other_writer(&self, before: &[ContainerMounts]) -> Result {
+    fn require_no_other_writer(
+        &self,
+        before: &[ContainerMounts],
+        exits: &[(String, String)],
+    ) -> Result {
         let was_idle = |writer: &ContainerMounts| {
             before.iter().any(|earlier| {
                 let was_frozen = earlier.state == ContainerState::Running;
@@ -142,13 +147,30 @@ impl Freeze<'_> {
             })
         };
 
-        match self.list_writers()?.iter().find(|writer| !was_idle(writer)) {
-            Some(writer) => Err(VolumeError::Interrupted(format!(
-                "container {} started during the copy",
-                writer.name
-            ))),
+        let interrupted = |name: &str| {
+            Err(VolumeError::Interrupted(format!("container {name} started during the copy")))
+        };
+
+        if let Some(writer) = self.list_writers()?.iter().find(|writer| !was_idle(writer)) {
+            return interrupted(&writer.name);
+        }
+
+        // A container that restarts in place may have started and crashed again.
+        match self.list_exit_times(before)?.iter().find(|exit| !exits.contains(exit)) {
+            Some((name, _)) => interrupted(name),
             None => Ok(()),
         }
+    }
+
+    /// Returns the name and the last exit of each stopped writer.
+    fn list_exit_times(&self, writers: &[ContainerMounts]) -> Result<Vec<(String, String)>> {
+        let mut exits = Vec::new();
+        for writer in writers.iter().filter(|writer| writer.state == ContainerState::Stopped) {
+            if let Some(time) = self.engine.find_exit_time(&writer.id)? {
+                exits.push((writer.name.clone(), time));
+            }
+        }
+        Ok(exits)
     }
 
     fn list_writers(&self) -> Result<Vec<ContainerMounts>> {

@@ -90,6 +90,13 @@ impl Constraint {
         Self::one_of(key, &[value], is_negated)
     }
 
+    /// Whether the constraint names one node by its id or its hostname.
+    pub(crate) fn names_one_node(&self) -> bool {
+        !self.is_negated
+            && matches!(self.subject, Subject::Id | Subject::Hostname)
+            && matches!(&self.condition, Condition::OneOf(values) if values.len() == 1)
+    }
+
     fn parse_extended(text: &str) -> Result<Self, ConstraintError> {
         let key_end = text
             .find(|c: char| c.is_whitespace() || "<>=".contains(c))

@@ -3,12 +3,11 @@
 use std::{collections::BTreeSet, time::Duration};
 use swarm_types::{
     FailureAction, Nanos, Privileges, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
+    restart::DEFAULT_RESTART_DELAY,
 };
 
 /// The time between the stop signal and SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
-/// The time before a replacement task starts.
-pub(crate) const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// The time for which an update monitors each new task.
 pub(crate) const UPDATE_MONITOR: Duration = Duration::from_secs(5);
 /// The number of slots that an update replaces at a time.
@@ -62,7 +61,7 @@ fn template_with_defaults(template: &TaskSpec) -> TaskSpec {
     template.placement.get_or_insert_default();
 
     let restart = template.restart_policy.get_or_insert_default();
-    restart.delay.get_or_insert(nanos(RESTART_DELAY));
+    restart.delay.get_or_insert(nanos(DEFAULT_RESTART_DELAY));
     restart.max_attempts.get_or_insert(0);
     template
 }

@@ -2,7 +2,7 @@
 
 use super::{
     constraint::{Constraint, SpreadKey, parse_constraints},
-    defaults::{RESTART_DELAY, STOP_GRACE, duration},
+    defaults::{STOP_GRACE, duration},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,9 +12,9 @@ use std::{
 };
 use swarm_state::{IdMap, Node, State, Task};
 use swarm_types::{
-    GenericResource, IdSource, MountType, Platform, PortProtocol, RestartCondition, ServiceId,
-    ServiceSpec, SharedSpec, SpecId, TaskSpec, bound_ports::BoundPort, deploy::PayloadVersions,
-    host_access::HostSettings,
+    GenericResource, IdSource, MountType, Platform, PortProtocol, ServiceId, ServiceSpec,
+    SharedSpec, SpecId, TaskSpec, bound_ports::BoundPort, deploy::PayloadVersions,
+    host_access::HostSettings, restart::RestartRules,
 };
 
 /// The scheduler recurses once for each placement preference, and ignores those beyond this number.
@@ -45,29 +45,6 @@ pub(crate) struct Template {
 }
 
 pub(crate) type HostPort = (PortProtocol, u32);
-
-/// A restart policy with its defaults filled in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RestartRules {
-    pub(crate) condition: RestartCondition,
-    pub(crate) delay: Duration,
-    /// Zero means unlimited.
-    pub(crate) max_attempts: u64,
-    /// Zero means that attempts never expire.
-    pub(crate) window: Duration,
-}
-
-impl RestartRules {
-    fn of(template: &TaskSpec) -> Self {
-        let policy = template.restart_policy.clone().unwrap_or_default();
-        Self {
-            condition: policy.condition,
-            delay: duration(policy.delay).unwrap_or(RESTART_DELAY),
-            max_attempts: policy.max_attempts.unwrap_or(0),
-            window: duration(policy.window).unwrap_or_default(),
-        }
-    }
-}
 
 impl Template {
     pub(crate) fn new(spec: Arc<SharedSpec>) -> Self {

@@ -8,10 +8,11 @@ use super::{
     mounts::{accepts_loss, own_data, owner_of, slot_data},
     records::VolumeRecords,
 };
+use crate::predicates::awaits_container_start;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::{Change, CopyState, Departure, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
-    NodeId, TaskState, Timestamp,
+    NodeId, Timestamp,
     claims::{ClaimedCopy, CopyCondition, CopyReport, CopyRole, is_bind_path},
 };
 
@@ -201,7 +202,7 @@ pub fn release_unused_copies(state: &State) -> Vec<Change> {
 /// record.
 #[must_use]
 pub fn existing_volumes(state: &State, task: &Task) -> BTreeMap<String, Timestamp> {
-    if task.status.state >= TaskState::Running || state.volumes().iter().len() == 0 {
+    if !awaits_container_start(task) || state.volumes().iter().len() == 0 {
         return BTreeMap::new();
     }
 

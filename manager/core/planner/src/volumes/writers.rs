@@ -7,7 +7,10 @@ use super::{
     mounts::{own_claims, owner_of, slot_claims, spec_claims, written},
     obstacle::VolumeObstacle,
 };
-use crate::{predicates::is_on_node, service_status::replicas};
+use crate::{
+    predicates::{awaits_container_start, is_on_node},
+    service_status::replicas,
+};
 use std::collections::BTreeSet;
 use swarm_state::{Service, StackDeployment, State, Task, VolumeCopy};
 use swarm_types::{
@@ -258,7 +261,7 @@ fn has_run_beside(state: &State, task: &Task, other: &Task, name: &str) -> bool 
 /// restore has left.
 #[must_use]
 pub fn exclusive_data(state: &State, task: &Task) -> BTreeSet<String> {
-    if task.status.state >= TaskState::Running || state.volumes().iter().len() == 0 {
+    if !awaits_container_start(task) || state.volumes().iter().len() == 0 {
         return BTreeSet::new();
     }
     let Some(owner) = task.service_id.and_then(|id| owner_of(state, id)) else {

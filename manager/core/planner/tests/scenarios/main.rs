@@ -16,6 +16,7 @@ mod placement;
 mod random;
 mod relocation;
 mod restart;
+mod restart_permits;
 mod schedules;
 mod sidecars;
 mod status;

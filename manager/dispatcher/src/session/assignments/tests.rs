@@ -111,7 +111,8 @@ fn a_node_has_a_secret_only_while_a_task_needs_it() {
     assert_eq!(secret_changes(&mut first, &mut world, 1), Some((vec![secret(2)], vec![])));
     assert_eq!(secret_changes(&mut second, &mut world, 2), None);
     // The secret is removed when its last task ends, although the task stays in the history.
-    for (task, lost) in [(1, None), (2, Some((vec![], vec![secret(1)])))] {
+    // The node also learns of the end of the first task.
+    for (task, lost) in [(1, Some((vec![], vec![]))), (2, Some((vec![], vec![secret(1)])))] {
         let mut ended =
             (**world.state.task(TaskId::from_random([task; 16])).expect("stored")).clone();
         ended.status.state = TaskState::Failed;

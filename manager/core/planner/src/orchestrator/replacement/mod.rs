@@ -13,6 +13,7 @@
 pub(crate) mod absence;
 pub(crate) mod deferred_stop;
 pub(crate) mod handover;
+pub(crate) mod in_place;
 pub(crate) mod node_wait;
 pub(crate) mod overlap;
 pub(crate) mod parallelism_budget;

@@ -9,42 +9,31 @@ use crate::{
     orchestrator::service_pass::ServicePass,
     predicates::{ended_by_itself, is_live, is_misassigned, task_to_replace},
     slots::SlotKey,
-    specs::{
-        defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW},
-        template::RestartRules,
-    },
+    specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW},
 };
 use std::time::Duration;
 use swarm_state::{NodeFailure, Task};
-use swarm_types::{Availability, RestartCondition, TaskState, Timestamp};
+use swarm_types::{
+    Availability, TaskState, Timestamp,
+    restart::{RestartRules, RunEnd},
+};
 
 /// A starting dockerd gives this code to each container whose process is gone.
 const LOST_PROCESS_EXIT_CODE: i64 = 255;
 
-/// Whether the restart policy allows a replacement. The condition `none` forbids one even after the
-/// loss of a node.
 fn policy_allows_restart(rules: &RestartRules, task: &Task) -> bool {
-    match rules.condition {
-        RestartCondition::None => return false,
-        RestartCondition::OnFailure if task.status.state == TaskState::Complete => return false,
-        RestartCondition::OnFailure | RestartCondition::Any => {}
-    }
-    if !uses_attempt(task) || rules.max_attempts == 0 {
-        return true;
-    }
-
-    let attempts = if rules.window.is_zero() {
-        task.restarts.len()
-    } else {
-        // `updated_at` comes from the leader's clock. The agent's clock may be wrong.
-        task.restarts.iter().filter(|at| task.updated_at.since(**at) < rules.window).count()
-    };
-    (attempts as u64) < rules.max_attempts
+    // `updated_at` comes from the leader's clock. The agent's clock may be wrong.
+    let used =
+        rules.count_attempts(&task.restarts, task.status.restarts.as_deref(), task.updated_at);
+    rules.allows(classify_end(task), used)
 }
 
-/// The loss of a node and the stop of an engine are no fault of the task.
-fn uses_attempt(task: &Task) -> bool {
-    ended_by_itself(task) && !task.status.cause.as_ref().is_some_and(|cause| cause.engine_stopped)
+fn classify_end(task: &Task) -> RunEnd {
+    if ended_by_itself(task) {
+        RunEnd::of(task.status.state, task.status.cause.as_deref())
+    } else {
+        RunEnd::Interrupted
+    }
 }
 
 /// Applies the restart policy of the task's own template.
@@ -154,12 +143,15 @@ pub(crate) fn inherited_history(
     let now = pass.planning.now;
     let same_template = task.spec == pass.service().spec_for(task).template;
 
+    let rules = pass.template_for(task).restart;
     let mut restarts = if same_template { task.restarts.to_vec() } else { Vec::new() };
-    if uses_attempt(task) {
+    if same_template && let Some(in_place) = &task.status.restarts {
+        restarts.extend(rules.date_attempts(in_place, task.updated_at));
+    }
+    if classify_end(task).uses_attempt() {
         restarts.push(now);
     }
-    let attempts_max = pass.template_for(task).restart.max_attempts;
-    keep_newest(&mut restarts, usize::try_from(attempts_max).unwrap_or(usize::MAX));
+    keep_newest(&mut restarts, usize::try_from(rules.max_attempts).unwrap_or(usize::MAX));
 
     let mut failures = if same_template { task.failures.to_vec() } else { Vec::new() };
     failures.retain(|f| now.since(f.at) < FAILURE_WINDOW);

@@ -1,6 +1,7 @@
 //! Tests that data has one home and one writer, also without the sticky label.
 
 use super::*;
+use swarm_planner::orchestrator::restart_permit;
 use swarm_types::claims::{CopyCondition, CopyReport, DISPOSABLE_LABEL, SHARED_LABEL};
 
 fn bind(source: &str) -> impl FnOnce(&mut ServiceSpec) {
@@ -35,6 +36,23 @@ fn report(world: &mut World, node: &str, condition: CopyCondition) {
     let claim = claimed_copies(&world.state)[&node][0].clone();
     let report = CopyReport { name: claim.name, recorded_at: claim.recorded_at, condition };
     world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
+}
+
+#[test]
+fn only_the_writer_of_hidden_network_storage_needs_a_manager_for_a_restart() {
+    for (condition, needs_manager) in
+        [(CopyCondition::Present, false), (CopyCondition::Exempt, true)]
+    {
+        let ordinary = World::with_nodes(2).service_with("db", 1, mount("data")).settled();
+        let kept = World::with_nodes(2).service_with("db", 1, sticky("data")).settled();
+        for mut world in [ordinary, kept] {
+            report(&mut world, "n1", condition);
+
+            let permit = restart_permit(&world.state, &world.newest("db.1"));
+
+            assert_eq!(permit.map(|permit| permit.needs_manager), Some(needs_manager));
+        }
+    }
 }
 
 #[test]

@@ -1,0 +1,74 @@
+//! Tests that the worker starts the same container again.
+
+use anyhow::{Result, ensure};
+use swarm_testkit::{Cluster, WEB_1};
+use swarm_tests::services::{
+    TaskContainer, create, remove, swarm_stdout, update, wait_for_container,
+};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
+
+use super::while_frozen;
+
+const ON_WORKER: &str = "--constraint node.hostname==h2";
+
+pub(crate) fn container_returns(cluster: &Cluster) -> Result<()> {
+    swarm_stdout(cluster, "secret create kept /etc/passwd")?;
+    let flags = "--network back --secret kept --publish 8091:8080";
+    create(cluster, &format!("--name kept {flags} {ON_WORKER} {WEB_1}"))?;
+    let before = wait_for_container(cluster, "kept")?;
+    update(cluster, "kept", "--label-add swarm.restart=in-place")?;
+    before.exec(cluster, &["touch", "/dashboard"])?;
+
+    crash(cluster, &before)?;
+    wait_for_restarts(cluster, "kept", 1)?;
+    wait_for_response(cluster, 8091)?;
+    cluster.host(2).power_off()?;
+    cluster.host(2).power_on_without_dockerd()?;
+    cluster.agent(2).start_again()?;
+    cluster.host(2).start_dockerd()?;
+
+    wait_for_restarts(cluster, "kept", 2)?;
+    wait_for_response(cluster, 8091)?;
+    before.exec(cluster, &["cat", "/dashboard", "/run/secrets/kept"])?;
+    before.exec(cluster, &["wget", "-qO-", "http://kept:8080/"])?;
+    remove(cluster, &["kept"])
+}
+
+/// The frozen manager leaves the session open, like a partition that the node has not noticed.
+pub(crate) fn crash_without_manager(cluster: &Cluster) -> Result<()> {
+    create(cluster, &format!("--name healed --publish 8092:8080 {ON_WORKER} {WEB_1}"))?;
+    let before = wait_for_container(cluster, "healed")?;
+    wait_for_response(cluster, 8092)?;
+
+    while_frozen(cluster, 1, "swarm-manager", || {
+        crash(cluster, &before)?;
+        wait_for_response(cluster, 8092)
+    })?;
+
+    wait_for_restarts(cluster, "healed", 1)?;
+    remove(cluster, &["healed"])
+}
+
+fn crash(cluster: &Cluster, task: &TaskContainer) -> Result<()> {
+    let pid = &task.container["State"]["Pid"];
+    let host = cluster.host(task.host);
+    host.sh(&format!("kill -KILL {pid}"))?.ok()?;
+    cluster.until("the exit", TIMEOUT, || host.sh(&format!("! kill -0 {pid}"))?.ok().map(drop))
+}
+
+fn wait_for_restarts(cluster: &Cluster, service: &str, count: u64) -> Result<()> {
+    cluster.until(&format!("{count} restarts of {service}"), LONG_TIMEOUT, || {
+        let tasks = cluster.tasks(service)?;
+        ensure!(tasks.len() == 1, "{tasks:?}");
+        let status = &tasks[0]["Status"];
+        ensure!(status["State"] == "running" && status["Restarts"]["Count"] == count, "{status}");
+        Ok(())
+    })
+}
+
+/// The request enters at the other host.
+fn wait_for_response(cluster: &Cluster, port: u16) -> Result<()> {
+    cluster.until("a response", TIMEOUT, || {
+        cluster.testbed().http_get_from_outside((cluster.host(1).ip(), port), "/")?.ok().map(drop)
+    })
+}
