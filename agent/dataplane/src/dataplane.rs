@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use crate::connections::ConnectionResetter;
 use crate::desired::{DesiredState, Family, Mesh, Network, TransitRole};
 use crate::devices::kernel::Kernel;
 use crate::devices::netns::Netns;
@@ -126,6 +127,17 @@ impl Dataplane {
     #[must_use]
     pub fn peer_monitor(&self) -> PeerMonitor {
         PeerMonitor::new(self.prefix, self.host.clone())
+    }
+
+    #[must_use]
+    pub fn connection_resetter(&self) -> ConnectionResetter {
+        ConnectionResetter::new(self.prefix, self.host.clone())
+    }
+
+    /// Returns the desired state of the last pass.
+    #[must_use]
+    pub fn applied(&self) -> Option<&DesiredState> {
+        self.last.as_ref()
     }
 
     /// Opens the namespace of a network. Fails if the network does not exist on this node.
@@ -421,7 +433,7 @@ impl Dataplane {
         }
 
         // An avoided task keeps its address, but loses its flows.
-        now.stale_flows.iter().any(|(task, flows)| before.stale_flows.get(task) != Some(flows))
+        !now.avoided.is_subset(&before.avoided)
     }
 
     /// Reconciles the tunnel. Without it, encrypted networks drop their traffic to other nodes.

@@ -87,18 +87,12 @@ pub struct Network {
     pub services: BTreeMap<IpAddr, BTreeSet<IpAddr>>,
     /// Set by [`DesiredState::add_transit`].
     pub transit: TransitRole,
-    /// The tasks whose balanced flows are deleted although they keep their address. Set by
-    /// [`DesiredState::avoid`].
-    pub stale_flows: BTreeMap<IpAddr, StaleFlows>,
-}
-
-/// Selects tracked flows to a task. The next packet of a deleted flow passes the load balancer
-/// again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StaleFlows {
-    /// UDP, and the connections that never got a reply. The others continue if the path recovers.
-    Unconnected,
-    All,
+    /// The tasks that lose their balanced UDP flows, and the connections that never got a reply.
+    /// The next packet passes the load balancer again. Set by [`DesiredState::avoid`].
+    pub avoided: BTreeSet<IpAddr>,
+    /// The addresses of tasks that a container on a lost node may still use. Only their new owners
+    /// may send from them.
+    pub contested: BTreeSet<IpAddr>,
 }
 
 /// The part that a network has in the paths of the reverse proxy.
@@ -136,14 +130,6 @@ impl Network {
 
     pub(crate) fn has_ipv6(&self) -> bool {
         self.subnets(Family::V6).next().is_some()
-    }
-
-    pub(crate) fn stale_flows_to(&self, address: IpAddr) -> Option<StaleFlows> {
-        if self.is_unassigned(address) {
-            Some(StaleFlows::All)
-        } else {
-            self.stale_flows.get(&address).copied()
-        }
     }
 
     /// Returns whether the address is in the network but belongs to neither a task nor a gateway.

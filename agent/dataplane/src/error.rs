@@ -42,6 +42,8 @@ pub enum Error {
     },
     #[error("could not probe other nodes")]
     Probe(#[source] io::Error),
+    #[error("could not reset the connections of lost tasks")]
+    Reset(#[source] io::Error),
     #[error("another agent on this host runs the routing mesh, with the device {0}")]
     MeshTaken(String),
     #[error("this host has no IPv6")]

@@ -52,10 +52,13 @@
 //!   agent restarts. The node's status reports a conflict.
 //! - `reachability/` probes the nodes in use, and removes the backends on those that fail.
 //!   `agent/src/network/avoidance.rs` does so for DNS and the proxy.
+//! - `connections/` resets the connections of lost tasks. `agent/src/network/resets.rs` decides
+//!   when.
 //! - `forwarding/` alone turns the host's IP forwarding on. Its `decision.rs` is the table of which
 //!   program drops what the host does not need.
 
 mod compare;
+mod connections;
 mod dataplane;
 mod desired;
 mod devices;
@@ -79,10 +82,11 @@ mod tunnel;
 mod watch;
 
 pub use compare::{Comparison, EntryDiff};
+pub use connections::{ConnectionFilter, ConnectionResetter};
 pub use dataplane::Dataplane;
 pub use desired::{
-    DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, StaleFlows, Subnet, TransitRole,
-    TransitTarget, TunnelConfig, TunnelPeer,
+    DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, Subnet, TransitRole, TransitTarget,
+    TunnelConfig, TunnelPeer,
 };
 pub use devices::link_kinds::observe_link_kinds;
 pub use devices::netns::Netns;

@@ -32,6 +32,9 @@ pub(crate) const TO_TASK_MARK: u32 = 0x0800_0000;
 /// subnet and are no tasks.
 pub(crate) const FOREIGN_CLIENT_MARK: u32 = 0x2000_0000;
 pub(crate) const FOREIGN_SERVER_MARK: u32 = 0x4000_0000;
+/// Together with the acknowledgement number 0, this TCP window identifies the segments that
+/// `connections` injects. A packet mark would also change their route.
+pub(crate) const INJECTED_WINDOW: u16 = 2377;
 /// The tunnel device. It is not `wg0`, because kernels before 6.15 reject a name that also exists
 /// in the host namespace.
 pub(crate) const TUNNEL: &str = "sealed0";

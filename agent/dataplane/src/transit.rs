@@ -96,7 +96,8 @@ impl DesiredState {
             remote,
             services: BTreeMap::new(),
             transit: TransitRole::Transit(targets),
-            stale_flows: BTreeMap::new(),
+            avoided: BTreeSet::new(),
+            contested: BTreeSet::new(),
         };
         self.networks.insert(transit_id(is_encrypted).to_owned(), network);
     }

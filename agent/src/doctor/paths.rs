@@ -266,7 +266,8 @@ pub(super) fn check_avoidance(
     const CHECK: &str = "avoided-nodes";
 
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for avoided in avoided.iter() {
+    // The managers report a node that is down.
+    for avoided in avoided.iter().filter(|avoided| !avoided.peer.is_down) {
         let DataPathNode { node, vtep, .. } = avoided.peer;
         let transport = if avoided.is_encrypted { Transport::Wireguard } else { Transport::Vxlan };
         let name =

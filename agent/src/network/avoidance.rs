@@ -71,7 +71,8 @@ impl AvoidedPeers {
 }
 
 /// Returns the nodes with a task on a network of this node. Tasks that are out of service count,
-/// because tracked flows may lead to them.
+/// because tracked flows may lead to them. So does a node that is down and has no tasks, because
+/// its published ports and its proxy may have connections to the tasks here.
 pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarget> {
     let encrypts_all = view.encrypts_all();
 
@@ -94,6 +95,19 @@ pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarge
     }
 
     let ingress = view.tables.values().map(|table| &table.network).find(|network| network.ingress);
+    for peer in view.nodes.values().filter(|peer| peer.is_down) {
+        let has_tasks = shared.range((peer.node, false)..=(peer.node, true)).next().is_some();
+        let (is_encrypted, network) = match (ingress, view.proxy.tasks.values().next()) {
+            _ if has_tasks => continue,
+            (Some(ingress), _) => (ingress.encrypted, ingress.id.as_str()),
+            (None, Some(task)) if peer.runs_proxy => {
+                (task.is_encrypted, transit_id(task.is_encrypted))
+            }
+            (None, _) => continue,
+        };
+        shared.insert((peer.node, encrypts_all || is_encrypted), [(network, false)].into());
+    }
+
     let targets = shared.into_iter().filter_map(|((node, is_encrypted), networks)| {
         // Every node has the ingress network. It may lack the network of a task that is not in
         // service.
@@ -107,7 +121,7 @@ pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarge
         let networks = ingress.into_iter().chain(others).map(str::to_owned).collect();
         let peer = view.nodes.get(&node)?;
         let path = DataPath { node: index(peer)?, is_encrypted };
-        Some((path, ProbeTarget { networks, has_backends }))
+        Some((path, ProbeTarget { networks, has_backends, is_watched: false }))
     });
     targets.collect()
 }
@@ -136,6 +150,7 @@ mod tests {
                 is_encrypted,
                 ports: [80].into(),
                 readiness: Readiness::InService,
+                lifecycle: Default::default(),
             };
             view.proxy.tasks.insert(TaskId::from_random([number; 16]), Arc::new(task));
         }
@@ -154,7 +169,11 @@ mod tests {
 
     #[test]
     fn a_proxy_without_a_shared_network_probes_on_the_transit_network() {
-        let target = ProbeTarget { networks: vec![transit_id(true).into()], has_backends: true };
+        let target = ProbeTarget {
+            networks: vec![transit_id(true).into()],
+            has_backends: true,
+            is_watched: false,
+        };
         assert_eq!(
             probe_targets(&view(&[(2, 1, true)])),
             [(DataPath { node: 2, is_encrypted: true }, target)].into()

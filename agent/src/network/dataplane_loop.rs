@@ -8,6 +8,9 @@
 //! - within 5 s of the agent's own changes, whose events hide those of external changes;
 //! - before a container is connected to a network that does not exist yet.
 //!
+//! Each pass also resets the connections that the [`ResetPlanner`] names. Its timers and a new
+//! session trigger an incremental pass.
+//!
 //! Between the passes the loop polls the host's forwarding and the occupied published ports
 //! ([`Dataplane::poll`]). While another process holds any other needed resource, the retries back
 //! off to 30 s.
@@ -22,6 +25,7 @@ use super::{
     host_network::observe_underlay,
     link_repair::{LinkSpec, restore_links},
     plan::{LocalTunnel, Plan, PlanError, data_path_identity, needs_tunnel, plan, port_handovers},
+    resets::ResetPlanner,
     routes::{ContainerRoutes, container_routes},
     tunnel_key::KeyFile,
 };
@@ -33,13 +37,13 @@ use std::{
     time::Duration,
 };
 use swarm_dataplane::{
-    AvoidedPaths, Comparison, Dataplane, KernelWatch, PeerMonitor, PeerStatus, Report, Underlay,
-    transit_id,
+    AvoidedPaths, Comparison, ConnectionResetter, Dataplane, KernelWatch, PeerMonitor, PeerStatus,
+    Report, Underlay, transit_id,
 };
 use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{Backoff, NetworkId, NodeId, PortHandover};
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{Notify, mpsc, oneshot, watch},
     time::{Instant, MissedTickBehavior, interval, sleep_until},
 };
 
@@ -120,6 +124,10 @@ pub(super) struct DataplaneLoop {
     pub(super) peers_rx: watch::Receiver<PeerStatus>,
     /// Those of the last pass.
     avoided: AvoidedPeers,
+    resets: Arc<Mutex<Resets>>,
+    /// Only a pass with a plan sets it, so that a node without one does not spin.
+    resets_due_at: Option<Instant>,
+    pub(super) session_opened: Arc<Notify>,
     last_pass_at: Instant,
     next_full_pass_at: Instant,
     /// The last pass repaired external changes. More may have happened unnoticed during that pass.
@@ -149,6 +157,11 @@ pub(super) struct DataplaneLoop {
     backoff: Backoff,
 }
 
+struct Resets {
+    planner: ResetPlanner,
+    resetter: ConnectionResetter,
+}
+
 impl DataplaneLoop {
     pub(super) fn new(
         dataplane: Dataplane,
@@ -160,12 +173,17 @@ impl DataplaneLoop {
         tunnel: TunnelSettings,
     ) -> Self {
         let monitor = dataplane.peer_monitor();
+        let resets =
+            Resets { planner: ResetPlanner::default(), resetter: dataplane.connection_resetter() };
         Self {
             peers_rx: monitor.subscribe(),
             monitor: Arc::new(Mutex::new(monitor)),
             avoided: AvoidedPeers::default(),
             watch: Arc::new(Mutex::new(dataplane.watch())),
             dataplane: Arc::new(Mutex::new(dataplane)),
+            resets: Arc::new(Mutex::new(resets)),
+            resets_due_at: None,
+            session_opened: Arc::default(),
             last_pass_at: Instant::now(),
             next_full_pass_at: Instant::now(),
             has_repaired: false,
@@ -195,12 +213,14 @@ impl DataplaneLoop {
     /// Runs until a channel closes, and leaves the kernel state in place.
     pub(super) async fn run(mut self) {
         let mut path_mtu_rx = self.path_mtu_tx.subscribe();
+        let session_opened = Arc::clone(&self.session_opened);
         let mut poll_timer = interval(POLL_INTERVAL);
         poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         loop {
             let external_change = lock(&self.watch).changed();
             let has_mesh = self.plan.as_ref().is_some_and(|plan| plan.desired.mesh.is_some());
+            let resets_due = sleep_until(self.resets_due_at.unwrap_or(self.next_full_pass_at));
             tokio::select! {
                 // Unbiased, so that a stream of config changes cannot starve link requests.
                 // `create_link` reconciles by itself if needed.
@@ -219,6 +239,11 @@ impl DataplaneLoop {
                     }
                 }
                 Ok(()) = path_mtu_rx.changed() => self.apply_change().await,
+                () = session_opened.notified() => {
+                    lock(&self.resets).planner.record_session(Instant::now());
+                    self.apply_change().await;
+                }
+                () = resets_due, if self.resets_due_at.is_some() => self.apply_change().await,
                 request = self.requests.recv() => match request {
                     Some(request) => self.serve(request).await,
                     None => return,
@@ -332,6 +357,7 @@ impl DataplaneLoop {
     async fn reconcile(&mut self, scope: PassScope) -> Instant {
         let config = self.config.borrow_and_update().clone();
         self.has_repaired = false;
+        self.resets_due_at = None;
         let (avoided_paths, avoided_peers) = self.observe_avoided();
         self.set_avoided(avoided_peers);
 
@@ -369,6 +395,8 @@ impl DataplaneLoop {
         if self.is_clear {
             return true;
         }
+
+        lock(&self.resets).planner = ResetPlanner::default();
 
         // Open sockets would keep the namespaces alive.
         self.dns.close();
@@ -418,6 +446,7 @@ impl DataplaneLoop {
         let tunnel = self.tunnel.clone();
         let watch = Arc::clone(&self.watch);
         let monitor = Arc::clone(&self.monitor);
+        let resets = Arc::clone(&self.resets);
         let once_local = self.once_local_tx.borrow().clone();
         let replaced = self.replaced_addresses_tx.borrow().clone();
         let path_mtu = *self.path_mtu_tx.borrow();
@@ -430,8 +459,10 @@ impl DataplaneLoop {
             }
 
             let plan = plan_pass(&member, &tunnel, &once_local, &replaced, path_mtu, &avoided);
-            let result = plan
-                .map(|plan| apply_plan(dataplane, plan, scope, &dns, &member, &mut lock(&monitor)));
+            let result = plan.map(|plan| {
+                let input = PassInput { plan, scope, member: &member, avoided: &avoided };
+                apply_plan(dataplane, input, &dns, &mut lock(&monitor), &mut lock(&resets))
+            });
 
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
             let watched = networks.iter().map(String::as_str).chain([false, true].map(transit_id));
@@ -445,6 +476,7 @@ impl DataplaneLoop {
         let mut status = self.status.borrow().clone();
         let succeeded = match result {
             Ok(PassOutcome { plan, report }) => {
+                self.resets_due_at = lock(&self.resets).planner.next_due();
                 self.has_repaired = !report.repairs.is_empty();
                 for repair in &report.repairs {
                     tracing::warn!(repair, "repaired an external change");
@@ -638,6 +670,13 @@ fn refused(plan: &Plan, tunnel_error: Option<&String>) -> BTreeMap<String, Strin
     refused
 }
 
+struct PassInput<'a> {
+    plan: Plan,
+    scope: PassScope,
+    member: &'a MemberConfig,
+    avoided: &'a AvoidedPaths,
+}
+
 struct PassOutcome {
     plan: Plan,
     report: Report,
@@ -678,12 +717,22 @@ fn plan_pass(
 
 fn apply_plan(
     dataplane: &mut Dataplane,
-    plan: Plan,
-    scope: PassScope,
+    PassInput { plan, scope, member, avoided }: PassInput<'_>,
     dns: &DnsService,
-    member: &MemberConfig,
     monitor: &mut PeerMonitor,
+    Resets { planner, resetter }: &mut Resets,
 ) -> PassOutcome {
+    let mut targets = probe_targets(&member.view);
+    let resets = planner.plan(member.node, &member.view, &targets, avoided, Instant::now());
+    for (path, target) in &mut targets {
+        target.is_watched = resets.watched.contains(&path.node);
+    }
+
+    let mut reset_report = Report::default();
+    if let Some(applied) = dataplane.applied() {
+        resetter.reset(applied, &resets.departed, &mut reset_report);
+    }
+
     let mut report = match scope {
         PassScope::Incremental => dataplane.update(&plan.desired),
         PassScope::Full(links) => {
@@ -694,10 +743,21 @@ fn apply_plan(
     };
 
     report.warnings.extend(dns.listen(&member.view));
-    if let Err(error) = monitor.set_targets(&plan.desired, probe_targets(&member.view)) {
+    if let Err(error) = monitor.set_targets(&plan.desired, targets) {
         report.warnings.push(chain(&error));
     }
 
+    resetter.reset(&plan.desired, &resets.lost, &mut reset_report);
+    resetter.verify(&plan.desired, &resets.doubtful, &mut reset_report);
+    if reset_report.reset > 0 {
+        tracing::info!(count = reset_report.reset, "reset the connections of lost tasks");
+    }
+    if !reset_report.warnings.is_empty() {
+        planner.record_failure();
+    }
+
+    report.purged += reset_report.purged;
+    report.warnings.extend(reset_report.warnings);
     PassOutcome { plan, report }
 }
 

@@ -3,7 +3,7 @@
 //! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the
 //! managers. These loops act on it:
 //! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`, without the backends on
-//!   unreachable nodes (`avoidance`).
+//!   unreachable nodes (`avoidance`). It also resets the connections of lost tasks (`resets`).
 //! - `dns` builds the DNS tables, and redirects the queries of containers that were connected
 //!   later.
 //! - `isolation` filters the packets of the tasks of restricted stacks.
@@ -40,6 +40,7 @@ mod options;
 mod plan;
 mod port_connections;
 mod proxy;
+mod resets;
 mod resolver;
 mod routes;
 mod standalone;
@@ -88,7 +89,7 @@ use std::{
 use swarm_dataplane::{Dataplane, HostForwarding, Netns, PeerStatus, Prefix, TaskFilter};
 use swarm_protocol::Generation;
 use swarm_types::TunnelEndpoint;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tunnel_key::KeyFile;
 use tunnel_process::userspace_tunnel;
 
@@ -119,6 +120,7 @@ pub struct Networks {
     /// The addresses that this host had lost when the agent started. Empty after the first session.
     pub(crate) replaced_addresses_tx: watch::Sender<std::collections::BTreeSet<std::net::IpAddr>>,
     pub(crate) path_mtu_tx: watch::Sender<Option<u16>>,
+    session_opened: Arc<Notify>,
     pub(crate) forwarding: HostForwarding,
     pub(crate) egress: host_network::Ipv6Egress,
     pub(crate) proxy: ProxyHandle,
@@ -324,6 +326,7 @@ impl Networks {
             once_local_tx: loops.dataplane_loop.once_local_tx.clone(),
             replaced_addresses_tx: loops.dataplane_loop.replaced_addresses_tx.clone(),
             path_mtu_tx: loops.dataplane_loop.path_mtu_tx.clone(),
+            session_opened: Arc::clone(&loops.dataplane_loop.session_opened),
             egress: host_network::Ipv6Egress::restore(state_dir, forwarding.clone()),
             forwarding,
             proxy: loops.proxy_loop.handle(),

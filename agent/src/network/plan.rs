@@ -256,7 +256,11 @@ fn network(
 
     let mut local = BTreeSet::new();
     let mut remote = BTreeMap::new();
+    let mut contested = BTreeSet::new();
     for endpoint in table.endpoints.values() {
+        if endpoint.has_contested_address {
+            contested.extend(endpoint.addresses.iter().copied());
+        }
         for address in endpoint.addresses.iter().copied() {
             if endpoint.node == node {
                 local.insert(address);
@@ -287,7 +291,8 @@ fn network(
         remote,
         services: vips.map(|(vip, service)| (vip, same_family(vip, service))).collect(),
         transit: TransitRole::None,
-        stale_flows: BTreeMap::new(),
+        avoided: BTreeSet::new(),
+        contested,
     })
 }
 

@@ -103,7 +103,8 @@ mod tests {
             encrypted: false,
             local: BTreeSet::new(),
             transit: Default::default(),
-            stale_flows: Default::default(),
+            avoided: Default::default(),
+            contested: Default::default(),
             remote: BTreeMap::new(),
             services: BTreeMap::new(),
         }

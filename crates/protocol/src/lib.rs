@@ -28,6 +28,7 @@ pub mod error;
 pub mod frame;
 pub mod headers;
 pub mod images;
+mod lifecycle;
 pub mod logs;
 pub mod network;
 pub mod node_stream;
@@ -48,6 +49,7 @@ pub use error::*;
 pub use frame::{
     FRAME_BYTES_MAX, FrameDecoder, FrameError, LARGE_FRAME_BYTES_MAX, encode, encode_with_max,
 };
+pub use lifecycle::{TaskFate, TaskLifecycle};
 pub use logs::{
     LogCommand, LogMessage, LogOptions, LogSubscription, LogSubscriptionQuery, TaskLog,
 };

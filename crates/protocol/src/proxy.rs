@@ -1,6 +1,7 @@
 //! The configuration of the reverse proxy as a node receives it, and the messages of the proxy's
 //! control socket.
 
+use crate::TaskLifecycle;
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, net::Ipv4Addr, sync::Arc, time::Duration};
@@ -39,6 +40,8 @@ pub struct RoutedTask {
     /// The TCP ports that the proxies may connect to.
     pub ports: BTreeSet<u16>,
     pub readiness: Readiness,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub lifecycle: TaskLifecycle,
 }
 
 /// The tasks of a service that get a set share of its requests.

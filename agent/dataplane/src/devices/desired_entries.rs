@@ -214,7 +214,8 @@ mod tests {
             encrypted: false,
             local: BTreeSet::from([IpAddr::V4(new), IpAddr::V6(ipv6)]),
             transit: Default::default(),
-            stale_flows: Default::default(),
+            avoided: Default::default(),
+            contested: Default::default(),
             remote: BTreeMap::from([(IpAddr::V4(old), 2)]),
             services: BTreeMap::new(),
         };

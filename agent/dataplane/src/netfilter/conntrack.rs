@@ -1,4 +1,4 @@
-//! Counts, marks and deletes conntrack entries over ctnetlink, in the calling thread's namespace.
+//! Lists, marks and deletes conntrack entries over ctnetlink, in the calling thread's namespace.
 //!
 //! A NATed flow keeps its backend for as long as the kernel tracks it. For a UDP client that reuses
 //! its source port this is forever, even after the backend is removed. An unanswered SYN is tracked
@@ -6,15 +6,15 @@
 //! started without a backend stays untranslated after one appears.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use ipnet::IpNet;
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
 
-use crate::desired::{Family, Mesh, Network, Protocol, StaleFlows};
+use crate::desired::{Family, Mesh, Network, Protocol};
 use crate::error::Error;
 use crate::names::{FOREIGN_CLIENT_MARK, FOREIGN_SERVER_MARK};
-use crate::netlink::{attributes, messages};
+use crate::netlink::{attributes, find_attribute, messages};
 
 /// `NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET` and the same for `IPCTNL_MSG_CT_DELETE`
 /// (linux/netfilter/nfnetlink.h, nfnetlink_conntrack.h).
@@ -36,6 +36,7 @@ const IPS_SEEN_REPLY: u8 = 2;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
+const CTA_PROTO_SRC_PORT: u16 = 2;
 const CTA_PROTO_DST_PORT: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
 const CTA_PROTOINFO_TCP: u16 = 1;
@@ -46,21 +47,43 @@ const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
 const CTA_IP_V4: (u16, u16) = (1, 2);
 const CTA_IP_V6: (u16, u16) = (3, 4);
 
-struct Flow {
+#[derive(Debug, Clone)]
+pub(crate) struct Flow {
     /// The raw `CTA_TUPLE_REPLY` attribute, which identifies the flow. The original tuple lacks the
     /// backend, so it also matches the client's next connection from the same port.
     tuple: Vec<u8>,
-    source: IpAddr,
-    destination: IpAddr,
+    /// The source and the destination of the client's packets.
+    pub(crate) original: (SocketAddr, SocketAddr),
+    /// The source and the destination of the server's packets.
+    pub(crate) reply: (SocketAddr, SocketAddr),
     /// The destination port, if the flow is UDP.
     udp_port: Option<u16>,
-    /// Differs from `destination` after DNAT.
-    reply_source: IpAddr,
     /// Whether the flow is a TCP connection that the server has accepted and neither side has
     /// closed.
     is_open_tcp: bool,
+    /// Like `is_open_tcp`, and the handshake is complete.
+    pub(crate) is_established_tcp: bool,
     has_reply: bool,
-    mark: u32,
+    pub(crate) mark: u32,
+}
+
+impl Flow {
+    /// Whether a DNAT has chosen the server.
+    pub(crate) fn is_translated(&self) -> bool {
+        self.destination() != self.reply_source()
+    }
+
+    fn source(&self) -> IpAddr {
+        self.original.0.ip()
+    }
+
+    fn destination(&self) -> IpAddr {
+        self.original.1.ip()
+    }
+
+    fn reply_source(&self) -> IpAddr {
+        self.reply.0.ip()
+    }
 }
 
 /// Fails if the kernel lacks ctnetlink.
@@ -71,23 +94,22 @@ pub(crate) fn check_support() -> Result<(), Error> {
 pub(crate) fn count_open_tcp(sources: IpNet, destination: IpAddr) -> Result<usize, Error> {
     let (_, flows) = list_flows(Family::of(destination))?;
     let is_counted = |flow: &&Flow| {
-        flow.is_open_tcp && flow.destination == destination && sources.contains(&flow.source)
+        flow.is_open_tcp && flow.destination() == destination && sources.contains(&flow.source())
     };
     Ok(flows.iter().filter(is_counted).count())
 }
 
 /// Deletes the DNATed flows whose backend is gone or avoided, and returns their number.
 pub(crate) fn purge(family: Family, network: &Network) -> Result<usize, Error> {
-    let is_stale = |flow: &Flow| match network.stale_flows_to(flow.reply_source) {
-        Some(StaleFlows::All) => true,
-        Some(StaleFlows::Unconnected) => !flow.has_reply || flow.udp_port.is_some(),
-        None => false,
+    let is_stale = |flow: &Flow| {
+        let backend = flow.reply_source();
+        let is_unconnected = !flow.has_reply || flow.udp_port.is_some();
+        network.is_unassigned(backend) || (is_unconnected && network.avoided.contains(&backend))
     };
 
     delete_matching(family, |flow| {
-        let is_translated = flow.destination != flow.reply_source;
         let has_foreign_server = flow.mark & FOREIGN_SERVER_MARK != 0;
-        is_translated && !has_foreign_server && is_stale(flow)
+        flow.is_translated() && !has_foreign_server && is_stale(flow)
     })
 }
 
@@ -96,12 +118,11 @@ pub(crate) fn purge(family: Family, network: &Network) -> Result<usize, Error> {
 pub(crate) fn mark_foreign(family: Family, ingress: &Network) -> Result<(), Error> {
     let (socket, flows) = list_flows(family)?;
     for flow in flows {
-        let is_translated = flow.destination != flow.reply_source;
         let mut mark = flow.mark;
-        if ingress.subnet_of(flow.source).is_some() {
+        if ingress.subnet_of(flow.source()).is_some() {
             mark |= FOREIGN_CLIENT_MARK;
         }
-        if is_translated && ingress.subnet_of(flow.reply_source).is_some() {
+        if flow.is_translated() && ingress.subnet_of(flow.reply_source()).is_some() {
             mark |= FOREIGN_SERVER_MARK;
         }
 
@@ -130,15 +151,15 @@ pub(crate) fn purge_untranslated(
     has_backend: impl Fn(IpAddr, u16) -> bool,
 ) -> Result<usize, Error> {
     delete_matching(family, |flow| {
-        let is_translated = flow.destination != flow.reply_source;
-        !is_translated && flow.udp_port.is_some_and(|port| has_backend(flow.destination, port))
+        !flow.is_translated()
+            && flow.udp_port.is_some_and(|port| has_backend(flow.destination(), port))
     })
 }
 
 /// Deletes the UDP flows that DNAT leads to `backend`, and returns their number.
 pub(crate) fn purge_redirected(backend: IpAddr) -> Result<usize, Error> {
     delete_matching(Family::of(backend), |flow| {
-        flow.udp_port.is_some() && flow.reply_source == backend
+        flow.udp_port.is_some() && flow.reply_source() == backend
     })
 }
 
@@ -162,36 +183,57 @@ pub(crate) fn purge_overridden(
 
     delete_matching(family, |flow| {
         let is_foreign = flow.udp_port.is_some_and(|port| ports.contains(&port))
-            && ingress.subnet_of(flow.reply_source).is_none();
+            && ingress.subnet_of(flow.reply_source()).is_none();
         // An address is local if it can be bound.
-        is_foreign && UdpSocket::bind((flow.destination, 0)).is_ok()
+        is_foreign && UdpSocket::bind((flow.destination(), 0)).is_ok()
     })
 }
 
-fn list_flows(family: Family) -> Result<(Socket, Vec<Flow>), Error> {
-    let failed = |action| move |source| Error::Conntrack { action, source };
-    let mut socket = Socket::new(NETLINK_NETFILTER).map_err(failed("open"))?;
-    socket.bind_auto().map_err(failed("open"))?;
-
-    let flows = dump(&socket, family).map_err(failed("list"))?;
-    Ok((socket, flows))
-}
-
-fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
+pub(crate) fn observe_flows(family: Family) -> Result<Vec<Flow>, Error> {
     // A dump walks the hash table of the whole kernel, however few flows the namespace has.
     let count = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count");
     if count.is_ok_and(|count| count.trim() == "0") {
+        return Ok(Vec::new());
+    }
+
+    let (_, flows) = list_flows(family)?;
+    Ok(flows)
+}
+
+/// Returns the number of the flows that still existed.
+pub(crate) fn delete_flows(flows: &[Flow]) -> Result<usize, Error> {
+    if flows.is_empty() {
         return Ok(0);
     }
 
-    let (socket, flows) = list_flows(family)?;
+    let socket = open_socket()?;
     let mut purged = 0;
-    for flow in flows.iter().filter(|flow| is_stale(flow)) {
-        let existed = change_flow(&socket, family, DELETE, &flow.tuple)
+    for flow in flows {
+        let existed = change_flow(&socket, Family::of(flow.source()), DELETE, &flow.tuple)
             .map_err(|source| Error::Conntrack { action: "delete", source })?;
         purged += usize::from(existed);
     }
     Ok(purged)
+}
+
+fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
+    let mut flows = observe_flows(family)?;
+    flows.retain(is_stale);
+    delete_flows(&flows)
+}
+
+fn list_flows(family: Family) -> Result<(Socket, Vec<Flow>), Error> {
+    let socket = open_socket()?;
+    let flows =
+        dump(&socket, family).map_err(|source| Error::Conntrack { action: "list", source })?;
+    Ok((socket, flows))
+}
+
+fn open_socket() -> Result<Socket, Error> {
+    let failed = |source| Error::Conntrack { action: "open", source };
+    let mut socket = Socket::new(NETLINK_NETFILTER).map_err(failed)?;
+    socket.bind_auto().map_err(failed)?;
+    Ok(socket)
 }
 
 fn dump(socket: &Socket, family: Family) -> io::Result<Vec<Flow>> {
@@ -252,7 +294,7 @@ fn send(
     message.extend([family, 0, 0, 0]);
     message.extend(attributes);
 
-    socket.send_to(&message, &SocketAddr::new(0, 0), 0).map(drop)
+    socket.send_to(&message, &netlink_sys::SocketAddr::new(0, 0), 0).map(drop)
 }
 
 /// The error of an NLMSG_ERROR message; zero is an acknowledgement.
@@ -265,31 +307,15 @@ fn check(body: &[u8]) -> io::Result<()> {
 }
 
 fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
-    let (source_kind, destination_kind) = if family == Family::V4 { CTA_IP_V4 } else { CTA_IP_V6 };
     let find = |bytes, expected| attributes(bytes).find(move |(kind, ..)| *kind == expected);
-    let address = |tuple, expected| {
-        let (_, _, ip) = find(tuple, CTA_TUPLE_IP)?;
-        let (_, _, value) = find(ip, expected)?;
-        match family {
-            Family::V4 => Some(IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(value).ok()?))),
-            Family::V6 => Some(IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(value).ok()?))),
-        }
-    };
 
     let (_, _, original) = find(bytes, CTA_TUPLE_ORIG)?;
     let (_, whole, reply) = find(bytes, CTA_TUPLE_REPLY)?;
-    let source = address(original, source_kind)?;
-    let destination = address(original, destination_kind)?;
-    let reply_source = address(reply, source_kind)?;
+    let addresses = read_addresses(family, original)?;
 
-    let udp_port = find(original, CTA_TUPLE_PROTO).and_then(|(_, _, protocol)| {
-        let (_, _, number) = find(protocol, CTA_PROTO_NUM)?;
-        let (_, _, port) = find(protocol, CTA_PROTO_DST_PORT)?;
-        if number != [Protocol::Udp.number()] {
-            return None;
-        }
-        Some(u16::from_be_bytes(port.try_into().ok()?))
-    });
+    let protocol = find_attribute(find_attribute(original, CTA_TUPLE_PROTO)?, CTA_PROTO_NUM)?;
+    let udp_port =
+        if protocol == [Protocol::Udp.number()] { Some(addresses.1.port()) } else { None };
 
     let tcp_state = [CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE]
         .into_iter()
@@ -305,14 +331,37 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
 
     Some(Flow {
         tuple: whole.to_vec(),
-        source,
-        destination,
+        original: addresses,
+        reply: read_addresses(family, reply)?,
         udp_port,
-        reply_source,
         is_open_tcp,
+        is_established_tcp: matches!(tcp_state, Some([TCP_CONNTRACK_ESTABLISHED])),
         has_reply,
         mark,
     })
+}
+
+/// Returns the source and the destination of a tuple. A protocol without ports has the port 0.
+fn read_addresses(family: Family, tuple: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    let (source, destination) = if family == Family::V4 { CTA_IP_V4 } else { CTA_IP_V6 };
+    Some((
+        read_address(family, tuple, source, CTA_PROTO_SRC_PORT)?,
+        read_address(family, tuple, destination, CTA_PROTO_DST_PORT)?,
+    ))
+}
+
+fn read_address(family: Family, tuple: &[u8], ip_kind: u16, port_kind: u16) -> Option<SocketAddr> {
+    let octets = find_attribute(find_attribute(tuple, CTA_TUPLE_IP)?, ip_kind)?;
+    let ip = match family {
+        Family::V4 => IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(octets).ok()?)),
+        Family::V6 => IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?)),
+    };
+
+    let port = match find_attribute(find_attribute(tuple, CTA_TUPLE_PROTO)?, port_kind) {
+        Some(port) => u16::from_be_bytes(port.try_into().ok()?),
+        None => 0,
+    };
+    Some(SocketAddr::new(ip, port))
 }
 
 #[cfg(test)]
@@ -340,7 +389,7 @@ mod tests {
                 true
             };
             delete_matching(Family::V4, replace_flow).unwrap();
-            Vec::from_iter(list_flows(Family::V4).unwrap().1.iter().map(|flow| flow.reply_source))
+            Vec::from_iter(list_flows(Family::V4).unwrap().1.iter().map(|flow| flow.reply_source()))
         });
         assert_eq!(test.join().unwrap(), [IpAddr::from([127, 0, 0, 3])]);
     }

@@ -10,8 +10,8 @@ use crate::desired::{
 };
 use crate::devices::fwmark_rules::NODE_MARKS;
 use crate::names::{
-    FOREIGN_CLIENT_MARK, HOST_UPLINK_GROUP, MESH_GROUP, Prefix, TRANSIT_GROUP, TRANSIT_RANGE,
-    UPLINK_GROUP, VXLAN_GROUP, mesh_mac, node_address, uplinks,
+    FOREIGN_CLIENT_MARK, HOST_UPLINK_GROUP, INJECTED_WINDOW, MESH_GROUP, Prefix, TRANSIT_GROUP,
+    TRANSIT_RANGE, UPLINK_GROUP, VXLAN_GROUP, mesh_mac, node_address, node_mac, uplinks,
 };
 use crate::netfilter::firewall::FILTERED_MARK;
 use crate::netfilter::mesh_marks;
@@ -328,6 +328,10 @@ pub(crate) fn network_table(
         block(&mut base, "chain dns_refusals", &[hook, refusal]);
     }
 
+    let hook = "type filter hook output priority raw; policy accept;".to_owned();
+    block(&mut base, "chain injected", &[hook, untrack_injected()]);
+    drop_former_owners(&mut base, network, family);
+
     if let Some(mtu) = network.tcp_mtu {
         // An ICMP error may not reach the client of a published port. The kernel never raises the
         // option.
@@ -357,6 +361,33 @@ pub(crate) fn network_table(
         hairpin,
         ..Table::of_chains(family, TABLE.into(), base)
     }
+}
+
+/// A probe or a reset already has the addresses that its receiver sees, so no NAT may change it.
+fn untrack_injected() -> String {
+    format!("tcp ackseq 0 tcp window {INJECTED_WINDOW} notrack")
+}
+
+/// Admits the packets from a contested address only from the node of its new owner. A host that was
+/// cut off sends from that address until its agent has stopped the former one.
+fn drop_former_owners(base: &mut String, network: &Network, family: Family) {
+    let mut rules = Vec::new();
+    for address in network.contested.iter().filter(|address| Family::of(**address) == family) {
+        let from_elsewhere = match network.remote.get(address) {
+            Some(node) => format!("ether saddr != {}", format_mac(node_mac(*node))),
+            None => format!("iifgroup {VXLAN_GROUP}"),
+        };
+        rules.push(format!("{family} saddr {address} {from_elsewhere} drop"));
+    }
+
+    if !rules.is_empty() {
+        rules.insert(0, "type filter hook prerouting priority raw; policy accept;".to_owned());
+        block(base, "chain contested", &rules);
+    }
+}
+
+fn format_mac(mac: [u8; 6]) -> String {
+    mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
 /// Builds the table of a transit network. It is stateless, so the namespace tracks no connections.
@@ -393,7 +424,7 @@ fn transit_table(tasks: &BTreeMap<Ipv4Addr, TransitTarget>) -> Table {
 /// a task accepts a reused port in TIME_WAIT only if the sequence numbers increase, and they do so
 /// per port.
 fn reply_steering(base: &mut String, desired: &DesiredState, ingress: &Network, family: Family) {
-    let mac = |node: u16| mesh_mac(node).map(|byte| format!("{byte:02x}")).join(":");
+    let mac = |node: u16| format_mac(mesh_mac(node));
     let marks = desired
         .nodes
         .keys()
@@ -536,7 +567,8 @@ pub(crate) fn mesh_table(
     }
     block(&mut base, "chain carried_in", &carried_in);
 
-    let carried_out = [raw_hook("output"), format!("udp dport {data_port} notrack")];
+    let carried_out =
+        [raw_hook("output"), format!("udp dport {data_port} notrack"), untrack_injected()];
     block(&mut base, "chain carried_out", &carried_out);
 
     // The mesh device receives only replies from tasks. Any other packet is forged.

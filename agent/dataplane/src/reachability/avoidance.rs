@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::desired::{DesiredState, StaleFlows};
+use crate::desired::DesiredState;
 
 /// The way to another node. Encrypted networks use another port, so their path fails separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ pub fn most_reachable<T>(
 
 impl DesiredState {
     /// Removes the backends behind `avoided` from the VIPs and the published ports, and marks their
-    /// flows as stale. The routes stay.
+    /// unconnected flows as stale. The routes and the established connections stay.
     pub fn avoid(&mut self, avoided: &AvoidedPaths) {
         if avoided.is_empty() {
             return;
@@ -60,32 +60,17 @@ impl DesiredState {
                 .iter_mut()
                 .filter(|mesh| mesh.network == *id)
                 .flat_map(|mesh| mesh.ports.values_mut());
-            let mut in_service = BTreeSet::<IpAddr>::new();
             let mut kept = BTreeSet::<IpAddr>::new();
             for backends in
                 network.services.values_mut().chain(ports.map(|port| &mut port.backends))
             {
-                in_service.extend(&*backends);
                 *backends = most_reachable(backends.iter().copied(), of_task).collect();
                 kept.extend(&*backends);
             }
 
-            let stale_flows = |task: &IpAddr| match of_task(task) {
-                Reachability::Reachable => None,
-                Reachability::Unreachable if !in_service.contains(task) => {
-                    Some((*task, StaleFlows::All))
-                }
-                // Established connections continue if the path recovers.
-                Reachability::Recovering | Reachability::Unreachable => {
-                    Some((*task, StaleFlows::Unconnected))
-                }
-            };
-            network.stale_flows = network
-                .remote
-                .keys()
-                .filter(|task| !kept.contains(task))
-                .filter_map(stale_flows)
-                .collect();
+            let unused = network.remote.keys().copied().filter(|task| !kept.contains(task));
+            network.avoided =
+                unused.filter(|task| of_task(task) != Reachability::Reachable).collect();
         }
     }
 }

@@ -2,8 +2,8 @@
 //! nodes.
 //!
 //! The kernel lists the nodes that have recently been sent traffic (`netfilter/peer_usage.rs`). A
-//! thread (`monitor`) probes only these, with ARP inside a shared network (`arp`). `detector`
-//! judges the replies, and `avoidance` removes the backends.
+//! thread (`monitor`) probes only these and the watched ones, with ARP inside a shared network
+//! (`arp`). `detector` judges the replies, and `avoidance` removes the backends.
 //!
 //! Invariants:
 //! - Only the reply to a probe proves a path. Other packets from a node also arrive when the way

@@ -27,6 +27,8 @@ pub struct ProbeTarget {
     /// Whether a task of the node is in service. Only then is an avoided node probed without
     /// traffic.
     pub has_backends: bool,
+    /// Probes the node even without traffic, because idle connections may depend on it.
+    pub is_watched: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -233,6 +235,8 @@ impl Prober {
         self.ticks = self.ticks.wrapping_add(1);
         let mut in_use = self.observe_usage(plan);
         in_use.extend(self.find_unrouted(plan));
+        let watched = plan.targets.iter().filter(|(_, target)| target.is_watched);
+        in_use.extend(watched.map(|(path, _)| *path));
         for path in &in_use {
             self.detectors.entry(*path).or_default();
         }
@@ -240,7 +244,7 @@ impl Prober {
         let replied = self.receive_replies();
         let mut due = Vec::new();
         self.detectors.retain(|path, detector| {
-            let ProbeTarget { networks, has_backends } = &plan.targets[path];
+            let ProbeTarget { networks, has_backends, .. } = &plan.targets[path];
             let observed = Observation {
                 is_in_use: in_use.contains(path),
                 has_replied: replied.contains(path),

@@ -1,5 +1,6 @@
 //! Tests the dataplane in private network namespaces. The tests need root.
 
+mod connections;
 mod dns;
 mod encrypted;
 mod forged;

@@ -10,8 +10,8 @@ use crate::encrypted::encrypted;
 use crate::testbed::{NET, Testbed, desired, ip};
 use socket2::{Domain, Socket, Type};
 use swarm_dataplane::{
-    DataPath, DesiredState, Mesh, Netns, PrivateKey, ProbeTarget, Protocol, PublishedPort,
-    Reachability, Report,
+    ConnectionFilter, DataPath, DesiredState, Mesh, Netns, PrivateKey, ProbeTarget, Protocol,
+    PublishedPort, Reachability, Report,
 };
 
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
@@ -50,7 +50,11 @@ async fn expect_detection(
     monitor
         .set_targets(
             &states[0],
-            [(path, ProbeTarget { networks: vec![NET.into()], has_backends: true })].into(),
+            [(
+                path,
+                ProbeTarget { networks: vec![NET.into()], has_backends: true, is_watched: false },
+            )]
+            .into(),
         )
         .expect("a thread");
     let mut status_rx = monitor.subscribe();
@@ -197,7 +201,12 @@ fn unanswered_connections_move_to_a_live_task_and_open_ones_stay() {
         apply(&mut bed, &state(1, &[LOCAL], true));
         let _again = start_connect(&client, 5002, frontend);
         assert_eq!(local.accept().expect("a connection from the same port").1.port(), 5002);
-        let ended = open.write_all(b"x").and_then(|()| open.read_exact(&mut [0]));
+
+        let mut replaced = ConnectionFilter::default();
+        replaced.add_task(NET, REMOTE.into());
+        let applied = state(1, &[LOCAL], true);
+        bed.planes[0].connection_resetter().reset(&applied, &replaced, &mut Report::default());
+        let ended = open.read_exact(&mut [0]);
         assert_eq!(ended.map_err(|error| error.kind()), Err(std::io::ErrorKind::ConnectionReset));
     }
 }

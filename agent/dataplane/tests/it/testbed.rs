@@ -198,7 +198,8 @@ pub(crate) fn desired(
             .map(|(_, task)| IpAddr::V4(*task))
             .collect(),
         transit: Default::default(),
-        stale_flows: Default::default(),
+        avoided: Default::default(),
+        contested: Default::default(),
         remote: tasks
             .iter()
             .filter(|(on, _)| *on != node)

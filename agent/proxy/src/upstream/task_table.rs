@@ -298,6 +298,7 @@ mod tests {
             is_encrypted: false,
             ports: [80].into(),
             readiness: Readiness::InService,
+            lifecycle: Default::default(),
         }
     }
 

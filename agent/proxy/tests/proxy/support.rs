@@ -139,6 +139,7 @@ impl TestProxy {
             is_encrypted: false,
             ports: [self.task_port].into(),
             readiness,
+            lifecycle: Default::default(),
         };
         self.config.tasks.insert(
             TaskId::from_random([service, number].repeat(8).try_into().unwrap()),

@@ -32,6 +32,8 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
         aliases: vec!["www".into()],
         task_aliases: vec![],
         is_proxy_only: false,
+        lifecycle: Default::default(),
+        has_contested_address: false,
         in_service: n < count,
         host_ports: vec![],
     };

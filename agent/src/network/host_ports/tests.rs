@@ -48,6 +48,8 @@ fn add_task(mesh: &mut NetworkTable, address: Ipv4Addr, host_ports: Vec<PortConf
         aliases: vec![],
         task_aliases: vec![],
         is_proxy_only: false,
+        lifecycle: Default::default(),
+        has_contested_address: false,
         in_service: true,
         host_ports,
     };

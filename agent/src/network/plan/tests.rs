@@ -44,6 +44,8 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
         aliases: vec![],
         task_aliases: vec![],
         is_proxy_only: false,
+        lifecycle: Default::default(),
+        has_contested_address: false,
         in_service,
         host_ports: vec![],
     };
@@ -381,6 +383,7 @@ fn a_proxy_reaches_the_task_of_an_encrypted_network_only_through_the_tunnel() {
         is_encrypted: true,
         ports: [80].into(),
         readiness: swarm_protocol::proxy::Readiness::InService,
+        lifecycle: Default::default(),
     };
     view.proxy.tasks.insert(TaskId::from_random([3; 16]), Arc::new(task));
     let desired = |n, view: &NetworkView| plan(node(n), view, 1500, end()).expect("plans").desired;

@@ -48,11 +48,13 @@ pub struct ContainerDns {
 }
 
 impl Networks {
-    /// Sends further requests through `managers` and triggers a report of all attachments.
+    /// Sends further requests through `managers`. Triggers a report of all attachments, and a
+    /// verification of all connections.
     pub fn on_session_opened(&self, managers: Arc<dyn AttachmentApi>) {
         self.link.send_modify(|link| {
             *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 }
         });
+        self.session_opened.notify_one();
     }
 
     /// The networks that this node carries. Empty outside a cluster.

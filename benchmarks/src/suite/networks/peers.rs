@@ -38,7 +38,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     host.ensure(&state)?;
     let _peers = peers.iter().map(|node| add_peer(&host, *node)).collect::<Result<Vec<_>>>()?;
     let mut monitor = host.plane.peer_monitor();
-    let target = ProbeTarget { networks: vec![NETWORK.into()], has_backends: true };
+    let target =
+        ProbeTarget { networks: vec![NETWORK.into()], has_backends: true, is_watched: false };
     monitor.set_targets(
         &state,
         peers
@@ -167,7 +168,8 @@ fn desired(node: u8, peers: &[u8]) -> Result<DesiredState> {
         encrypted: false,
         local: BTreeSet::new(),
         transit: Default::default(),
-        stale_flows: BTreeMap::new(),
+        avoided: Default::default(),
+        contested: Default::default(),
         remote: peers.iter().map(|peer| (task(*peer), u16::from(*peer))).collect(),
         services: BTreeMap::new(),
     };

@@ -118,7 +118,8 @@ fn desired(without: bool) -> Result<DesiredState> {
         encrypted: false,
         local: BTreeSet::new(),
         transit: Default::default(),
-        stale_flows: Default::default(),
+        avoided: Default::default(),
+        contested: Default::default(),
         remote: (0..SERVICES).flat_map(tasks).map(|task| (task, 2)).collect(),
         services: (0..SERVICES).map(|service| (address(1000 + service), behind(service))).collect(),
     };

@@ -262,6 +262,7 @@ impl Site {
                 is_encrypted: false,
                 ports: [self.task_port].into(),
                 readiness: Readiness::InService,
+                lifecycle: Default::default(),
             };
             specs.push((task.service, spec));
             config.tasks.insert(TaskId::from_random(id), Arc::new(task));

@@ -9,7 +9,7 @@ pub mod attach;
 pub(crate) mod shared_delta;
 
 use crate::{
-    SharedNetworkDelta,
+    SharedNetworkDelta, TaskLifecycle,
     proxy::{MapDelta, ProxyConfig, ProxyDelta, patch_map},
     restriction::{ClusterHost, HostTable},
 };
@@ -110,6 +110,11 @@ pub struct NetworkEndpoint {
     /// to it.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub is_proxy_only: bool,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub lifecycle: TaskLifecycle,
+    /// A container on a lost node may still use one of the addresses.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub has_contested_address: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,6 +168,9 @@ pub struct DataPathNode {
     /// sites cannot contact it first.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub is_behind_nat: bool,
+    /// The managers have lost the agent. The host and its containers may still run.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub is_down: bool,
 }
 
 impl DataPathNode {
@@ -176,6 +184,7 @@ impl DataPathNode {
             runs_proxy: false,
             encrypts_all: false,
             is_behind_nat: false,
+            is_down: false,
         }
     }
 }

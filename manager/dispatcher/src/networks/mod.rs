@@ -13,13 +13,14 @@ use std::{
 };
 use swarm_protocol::{
     DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NodeNetwork, TaskAttachment,
+    TaskFate, TaskLifecycle,
 };
 use swarm_state::{Event, Key, Network, Node, Object, Service, State, Task};
 use swarm_store::Committed;
 use swarm_types::{
-    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU,
-    PortConfig, PortHandover, PublishMode, ROUTE_LABEL, ServiceId, SharedSpec, SwarmSpec, TaskId,
-    TaskState,
+    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, NodeState, OPTION_ENCRYPTED,
+    OPTION_MTU, PortConfig, PortHandover, PublishMode, ROUTE_LABEL, ServiceId, SharedSpec,
+    SwarmSpec, TaskId, TaskState,
 };
 use task_aliases::{short_id, task_aliases};
 
@@ -315,12 +316,33 @@ pub(crate) fn node_network(network: &Network) -> NodeNetwork {
 }
 
 /// The parts of a task that other nodes see.
-fn visible_fields(
-    task: &std::sync::Arc<Task>,
-) -> (bool, Option<&str>, Option<NodeId>, &[swarm_state::Attachment], &[PortConfig]) {
+type VisibleFields<'a> = (
+    Option<TaskLifecycle>,
+    Option<&'a str>,
+    Option<NodeId>,
+    &'a [swarm_state::Attachment],
+    &'a [PortConfig],
+);
+
+fn visible_fields(task: &std::sync::Arc<Task>) -> VisibleFields<'_> {
     // The container id is known earlier, but becomes a DNS name only when the task is in service.
     let named = if task.is_in_service() { Some(short_id(task).unwrap_or_default()) } else { None };
-    (is_endpoint(task), named, task.node_id, &task.attachments, task.open_ports())
+    let of_endpoint = if is_endpoint(task) { Some(lifecycle(task)) } else { None };
+    (of_endpoint, named, task.node_id, &task.attachments, task.open_ports())
+}
+
+fn lifecycle(task: &Task) -> TaskLifecycle {
+    // An absence does not change the stored desired state.
+    let fate = if task.desired_state.is_desired() {
+        TaskFate::Stays
+    } else if task.deferred_stop().is_some() {
+        TaskFate::AwaitsSuccessor
+    } else {
+        TaskFate::Stops
+    };
+
+    let restarts = task.status.restarts.as_ref().map_or(0, |restarts| restarts.count);
+    TaskLifecycle { fate, restarts }
 }
 
 fn is_endpoint(task: &Task) -> bool {
@@ -348,6 +370,10 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
     let ports = if task.open_ports().is_empty() { configured } else { task.open_ports() };
     let ports = ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Host);
 
+    let has_contested_address = state.network(network).is_some_and(|network| {
+        attachment.addresses.iter().any(|net| network.quarantined.contains_key(&net.addr()))
+    });
+
     let guest = guest_stack(state, state.task_owner_labels(task), network);
     Some(NetworkEndpoint {
         network,
@@ -369,6 +395,8 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
         is_proxy_only: is_ingress
             && spec.service_labels.contains_key(ROUTE_LABEL)
             && configured.iter().all(|p| p.publish_mode == PublishMode::Host),
+        lifecycle: lifecycle(task),
+        has_contested_address,
     })
 }
 
@@ -448,5 +476,6 @@ fn data_path(state: &State, node: &Node) -> Option<DataPathNode> {
         runs_proxy,
         encrypts_all: state.encrypts_data_path(),
         is_behind_nat,
+        is_down: node.api.status.state == NodeState::Down,
     })
 }

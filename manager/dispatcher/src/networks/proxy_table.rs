@@ -178,6 +178,7 @@ impl ProxyTable {
                 is_encrypted,
                 ports: ports.clone(),
                 readiness,
+                lifecycle: super::lifecycle(task),
             })
         };
 

@@ -47,6 +47,8 @@ impl FakeManagers {
                 aliases: vec![],
                 task_aliases: vec![],
                 is_proxy_only: false,
+                lifecycle: Default::default(),
+                has_contested_address: false,
                 in_service: true,
                 host_ports: vec![],
             };

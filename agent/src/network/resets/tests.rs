@@ -1,0 +1,161 @@
+//! Tests the plans of node 1, whose proxy leads to a task on node 2.
+
+use super::*;
+use crate::network::avoidance::probe_targets;
+use std::sync::Arc;
+use swarm_dataplane::Reachability::{Reachable, Recovering, Unreachable};
+use swarm_protocol::{
+    DataPathNode,
+    proxy::{Readiness, RoutedTask},
+};
+use swarm_types::{NetworkId, ServiceId};
+
+struct Fixture {
+    planner: ResetPlanner,
+    now: Instant,
+    /// The number of the task that has the address, and that of its node.
+    holder: Option<(u8, u8)>,
+    lifecycle: TaskLifecycle,
+    is_down: bool,
+    path: Reachability,
+}
+
+impl Fixture {
+    fn new(fate: TaskFate, is_down: bool, path: Reachability) -> Self {
+        Self {
+            planner: ResetPlanner::default(),
+            now: Instant::now(),
+            holder: Some((1, 2)),
+            lifecycle: TaskLifecycle { fate, restarts: 0 },
+            is_down,
+            path,
+        }
+    }
+
+    fn plan_after(&mut self, seconds: u64) -> ResetPlan {
+        let node = |number: u8| NodeId::from_random([number; 16]);
+        let peer = DataPathNode {
+            is_down: self.is_down,
+            ..DataPathNode::new(node(2), 2, [192, 0, 2, 2].into())
+        };
+        let mut view = NetworkView::default();
+        Arc::make_mut(&mut view.nodes).insert(peer.node, peer);
+        if let Some((task, on)) = self.holder {
+            let routed = RoutedTask {
+                service: ServiceId::from_random([1; 16]),
+                node: node(on),
+                network: NetworkId::from_random([1; 16]),
+                address: [10, 0, 1, 4].into(),
+                is_encrypted: false,
+                ports: [80].into(),
+                readiness: Readiness::OutOfService,
+                lifecycle: self.lifecycle,
+            };
+            view.proxy.tasks.insert(TaskId::from_random([task; 16]), Arc::new(routed));
+        }
+
+        self.now += Duration::from_secs(seconds);
+        let avoided = AvoidedPaths::from([(DataPath { node: 2, is_encrypted: false }, self.path)]);
+        self.planner.plan(node(1), &view, &probe_targets(&view), &avoided, self.now)
+    }
+}
+
+fn the_task() -> ConnectionFilter {
+    let mut ends = ConnectionFilter::default();
+    ends.add_task(transit_id(false), [10, 0, 1, 4].into());
+    ends
+}
+
+fn the_node() -> ConnectionFilter {
+    ConnectionFilter { nodes: [2].into(), ..ConnectionFilter::default() }
+}
+
+#[test]
+fn a_replaced_task_on_a_down_node_is_reset_once() {
+    for (fate, path) in [(TaskFate::AwaitsSuccessor, Unreachable), (TaskFate::Stops, Reachable)] {
+        let mut fixture = Fixture::new(fate, true, path);
+
+        assert_eq!(fixture.plan_after(0).lost, the_task());
+        assert!(fixture.plan_after(1).lost.is_empty());
+
+        fixture.planner.record_failure();
+        assert_eq!(fixture.plan_after(1).lost, the_task());
+    }
+}
+
+#[test]
+fn healthy_connections_stay() {
+    for (situation, fate, is_down, path) in [
+        ("a stopped agent", TaskFate::Stays, true, Reachable),
+        ("a successor that does not run", TaskFate::AwaitsSuccessor, true, Reachable),
+        ("a graceful stop", TaskFate::Stops, false, Reachable),
+        ("a partition without a quorum", TaskFate::Stays, false, Unreachable),
+    ] {
+        let mut fixture = Fixture::new(fate, is_down, path);
+
+        for plan in [fixture.plan_after(0), fixture.plan_after(3600)] {
+            assert!(plan.lost.is_empty() && plan.departed.is_empty(), "{situation}");
+        }
+    }
+}
+
+#[test]
+fn only_an_unbroken_silence_resets_a_task_that_stays() {
+    let mut fixture = Fixture::new(TaskFate::Stays, true, Unreachable);
+    let only_probes = ResetPlan { watched: [2].into(), ..ResetPlan::default() };
+
+    for (path, seconds) in [(Unreachable, 0), (Recovering, 29), (Unreachable, 1), (Unreachable, 29)]
+    {
+        fixture.path = path;
+        assert_eq!(fixture.plan_after(seconds), only_probes);
+    }
+
+    assert_eq!(fixture.planner.next_due(), Some(fixture.now + Duration::from_secs(1)));
+    assert_eq!(fixture.plan_after(1), ResetPlan { lost: the_node(), ..ResetPlan::default() });
+    assert_eq!(fixture.plan_after(60), ResetPlan::default());
+    assert_eq!(fixture.planner.next_due(), None);
+}
+
+#[test]
+fn an_address_is_reset_only_before_its_route_changes() {
+    for holder in [None, Some((2, 3)), Some((2, 1))] {
+        let mut fixture = Fixture::new(TaskFate::Stays, false, Reachable);
+        fixture.plan_after(0);
+
+        fixture.holder = holder;
+
+        assert_eq!(fixture.plan_after(0).departed, the_task());
+        assert_eq!(fixture.plan_after(60), ResetPlan::default());
+    }
+}
+
+#[test]
+fn a_new_process_behind_the_same_route_is_only_verified() {
+    for (task, restarts) in [(2, 0), (1, 1)] {
+        let mut fixture = Fixture::new(TaskFate::Stays, false, Reachable);
+        fixture.plan_after(0);
+
+        fixture.holder = Some((task, 2));
+        fixture.lifecycle.restarts = restarts;
+
+        assert_eq!(fixture.plan_after(0), ResetPlan::default());
+        assert_eq!(fixture.plan_after(1).doubtful, the_task());
+    }
+}
+
+#[test]
+fn both_sides_verify_after_a_return() {
+    let mut stayed = Fixture::new(TaskFate::Stays, true, Unreachable);
+    stayed.plan_after(0);
+    stayed.is_down = false;
+    let mut returned = Fixture::new(TaskFate::Stays, false, Reachable);
+    returned.planner.record_session(returned.now);
+
+    for mut fixture in [stayed, returned] {
+        assert_eq!(fixture.plan_after(0), ResetPlan::default());
+        for seconds in [1, 3, 12, 48] {
+            assert_eq!(fixture.plan_after(seconds).doubtful, the_node());
+        }
+        assert_eq!(fixture.plan_after(3600), ResetPlan::default());
+    }
+}
