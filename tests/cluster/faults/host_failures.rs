@@ -4,6 +4,7 @@
 mod daemons;
 mod full_disk;
 mod in_place;
+mod locks;
 mod managers;
 mod recovery;
 mod slow_engine;
@@ -77,6 +78,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             || Cluster::formed(1, 2),
             &[
                 ("a partitioned worker", workers::partitioned),
+                (
+                    "a lost client frees its lock and its address",
+                    locks::lost_client_on_a_full_network,
+                ),
                 ("a killed host", workers::killed),
                 ("a host without power", workers::without_power),
                 ("a host that dies in an update", workers::killed_in_an_update),

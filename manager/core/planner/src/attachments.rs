@@ -4,13 +4,18 @@
 //! requesting node and is never replaced. It is deleted when its container or its node is gone.
 
 use crate::{
-    allocator::addresses,
+    accounting::{
+        allocations::{Allocations, network_changes},
+        quarantine::quarantine_addresses,
+    },
+    allocator::{addresses::choose_for_container, lost_holders::find_reclaimable},
     orchestrator::{
         orphans::{OrphanDecision, orphan_decision},
-        replacement::stop::plan_orphaning,
+        replacement::{address_handover::ADDRESS_TAKEN, stop::plan_orphaning},
     },
     predicates::is_on_node,
 };
+use ipnet::IpNet;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -121,19 +126,48 @@ pub fn attach_container(
         return Err(AttachError::NodeLimit);
     }
 
-    let addresses = addresses::choose_for_container(state, &network, &request.addresses, now)
-        .map_err(AttachError::Address)?;
+    let (addresses, mut changes) =
+        plan_addresses(state, &network, &request.addresses, now).map_err(AttachError::Address)?;
     let spec = spec_of(request, network.id, ids);
     let attachment = Attachment { network: network.id, addresses };
     let task = task_of(request, spec.id, node, attachment.clone(), now, ids);
 
     let guards = vec![Guard::At(Key::Network(network.id), network.version)];
     let id = task.id;
-    let changes = vec![
+    changes.extend([
         Change::create(Object::Spec(Arc::new(spec))),
         Change::create(Object::Task(Arc::new(task))),
-    ];
+    ]);
     Ok(AttachPlan { task: id, network, attachment, guards, changes })
+}
+
+/// Chooses the addresses of a container, and returns the changes that release them. The addresses
+/// of replaced tasks on nodes that are down are the last resort.
+fn plan_addresses(
+    state: &State,
+    network: &Network,
+    requested: &[IpAddr],
+    now: Timestamp,
+) -> Result<(Vec<IpNet>, Vec<Change>), String> {
+    let is_free = |address: IpAddr| state.address_holder(network.id, address).is_none();
+    if let Ok(addresses) = choose_for_container(network, requested, is_free, now) {
+        return Ok((addresses, Vec::new()));
+    }
+
+    let lost_holder =
+        |address: IpAddr| find_reclaimable(state, state.address_holder(network.id, address)?);
+    let is_available = |address: IpAddr| is_free(address) || lost_holder(address).is_some();
+    let addresses = choose_for_container(network, requested, is_available, now)?;
+    let mut holders = Vec::from_iter(addresses.iter().filter_map(|net| lost_holder(net.addr())));
+    holders.dedup_by_key(|task| task.id);
+
+    let mut allocations = Allocations::default();
+    for task in &holders {
+        quarantine_addresses(&mut allocations.quarantined, state, task, now);
+    }
+    let mut changes = network_changes(state, &allocations);
+    changes.extend(holders.iter().map(|task| plan_orphaning(task, ADDRESS_TAKEN, now)));
+    Ok((addresses, changes))
 }
 
 /// Finds a network by id, name or id prefix, and checks that it is attachable.

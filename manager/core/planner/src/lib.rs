@@ -39,7 +39,8 @@
 //!   passes its phases (`phase.rs`). `stop.rs` decides whether a task stops, for all causes.
 //! - `orchestrator/update/`: when an update starts, completes, pauses or rolls back.
 //! - `allocator/`: subnets, addresses, VIPs and ingress ports; `accounting/quarantine.rs` makes the
-//!   addresses of a removed node's tasks the last choice for a day.
+//!   addresses of a removed node's tasks the last choice for a day. `lost_holders.rs` says which
+//!   addresses of a node that is down may go to others.
 //! - `scheduler/`: the node of each task, and of a container of the cluster socket
 //!   (`standalone.rs`).
 //! - `canary/`: when an update starts with a canary, and the automatic verdict;

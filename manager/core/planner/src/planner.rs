@@ -2,7 +2,7 @@
 
 use crate::{
     accounting::{affinities::Affinities, loads::Loads, quarantine::AddressQuarantine},
-    allocator::{addresses, networks},
+    allocator::{addresses, lost_holders::is_reclaimable, networks},
     attachments::reap_attachments,
     clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
@@ -13,6 +13,7 @@ use crate::{
         reconcile_service,
         replacement::{
             absence::{end_absences, stop_replaced_tasks},
+            address_handover::hand_over_addresses,
             node_wait::hold_successors,
         },
     },
@@ -149,6 +150,12 @@ impl Planner {
             mark_groups(&mut self.dirty_set, state, event);
             self.mark_next_writers(event, state);
             self.mark_absences(event);
+            if let Some(Object::Task(task)) = &event.new
+                && is_reclaimable(state, task)
+            {
+                // Another task may wait for the address.
+                self.loads.set_changed();
+            }
 
             match (&event.key, &event.old, &event.new) {
                 (Key::Task(_), old, new) => self.observe_task(
@@ -303,6 +310,7 @@ impl Planner {
         hold_successors(&mut pass);
         let (placement_failures, placed) = schedule(&mut pass, &reconciled, &self.waiting);
         stop_replaced_tasks(&mut pass);
+        hand_over_addresses(&mut pass, &self.waiting);
 
         let changes_left = CHANGES_PER_PASS_MAX.saturating_sub(pass.change_count());
         let mut changes = pass.finish();

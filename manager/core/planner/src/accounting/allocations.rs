@@ -1,13 +1,14 @@
 //! Records the allocations of one pass until its batch stores them.
 
 use super::quarantine::QuarantineList;
+use crate::slots::SlotKey;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::Arc,
 };
-use swarm_state::{Change, Object, State};
-use swarm_types::{NetworkId, PortProtocol};
+use swarm_state::{Attachment, Change, Object, State};
+use swarm_types::{NetworkId, PortProtocol, ServiceId, TaskId};
 
 /// The addresses and ports that one pass has allocated in addition to those in the state.
 #[derive(Debug, Default)]
@@ -19,6 +20,17 @@ pub(crate) struct Allocations {
     pub(crate) quarantined: BTreeMap<NetworkId, QuarantineList>,
     /// The networks without a free address, each with its error message.
     pub(crate) exhausted: BTreeMap<NetworkId, String>,
+    pub(crate) handovers: BTreeMap<(ServiceId, SlotKey), AddressHandover>,
+}
+
+/// Lets a task be placed without addresses, because it can take those of its predecessor on a node
+/// that is down.
+#[derive(Debug)]
+pub(crate) struct AddressHandover {
+    pub(crate) predecessor: TaskId,
+    pub(crate) successor: TaskId,
+    /// All attachments of the successor, in case no address is free.
+    pub(crate) attachments: Vec<Attachment>,
 }
 
 /// Returns the changes that store the new cursors and quarantine lists.

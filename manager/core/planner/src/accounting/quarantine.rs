@@ -4,6 +4,7 @@
 //! too long, or no longer fits the task. That releases the task's addresses, but its container runs
 //! until the managers reach the node. Each network therefore lists such addresses for a day. The
 //! allocator uses them only if no other address is free, so the quarantine never blocks a task.
+//! The nodes then accept such an address only from its new owner.
 
 use crate::{predicates::is_end_unconfirmed, specs::defaults::ORPHANED_AFTER};
 use std::{
@@ -62,6 +63,23 @@ impl AddressQuarantine {
         });
 
         unstored_lists
+    }
+}
+
+/// Adds the addresses of a task that ends `now` to `lists`, the new lists of one batch.
+pub(crate) fn quarantine_addresses(
+    lists: &mut BTreeMap<NetworkId, QuarantineList>,
+    state: &State,
+    task: &Task,
+    now: Timestamp,
+) {
+    let until = now.after(QUARANTINE_PERIOD);
+    for attachment in &task.attachments {
+        let Some(network) = state.network(attachment.network) else { continue };
+
+        let list = lists.entry(network.id).or_insert_with(|| network.quarantined.clone());
+        list.extend(attachment.addresses.iter().map(|net| (net.addr(), until)));
+        *list = newest(list.iter(), now);
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A task gets its addresses before it gets its node, and holds them until it ends. The search for
 //! a free address starts after the network's cursor, so a released address is reused late.
-//! Quarantined addresses come last. Nodes use no addresses.
+//! Quarantined addresses come last. Nodes use no addresses. `lost_holders.rs` has the exception for
+//! the successor of a task whose node is down.
 
 use crate::accounting::quarantine::is_quarantined;
 use crate::planning_pass::PlanningPass;
@@ -17,7 +18,7 @@ use swarm_state::{Attachment, Change, Network, Node, Object, State};
 use swarm_types::{NetworkId, NodeId, SharedSpec, Subnet, TaskSpec, Timestamp};
 
 /// The address families as values of `is_ipv4`, in the order of allocation and display.
-const FAMILIES: [bool; 2] = [true, false];
+pub(crate) const FAMILIES: [bool; 2] = [true, false];
 /// The search for a free address fails after this many candidates. No supported cluster uses that
 /// many addresses.
 const ADDRESSES_TRIED_MAX: u128 = 1 << 20;
@@ -226,13 +227,12 @@ fn first_free(
 /// Chooses one address per family for a standalone container: the requested address, or else the
 /// next free one.
 pub(crate) fn choose_for_container(
-    state: &State,
     network: &Network,
     requested: &[IpAddr],
+    free: impl Fn(IpAddr) -> bool + Copy,
     now: Timestamp,
 ) -> Result<Vec<IpNet>, String> {
     let cursors = cursors_of(network);
-    let free = |address: IpAddr| state.address_holder(network.id, address).is_none();
 
     let mut addresses = Vec::new();
     for is_v4 in FAMILIES {

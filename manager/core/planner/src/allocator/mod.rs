@@ -5,6 +5,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod endpoints;
+pub(crate) mod lost_holders;
 pub(crate) mod networks;
 
 pub use addresses::FreeAddresses;

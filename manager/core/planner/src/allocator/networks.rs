@@ -5,7 +5,7 @@
 //! address on it. The allocator skips its VNI meanwhile, and its subnets while others are free. An
 //! operator may request both explicitly.
 
-use crate::predicates::needs_ingress;
+use crate::predicates::{is_node_gone, needs_ingress};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::Ipv6Addr, sync::Arc, time::Duration};
 use swarm_state::{Change, Guard, Key, Network, Object, State, Table};
@@ -162,10 +162,14 @@ pub fn remove_network(
             None
         };
         // The planner is about to stop the tasks of a deleted service. The removal of a stack does
-        // not wait for that.
+        // not wait for that. A node that is down cannot detach its containers.
         let is_active = |t: &&Arc<swarm_state::Task>| {
             let is_kept = t.service_id.is_none_or(|id| state.service(id).is_some());
-            is_kept && t.desired_state <= TaskState::Running && t.status.state <= TaskState::Running
+            let is_lost = t.node_id.is_some_and(|node| is_node_gone(state, node));
+            is_kept
+                && !is_lost
+                && t.desired_state <= TaskState::Running
+                && t.status.state <= TaskState::Running
         };
         if let Some(task) = holders.chain(unindexed.into_iter().flatten()).find(is_active) {
             return Err(NetworkInUse::Task(id, task.id));

@@ -1,7 +1,7 @@
 //! Assigns pending tasks to nodes.
 //!
 //! `filters` decides which nodes can run a task. `rank` and `spread` choose the best of them. A
-//! task gets a node only after the allocator has given it its addresses.
+//! task gets a node only after the allocator has secured its addresses.
 
 pub(crate) mod affinity;
 pub(crate) mod claims;
@@ -23,7 +23,7 @@ pub use standalone::{PlaceContainerError, matching_nodes, place_container};
 
 use crate::{
     accounting::loads::Loads,
-    allocator::{addresses::allocate_task_addresses, endpoints::allocate_endpoint},
+    allocator::{endpoints::allocate_endpoint, lost_holders::allocate_before_placement},
     plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Progress},
     planning_pass::PlanningPass,
     predicates::is_on_node,
@@ -141,7 +141,7 @@ fn unplaced(
     groups
 }
 
-/// Allocates addresses and returns the tasks that have all of theirs. The other tasks stay pending.
+/// Allocates addresses and returns the tasks that are sure of all theirs. The others stay pending.
 fn with_addresses(
     pass: &mut PlanningPass<'_>,
     service: ServiceId,
@@ -160,7 +160,7 @@ fn with_addresses(
 
         let attachments = endpoint_result
             .clone()
-            .and_then(|()| allocate_task_addresses(pass, &template.spec, &task.attachments));
+            .and_then(|()| allocate_before_placement(pass, (service, key), &template.spec, &task));
         match attachments {
             Ok(attachments) if task.attachments == attachments => ready.push((key, task)),
             Ok(attachments) => {

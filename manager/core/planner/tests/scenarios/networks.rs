@@ -1,5 +1,7 @@
 //! Tests the allocation and release of addresses and ingress ports.
 
+mod dead_hosts;
+
 use crate::world::World;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use swarm_state::{Change, Network, Object, Table};

@@ -6,11 +6,13 @@
 //!
 //! `stop.rs` decides on every stop. The task of a node that is down is absent (`absence.rs`) until
 //! its successor has a node, which `node_wait.rs` may delay. `deferred_stop.rs` takes over then.
+//! On a full network, `address_handover.rs` ends that task at once.
 //!
 //! Invariant: the marks on the two tasks are the whole state of a replacement, so a new leader
 //! continues it. `task_marks.rs` of the crate `state` has their questions and transitions.
 
 pub(crate) mod absence;
+pub(crate) mod address_handover;
 pub(crate) mod deferred_stop;
 pub(crate) mod handover;
 pub(crate) mod in_place;

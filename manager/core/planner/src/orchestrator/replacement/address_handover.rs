@@ -1,0 +1,96 @@
+//! Takes the addresses of replaced tasks on nodes that are down, if a network has no others.
+//!
+//! For example, the successor of `web.1` has a node, and its network is full. One batch orphans the
+//! old task and gives its address to the successor, so no other pending task can take it between.
+//!
+//! Invariants:
+//! - A task that nothing has replaced keeps its addresses.
+//! - The same batch quarantines a taken address, so the nodes drop the packets of its former owner.
+
+use super::stop_cause::StopCause;
+use crate::{
+    accounting::{allocations::AddressHandover, quarantine::quarantine_addresses},
+    allocator::{
+        addresses::{FAMILIES, allocate_addresses},
+        lost_holders::find_reclaimable,
+    },
+    orchestrator::service_pass::ServicePass,
+    planning_pass::PlanningPass,
+    predicates::is_on_node,
+    slots::SlotKey,
+};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::Task;
+use swarm_types::{ServiceId, TaskId};
+
+pub(crate) const ADDRESS_TAKEN: &str = "node is down, and the network needs the address";
+
+/// Runs after the scheduler. `waiting` are the services with unplaced tasks.
+pub(crate) fn hand_over_addresses(planning: &mut PlanningPass<'_>, waiting: &BTreeSet<ServiceId>) {
+    // Read these first. A handover also finds full networks, but leaves no task waiting for them.
+    let exhausted = Vec::from_iter(planning.allocations.exhausted.keys().copied());
+
+    for ((service, key), handover) in std::mem::take(&mut planning.allocations.handovers) {
+        complete_successor(&mut ServicePass::new(planning, service, false), key, handover);
+    }
+
+    let state = planning.state;
+    let changes_before = planning.change_count();
+    for (_, holder) in exhausted.into_iter().flat_map(|network| state.addresses_of(network)) {
+        let Some(task) = find_reclaimable(state, holder) else { continue };
+        let Some(service) = task.service_id else { continue };
+
+        let mut pass = ServicePass::new(planning, service, false);
+        if pass.is_full() {
+            break;
+        }
+        release_addresses(&mut pass, SlotKey::of(task), task.id);
+    }
+
+    // The next pass must find the shortage again if this batch fails.
+    if planning.change_count() > changes_before {
+        for service in waiting {
+            planning.dirty_set.mark_service(*service);
+        }
+    }
+}
+
+/// Prefers free addresses, because the predecessor may still serve until the successor runs.
+fn complete_successor(pass: &mut ServicePass<'_, '_>, key: SlotKey, handover: AddressHandover) {
+    let AddressHandover { predecessor, successor, mut attachments } = handover;
+    let Some(placed) = find_on_node(pass, key, successor) else { return };
+
+    for attachment in &mut attachments {
+        if placed.attachments.contains(attachment) {
+            continue;
+        }
+
+        match allocate_addresses(pass.planning, attachment.network, &FAMILIES) {
+            Ok(addresses) => attachment.addresses = addresses,
+            // The network is full, so the attachment keeps the addresses of the predecessor.
+            Err(_) => {
+                pass.stop(key, predecessor, StopCause::Superseded);
+                release_addresses(pass, key, predecessor);
+            }
+        }
+    }
+
+    pass.edit(key, successor, |task| task.attachments = attachments.into());
+}
+
+fn release_addresses(pass: &mut ServicePass<'_, '_>, key: SlotKey, id: TaskId) {
+    let Some(task) = find_on_node(pass, key, id) else { return };
+    pass.orphan(key, &task, ADDRESS_TAKEN);
+
+    let planning = &mut *pass.planning;
+    quarantine_addresses(
+        &mut planning.allocations.quarantined,
+        planning.state,
+        &task,
+        planning.now,
+    );
+}
+
+fn find_on_node(pass: &ServicePass<'_, '_>, key: SlotKey, id: TaskId) -> Option<Arc<Task>> {
+    pass.tasks(key).iter().find(|task| task.id == id && is_on_node(task)).cloned()
+}
