@@ -190,7 +190,7 @@ fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
     // Each call of the doctor waits for the paused manager. The nodes with a session there must not
     // count as down meanwhile.
     swarm_stdout(cluster, "update --dispatcher-heartbeat 30s")?;
-    // A node keeps its old deadline until the leader next hears of its session.
+    // Under a leader of 0.2.0, a node keeps its old deadline until its next session or digest.
     (1..=HOSTS).rev().try_for_each(|number| cluster.agent(number).restart())?;
     wait_for_cluster(cluster)?;
     // A package manager renames the new program over the old one.

@@ -1,7 +1,7 @@
 //! Decides which nodes are down. This is a pure state machine on the leader.
 //!
 //! Each node has a deadline for its next heartbeat. The grace period is two heartbeat periods, 10 s
-//! by default.
+//! by default. The times below hold for that default, and grow with the period.
 //!
 //! - A broken session leaves the node 3 s to reconnect. A silent session counts as broken after 7
 //!   s.
@@ -14,14 +14,11 @@
 use std::{collections::BTreeMap, time::Duration};
 use swarm_types::{NodeId, SessionId, Timestamp, status_text::NODE_LEFT};
 
-/// A node is down this long after its session broke. That is enough for the agent to restart or to
-/// find another manager, and a dead host's tasks still run elsewhere within six seconds.
-pub(super) const BROKEN_GRACE: Duration = Duration::from_secs(3);
 /// A session that a digest listed within this time takes precedence over another session of the
 /// same node. Digests arrive once a second.
 const CONFIRMED_FOR: Duration = Duration::from_secs(3);
 /// The number of additional grace periods when most nodes vanish at once.
-pub(super) const MASS_OUTAGE_GRACES: u32 = 6;
+const MASS_OUTAGE_GRACES: u32 = 6;
 /// In a smaller cluster the loss of most nodes is not suspicious.
 const MASS_OUTAGE_NODES_MIN: usize = 4;
 
@@ -64,12 +61,6 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    /// The time that a node has to reconnect after its session broke.
-    #[must_use]
-    pub(super) fn broken_grace(grace: Duration) -> Duration {
-        BROKEN_GRACE.min(grace / 2)
-    }
-
     /// Gives two grace periods to every node that is not down. `nodes` yields each id and whether
     /// the node is down.
     #[must_use]
@@ -155,19 +146,18 @@ impl Liveness {
         changes
     }
 
-    /// A session ended. If the agent `announced` that, it gets the full grace period.
+    /// A session ended, and the node has `grace` to open another one.
     pub(crate) fn closed(
         &mut self,
         node: NodeId,
         session: SessionId,
-        announced: bool,
         grace: Duration,
         now: Timestamp,
     ) {
         if let Some(entry @ NodeLiveness::Connected { .. }) = self.nodes.get_mut(&node)
             && matches!(entry, NodeLiveness::Connected { session: known, .. } if *known == session)
         {
-            let deadline = now.after(if announced { grace } else { Self::broken_grace(grace) });
+            let deadline = now.after(grace);
             *entry = NodeLiveness::Disconnected { deadline, extended: false };
             self.track_deadline(Some(deadline));
         }
@@ -252,6 +242,28 @@ impl Liveness {
         }
     }
 
+    /// Applies a new grace period, also to the nodes that are already absent. A shorter one leaves
+    /// them as much time as a new leader does.
+    pub(super) fn change_grace(&mut self, old: Duration, new: Duration, now: Timestamp) {
+        for entry in self.nodes.values_mut() {
+            let (deadline, graces_max) = match entry {
+                NodeLiveness::Disconnected { deadline, extended: true } => {
+                    (deadline, MASS_OUTAGE_GRACES)
+                }
+                NodeLiveness::Disconnected { deadline, .. }
+                | NodeLiveness::Connected { deadline, .. } => (deadline, 2),
+                NodeLiveness::Down { .. } => continue,
+            };
+
+            *deadline = match new.checked_sub(old) {
+                Some(increase) => deadline.after(increase),
+                None => now.after(new * graces_max).min(*deadline),
+            };
+        }
+
+        self.earliest_deadline = self.nodes.values().filter_map(deadline_of).min();
+    }
+
     /// Marks overdue nodes as down.
     pub(super) fn tick(&mut self, grace: Duration, now: Timestamp) -> Vec<LivenessChange> {
         if self.earliest_deadline.is_none_or(|deadline| deadline > now) {
@@ -322,6 +334,7 @@ mod tests {
     use super::*;
 
     const GRACE: Duration = Duration::from_secs(10);
+    const BROKEN_GRACE: Duration = Duration::from_secs(3);
 
     fn node(n: u8) -> NodeId {
         NodeId::from_random([n; 16])
@@ -346,8 +359,8 @@ mod tests {
     #[test]
     fn a_broken_session_gets_the_short_grace_and_an_announced_end_the_full_one() {
         let mut liveness = live(3);
-        liveness.closed(node(1), session(1), false, GRACE, at(0));
-        liveness.closed(node(2), session(2), true, GRACE, at(0));
+        liveness.closed(node(1), session(1), BROKEN_GRACE, at(0));
+        liveness.closed(node(2), session(2), GRACE, at(0));
         assert_eq!(liveness.tick(GRACE, at(2)), []);
         assert_eq!(liveness.tick(GRACE, at(3)), [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]);
         liveness.digest(&[(node(3), session(3))], GRACE, at(9));
@@ -362,7 +375,7 @@ mod tests {
     fn the_end_of_an_old_session_does_not_touch_a_new_one() {
         let mut liveness = live(1);
         liveness.registered(node(1), session(9), GRACE, at(1));
-        liveness.closed(node(1), session(1), false, GRACE, at(1));
+        liveness.closed(node(1), session(1), BROKEN_GRACE, at(1));
         assert_eq!(liveness.tick(GRACE, at(5)), []);
     }
 
@@ -398,7 +411,7 @@ mod tests {
     fn when_most_nodes_vanish_at_once_the_leader_waits() {
         let mut liveness = live(5);
         for n in 1..=3 {
-            liveness.closed(node(n), session(n), false, GRACE, at(0));
+            liveness.closed(node(n), session(n), BROKEN_GRACE, at(0));
         }
         assert_eq!(liveness.tick(GRACE, at(3)), []);
         let alive = [(node(4), session(4)), (node(5), session(5))];
@@ -411,7 +424,7 @@ mod tests {
     fn of_two_sessions_the_one_that_is_still_confirmed_counts() {
         let mut liveness = live(1);
         liveness.digest(&[(node(1), session(9))], GRACE, at(1));
-        liveness.closed(node(1), session(9), false, GRACE, at(1));
+        liveness.closed(node(1), session(9), BROKEN_GRACE, at(1));
         assert_eq!(liveness.is_down(node(1)), Some(false), "the end of another session is ignored");
         // The manager of the first session is gone. The second session takes over before the
         // deadline.
@@ -446,9 +459,23 @@ mod tests {
     }
 
     #[test]
+    fn a_new_grace_applies_to_a_node_that_is_already_absent() {
+        let long = Duration::from_secs(120);
+        let mut liveness = live(1);
+        liveness.closed(node(1), session(1), BROKEN_GRACE, at(0));
+
+        liveness.change_grace(GRACE, long, at(1));
+        assert_eq!(liveness.tick(long, at(40)), []);
+
+        liveness.change_grace(long, GRACE, at(40));
+        assert_eq!(liveness.tick(GRACE, at(59)), []);
+        assert_eq!(liveness.tick(GRACE, at(60)).len(), 1);
+    }
+
+    #[test]
     fn a_paused_leader_extends_all_deadlines() {
         let mut liveness = live(2);
-        liveness.closed(node(2), session(2), false, GRACE, at(0));
+        liveness.closed(node(2), session(2), BROKEN_GRACE, at(0));
         liveness.extend_deadlines(Duration::from_secs(30));
         assert_eq!(liveness.tick(GRACE, at(30)), []);
         assert_eq!(

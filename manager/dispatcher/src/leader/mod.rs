@@ -10,6 +10,9 @@ mod liveness;
 mod node_claims;
 mod node_writes;
 mod statuses;
+mod timing;
+
+pub use timing::Timing;
 
 use crate::{LeaderLink, now};
 use copy_deadlines::CopyDeadlines;
@@ -19,7 +22,7 @@ use node_writes::{NodeUpdate, NodeWrites};
 use statuses::{StatusRequest, commit_statuses};
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
-use swarm_state::{Key, Node, Object, State};
+use swarm_state::{Key, Node, Object};
 use swarm_store::{Leadership, Store, loops::Loops};
 use swarm_types::{NodeId, NodeState, Timestamp, limits::truncate_status_text};
 use tokio::{
@@ -42,52 +45,6 @@ const REFUSAL_GRACE: Duration = Duration::from_secs(120);
 /// After a manager has moved, no node goes down for this long. Its agents must notice their dead
 /// connections, and may dial old addresses.
 const MOVE_GRACE: Duration = Duration::from_secs(30);
-/// Docker's default period of heartbeats.
-const PERIOD_DEFAULT: Duration = Duration::from_secs(5);
-/// Above this many nodes the period is stretched in proportion, so that heartbeats stay a small
-/// load.
-const NODES_WITHOUT_STRETCH: usize = 2000;
-
-/// Derives the heartbeat interval and the timeouts from the cluster spec.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Timing {
-    /// Replaces the spec's period; for tests.
-    pub period: Option<Duration>,
-}
-
-impl Timing {
-    fn period(&self, state: &State) -> Duration {
-        let spec = state.cluster().map_or(0, |c| c.api.spec.dispatcher.heartbeat_period);
-        let configured = u64::try_from(spec)
-            .ok()
-            .filter(|p| *p > 0)
-            .map_or(PERIOD_DEFAULT, Duration::from_nanos);
-
-        let stretch =
-            u32::try_from(state.node_count() / NODES_WITHOUT_STRETCH).unwrap_or(u32::MAX).max(1);
-        self.period.unwrap_or(configured) * stretch
-    }
-
-    /// Agents send two heartbeats per period, so that a single lost heartbeat is harmless.
-    #[must_use]
-    pub fn heartbeat_interval(&self, state: &State) -> Duration {
-        self.period(state) / 2
-    }
-
-    /// How long a node may be silent before it is down: two periods, or four heartbeats.
-    #[must_use]
-    pub fn grace(&self, state: &State) -> Duration {
-        self.period(state) * 2
-    }
-
-    /// How long a session may be silent before it counts as broken. The rest of
-    /// [`grace`](Self::grace) is left for reconnecting.
-    #[must_use]
-    pub fn session_timeout(&self, state: &State) -> Duration {
-        let grace = self.grace(state);
-        grace - Liveness::broken_grace(grace)
-    }
-}
 
 struct LeaderRequest {
     message: LeaderMessage,
@@ -216,6 +173,10 @@ impl MonotonicClock {
 struct LeaderTerm {
     store: Store,
     timing: Timing,
+    /// The grace period that the deadlines were last adapted to.
+    applied_grace: Duration,
+    /// The end of [`RESTORE_GRACE`], or the start of the term.
+    restore_grace_end: Timestamp,
     clock: MonotonicClock,
     started_at: Timestamp,
     ticked_at: Timestamp,
@@ -244,8 +205,8 @@ impl LeaderTerm {
             state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
         let extension = restored_at
             .map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
-        let mut liveness =
-            Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
+        let restore_grace_end = clock.now().after(extension);
+        let mut liveness = Liveness::for_new_leader(nodes, timing.grace(&state), restore_grace_end);
 
         let started_at = clock.now();
         for node in state.nodes().filter(|node| node.epoch_claim.is_some()) {
@@ -257,6 +218,8 @@ impl LeaderTerm {
         Self {
             store: store.clone(),
             timing,
+            applied_grace: timing.grace(&state),
+            restore_grace_end,
             started_at,
             ticked_at: started_at,
             expiry_resumes_at: started_at,
@@ -329,9 +292,25 @@ impl LeaderTerm {
             self.writes.queue_copy_removal(node_id, ip);
         }
 
+        self.apply_new_grace(now);
         if now >= self.expiry_resumes_at {
             let changes = self.liveness.tick(self.grace(), now);
             self.record(changes);
+        }
+    }
+
+    /// A shorter heartbeat period ends neither the grace after a restore nor that of a refused node.
+    fn apply_new_grace(&mut self, now: Timestamp) {
+        let state = self.store.state();
+        let grace = self.timing.grace(&state);
+        if grace == self.applied_grace {
+            return;
+        }
+
+        self.liveness.change_grace(self.applied_grace, grace, now.max(self.restore_grace_end));
+        self.applied_grace = grace;
+        for node in state.nodes().filter(|node| node.epoch_claim.is_some()) {
+            self.liveness.extend_deadline(node.id(), now.after(REFUSAL_GRACE));
         }
     }
 
@@ -439,13 +418,12 @@ impl LeaderTerm {
                 let changes = self.liveness.digest(&connected, grace, at);
                 self.record(changes);
                 for ended in closed {
-                    self.liveness.closed(
-                        ended.node_id,
-                        ended.session_id,
-                        ended.announced,
-                        grace,
-                        at,
-                    );
+                    let grace = if ended.announced {
+                        grace
+                    } else {
+                        self.timing.reconnect_grace(&self.store.state())
+                    };
+                    self.liveness.closed(ended.node_id, ended.session_id, grace, at);
                 }
                 drop(response_tx.send(LeaderResponse::Done));
             }

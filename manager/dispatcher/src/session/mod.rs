@@ -401,12 +401,22 @@ impl Session {
 
         let mut outbox = Outbox::new(Arc::clone(&self.shared), node_id);
         let mut mark_feed = MarkFeed::new(Arc::clone(&self.shared.history));
-        // Only messages from the agent reset the timeout.
+        // Only messages from the agent and a new period reset the timeout.
         let mut received_at = Instant::now();
         let mut reports_clock_fault = false;
 
         loop {
-            let timeout = self.shared.timing.session_timeout(&self.shared.store.state());
+            let (new_interval, timeout) = {
+                let (timing, state) = (self.shared.timing, self.shared.store.state());
+                (timing.heartbeat_interval(&state), timing.session_timeout(&state))
+            };
+            if new_interval != interval {
+                interval = new_interval;
+                self.send(&FromManager::HeartbeatPeriod(nanos(interval))).await?;
+                // The last heartbeat of a long period may be older than the new timeout.
+                received_at = Instant::now();
+            }
+
             let postponed_until = self.postponed_until;
             let delivered_index = self.delivered.index;
             outbox.set_session_problem(postponed_until.map(|_| POSTPONED_PROBLEM));
@@ -455,13 +465,6 @@ impl Session {
                 },
                 () = wake.notified() => {
                     self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
-
-                    let new_interval =
-                        self.shared.timing.heartbeat_interval(&self.shared.store.state());
-                    if new_interval != interval {
-                        interval = new_interval;
-                        self.send(&FromManager::HeartbeatPeriod(nanos(interval))).await?;
-                    }
                 }
                 Some(tasks) = draining.next(), if !draining.is_empty() => {
                     sent.release(&tasks);

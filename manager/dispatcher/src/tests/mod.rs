@@ -1,6 +1,7 @@
 //! An agent's session, frame by frame, over a log without Raft.
 
 mod copied_hosts;
+mod heartbeats;
 mod history;
 mod large_frames;
 mod leaders;

@@ -119,6 +119,10 @@ pub(crate) fn task(n: u8, on: NodeId) -> Task {
 }
 
 pub(crate) async fn world() -> World {
+    world_with(Timing { period: Some(Duration::from_millis(400)) }).await
+}
+
+pub(crate) async fn world_with(timing: Timing) -> World {
     let (store, log, leadership) = LocalLog::store(State::default());
     let swarm = Swarm {
         tls_info: TlsInfo { trust_root: "ROOT".into(), ..TlsInfo::default() },
@@ -134,7 +138,6 @@ pub(crate) async fn world() -> World {
     ];
     put(&store, Actor::Operator, objects).await;
     let link = Arc::new(LoopbackLink::default());
-    let timing = Timing { period: Some(Duration::from_millis(400)) };
     let is_disk_full = Arc::new(AtomicBool::new(false));
     let storage = history_storage(Arc::clone(&is_disk_full));
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing, storage);
