@@ -103,9 +103,9 @@ impl Proxy {
                 Arc::make_mut(&mut next.certificates).apply(&delta);
             }
 
-            self.upstream
-                .tasks
-                .apply(delta.tasks, delta.canaries, || self.snapshot.store(Arc::new(next)));
+            self.upstream.tasks.apply(delta.tasks, delta.canaries, delta.holds, || {
+                self.snapshot.store(Arc::new(next))
+            });
             *is_configured = true;
         });
     }

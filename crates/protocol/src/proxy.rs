@@ -20,6 +20,9 @@ pub struct ProxyConfig {
     pub routes: OrdMap<String, Arc<Route>>,
     pub tasks: OrdMap<TaskId, Arc<RoutedTask>>,
     pub canaries: OrdMap<ServiceId, Arc<RoutedCanary>>,
+    /// The services that are about to serve again. Their requests wait until this long after the
+    /// last task left. The awaited task may have no address yet, and is then not in `tasks`.
+    pub holds: OrdMap<ServiceId, Duration>,
     /// By the lower-case name that the certificate serves: a host, a wildcard such as
     /// `*.example.com`, or an IP address. The empty name serves the clients that no other name
     /// matches.
@@ -27,6 +30,10 @@ pub struct ProxyConfig {
     /// By the lower-case name that the ACME server validates.
     pub challenges: OrdMap<String, Arc<Challenge>>,
 }
+
+/// The longest of [`ProxyConfig::holds`]. It covers 10 s each for the old task's open requests, for
+/// the default stop grace period and for a start.
+pub const HOLD_MAX: Duration = Duration::from_secs(30);
 
 /// A task of a service that a route leads to. It is listed from its assignment until it ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,8 +64,7 @@ pub struct RoutedCanary {
 pub enum Readiness {
     /// The task is running, healthy and desired to run.
     InService,
-    /// An update or a drain is starting the task. A request may wait for it if no other task is in
-    /// service.
+    /// Stands for a hold of [`HOLD_MAX`], because release 0.2.0 lacks [`ProxyConfig::holds`].
     Expected,
     OutOfService,
 }
@@ -125,6 +131,7 @@ pub struct ProxyDelta {
     pub routes: MapDelta<String, Arc<Route>>,
     pub tasks: MapDelta<TaskId, Arc<RoutedTask>>,
     pub canaries: MapDelta<ServiceId, Arc<RoutedCanary>>,
+    pub holds: MapDelta<ServiceId, Duration>,
     pub certificates: MapDelta<String, Arc<KeyedCertificate>>,
     pub challenges: MapDelta<String, Arc<Challenge>>,
 }
@@ -138,6 +145,7 @@ impl ProxyConfig {
             routes: diff_maps(&old.routes, &self.routes),
             tasks: diff_maps(&old.tasks, &self.tasks),
             canaries: diff_maps(&old.canaries, &self.canaries),
+            holds: diff_maps(&old.holds, &self.holds),
             certificates: diff_maps(&old.certificates, &self.certificates),
             challenges: diff_maps(&old.challenges, &self.challenges),
         }
@@ -145,7 +153,7 @@ impl ProxyConfig {
 
     pub fn apply(
         &mut self,
-        ProxyDelta { spec, routes, tasks, canaries, certificates, challenges }: ProxyDelta,
+        ProxyDelta { spec, routes, tasks, canaries, holds, certificates, challenges }: ProxyDelta,
     ) {
         if let Some(spec) = spec {
             self.spec = spec;
@@ -153,6 +161,7 @@ impl ProxyConfig {
         patch_map(&mut self.routes, routes);
         patch_map(&mut self.tasks, tasks);
         patch_map(&mut self.canaries, canaries);
+        patch_map(&mut self.holds, holds);
         patch_map(&mut self.certificates, certificates);
         patch_map(&mut self.challenges, challenges);
     }

@@ -48,6 +48,22 @@ fn change_shop_under_traffic(cluster: &Cluster) -> Result<()> {
     traffic.expect_no_failure("a drain")
 }
 
+pub(super) fn volume_move_fails_no_request(cluster: &Cluster) -> Result<()> {
+    scale_shop(cluster, 1)?;
+    replace_tasks(cluster, 1, "service update --detach --mount-add src=orders,dst=/orders shop")?;
+    wait_on_all_nodes(cluster, SHOP, OK)?;
+    let (source, _) = cluster.containers("shop")?.pop().context("no task runs")?;
+
+    let mut traffic = Traffic::start(cluster, &NODES, "GET POST")?;
+    let moved = replace_tasks(cluster, 1, &format!("volume move orders h{}", source % 3 + 1))
+        .and_then(|()| traffic.expect_no_failure("the move of a volume"));
+    drop(traffic);
+
+    replace_tasks(cluster, 1, "service update --detach --mount-rm /orders shop")?;
+    scale_shop(cluster, 3)?;
+    moved.and(wait_on_all_nodes(cluster, SHOP, OK))
+}
+
 fn scale_shop(cluster: &Cluster, replicas: usize) -> Result<()> {
     update(cluster, "shop", &format!("--replicas {replicas}"))?;
     cluster.wait_running("shop", replicas, TIMEOUT).map(drop)

@@ -59,6 +59,7 @@ const CHECKS: &[Check<Cluster>] = &[
         "no request fails during updates, a drain and a scale-down",
         availability::service_changes_fail_no_request,
     ),
+    ("no request fails during the move of a volume", availability::volume_move_fails_no_request),
     (
         "no request fails during an election or without managers",
         availability::control_plane_failures_fail_no_request,

@@ -18,14 +18,13 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use swarm_protocol::proxy::{AVOIDANCE_LEASE, MapDelta, Readiness, RoutedCanary, RoutedTask};
+use swarm_protocol::proxy::{
+    AVOIDANCE_LEASE, HOLD_MAX, MapDelta, Readiness, RoutedCanary, RoutedTask,
+};
 use swarm_routing::Backend;
 use swarm_types::{ServiceId, TaskId, canary::CanaryCounts};
 use tokio::sync::Notify;
 
-/// Requests wait for an expected task until this long after the last task left. It covers 10 s each
-/// for the old task's open requests, for the default stop grace period and for a start.
-const HOLD_MAX: Duration = Duration::from_secs(30);
 /// The time that a retired task gets for its requests before the update is acknowledged. The task's
 /// agent waits longer, but it cannot see a request that has not connected yet.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
@@ -41,6 +40,7 @@ struct Entries {
     listed: HashMap<TaskId, Arc<RoutedTask>>,
     services: HashMap<ServiceId, ServiceTasks>,
     canaries: HashMap<ServiceId, CanarySplit>,
+    holds: HashMap<ServiceId, Duration>,
     /// The retired tasks with the ends of their drains.
     draining: Vec<(Arc<Task>, Instant)>,
 }
@@ -49,7 +49,8 @@ struct ServiceTasks {
     in_service: Vec<Arc<Task>>,
     expected: BTreeSet<TaskId>,
     listed_count: usize,
-    hold_until: Instant,
+    /// When a task last left the service. A hold counts from here.
+    retired_at: Instant,
     turn: AtomicUsize,
 }
 
@@ -74,6 +75,7 @@ impl TaskTable {
         &self,
         delta: MapDelta<TaskId, Arc<RoutedTask>>,
         canaries: MapDelta<ServiceId, Arc<RoutedCanary>>,
+        holds: MapDelta<ServiceId, Duration>,
         publish_routes: impl FnOnce(),
     ) {
         let now = Instant::now();
@@ -97,6 +99,13 @@ impl TaskTable {
             if let Some(config) = config {
                 entries.canaries.insert(service, CanarySplit::new(config, previous, now));
             }
+        }
+
+        for (service, limit) in holds {
+            match limit {
+                Some(limit) => entries.holds.insert(service, limit),
+                None => entries.holds.remove(&service),
+            };
         }
 
         drop(entries);
@@ -147,9 +156,9 @@ impl TaskTable {
             let now = Instant::now();
             let mut entries = self.entries.write();
             entries.draining.retain(|(_, deadline)| now < *deadline);
-            entries
-                .services
-                .retain(|_, service| service.listed_count > 0 || now < service.hold_until);
+            entries.services.retain(|_, service| {
+                service.listed_count > 0 || now < service.retired_at + HOLD_MAX
+            });
         }
     }
 
@@ -216,8 +225,16 @@ impl TaskTable {
 
     /// Whether a task is about to serve, so that a request without a task should wait.
     pub(super) fn expects_task(&self, backends: &[Backend], now: Instant) -> bool {
-        self.entries.read().services_of(backends).any(|(service, _)| {
-            let is_holding = !service.expected.is_empty() && now < service.hold_until;
+        let entries = self.entries.read();
+        backends.iter().any(|backend| {
+            let Some(service) = entries.services.get(&backend.service) else { return false };
+            let limit = match entries.holds.get(&backend.service) {
+                Some(limit) => *limit,
+                None if service.expected.is_empty() => Duration::ZERO,
+                None => HOLD_MAX,
+            };
+
+            let is_holding = now.saturating_duration_since(service.retired_at) < limit;
             is_holding || service.in_service.iter().any(|task| task.is_starting(now))
         })
     }
@@ -244,7 +261,7 @@ impl Entries {
             expected: BTreeSet::new(),
             listed_count: 0,
             // This process may have started during an update.
-            hold_until: now + HOLD_MAX,
+            retired_at: now,
             turn: AtomicUsize::new(0),
         });
 
@@ -270,7 +287,7 @@ impl Entries {
         if let Some(index) = service.in_service.iter().position(|task| task.id == id) {
             let task = service.in_service.swap_remove(index);
             task.retire();
-            service.hold_until = now + HOLD_MAX;
+            service.retired_at = now;
             self.draining.push((task, now + DRAIN_MAX));
         }
     }
@@ -307,6 +324,7 @@ mod tests {
         table.apply(
             (1..=count).map(|number| (id(number), Some(Arc::new(routed(number))))).collect(),
             Vec::new(),
+            Vec::new(),
             || (),
         );
         table
@@ -322,6 +340,20 @@ mod tests {
         assert_eq!(choose_six(), [3, 4, 5, 3, 4, 5].map(id));
         table.mark_unreachable(&(1..=6).map(id).collect());
         assert_eq!(choose_six(), [6, 1, 2, 3, 4, 5].map(id));
+    }
+
+    #[test]
+    fn a_hold_needs_no_task_and_ends_at_its_limit_or_with_its_removal() {
+        let table = table_with_tasks(1);
+        let (service, limit) = (backend().service, Duration::from_secs(10));
+        let before = Instant::now();
+
+        table.apply(vec![(id(1), None)], Vec::new(), vec![(service, Some(limit))], || ());
+        assert!(table.expects_task(&[backend()], before + limit / 2));
+        assert!(!table.expects_task(&[backend()], Instant::now() + limit));
+
+        table.apply(Vec::new(), Vec::new(), vec![(service, None)], || ());
+        assert!(!table.expects_task(&[backend()], before));
     }
 
     #[test]

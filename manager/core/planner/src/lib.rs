@@ -49,6 +49,7 @@
 //!   deleted.
 //! - `rotations.rs`, `rollbacks.rs`: which versions of a secret are revoked, and which ones a
 //!   rollback restores.
+//! - `service_gap.rs`: whether the proxies hold the requests of a service that no task serves.
 //! - `revisions.rs`: whether a change of a service is a revision.
 //! - `volumes/`: the home of local data, its writers, and what the nodes must protect.
 //!   `missing_data.rs` holds the tasks of a restored cluster until their data is back.
@@ -91,6 +92,7 @@ pub mod rebalance;
 pub mod revisions;
 pub mod rollbacks;
 pub mod rotations;
+pub mod service_gap;
 pub mod service_status;
 pub mod task_reports;
 pub mod volume_moves;

@@ -8,21 +8,31 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::{Arc, LazyLock},
+    time::Duration,
 };
-use swarm_planner::canary::{canary_share, canary_tasks};
-use swarm_protocol::proxy::{ProxyConfig, Readiness, RoutedCanary, RoutedTask, patch_map};
+use swarm_planner::{
+    canary::{canary_share, canary_tasks},
+    service_gap::{ServiceGap, find_gap},
+};
+use swarm_protocol::proxy::{
+    HOLD_MAX, ProxyConfig, Readiness, RoutedCanary, RoutedTask, patch_map,
+};
 use swarm_routes::{
     affects_certificates, changes_restriction, compile_routes, has_routed_canary,
     pending_challenges, runs_on, served_certificates, web_ui,
 };
 use swarm_routing::{ManagerPorts, Route};
 use swarm_state::{Attachment, Event, Key, Object, State, Task};
-use swarm_types::{NetworkId, NodeId, OPTION_ENCRYPTED, ServiceId, TaskId, TaskState};
+use swarm_types::{NetworkId, NodeId, OPTION_ENCRYPTED, ServiceId, TaskId};
 
 /// Stands for the table in the sets of networks that wake sessions and delay shutdowns. Every node
 /// has it while the proxy is on.
 pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> =
     LazyLock::new(|| NetworkId::from_random(*b"the proxy table."));
+
+/// Covers a restart delay of 5 s and a start. The clients of a crash loop, whose delays grow longer,
+/// get their 503 after this time.
+const RESTART_HOLD: Duration = Duration::from_secs(10);
 
 /// Empty while the proxy is off. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -66,6 +76,14 @@ impl ProxyTable {
                 table.update_task(state, id);
             }
         }
+
+        let changes_cluster = events.iter().any(|event| matches!(event.key, Key::Cluster));
+        let hold_candidates: BTreeSet<ServiceId> = if changes_routes || changes_cluster {
+            self.ports.keys().chain(table.ports.keys()).copied().collect()
+        } else {
+            affected_services(state, events)
+        };
+        hold_candidates.into_iter().for_each(|id| table.update_hold(state, id));
 
         let mut services: BTreeSet<_> = events.iter().filter_map(affected_canary).collect();
         // The proxy was off until now, so the table knows no canary yet.
@@ -124,6 +142,22 @@ impl ProxyTable {
         }
     }
 
+    fn update_hold(&mut self, state: &State, id: ServiceId) {
+        let gap = if self.ports.contains_key(&id) { find_gap(state, id) } else { None };
+        let limit = gap.map(|gap| match gap {
+            ServiceGap::Replacement => HOLD_MAX,
+            ServiceGap::Restart => RESTART_HOLD,
+        });
+        if self.config.holds.get(&id) == limit.as_ref() {
+            return;
+        }
+
+        patch_map(&mut self.config.holds, [(id, limit)]);
+        for task in state.tasks_of_service(id) {
+            self.update_task(state, task.id);
+        }
+    }
+
     fn update_canary(&mut self, state: &State, id: ServiceId) {
         let routed = state
             .service(id)
@@ -153,10 +187,7 @@ impl ProxyTable {
 
         let readiness = if task.is_in_service() {
             Readiness::InService
-        } else if (task.is_part_of_update() || task.is_part_of_move())
-            && !task.has_crashed()
-            && task.desired_state <= TaskState::Running
-        {
+        } else if self.config.holds.get(&service) == Some(&HOLD_MAX) {
             Readiness::Expected
         } else {
             Readiness::OutOfService
@@ -184,6 +215,22 @@ impl ProxyTable {
 
         task.attachments.iter().filter_map(through).min_by_key(|routed| !routed.is_encrypted)
     }
+}
+
+/// Returns the services that have changed, or whose tasks or nodes have.
+fn affected_services(state: &State, events: &[Event]) -> BTreeSet<ServiceId> {
+    let mut services = BTreeSet::new();
+    for event in events {
+        match event.new.as_ref().or(event.old.as_ref()) {
+            Some(Object::Service(service)) => services.extend([service.id]),
+            Some(Object::Task(task)) => services.extend(task.service_id),
+            Some(Object::Node(node)) => {
+                services.extend(state.tasks_of_node(node.id()).filter_map(|task| task.service_id))
+            }
+            _ => {}
+        }
+    }
+    services
 }
 
 fn affected_canary(event: &Event) -> Option<ServiceId> {

@@ -3,6 +3,7 @@
 mod backup_turns;
 mod backups;
 mod claims;
+mod gaps;
 pub(crate) mod restores;
 
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};

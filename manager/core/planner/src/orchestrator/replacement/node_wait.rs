@@ -91,7 +91,7 @@ pub(crate) fn find_node_waits(
     waits
 }
 
-pub(super) fn restarts_in_place(service: &Service) -> bool {
+pub(crate) fn restarts_in_place(service: &Service) -> bool {
     let labels = &service.current.spec.labels;
     labels.contains_key(RESTART_LABEL)
         && Extensions::parse(labels).0.restart.mode == RestartMode::InPlace
