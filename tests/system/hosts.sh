@@ -115,9 +115,13 @@ check_reboot() {
 	swarm service update --detach --sticky-volumes db
 	paused=$([ "$(swarm service ps --format '{{.Node}}' db)" = h3 ] && echo h2 || echo h3)
 	swarm node update --availability pause "$paused"
+	swarm service create --quiet --no-resolve-image --init --update-monitor 1s --name wiki --label swarm.restart=in-place web
+	swarm service exec wiki /busybox touch /page
 	before=$(boot_ids)
 	interrupt "has_printed 'h3: rebooting'" reboot h2 h3
 	host reboot --all
+	swarm service exec wiki /busybox ls /page || fail "the wiki has lost its container"
+	swarm service rm wiki
 	same "each host has a new boot id" "$(boot_ids | grep -cvF "$before")" 3
 	same "no host has rebooted twice" "$(cat "$work"/h?/console.log | grep -c 'Welcome to')" 6
 	same "a paused node stays paused" "$(swarm node inspect --format '{{.Spec.Availability}}' "$paused")" pause

@@ -1,7 +1,7 @@
 //! `node drain` and `node update --wait`: warn of the volumes on a node, and wait until its tasks
 //! run elsewhere.
 
-use super::update::{read_node, write_node};
+use super::update::{make_drain_last, read_node, write_node};
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use swarm_client::paths;
 use swarm_types::volumes::{DrainWarning, VolumeUse};
 use swarm_types::{
-    Availability, Node, NodeId, NodeState, Service, Task, TaskState, claims::is_bind_path,
+    Availability, Node, NodeId, NodeState, Service, Task, TaskId, TaskState, claims::is_bind_path,
 };
 
 /// The node is empty by then, so the scheduler needs only its next pass.
@@ -45,6 +45,7 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
 
     let mut node = read_node(id.as_str(), cli).await?;
     node.spec.insert("Availability".to_owned(), Availability::Drain.as_str().into());
+    make_drain_last(&mut node.spec);
     let slots = read_slots(id, cli).await?;
     write_node(&node, cli).await?;
 
@@ -103,7 +104,7 @@ pub(super) async fn wait_until_moved(
     slots: &Slots,
     cli: &Cli,
 ) -> CliResult {
-    wait_until_empty(id, name, cli).await?;
+    wait_until_empty(id, name, &[], cli).await?;
     let result = wait_for_slots(slots, PLACEMENT_TIMEOUT, cli).await;
     result.map_err(|error| {
         CliError::new(format!(
@@ -161,8 +162,13 @@ async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> 
 }
 
 /// Succeeds only when the node has reported the end of all its tasks, so that a script may power
-/// the host off. SIGINT therefore keeps its default action.
-pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliResult {
+/// the host off. SIGINT therefore keeps its default action. The `staying` tasks may keep running.
+pub(crate) async fn wait_until_empty(
+    id: NodeId,
+    name: &str,
+    staying: &[TaskId],
+    cli: &Cli,
+) -> CliResult {
     let path = Filters::from_flags(&[format!("node={id}")]).url("/tasks", &[]);
     let mut screen = Screen::for_stdout();
     loop {
@@ -172,8 +178,9 @@ pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliRe
         let remaining = tasks
             .iter()
             .filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
-        let (waiting, stopping): (Vec<&Task>, Vec<&Task>) =
+        let (mut waiting, stopping): (Vec<&Task>, Vec<&Task>) =
             remaining.partition(|task| task.desired_state.is_desired());
+        waiting.retain(|task| !staying.contains(&task.id));
 
         let text =
             format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());

@@ -8,7 +8,7 @@ use crate::query::escape;
 use crate::service::flags::parse;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use swarm_types::{NodeId, Version};
+use swarm_types::{NodeId, REBOOT_LABEL, Version, record_lasting_drain};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpdateArgs {
@@ -58,6 +58,10 @@ pub(crate) async fn write_node(node: &StoredNode, cli: &Cli) -> CliResult {
 pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.nodes)?;
     let mut node = read_node(name, cli).await?;
+    let drains = args.availability.as_ref().is_some_and(|word| word.eq_ignore_ascii_case("drain"));
+    if drains {
+        make_drain_last(&mut node.spec);
+    }
     merge(args, &mut node.spec)?;
 
     let wait = args.wait.unwrap_or_default();
@@ -66,7 +70,7 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     if wait && !is_drained {
         return Err("--wait requires --availability drain".into());
     }
-    if args.availability.as_ref().is_some_and(|word| word.eq_ignore_ascii_case("drain")) {
+    if drains {
         super::drain::warn_of_volumes(node.id, cli).await?;
     }
 
@@ -76,6 +80,15 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
 
     let Some(slots) = slots else { return Ok(()) };
     super::drain::wait_until_moved(node.id, name, &slots, cli).await
+}
+
+/// Takes over the drain of an unfinished reboot, so that the tasks that it keeps move too.
+pub(super) fn make_drain_last(spec: &mut Map<String, Value>) {
+    if let Some(record) = spec.get_mut("Labels").and_then(|labels| labels.get_mut(REBOOT_LABEL))
+        && let Some(lasting) = record.as_str().and_then(record_lasting_drain)
+    {
+        *record = lasting.into();
+    }
 }
 
 fn merge(args: &UpdateArgs, spec: &mut Map<String, Value>) -> CliResult {

@@ -20,11 +20,14 @@ pub enum DrainOutcome {
     Moves,
     Stops,
     Waits,
+    Stays,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DrainPolicy {
     pub is_removal: bool,
+    /// Whether the drain ends after a reboot, so that a task may keep its container.
+    pub is_temporary: bool,
     /// Whether the node accepts tasks again afterwards.
     pub is_reactivated: bool,
     pub move_volumes: bool,
@@ -70,9 +73,21 @@ impl DrainEffects {
         }
         effects.notes.dedup();
 
+        for TaskMove { task, .. } in moves.iter().filter(|row| row.outcome == DrainOutcome::Stays) {
+            if policy.move_volumes && has_volume(task) {
+                let effect = format!("{task} moves with its volumes, and without its container");
+                effects.add(effect, policy.leave_data, "save its files, and use --leave-data");
+            } else {
+                let note = format!("{task} keeps its container, and is down during the reboot");
+                effects.notes.push(note);
+            }
+        }
+
         let volume_decides = policy.move_volumes || (policy.is_removal && !policy.leave_data);
-        let stranded =
-            moves.iter().filter(|row| row.outcome != DrainOutcome::Moves && !row.detail.is_empty());
+        let stranded = moves.iter().filter(|row| {
+            matches!(row.outcome, DrainOutcome::Stops | DrainOutcome::Waits)
+                && !row.detail.is_empty()
+        });
         for TaskMove { task, outcome, detail } in stranded {
             // The decision on the volume comes first. The caller checks again after a move.
             if has_volume(task) && volume_decides {
@@ -158,6 +173,13 @@ mod tests {
             (Some(Waits), Some(Volume), reboot, None),
             (Some(Waits), Some(AnonymousVolume), reboot, Some("--leave-data")),
             (Some(Waits), Some(Volume), paused, Some("--allow-downtime")),
+            (Some(Stays), Some(Volume), reboot, None),
+            (
+                Some(Stays),
+                Some(Volume),
+                DrainPolicy { move_volumes: true, ..reboot },
+                Some("--leave-data"),
+            ),
             (Some(Stops), None, reboot, Some("--allow-downtime")),
             (Some(Waits), None, removal, Some("--allow-downtime")),
             (Some(Waits), Some(Volume), DrainPolicy { move_volumes: true, ..removal }, None),

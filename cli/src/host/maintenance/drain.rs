@@ -1,17 +1,19 @@
 //! Checks what a drain does to tasks and their data, drains, and waits until the tasks run again.
 
 use super::cluster::{print_step, update_node};
-use crate::cli::Cli;
+use crate::cli::{Api, Cli};
 use crate::error::CliResult;
 use crate::node::drain::{describe_volume_uses, move_volumes, wait_until_empty};
 use crate::query::Filters;
-use crate::wait::{require, wait_for, within};
+use crate::wait::{outlast_outage, require, wait_for, within};
 use serde::Deserialize;
 use std::time::Duration;
 use swarm_client::paths;
+use swarm_hosts::Host;
 use swarm_hosts::maintenance::{DrainEffects, DrainPolicy, Member, TaskMove};
 use swarm_types::{
-    Availability, NodeState, RestartCondition, Service, Task, TaskState, volumes::DrainWarning,
+    Availability, NodeState, RestartCondition, Service, Task, TaskId, TaskState,
+    volumes::DrainWarning,
 };
 
 #[derive(Deserialize)]
@@ -21,6 +23,8 @@ struct PreviewPage {
     rows: Vec<TaskMove>,
     /// A manager of 0.1 sends none.
     warnings: Option<Vec<DrainWarning>>,
+    #[serde(default)]
+    staying_tasks: Vec<TaskId>,
 }
 
 /// A running task of a service that is not a job.
@@ -35,7 +39,7 @@ pub(super) async fn check_drain(
     policy: DrainPolicy,
     cli: &Cli,
 ) -> CliResult<Vec<String>> {
-    let PreviewPage { rows, warnings, .. } = read_preview(member, cli).await?;
+    let PreviewPage { rows, warnings, .. } = read_preview(member, policy, cli).await?;
     let warnings = match warnings {
         Some(warnings) => warnings,
         None => {
@@ -75,6 +79,7 @@ pub(super) async fn prepare_drain(
 pub(super) async fn drain(
     member: &Member,
     labels: &[(&str, Option<String>)],
+    policy: DrainPolicy,
     timeout: Duration,
     cli: &Cli,
 ) -> CliResult {
@@ -84,9 +89,36 @@ pub(super) async fn drain(
         return Ok(());
     }
 
-    within(timeout, wait_until_empty(member.id, &member.name, cli))
+    let path = format!("{}&limit=0", preview_path(member, policy));
+    let preview: PreviewPage = outlast_outage(async || Ok(cli.api.get(&path).await?)).await?;
+    within(timeout, wait_until_empty(member.id, &member.name, &preview.staying_tasks, cli))
         .await
         .map_err(|error| error.context("the drain did not finish"))
+}
+
+/// Waits for the containers that the host has kept through its reboot. It asks their engine, because
+/// the managers may still have a status from before the reboot.
+pub(super) async fn wait_for_kept_containers(
+    member: &Member,
+    host: &Host,
+    timeout: Duration,
+    cli: &Cli,
+) -> CliResult {
+    let engine = Api::new(host.agent().clone());
+
+    wait_for("its containers", timeout, async || {
+        for Replica { name, task } in read_replicas(member, cli).await? {
+            let Some(container) = task.status.container_status else { continue };
+            let path = format!("/containers/{}/json", container.container_id);
+            let inspected: serde_json::Value = engine.get(&path).await?;
+
+            let state = &inspected["State"];
+            let has_started = state["Running"] == true && state["Health"]["Status"] != "starting";
+            require(has_started, format!("{name} has not started again"))?;
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// Waits until the slots run again, so that the next drain does not take the last replica of a
@@ -159,18 +191,15 @@ async fn read_replicas(member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
     name_replicas(running, member, cli).await
 }
 
-/// Returns the node's stopped replicated tasks and its current global ones. They replace the list
+/// Returns the node's current tasks and its stopped replicated ones. They replace the list
 /// that an interrupted run has lost.
 pub(super) async fn read_former_replicas(member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
     let filters = Filters::from_flags(&[format!("node={}", member.id)]);
     let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
 
     let is_relevant = |task: &Task| {
-        if task.slot == 0 {
-            task.desired_state <= TaskState::Running
-        } else {
-            task.status.state == TaskState::Shutdown
-        }
+        let has_moved = task.slot > 0 && task.status.state == TaskState::Shutdown;
+        has_moved || task.desired_state <= TaskState::Running
     };
     name_replicas(tasks.into_iter().filter(is_relevant), member, cli).await
 }
@@ -190,8 +219,8 @@ async fn name_replicas(
 }
 
 /// Returns the rows of all pages.
-async fn read_preview(member: &Member, cli: &Cli) -> CliResult<PreviewPage> {
-    let path = format!("{}?node={}&limit=200", paths::read_summary("drain"), member.id);
+async fn read_preview(member: &Member, policy: DrainPolicy, cli: &Cli) -> CliResult<PreviewPage> {
+    let path = format!("{}&limit=200", preview_path(member, policy));
     let mut preview: PreviewPage = cli.api.get(&format!("{path}&containers=1")).await?;
 
     while preview.rows.len() < preview.total {
@@ -203,4 +232,9 @@ async fn read_preview(member: &Member, cli: &Cli) -> CliResult<PreviewPage> {
         preview.rows.extend(page.rows);
     }
     Ok(preview)
+}
+
+fn preview_path(member: &Member, policy: DrainPolicy) -> String {
+    let reboot = u8::from(policy.is_temporary);
+    format!("{}?node={}&reboot={reboot}", paths::read_summary("drain"), member.id)
 }

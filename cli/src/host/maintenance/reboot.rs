@@ -6,7 +6,8 @@ use super::cluster::{
     read_unlock_request, update_node, wait_for_quorum,
 };
 use super::drain::{
-    check_drain, drain, prepare_drain, read_former_replicas, wait_for_replacements,
+    check_drain, drain, prepare_drain, read_former_replicas, wait_for_kept_containers,
+    wait_for_replacements,
 };
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{log_in, log_in_all};
@@ -48,6 +49,7 @@ pub(crate) struct RebootArgs {
 impl RebootArgs {
     fn policy(&self, member: &Member) -> DrainPolicy {
         DrainPolicy {
+            is_temporary: final_availability(member) != Availability::Drain,
             is_reactivated: final_availability(member) == Availability::Active,
             ..self.drain.policy()
         }
@@ -192,7 +194,11 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
             boot_id: current_boot.clone(),
         };
         wait_for_quorum(id, check_restart, cli).await?;
-        drain(member, &[(REBOOT_LABEL, Some(record.to_string()))], timeout, cli).await?;
+        if RebootRecord::is_started(member) && member.availability != Availability::Drain {
+            // The manager takes a drain that brings no new record for the operator's.
+            remove_records(std::iter::once(member), cli).await?;
+        }
+        drain(member, &[(REBOOT_LABEL, Some(record.to_string()))], policy, timeout, cli).await?;
 
         wait_for_quorum(id, check_restart, cli).await?;
         let requested = host.run(REBOOT_SCRIPT).await;
@@ -218,6 +224,7 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
     if RebootRecord::is_started(member) {
         replicas.extend(read_former_replicas(member, cli).await?);
     }
+    wait_for_kept_containers(member, &host, timeout, cli).await?;
     wait_for_replacements(&replicas, policy, timeout, cli).await?;
 
     update_node(id, &[], &[(REBOOT_LABEL, Some(RebootRecord::Done.to_string()))], cli).await?;

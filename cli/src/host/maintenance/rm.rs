@@ -195,7 +195,8 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
     let member = &read_member(id, cli).await?;
 
     let replicas = prepare_drain(member, args.policy(), cli).await?;
-    drain(member, &[], timeout, cli).await?;
+    // The record of an interrupted reboot would keep tasks on the node.
+    drain(member, &[(swarm_types::REBOOT_LABEL, None)], args.policy(), timeout, cli).await?;
     wait_for_replacements(&replicas, args.policy(), timeout, cli).await?;
 
     if member.role == Role::Manager || member.is_manager() {

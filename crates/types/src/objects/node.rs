@@ -4,7 +4,8 @@
 use crate::{Labels, NodeId, Timestamp, Version, is_default, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
-/// The label of a node in which `swarm host reboot` records its progress.
+/// The label of a node in which `swarm host reboot` records its progress. From its drain until the
+/// host is back, the value is the availability to restore, a comma, and the former boot id.
 pub const REBOOT_LABEL: &str = "swarm.reboot";
 
 text_enum! {
@@ -85,6 +86,27 @@ pub struct NodeSpec {
     pub role: Role,
     #[serde(default)]
     pub availability: Availability,
+}
+
+impl NodeSpec {
+    /// Whether the node is drained only until `swarm host reboot` has brought it back.
+    #[must_use]
+    pub fn is_rebooting(&self) -> bool {
+        let record = self.labels.get(REBOOT_LABEL);
+        self.availability == Availability::Drain
+            && record.is_some_and(|record| record_lasting_drain(record).is_some())
+    }
+}
+
+/// Returns the value of [`REBOOT_LABEL`] that leaves the node drained after its unfinished reboot.
+/// Returns `None` if `record` ends no drain.
+#[must_use]
+pub fn record_lasting_drain(record: &str) -> Option<String> {
+    let (restored, boot_id) = record.split_once(',')?;
+    match restored.parse::<Availability>().ok()? {
+        Availability::Drain => None,
+        _ => Some(format!("{},{boot_id}", Availability::Drain)),
+    }
 }
 
 /// The properties of a host, as its agent reports them.

@@ -15,7 +15,8 @@ use swarm_planner::predicates::is_desired;
 use swarm_state::{Change, Guard, Node, Object, State, Table};
 use swarm_store::Peer;
 use swarm_types::{
-    Availability, InvalidWord, Labels, NodeSpec, Role, Version, status_text::find_clock_fault,
+    Availability, InvalidWord, Labels, NodeSpec, REBOOT_LABEL, Role, Version, record_lasting_drain,
+    status_text::find_clock_fault,
 };
 
 pub(crate) struct UpdateNode {
@@ -80,7 +81,8 @@ impl StatefulSteps for UpdateNode {
     }
 
     fn plan(&self, state: &State, mut node: Node) -> ApiResult<WritePlan<()>> {
-        if self.spec.availability != Availability::Drain {
+        let mut spec = self.spec.clone();
+        if spec.availability != Availability::Drain {
             node.drained_slots.clear();
         } else if node.api.spec.availability != Availability::Drain {
             // The drain begins with this update.
@@ -89,9 +91,18 @@ impl StatefulSteps for UpdateNode {
                 .filter(|task| is_desired(task) && task.slot > 0 && task.job_iteration.is_none());
             node.drained_slots =
                 replicas.filter_map(|task| Some((task.service_id?, task.slot))).collect();
+
+            // A reboot writes its record together with its drain. An older record is left from an
+            // interrupted one, and must keep no task on the node.
+            if let Some(record) = spec.labels.get_mut(REBOOT_LABEL)
+                && node.api.spec.labels.get(REBOOT_LABEL) == Some(&*record)
+                && let Some(lasting) = record_lasting_drain(record)
+            {
+                *record = lasting;
+            }
         }
 
-        node.api.spec = self.spec.clone();
+        node.api.spec = spec;
         node.api.updated_at = crate::now();
         node.spec_version = Version::default();
         Ok(WritePlan::new(vec![Change::update(Object::Node(Arc::new(node)))], ()))

@@ -74,7 +74,7 @@ declare_summaries! {
     /// Takes `node`.
     node: nodes::NodeDetail = nodes::detail(inputs, parameters)?;
     /// What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1`
-    /// also names the standalone containers.
+    /// also names the standalone containers. `reboot=1` previews the drain of `swarm host reboot`.
     drain: drain::DrainPreview = drain::preview(view, parameters)?;
     /// Sort keys: name, created. Filter: `stack`.
     networks: Page<lists::ObjectRow> = lists::objects(view, parameters, Kind::Network)?;

@@ -71,6 +71,22 @@ async fn the_list_is_filtered() {
 }
 
 #[tokio::test]
+async fn the_record_of_an_interrupted_reboot_does_not_weaken_a_later_drain() {
+    let world = World::new();
+    world.worker(2, "w1").await;
+    let stored = || world.store.state().node(node_id(2)).unwrap().api.clone();
+
+    for (availability, is_rebooting) in [("drain", true), ("active", false), ("drain", false)] {
+        let mut spec = node_spec("worker", availability);
+        spec["Labels"][swarm_types::REBOOT_LABEL] = "active,1".into();
+        let path = format!("/nodes/w1/update?version={}", stored().version.index);
+
+        assert_eq!(world.post(&path, &spec).await.0, StatusCode::OK);
+        assert_eq!(stored().spec.is_rebooting(), is_rebooting);
+    }
+}
+
+#[tokio::test]
 async fn a_status_change_does_not_fail_a_spec_update() {
     let world = World::new();
     world.worker(2, "w1").await;

@@ -15,6 +15,7 @@ use crate::{
             absence::{end_absences, stop_replaced_tasks},
             address_handover::hand_over_addresses,
             node_wait::hold_successors,
+            reboot::{RebootExemptions, hold_for_reboots},
         },
     },
     plan::{CHANGES_PER_PASS_MAX, Plan, Progress},
@@ -66,6 +67,8 @@ pub struct Planner {
     /// The nodes whose agents have never registered.
     unregistered: BTreeSet<NodeId>,
     drained: BTreeSet<NodeId>,
+    /// The nodes that `swarm host reboot` has drained, also while they are down.
+    rebooting: BTreeSet<NodeId>,
     quarantine: AddressQuarantine,
     /// The start of this leadership, or the last forward step of its clock. Timeouts for agents
     /// count from here at the earliest.
@@ -100,6 +103,11 @@ impl Planner {
                 .collect(),
             unregistered: state.nodes().filter(|n| is_unregistered(n)).map(|n| n.api.id).collect(),
             drained: state.nodes().filter(|n| is_drained(n)).map(|n| n.api.id).collect(),
+            rebooting: state
+                .nodes()
+                .filter(|n| n.api.spec.is_rebooting())
+                .map(|n| n.api.id)
+                .collect(),
             quarantine: AddressQuarantine::default(),
             leader_since: Timestamp::default(),
             latest: state
@@ -267,6 +275,7 @@ impl Planner {
 
         self.mark_all_if_invalidated(state);
         self.resolve_affinities(state);
+        let reboots = self.find_reboot_exemptions(state);
         self.mark_blocked_handovers(state);
         self.dirty_set.mark_due(now);
         let evicted = self.find_evictions(state);
@@ -288,6 +297,7 @@ impl Planner {
         );
         pass.leader_since = self.leader_since;
         pass.admission = self.admission;
+        pass.reboots = reboots;
         pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
 
         end_absences(&mut pass, &self.absent);
@@ -308,6 +318,7 @@ impl Planner {
         mark_awaiting_primaries(&mut pass, &reconciled);
 
         hold_successors(&mut pass);
+        hold_for_reboots(&mut pass);
         let (placement_failures, placed) = schedule(&mut pass, &reconciled, &self.waiting);
         stop_replaced_tasks(&mut pass);
         hand_over_addresses(&mut pass, &self.waiting);
@@ -554,6 +565,7 @@ impl Planner {
         );
         set_membership(&mut self.unregistered, id, new.is_some_and(|n| is_unregistered(n)));
         set_membership(&mut self.drained, id, new.is_some_and(|n| is_drained(n)));
+        set_membership(&mut self.rebooting, id, new.is_some_and(|n| n.api.spec.is_rebooting()));
 
         if let (Some(old), Some(new)) = (old, new)
             && is_same_for_placement(old, new)
@@ -604,6 +616,21 @@ impl Planner {
         );
         self.dirty_set.specs.extend(state.unused_specs());
         self.loads.set_changed();
+    }
+
+    /// The exemptions depend on other nodes and services. Few nodes reboot at a time, so each pass
+    /// reconciles their slots and retries the pending tasks.
+    fn find_reboot_exemptions(&mut self, state: &State) -> RebootExemptions {
+        for node in &self.rebooting {
+            self.loads.set_changed();
+            for task in state.tasks_of_node(*node).filter(|task| is_on_node(task)) {
+                if let Some(service) = task.service_id {
+                    self.dirty_set.mark_slot(service, SlotKey::of(task));
+                }
+            }
+        }
+
+        RebootExemptions::of(state, &self.templates, &self.loads.affinities, &self.rebooting)
     }
 
     /// Marks the services whose handover or update waits for a node, because any change of the

@@ -6,6 +6,7 @@ use crate::{
         loads::Loads,
     },
     dirty_set::DirtySet,
+    orchestrator::replacement::reboot::RebootExemptions,
     predicates::{is_on_node, is_unplaced},
     revisions::record_revision,
     rollbacks::keep_rotations,
@@ -73,6 +74,7 @@ pub(crate) struct PlanningPass<'a> {
     pub(crate) absent_replicas: BTreeSet<(ServiceId, SlotKey)>,
     /// The tasks that the scheduler must keep pending, with the reason.
     pub(crate) held_successors: BTreeMap<TaskId, String>,
+    pub(crate) reboots: RebootExemptions,
     services: BTreeMap<ServiceId, Arc<Service>>,
     slots: BTreeMap<ServiceId, BTreeMap<SlotKey, SlotDrafts>>,
     /// The slots whose new tasks carry a failure history.
@@ -115,6 +117,7 @@ impl<'a> PlanningPass<'a> {
             moving_slots: BTreeSet::new(),
             absent_replicas: BTreeSet::new(),
             held_successors: BTreeMap::new(),
+            reboots: RebootExemptions::default(),
             services: BTreeMap::new(),
             slots: BTreeMap::new(),
             failing: BTreeSet::new(),

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{View, resolve};
 use swarm_health::node_name;
 use swarm_planner::{
-    scheduler::{DrainOutcome, preview_drain},
+    scheduler::{DrainOutcome, preview_drain, preview_reboot},
     specs::is_up_to_date,
     volumes::{has_anonymous_data, volume_uses},
 };
 use swarm_state::{CopyState, Node, State, Task};
 use swarm_types::{
-    NodeId, ServiceSpec,
+    NodeId, ServiceSpec, TaskId,
     access::Right,
     claims::{DataClaim, Storage},
     limits::truncate_status_text,
@@ -31,6 +31,9 @@ pub struct DrainPreview {
     /// The slots that the current drain or the move of a volume has taken from the node, by the
     /// name of their service.
     moved_slots: BTreeMap<String, BTreeSet<u64>>,
+    /// The tasks of all pages that keep their containers through a reboot.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    staying_tasks: Vec<TaskId>,
 }
 
 impl DrainPreview {
@@ -61,8 +64,9 @@ impl DrainPreview {
 #[serde(rename_all = "PascalCase")]
 struct DrainMove {
     task: String,
-    /// A task of a global service stops. A task that fits on no other node waits.
-    #[schemars(extend("enum" = ["moves", "stops", "waits"]))]
+    /// A task of a global service stops. A task that fits on no other node waits. A task stays
+    /// only in a reboot.
+    #[schemars(extend("enum" = ["moves", "stops", "waits", "stays"]))]
     outcome: &'static str,
     /// The likely new node, or why the task waits.
     detail: String,
@@ -73,7 +77,14 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
     let state = &view.state;
     let node = resolve::node(view, parameters.require("node")?)?;
 
-    let moves: Vec<_> = preview_drain(state, node.id())
+    let outcomes = if parameters.flag("reboot") {
+        preview_reboot(state, node.id())
+    } else {
+        preview_drain(state, node.id())
+    };
+    let staying = outcomes.iter().filter(|(_, outcome)| *outcome == DrainOutcome::Stays);
+    let staying_tasks = staying.map(|(task, _)| task.id).collect();
+    let moves: Vec<_> = outcomes
         .into_iter()
         .map(|(task, outcome)| (task_name(state, task), task, outcome))
         .collect();
@@ -94,11 +105,12 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
             DrainOutcome::Stops if task.slot == 0 => ("stops", ""),
             DrainOutcome::Stops => ("stops", "its restart policy allows no new task"),
             DrainOutcome::Waits(reason) => ("waits", reason.as_str()),
+            DrainOutcome::Stays => ("stays", ""),
         };
         DrainMove { task: name.clone(), outcome, detail: detail.to_owned() }
     });
 
-    Ok(DrainPreview { page, warnings, moved_slots: find_moved_slots(state, node) })
+    Ok(DrainPreview { page, warnings, moved_slots: find_moved_slots(state, node), staying_tasks })
 }
 
 fn find_moved_slots(state: &State, node: &Node) -> BTreeMap<String, BTreeSet<u64>> {
@@ -172,6 +184,9 @@ fn describe_data(
 
     for (name, task, outcome) in moves {
         let Some([spec, owner]) = find_specs(state, task) else { continue };
+        if *outcome == DrainOutcome::Stays {
+            continue;
+        }
         if owner.mode.is_global()
             || [spec, owner].iter().any(|spec| sticky_label(&spec.labels) == Some(false))
         {

@@ -3,6 +3,7 @@
 use super::{affinity::placement_order, filters::PlacementRequest, volumes::choose_node};
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
+    orchestrator::replacement::reboot::RebootExemptions,
     predicates::is_live,
     specs::template::Templates,
     volumes::{binding::Binding, records::VolumeRecords},
@@ -21,15 +22,32 @@ pub enum DrainOutcome {
     Stops,
     /// Holds the text that the pending successor would have.
     Waits(String),
+    /// The task keeps its container through a reboot.
+    Stays,
 }
 
 /// Returns the outcome for each live task on the node that has no successor yet. Recent failures on
 /// the other nodes do not count.
 #[must_use]
 pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome)> {
+    preview(state, drained, &BTreeSet::new())
+}
+
+/// Like [`preview_drain`], for the drain of `swarm host reboot`.
+#[must_use]
+pub fn preview_reboot(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome)> {
+    preview(state, drained, &BTreeSet::from([drained]))
+}
+
+fn preview<'a>(
+    state: &'a State,
+    drained: NodeId,
+    rebooting: &BTreeSet<NodeId>,
+) -> Vec<(&'a Task, DrainOutcome)> {
     let templates = Templates::of(state);
     let mut loads = Loads::default();
     loads.affinities = Affinities::of(state);
+    let reboots = RebootExemptions::of(state, &templates, &loads.affinities, rebooting);
     for mut node in state.nodes().cloned() {
         if node.id() == drained {
             Arc::make_mut(&mut node).api.spec.availability = Availability::Drain;
@@ -48,7 +66,9 @@ pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome
     });
     let primaries = tasks.iter().filter(|task| task.primary.is_none());
     let outcomes: BTreeMap<_, _> = primaries
-        .filter_map(|task| Some((task.id, place_successor(state, task, &templates, &mut loads)?)))
+        .filter_map(|task| {
+            Some((task.id, place_successor(state, task, &templates, &reboots, &mut loads)?))
+        })
         .collect();
 
     // A sidecar has the outcome of its primary.
@@ -64,11 +84,18 @@ fn place_successor(
     state: &State,
     task: &Task,
     templates: &Templates,
+    reboots: &RebootExemptions,
     loads: &mut Loads,
 ) -> Option<DrainOutcome> {
     let service = state.service(task.service_id?)?;
+    if reboots.keeps(task) {
+        return Some(DrainOutcome::Stays);
+    }
     if task.slot == 0 || templates.get(task.spec)?.restart.condition == RestartCondition::None {
         return Some(DrainOutcome::Stops);
+    }
+    if reboots.delays_successor(task) {
+        return Some(DrainOutcome::Waits("it belongs beside a task that stays".to_owned()));
     }
 
     let spec = service.spec_for(task).template;

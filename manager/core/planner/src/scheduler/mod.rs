@@ -16,7 +16,7 @@ pub(crate) mod standalone;
 pub(crate) mod swaps;
 pub(crate) mod volumes;
 
-pub use drain_preview::{DrainOutcome, preview_drain};
+pub use drain_preview::{DrainOutcome, preview_drain, preview_reboot};
 pub use filters::runs_on;
 pub use placement_preview::{PlacementForecast, preview_placement};
 pub use standalone::{PlaceContainerError, matching_nodes, place_container};

@@ -3,6 +3,7 @@
 mod absences;
 mod bound_ports;
 mod full_disk;
+mod reboots;
 mod returns;
 
 use crate::world::{GIB, World, constrain, reserve_memory};

@@ -13,7 +13,7 @@ use crate::{
         },
         service_pass::ServicePass,
     },
-    predicates::{is_desired, may_run_tasks},
+    predicates::{is_desired, is_live, may_run_tasks},
     slots::SlotKey,
 };
 use swarm_state::Task;
@@ -27,6 +27,11 @@ pub(crate) fn reconcile_task(
 ) {
     if !is_desired(task) {
         return pass.finish_stopping(key, task);
+    }
+
+    // The task serves on its drained node until the host shuts down, and again once it is back.
+    if pass.planning.reboots.keeps(task) && is_live(task) && pass.is_node_alive(task.node_id) {
+        return;
     }
 
     if pass.is_job {

@@ -98,7 +98,9 @@ pub(super) fn find_final_cause(
     let Some(node) = pass.planning.node(task.node_id) else { return Some(StopCause::NodeRemoved) };
     if has_left_swarm(&node.api) {
         Some(StopCause::NodeRemoved)
-    } else if node.api.spec.availability == Availability::Drain {
+    } else if node.api.spec.availability == Availability::Drain
+        && !pass.planning.reboots.keeps(task)
+    {
         Some(StopCause::Drain)
     } else if is_superseded(pass, key, task) {
         Some(StopCause::Superseded)

@@ -7,6 +7,7 @@
 //! `stop.rs` decides on every stop. The task of a node that is down is absent (`absence.rs`) until
 //! its successor has a node, which `node_wait.rs` may delay. `deferred_stop.rs` takes over then.
 //! On a full network, `address_handover.rs` ends that task at once.
+//! `reboot.rs` exempts some tasks from the drain of a reboot.
 //!
 //! Invariant: the marks on the two tasks are the whole state of a replacement, so a new leader
 //! continues it. `task_marks.rs` of the crate `state` has their questions and transitions.
@@ -21,6 +22,7 @@ pub(crate) mod overlap;
 pub(crate) mod parallelism_budget;
 pub(crate) mod phase;
 pub(crate) mod predecessor;
+pub(crate) mod reboot;
 pub(crate) mod relocation;
 pub(crate) mod request;
 pub(crate) mod restart;

@@ -26,14 +26,6 @@ use swarm_types::{
 /// Within this time after a restore, the leader has declared the nodes of the former site down.
 const RESTORE_PERIOD: Duration = Duration::from_secs(5 * 60);
 
-/// Whether the task waits for its node if that goes down, instead of failing over at once.
-#[must_use]
-pub fn waits_for_node(state: &State, task: &Task) -> bool {
-    let Some(node) = task.node_id else { return false };
-    let waits = find_node_waits(state, &Affinities::of(state), node);
-    waits.contains_key(&task.primary().unwrap_or(task.id))
-}
-
 /// Runs before the scheduler, and tells it which successors get no node yet.
 pub(crate) fn hold_successors(planning: &mut PlanningPass<'_>) {
     let state = planning.state;
@@ -65,7 +57,7 @@ pub(crate) fn hold_successors(planning: &mut PlanningPass<'_>) {
 }
 
 /// Returns how long each task of the node waits for it. A primary stands for its sidecars.
-pub(crate) fn find_node_waits(
+fn find_node_waits(
     state: &State,
     affinities: &Affinities,
     node: NodeId,
@@ -111,13 +103,21 @@ fn own_wait(state: &State, task: &Task) -> Option<Duration> {
         .map(|member| Extensions::parse(&member.current.spec.labels).0.restart.node_wait)
         .max()?;
 
-    // An update replaces the container in any case.
-    let is_kept = service.is_paused() || service.canary.is_some() || has_current_spec(state, task);
-    if is_kept && !wait.is_zero() { Some(wait) } else { None }
+    if awaits_update(state, service, task) || wait.is_zero() { None } else { Some(wait) }
+}
+
+/// Whether an update replaces the container in any case.
+pub(super) fn awaits_update(state: &State, service: &Service, task: &Task) -> bool {
+    !service.is_paused() && service.canary.is_none() && !has_current_spec(state, task)
 }
 
 /// Whether `task` belongs on the node of `waiting`. No stack delays the failover of another one.
-fn is_bound_to(state: &State, affinities: &Affinities, task: &Task, waiting: &Task) -> bool {
+pub(super) fn is_bound_to(
+    state: &State,
+    affinities: &Affinities,
+    task: &Task,
+    waiting: &Task,
+) -> bool {
     let service_of = |task: &Task| state.service(task.service_id?);
     let (Some(service), Some(waiting_service)) = (service_of(task), service_of(waiting)) else {
         return false;
@@ -139,7 +139,7 @@ fn is_bound_to(state: &State, affinities: &Affinities, task: &Task, waiting: &Ta
 }
 
 /// Whether the node has been down since the cluster was restored from a backup with this task.
-fn is_of_former_site(state: &State, task: &Task, node: &Node) -> bool {
+pub(super) fn is_of_former_site(state: &State, task: &Task, node: &Node) -> bool {
     let restored_at = state.cluster().and_then(|cluster| cluster.restored_at);
     restored_at
         .is_some_and(|at| task.created_at <= at && node.state_since <= at.after(RESTORE_PERIOD))

@@ -51,6 +51,7 @@ pub(crate) fn may_outstay_drain(pass: &ServicePass<'_, '_>, task: &Task) -> bool
         && !pass.is_job
         && task.status.state == TaskState::Running
         && pass.planning.node(task.node_id).is_some_and(|node| is_drained(node))
+        && !pass.planning.reboots.keeps(task)
         && should_restart(pass, task)
 }
 

@@ -1,0 +1,147 @@
+//! Exempts the tasks that restart in place from the drain of `swarm host reboot`.
+//!
+//! For example, Grafana has its dashboards in its only container, on n1. It serves until the host
+//! shuts down, is absent for as long as n1 is down, and then starts again. A database that it must
+//! run with stops as in any drain, but its successor waits for n1. It would otherwise pull Grafana
+//! away after the reboot.
+
+use super::node_wait::{awaits_update, is_bound_to, is_of_former_site, restarts_in_place};
+use crate::{
+    accounting::affinities::Affinities,
+    planning_pass::PlanningPass,
+    predicates::{is_node_gone, is_on_node, is_stop_final, is_unplaced},
+    service_status::replicas,
+    slots::SlotKey,
+    specs::template::Templates,
+    volumes::mounts::{is_sticky, slot_data},
+};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_state::{Node, State, Task};
+use swarm_types::{
+    NodeId, RestartCondition, ServiceId, TaskId, TaskState,
+    status_text::{NO_NODE, has_left_swarm},
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct RebootExemptions {
+    /// A primary stands for its sidecars.
+    kept_tasks: BTreeSet<TaskId>,
+    /// The replicas that get no successor before their node is back.
+    waiting_slots: BTreeMap<(ServiceId, u64), NodeId>,
+}
+
+impl RebootExemptions {
+    pub(crate) fn of(
+        state: &State,
+        templates: &Templates,
+        affinities: &Affinities,
+        rebooting: &BTreeSet<NodeId>,
+    ) -> Self {
+        let mut exemptions = Self::default();
+        for node in rebooting.iter().filter_map(|id| state.node(*id)) {
+            let tasks = state.tasks_of_node(node.id()).map(|task| &**task);
+            let kept =
+                Vec::from_iter(tasks.filter(|task| should_keep(state, templates, task, node)));
+
+            exemptions.kept_tasks.extend(kept.iter().map(|task| task.id));
+            for slot in find_waiting_slots(state, affinities, node, kept) {
+                exemptions.waiting_slots.insert(slot, node.id());
+            }
+        }
+        exemptions
+    }
+
+    pub(crate) fn keeps(&self, task: &Task) -> bool {
+        self.kept_tasks.contains(&task.id)
+    }
+
+    pub(crate) fn delays_successor(&self, task: &Task) -> bool {
+        replica_slot(task).is_some_and(|slot| self.waiting_slots.contains_key(&slot))
+    }
+}
+
+/// Runs before the scheduler, and tells it which successors get no node during a reboot.
+pub(crate) fn hold_for_reboots(planning: &mut PlanningPass<'_>) {
+    for ((service, slot), node) in planning.reboots.waiting_slots.clone() {
+        let hostname = planning.state.hostname(node);
+        let reason = format!(
+            "{NO_NODE} (waiting for the reboot of node {hostname}, which keeps a container that \
+             restarts in place; `swarm node drain {hostname}` ends the wait)"
+        );
+
+        // The move of a volume has chosen the node of its successor.
+        for task in planning.tasks(service, SlotKey::Number(slot)).iter() {
+            if is_unplaced(task) && task.node_id.is_none() {
+                planning.held_successors.insert(task.id, reason.clone());
+            }
+        }
+    }
+}
+
+fn should_keep(state: &State, templates: &Templates, task: &Task, node: &Node) -> bool {
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+    let Some(template) = templates.get(task.spec) else { return false };
+
+    let can_restart = restarts_in_place(service)
+        && service.job.is_none()
+        && template.restart.condition != RestartCondition::None;
+    let has_files = is_on_node(task) && task.status.state >= TaskState::Starting;
+    if !can_restart || !has_files || task.primary().is_some() || task.is_canary() {
+        return false;
+    }
+    if is_stop_final(task) || task.is_being_replaced() || awaits_update(state, service, task) {
+        return false;
+    }
+
+    // A backup may date from the middle of a reboot, which then never ends.
+    let is_lost = is_node_gone(state, node.id()) && is_of_former_site(state, task, node);
+    if is_lost || has_left_swarm(&node.api) {
+        return false;
+    }
+
+    let spec = &service.current.spec;
+    if spec.mode.is_global() || replicas(service) == 1 {
+        return true;
+    }
+
+    // One of several replicas moves, unless its successor could only wait for this node.
+    let has_sticky_data =
+        is_sticky(state, spec) && !slot_data(state, task.spec, task.slot).is_empty();
+    has_sticky_data || state.nodes().all(|other| other.id() == node.id() || !template.fits(other))
+}
+
+/// Returns the slots of the `kept` replicas, and those of the node that belong beside them.
+fn find_waiting_slots<'a>(
+    state: &'a State,
+    affinities: &Affinities,
+    node: &Node,
+    kept: Vec<&'a Task>,
+) -> BTreeSet<(ServiceId, u64)> {
+    let mut waiting = BTreeSet::new();
+    if kept.is_empty() {
+        return waiting;
+    }
+
+    // The successor stands for a task that the drain has stopped.
+    let successors = node.drained_slots.iter().filter_map(|(service, slot)| {
+        state.tasks_of_service(*service).find(|task| task.slot == *slot && is_unplaced(task))
+    });
+    let remaining = state.tasks_of_node(node.id()).filter(|task| !is_stop_final(task));
+    let neighbours = Vec::from_iter(remaining.chain(successors).map(|task| &**task));
+
+    let mut unvisited = kept;
+    while let Some(task) = unvisited.pop() {
+        if let Some(slot) = replica_slot(task)
+            && waiting.insert(slot)
+        {
+            let others = neighbours.iter().copied();
+            unvisited.extend(others.filter(|other| is_bound_to(state, affinities, other, task)));
+        }
+    }
+    waiting
+}
+
+fn replica_slot(task: &Task) -> Option<(ServiceId, u64)> {
+    let is_replica = task.slot > 0 && task.job_iteration.is_none() && task.primary().is_none();
+    if is_replica { Some((task.service_id?, task.slot)) } else { None }
+}
