@@ -174,6 +174,8 @@ pub struct DrainWarning {
 pub enum DrainWarningKind {
     Volume,
     Bind,
+    // Also stands for the other files that end with a container. An older client would fail on a
+    // new kind.
     AnonymousVolume,
     Containers,
     Task,

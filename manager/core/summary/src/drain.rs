@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{View, resolve};
 use swarm_health::node_name;
 use swarm_planner::{
+    orchestrator::has_container_files,
     scheduler::{DrainOutcome, preview_drain, preview_reboot},
     specs::is_up_to_date,
     volumes::{has_anonymous_data, volume_uses},
@@ -187,6 +188,16 @@ fn describe_data(
         if *outcome == DrainOutcome::Stays {
             continue;
         }
+
+        let loses_container = has_container_files(state, task);
+        if loses_container {
+            warnings.push(DrainWarning {
+                kind: DrainWarningKind::AnonymousVolume,
+                name: String::new(),
+                tasks: vec![name.clone()],
+                text: format!("{name} loses the files of its container, which restarts in place"),
+            });
+        }
         if owner.mode.is_global()
             || [spec, owner].iter().any(|spec| sticky_label(&spec.labels) == Some(false))
         {
@@ -210,7 +221,7 @@ fn describe_data(
 
         let is_scratch = owner.mode.is_job()
             || DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous);
-        if !is_scratch && has_anonymous_data(state, task) {
+        if !is_scratch && !loses_container && has_anonymous_data(state, task) {
             let text =
                 format!("{name} loses the data in an anonymous volume that its image declares");
             warnings.push(DrainWarning {

@@ -2,7 +2,12 @@
 
 use crate::{Kind, Observations, Problem, Reference, reasons::describe_age};
 use swarm_planner::volumes::{UnsettledCopy, backup_of, restore_command, unsettled_copies};
-use swarm_types::{Severity, claims::CopyCondition};
+use swarm_state::{Service, State, Task};
+use swarm_types::{Severity, TaskState, Timestamp, claims::CopyCondition};
+
+/// A problem names this many containers, the oldest first.
+const CONTAINERS_MAX: usize = 3;
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
     let visible = unsettled_copies(&view.state)
@@ -41,4 +46,51 @@ pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) ->
         Problem { severity, service: Some(service.id), node: Some(node), ..problem }
     });
     problems.collect()
+}
+
+/// Reports the containers that should have restarted in place, and were replaced after all.
+pub(super) fn check_container_files(
+    &Observations { view, now, .. }: &Observations<'_>,
+    service: &Service,
+) -> Option<Problem> {
+    let tasks = view.state.tasks_of_service(service.id);
+    let mut losses =
+        Vec::from_iter(tasks.filter_map(|task| Some((task.lost_files_until(now)?, task))));
+    losses.sort_by_key(|(until, task)| (*until, task.id));
+    let (_, first) = losses.first()?;
+    let (end, _) = losses.last()?;
+
+    let named = losses.iter().take(CONTAINERS_MAX);
+    let locations = Vec::from_iter(named.map(|(_, task)| locate_files(&view.state, task)));
+    let cause = format!(
+        "the service restarts in place, but a new task starts without the old files: {}",
+        locations.join("; ")
+    );
+    let advice = format!(
+        "if the host still has the container, save the files there with `docker cp \
+         CONTAINER:PATH .`. This warning ends at {}",
+        Timestamp::from_nanos(end.as_nanos() / NANOS_PER_SECOND * NANOS_PER_SECOND)
+    );
+
+    let title = format!("{} has lost the files of a container", service.current.spec.name);
+    Some(Problem::of_service(service, first.updated_at, title, &cause, &advice))
+}
+
+fn locate_files(state: &State, task: &Task) -> String {
+    let container = match &task.status.container_status {
+        Some(status) if !status.container_id.is_empty() => {
+            format!("container {:.12}", status.container_id)
+        }
+        _ => format!("the container of task {}", task.id),
+    };
+    let Some(node) = task.node_id.and_then(|id| state.node(id)) else {
+        return format!("they were in {container} on a node that is removed");
+    };
+
+    let host = &node.api.description.hostname;
+    match task.status.state {
+        // A client may have removed the container.
+        TaskState::Failed | TaskState::Orphaned => format!("they were in {container} on {host}"),
+        _ => format!("they are in {container} on {host}"),
+    }
 }

@@ -34,6 +34,7 @@ const RULES: &[(&str, Rule)] = &[
     ("device", Rule::Node(workloads::check_devices)),
     ("volume", Rule::Node(workloads::check_moves)),
     ("data", Rule::Cluster(data::check_copies)),
+    ("files", Rule::Service(data::check_container_files)),
     (Finding::TASKS, Rule::Service(service::check_tasks)),
     ("schedule", Rule::Service(workloads::check_last_run)),
     ("sidecar", Rule::Service(workloads::check_primary)),

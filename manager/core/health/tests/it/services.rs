@@ -1,10 +1,10 @@
-//! Tests the checks `schedule`, `sidecar`, `placement`, `autoscale`, `secret` and `route`.
+//! Tests the checks `schedule`, `sidecar`, `placement`, `autoscale`, `secret`, `route` and `files`.
 
-use crate::world::{START, World, container_of};
+use crate::world::{DAY, START, World, at, container_of};
 use std::sync::Arc;
 use swarm_state::{CurrentVersion, Object, PayloadVersion, VersionContent};
 use swarm_types::{
-    Finding, PayloadSpec, PayloadVersionId, Secret, SecretId, SecretReference, Version,
+    Finding, PayloadSpec, PayloadVersionId, Secret, SecretId, SecretReference, TaskState, Version,
     routes::RouteStatus,
     schedule::{Run, RunState},
 };
@@ -116,4 +116,21 @@ fn a_route_reports_its_own_faults_but_not_the_outage_of_its_service() {
     assert_eq!(problems.len(), 1);
     assert_eq!(problems[0].title, "The certificate of a.test needs attention");
     assert!(problems[0].key.ends_with(&format!("/a.test/{}", web.id)));
+}
+
+#[test]
+fn lost_files_are_reported_with_their_container_until_a_stated_time() {
+    let mut world = World::new();
+    let wiki = world.add_service("shop_wiki", |_| {});
+    world.add_task(&wiki, TaskState::Shutdown, |task| {
+        task.desired_state = TaskState::Shutdown;
+        task.status.container_status.get_or_insert_default().container_id = "c".repeat(64);
+        task.give_up_slot();
+        task.report_lost_files(at(DAY));
+    });
+    world.add_task(&wiki, TaskState::Running, |task| task.created_at = at(1));
+
+    assert_eq!(world.report(DAY - 1), "Warning files: shop_wiki has lost the files of a container");
+    world.assert_cause(DAY - 1, "they are in container cccccccccccc on n1");
+    assert_eq!(world.report(DAY), "");
 }

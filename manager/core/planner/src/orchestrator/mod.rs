@@ -22,7 +22,9 @@ mod update;
 pub use affinity::nodes_excluded_by_affinity;
 pub use reaper::tasks_per_slot;
 pub use replacement::in_place::{changes_restart_permits, confirmed_exit, restart_permit};
-pub use replacement::{settings::UpdateSettings, stop::plan_job_cancellation};
+pub use replacement::{
+    lost_files::has_container_files, settings::UpdateSettings, stop::plan_job_cancellation,
+};
 
 use crate::{
     dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass,

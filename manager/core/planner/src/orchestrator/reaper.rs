@@ -46,11 +46,22 @@ pub(crate) fn reap(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Progress {
         _ => older,
     };
 
+    // Its agent would remove the container with the task. The oldest one has the most files.
+    let now = pass.planning.now;
+    let protected = older.iter().find_map(|task| Some((task.id, task.lost_files_until(now)?)));
+
     let mut surplus = tasks.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
     for task in older {
         if surplus == 0 {
             break;
         }
+        if let Some((id, until)) = protected
+            && id == task.id
+        {
+            pass.recheck_at(until, key);
+            continue;
+        }
+
         if task.status.state.is_terminal()
             && !is_desired(task)
             && task.desired_state < TaskState::Remove

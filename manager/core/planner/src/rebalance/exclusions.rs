@@ -2,6 +2,7 @@
 
 use crate::{
     accounting::affinities::Affinities,
+    orchestrator::replacement::node_wait::restarts_in_place,
     predicates::{is_live, is_on_node},
     service_status::replicas,
     volumes::mounts::has_anonymous_data,
@@ -70,6 +71,10 @@ pub(super) fn exclusion_reason(
 fn describe_claim(state: &State, service: &Service, replicas: u64) -> Option<String> {
     if service.current.spec.labels.contains_key(HostOption::Device.label()) {
         return Some("uses a device of its node".to_owned());
+    }
+
+    if restarts_in_place(service) {
+        return Some("restarts in place, and keeps files in its containers".to_owned());
     }
 
     let describe = |claim: DataClaim<'_>| match claim.storage {

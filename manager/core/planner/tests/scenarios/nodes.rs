@@ -3,6 +3,7 @@
 mod absences;
 mod bound_ports;
 mod full_disk;
+mod lost_files;
 mod reboots;
 mod returns;
 

@@ -76,6 +76,9 @@ pub struct Task {
     /// Read it with [`Task::deferred_stop`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) deferred_stop: Option<DeferredStop>,
+    /// Read it with [`Task::lost_files_until`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lost_files_until: Option<Timestamp>,
     /// The leader's time of the first `running` report. After a restart in place, a monitor period
     /// counts from [`Task::up_since`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,6 +160,7 @@ impl Task {
             awaits_sidecar: false,
             absent: false,
             deferred_stop: None,
+            lost_files_until: None,
             running_since: None,
             crash_times: None,
             generic_resources: ThinVec::new(),

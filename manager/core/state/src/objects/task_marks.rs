@@ -158,6 +158,7 @@ impl Task {
     pub fn correct_deadlines(&mut self, correct: impl Fn(Timestamp) -> Timestamp) {
         self.start_after = self.start_after.map(&correct);
         self.drain_deadline = self.drain_deadline.map(&correct);
+        self.lost_files_until = self.lost_files_until.map(&correct);
         if let Some(predecessor) = &mut self.predecessor {
             predecessor.until = correct(predecessor.until);
         }
@@ -249,6 +250,19 @@ impl Task {
         error: String,
     ) {
         self.relocation = Some(Box::new(Relocation { state, rebalance, error }));
+    }
+}
+
+/// The files of a container that should have restarted in place, and was replaced after all.
+impl Task {
+    /// Returns the end of the report of their loss, if that lies after `now`.
+    #[must_use]
+    pub fn lost_files_until(&self, now: Timestamp) -> Option<Timestamp> {
+        self.lost_files_until.filter(|end| now < *end)
+    }
+
+    pub fn report_lost_files(&mut self, until: Timestamp) {
+        self.lost_files_until = Some(until);
     }
 }
 

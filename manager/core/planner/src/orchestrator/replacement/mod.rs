@@ -7,7 +7,8 @@
 //! `stop.rs` decides on every stop. The task of a node that is down is absent (`absence.rs`) until
 //! its successor has a node, which `node_wait.rs` may delay. `deferred_stop.rs` takes over then.
 //! On a full network, `address_handover.rs` ends that task at once.
-//! `reboot.rs` exempts some tasks from the drain of a reboot.
+//! `reboot.rs` exempts some tasks from the drain of a reboot, and `lost_files.rs` marks a task that
+//! restarts in place and is replaced after all.
 //!
 //! Invariant: the marks on the two tasks are the whole state of a replacement, so a new leader
 //! continues it. `task_marks.rs` of the crate `state` has their questions and transitions.
@@ -17,6 +18,7 @@ pub(crate) mod address_handover;
 pub(crate) mod deferred_stop;
 pub(crate) mod handover;
 pub(crate) mod in_place;
+pub(crate) mod lost_files;
 pub(crate) mod node_wait;
 pub(crate) mod overlap;
 pub(crate) mod parallelism_budget;

@@ -8,8 +8,8 @@
 //! `tests/xtask/src/stops.rs` fails if another file of the manager ends a task.
 
 use super::{
-    absence::find_final_cause, node_wait::restarts_in_place, restart::should_restart,
-    stop_cause::StopCause,
+    absence::find_final_cause, lost_files::mark_lost_files, node_wait::restarts_in_place,
+    restart::should_restart, stop_cause::StopCause,
 };
 use crate::{
     orchestrator::service_pass::ServicePass,
@@ -134,6 +134,9 @@ impl ServicePass<'_, '_> {
             StopDecision::Stop => {
                 self.edit(key, id, |task| write_shutdown(task, now));
                 self.stop_absent_sidecars(task);
+                if frees_slot || task.has_given_up_slot() {
+                    mark_lost_files(self, key, task, cause);
+                }
             }
         }
 

@@ -1,0 +1,51 @@
+//! Tests which replacements of a task that restarts in place count as a loss of its files.
+
+use super::reboots::{in_place, with_spare_node};
+use crate::world::World;
+use swarm_types::TaskState;
+
+fn wiki() -> World {
+    with_spare_node(World::with_nodes(1).service_with("wiki", 1, in_place))
+}
+
+fn count_losses(world: &World) -> usize {
+    world.state.tasks().filter(|task| task.lost_files_until(world.now).is_some()).count()
+}
+
+#[test]
+fn every_replacement_without_a_new_spec_is_a_loss() {
+    let drain: fn(&mut World) = |world| world.drain("n1");
+    let events = [
+        drain,
+        |world| world.down("n1"),
+        |world| world.remove_node("n1"),
+        |world| world.report("wiki.1", TaskState::Failed),
+        |world| world.image("wiki", "image:2"),
+        |world| world.scale("wiki", 0),
+    ];
+
+    let losses = events.map(|event| {
+        let mut world = wiki();
+        event(&mut world);
+        world.settle();
+        world.advance(600);
+        world.settle();
+        count_losses(&world)
+    });
+
+    assert_eq!(losses, [1, 1, 1, 1, 0, 0]);
+}
+
+#[test]
+fn the_history_keeps_the_container_for_a_day_under_any_limit() {
+    let mut world = wiki();
+    world.history_limit(0);
+
+    world.drain("n1");
+    world.settle_for(2);
+    assert_eq!(count_losses(&world), 1);
+
+    world.advance(86_400);
+    world.settle();
+    assert_eq!(world.tasks("wiki"), "wiki.1 on n2 running, desired running\n");
+}
