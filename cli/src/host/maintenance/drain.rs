@@ -90,13 +90,13 @@ pub(super) async fn drain(
     }
 
     let path = format!("{}&limit=0", preview_path(member, policy));
-    let preview: PreviewPage = outlast_outage(async || Ok(cli.api.get(&path).await?)).await?;
+    let preview: PreviewPage = outlast_outage(async || cli.api.get(&path).await).await?;
     within(timeout, wait_until_empty(member.id, &member.name, &preview.staying_tasks, cli))
         .await
         .map_err(|error| error.context("the drain did not finish"))
 }
 
-/// Waits for the containers that the host has kept through its reboot. It asks their engine, because
+/// Waits for the containers that the host has kept through its reboot. It asks the engine, because
 /// the managers may still have a status from before the reboot.
 pub(super) async fn wait_for_kept_containers(
     member: &Member,

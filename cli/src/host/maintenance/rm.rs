@@ -20,7 +20,7 @@ use swarm_hosts::maintenance::{
     DrainPolicy, Member, RoleOrder, check_removal, select_members, sort_members,
 };
 use swarm_hosts::{Host, for_each_host};
-use swarm_types::{NodeId, NodeState, Role};
+use swarm_types::{NodeId, NodeState, REBOOT_LABEL, Role};
 
 /// After this time dockerd counts as stopped.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -196,7 +196,7 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
 
     let replicas = prepare_drain(member, args.policy(), cli).await?;
     // The record of an interrupted reboot would keep tasks on the node.
-    drain(member, &[(swarm_types::REBOOT_LABEL, None)], args.policy(), timeout, cli).await?;
+    drain(member, &[(REBOOT_LABEL, None)], args.policy(), timeout, cli).await?;
     wait_for_replacements(&replicas, args.policy(), timeout, cli).await?;
 
     if member.role == Role::Manager || member.is_manager() {

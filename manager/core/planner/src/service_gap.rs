@@ -90,9 +90,8 @@ fn is_restarting(state: &State, task: &Task) -> bool {
         return false;
     }
 
-    let container = task.status.container_status.as_ref();
-    let has_exited = container.is_some_and(|container| container.has_exited);
     let service = task.service_id.and_then(|id| state.service(id));
-    let will_restart = has_exited && service.is_some_and(|service| restarts_in_place(service));
+    let will_restart =
+        task.status.has_exited() && service.is_some_and(|service| restarts_in_place(service));
     will_restart || task.status.is_restarting()
 }

@@ -92,6 +92,13 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
 
     let mut warnings = describe_data(state, node.id(), &moves);
     warnings.extend(moves.iter().filter_map(|row| describe_outage(state, row)));
+    if !parameters.flag("reboot") {
+        // The drain of a node that is down ends the wait of its tasks.
+        let waiting = state
+            .tasks_of_node(node.id())
+            .filter(|task| task.is_absent() && has_container_files(state, task));
+        warnings.extend(waiting.map(|task| describe_lost_container(&task_name(state, task))));
+    }
 
     let matching =
         moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
@@ -191,12 +198,7 @@ fn describe_data(
 
         let loses_container = has_container_files(state, task);
         if loses_container {
-            warnings.push(DrainWarning {
-                kind: DrainWarningKind::AnonymousVolume,
-                name: String::new(),
-                tasks: vec![name.clone()],
-                text: format!("{name} loses the files of its container, which restarts in place"),
-            });
+            warnings.push(describe_lost_container(name));
         }
         if owner.mode.is_global()
             || [spec, owner].iter().any(|spec| sticky_label(&spec.labels) == Some(false))
@@ -234,6 +236,15 @@ fn describe_data(
     }
 
     warnings
+}
+
+fn describe_lost_container(task: &str) -> DrainWarning {
+    DrainWarning {
+        kind: DrainWarningKind::AnonymousVolume,
+        name: String::new(),
+        tasks: vec![task.to_owned()],
+        text: format!("{task} loses the files of its container, which restarts in place"),
+    }
 }
 
 /// Returns the spec of the task's service, and that of the service that owns its slot. They differ

@@ -299,7 +299,7 @@ impl LeaderTerm {
         }
     }
 
-    /// A shorter heartbeat period ends neither the grace after a restore nor that of a refused node.
+    /// A shorter period ends neither the grace after a restore nor that of a refused node.
     fn apply_new_grace(&mut self, now: Timestamp) {
         let state = self.store.state();
         let grace = self.timing.grace(&state);

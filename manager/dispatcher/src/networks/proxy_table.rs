@@ -30,7 +30,7 @@ use swarm_types::{NetworkId, NodeId, OPTION_ENCRYPTED, ServiceId, TaskId};
 pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> =
     LazyLock::new(|| NetworkId::from_random(*b"the proxy table."));
 
-/// Covers a restart delay of 5 s and a start. The clients of a crash loop, whose delays grow longer,
+/// Covers a restart delay of 5 s and a start. The clients of a crash loop, whose delays grow,
 /// get their 503 after this time.
 const RESTART_HOLD: Duration = Duration::from_secs(10);
 

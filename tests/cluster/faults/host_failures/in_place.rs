@@ -1,6 +1,6 @@
 //! Tests that the worker starts the same container again.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, WEB_1};
 use swarm_tests::services::{
     TaskContainer, create, remove, swarm_stdout, update, wait_for_container,
@@ -31,6 +31,14 @@ pub(crate) fn container_returns(cluster: &Cluster) -> Result<()> {
     wait_for_response(cluster, 8091)?;
     before.exec(cluster, &["cat", "/dashboard", "/run/secrets/kept"])?;
     before.exec(cluster, &["wget", "-qO-", "http://kept:8080/"])?;
+
+    let container = before.container["Id"].as_str().context("the container has no id")?;
+    cluster.host(2).docker(&["rm", "--force", container])?.ok()?;
+    cluster.until("the report of the lost files", TIMEOUT, || {
+        let findings = cluster.swarm(1, &["doctor"])?;
+        ensure!(findings.stdout.contains("kept has lost the files"), "{findings}");
+        Ok(())
+    })?;
     remove(cluster, &["kept"])
 }
 

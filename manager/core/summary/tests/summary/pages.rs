@@ -167,6 +167,31 @@ fn a_drain_does_what_its_preview_says() {
 }
 
 #[test]
+fn a_preview_warns_of_each_container_that_cannot_restart_in_place() {
+    let mut world = World::with_nodes(1);
+    for condition in ["none", "on-failure"] {
+        let mut spec = replicas(1);
+        spec["Labels"]["swarm.restart"] = "in-place".into();
+        spec["TaskTemplate"]["RestartPolicy"]["Condition"] = condition.into();
+        world.deploy(condition, "app", spec);
+    }
+    world.run(2);
+    assert_eq!(previewed_losses(&world, "node=n1"), [true, true]);
+    assert_eq!(previewed_losses(&world, "node=n1&reboot=1"), [true, false]);
+
+    world.edit_node("n1", |node| node.status.state = NodeState::Down);
+    world.run(2);
+    assert_eq!(previewed_losses(&world, "node=n1"), [true, true]);
+}
+
+fn previewed_losses(world: &World, query: &str) -> [bool; 2] {
+    let preview = world
+        .get(|inputs, parameters| swarm_summary::drain::preview(inputs.view, parameters), query);
+    let warnings = preview["Warnings"].to_string();
+    ["none", "on-failure"].map(|name| warnings.contains(&format!("{name}.1 loses the files")))
+}
+
+#[test]
 fn a_node_is_unsettled_until_an_update_has_replaced_its_tasks() {
     let mut world = World::with_nodes(3);
     let spec = json!({"Mode": {"Global": {}}, "UpdateConfig": {"Parallelism": 1, "Delay": 60_000_000_000_u64}});

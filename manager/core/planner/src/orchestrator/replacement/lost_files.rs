@@ -1,6 +1,6 @@
 //! Marks a task that restarts in place when it is replaced without a change of its spec.
 //!
-//! For example, Grafana's node stays down for longer than its wait, and the successor starts without
+//! For example, Grafana's node stays down beyond its wait, and the successor starts without
 //! the dashboards. The mark becomes a problem for a day. It also keeps the task in the history, so
 //! that its agent does not remove the container from which the operator can copy the files.
 

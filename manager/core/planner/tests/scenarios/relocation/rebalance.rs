@@ -66,7 +66,8 @@ fn the_plan_says_why_it_leaves_a_service_alone() {
         .service("cache", 2)
         .service_with("db", 2, mount(MountType::Volume, "data"))
         .service_with("pinned", 2, constrain(&["node.hostname==n1"]))
-        .service_with("web", 2, with("cache"));
+        .service_with("web", 2, with("cache"))
+        .service_with("wiki", 2, crate::world::label("swarm.restart", "in-place"));
     world.add_service(
         "job",
         ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() },
@@ -86,6 +87,7 @@ fn the_plan_says_why_it_leaves_a_service_alone() {
             "job: it is a job",
             "pinned: no suitable node (scheduling constraints not satisfied on 1 node)",
             "web: no suitable node (must run with cache, missing on 1 node)",
+            "wiki: it restarts in place, and keeps files in its containers",
         ]
     );
 }
