@@ -36,7 +36,7 @@ use crate::{
     intruder::{self, Intruder},
     net::Net,
     operator::Operator,
-    oracle::Oracle,
+    oracle::{Oracle, durability::MembershipHistory},
     system::{self, Rng},
     topology::{NODES, addr, host_ip, node_id},
 };
@@ -129,6 +129,7 @@ pub(crate) struct World {
     is_fault_free: bool,
     /// The newest committed state that any manager has.
     pub(crate) newest: State,
+    memberships: MembershipHistory,
     volumes: Arc<SimulatedVolumes>,
     placements: data::PlacementTrace,
     events: Vec<String>,
@@ -194,6 +195,7 @@ impl World {
             healed_at: None,
             is_fault_free: false,
             newest: State::default(),
+            memberships: MembershipHistory::default(),
             volumes,
             placements: data::PlacementTrace::default(),
             events: Vec::new(),
@@ -449,9 +451,13 @@ impl World {
             if let Leadership::Local { term } = *running.store.leadership().borrow() {
                 self.oracle.record_leader(host.manager_setup.host_index, term);
             }
+            self.memberships.observe(&running.raft);
             let states = running.store.watch_state();
             if states.borrow().applied() > self.newest.applied() {
                 let state = states.borrow().clone();
+                let setups = self.hosts.iter().map(|host| &host.manager_setup);
+                let disks = setups.map(|setup| (setup.raft_id, &setup.disk));
+                self.memberships.check_synced(running.raft.raft_id, state.applied(), disks)?;
                 checks::check(&self.newest, &state)?;
                 let engines = self.hosts.iter().map(|host| &host.agent_setup.engine);
                 trouble::check_change(
@@ -661,7 +667,9 @@ impl Host {
         let host_dir = dir.join(host_index.to_string());
         std::fs::create_dir_all(&host_dir).expect("a directory");
         let (local_manager, local_manager_rx) = watch::channel(vec![]);
-        let lies = (bug == Some(Bug::LyingDisk)).then(|| Rng::new(rng.next()));
+        // The founder's lie would be detected before the cluster has a second voter.
+        let has_lying_disk = bug == Some(Bug::LyingDisk) && host_index > 0;
+        let lies = has_lying_disk.then(|| Rng::new(rng.next()));
         let founder = RemoteManager { node_id: node_id(0), addr: addr(0) };
         let manager_setup = ManagerSetup {
             host_index,

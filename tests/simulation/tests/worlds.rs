@@ -95,19 +95,7 @@ fn assert_detected(bug: &str, words: &[&str]) {
 #[test]
 #[ignore = "needs an optimized build"]
 fn detects_a_disk_that_loses_synced_writes() {
-    // The clients, openraft's assertions or the comparison of applied entries and of task states
-    // may detect it first.
-    assert_detected(
-        "lying-disk",
-        &[
-            "which was stored or seen before",
-            "is not linearizable",
-            "openraft",
-            "both lead in term",
-            "applied",
-            "went back from",
-        ],
-    );
+    assert_detected("lying-disk", &["not on the disks of a majority"]);
 }
 
 #[test]

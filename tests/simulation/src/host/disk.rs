@@ -21,6 +21,16 @@ const TRUE_SYNC_OF: usize = 25;
 struct Image {
     records: BTreeMap<u64, Arc<[u8]>>,
     meta: BTreeMap<&'static str, Arc<[u8]>>,
+    purged: Option<u64>,
+}
+
+/// What a power failure would leave of an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SyncedEntry {
+    /// Each disk has its own key, so only the size tells the entries of two leaders apart.
+    Stored { bytes: usize },
+    /// A snapshot holds the entry.
+    Purged,
 }
 
 #[derive(Debug, Clone)]
@@ -36,7 +46,10 @@ impl Image {
         match change {
             Change::Put(index, bytes) => drop(self.records.insert(index, bytes)),
             Change::Truncate(from) => drop(self.records.split_off(&from)),
-            Change::Purge(upto) => self.records = self.records.split_off(&(upto + 1)),
+            Change::Purge(upto) => {
+                self.records = self.records.split_off(&(upto + 1));
+                self.purged = self.purged.max(Some(upto));
+            }
             Change::Meta(key, bytes) => drop(self.meta.insert(key, bytes)),
         }
     }
@@ -78,6 +91,14 @@ impl Disk {
             }
             p.written = p.synced.clone();
         });
+    }
+
+    pub(crate) fn synced_entry(&self, index: u64) -> Option<SyncedEntry> {
+        self.with(|p| match p.synced.records.get(&index) {
+            Some(record) => Some(SyncedEntry::Stored { bytes: record.len() }),
+            None if Some(index) <= p.synced.purged => Some(SyncedEntry::Purged),
+            None => None,
+        })
     }
 
     /// Each further sync takes between half of `ms_max` and `ms_max`.

@@ -1,6 +1,7 @@
 //! Records every manager's commits and every client's results, detects safety violations, and
 //! hashes all of it into the trace.
 
+pub(super) mod durability;
 pub(super) mod history;
 
 use history::{Operation, OperationKind};
