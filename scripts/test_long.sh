@@ -18,7 +18,8 @@ run_test() {
 }
 
 run_seeds() {
-	build_optimized && "$optimized/swarm-simulation" --seeds 0..1000 && "$optimized/swarm-simulation" --seeds 6000000..6000100
+	build_optimized && "$optimized/swarm-simulation" --seeds 0..1000 && "$optimized/swarm-simulation" --seeds 6000000..6000100 &&
+		"$optimized/swarm-simulation" --seeds 10000000..10000036
 }
 
 run_compose() {

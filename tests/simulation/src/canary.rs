@@ -48,7 +48,9 @@ pub(crate) async fn change_service(connector: &Connector, to: &str) -> Option<()
 pub(crate) fn check_tasks(state: &State) -> Result<(), String> {
     let Some(service) = state.service_named(SERVICE) else { return Ok(()) };
     let desired = || {
-        state.tasks_of_service(service.id).filter(|task| task.desired_state <= TaskState::Running)
+        state
+            .tasks_of_service(service.id)
+            .filter(|task| task.effective_desired_state() <= TaskState::Running)
     };
     if let Some(task) = desired().find(|task| {
         service.canary.is_some() && !task.is_canary() && task.spec == service.current.template

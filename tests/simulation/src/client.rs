@@ -189,9 +189,13 @@ fn spec(number: usize, key: &str, value: &str, has_networks: bool) -> Value {
         2 => json!([{ "Target": "small" }, { "Target": ATTACHABLE }]),
         _ => json!([{ "Target": "small" }]),
     };
+    let mut labels = json!({ "value": value });
+    if rand::random_ratio(1, 3) {
+        labels[swarm_types::restart::RESTART_LABEL] = json!("in-place");
+    }
     json!({
         "Name": key,
-        "Labels": { "value": value },
+        "Labels": labels,
         "TaskTemplate": {
             "ContainerSpec": { "Image": "x", "Env": [format!("TEMPLATE={template}")], "StopGracePeriod": 1_000_000_000_u64 },
             "Resources": { "Reservations": { "NanoCPUs": 1_000_000_000_u64 } },

@@ -7,6 +7,8 @@ use swarm_types::{ClusterId, NodeId};
 
 /// Any of the nodes may become a manager.
 pub(crate) const NODES: usize = 5;
+/// Gives the copy of a host its address. The index before it is the intruder's.
+pub(crate) const COPY_ADDRESS_INDEX: usize = NODES + 1;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) fn cluster_id() -> ClusterId {
@@ -27,7 +29,7 @@ pub(crate) fn addr(host_index: usize) -> String {
 }
 
 pub(crate) fn certificate_expiry_of(address: &str) -> SystemTime {
-    let host_index = (0..=NODES)
+    let host_index = (0..=COPY_ADDRESS_INDEX)
         .find(|host_index| host_ip(*host_index) == address)
         .expect("only nodes are called");
     certificate_expiry(host_index)

@@ -3,18 +3,22 @@
 mod autoscale;
 mod backups;
 mod convergence;
+mod copies;
 mod deployer;
 mod deployer_backups;
 mod deployments;
 mod devices;
 mod distance;
 mod faults;
+mod incidents;
 mod networks;
 mod partitions;
 pub(crate) mod phases;
 mod rebalance;
 mod schedules;
 mod sidecars;
+mod steady_services;
+mod stops;
 mod trouble;
 mod volumes;
 mod whole_stack;
@@ -41,6 +45,7 @@ use crate::{
     topology::{NODES, addr, host_ip, node_id},
 };
 use std::{
+    collections::BTreeMap,
     path::Path,
     sync::{
         Arc, Mutex,
@@ -110,6 +115,7 @@ pub(crate) struct World {
     pub(crate) net: Net,
     pub(crate) oracle: Oracle,
     pub(crate) hosts: Vec<Host>,
+    copy: Option<copies::HostCopy>,
     /// The first hosts start as managers.
     initial_managers: usize,
     clients: Process,
@@ -132,6 +138,9 @@ pub(crate) struct World {
     memberships: MembershipHistory,
     volumes: Arc<SimulatedVolumes>,
     placements: data::PlacementTrace,
+    absences: stops::AbsenceTrace,
+    /// The time by which the container of each ended task must have stopped.
+    stops_due: BTreeMap<TaskId, Duration>,
     events: Vec<String>,
 }
 
@@ -167,6 +176,7 @@ impl World {
         let (heal, all_active, role_changes, update) = Default::default();
         Self {
             hosts,
+            copy: None,
             initial_managers,
             rng,
             operator: Operator {
@@ -198,6 +208,8 @@ impl World {
             memberships: MembershipHistory::default(),
             volumes,
             placements: data::PlacementTrace::default(),
+            absences: stops::AbsenceTrace::default(),
+            stops_due: BTreeMap::new(),
             events: Vec::new(),
         }
     }
@@ -223,8 +235,7 @@ impl World {
         })
     }
 
-    fn bootstrap(&mut self) -> Result<(), String> {
-        self.boot_cluster()?;
+    fn start_clients(&mut self) -> Result<(), String> {
         let net = self.net.clone();
         let oracle = self.oracle.clone();
         let stop = Arc::clone(&self.clients_stop);
@@ -326,6 +337,9 @@ impl World {
                 self.observe_manager(host_index)?;
                 self.supervise(host_index);
             }
+        }
+        if let Some(copy) = &mut self.copy {
+            copy.run(TICK);
         }
         self.clients.run(TICK);
         if let Some((process, _)) = &self.intruder {
@@ -459,6 +473,7 @@ impl World {
                 let disks = setups.map(|setup| (setup.raft_id, &setup.disk));
                 self.memberships.check_synced(running.raft.raft_id, state.applied(), disks)?;
                 checks::check(&self.newest, &state)?;
+                self.absences.check(&self.newest, &state)?;
                 let engines = self.hosts.iter().map(|host| &host.agent_setup.engine);
                 trouble::check_change(
                     &self.newest,
@@ -492,6 +507,9 @@ impl World {
             for task in host.agent_setup.engine.take_stopped() {
                 self.check_stop_was_desired(host.manager_setup.host_index, task)?;
             }
+            for task in host.agent_setup.engine.take_restarting() {
+                steady_services::check_restart(self, host.manager_setup.host_index, task)?;
+            }
             for task in host.agent_setup.engine.take_stopping() {
                 if self.is_fault_free {
                     self.check_drained(task)?;
@@ -506,6 +524,11 @@ impl World {
         });
         self.volumes.observe_restores(&self.newest);
         whole_stack::run_containers(self)?;
+        copies::check(self)?;
+        if self.now.subsec_millis() == 0 {
+            self.volumes.fill(steady_services::STICKY);
+            stops::check_ended_tasks(self)?;
+        }
         self.oracle.violation().map_or(Ok(()), Err)
     }
 
@@ -673,6 +696,7 @@ impl Host {
         let founder = RemoteManager { node_id: node_id(0), addr: addr(0) };
         let manager_setup = ManagerSetup {
             host_index,
+            address_index: host_index,
             raft_id: host_index as u64 + 1,
             certificate_from: StateIndex::default(),
             disk: Disk::new(&format!("disk-{host_index}"), lies),
@@ -702,7 +726,8 @@ impl Host {
             })),
             local_manager: local_manager_rx,
             running: Arc::default(),
-            stops_on_session_loss: bug == Some(Bug::NervousAgent),
+            hint_tx: watch::Sender::default(),
+            bug,
         };
         Self {
             manager: Process::default(),

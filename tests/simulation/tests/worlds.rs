@@ -1,11 +1,13 @@
 //! Checks that 30 seeds pass, that a seed is deterministic, and that injected bugs are detected.
-//! `make test-long` runs 1,000 seeds, and 100 with all features.
+//! `make test-long` runs 1,000 seeds, 100 with all features, and 36 with an incident.
 
 use std::ops::Range;
 use std::process::{Command, Output};
 
 /// An injected bug must be detected within this many seeds.
-const SEEDS_WITH_BUG: u64 = 30;
+const SEEDS_WITH_BUG: usize = 30;
+/// The first seed of `world/incidents.rs`.
+const FIRST_INCIDENT: usize = 10_000_000;
 
 /// Runs one seed at a time, because the tests run in parallel.
 fn simulate(args: &[&str]) -> Output {
@@ -82,11 +84,27 @@ fn distant_managers_keep_their_leader_and_replace_a_dead_one() {
     heal(9_000_000..9_000_012);
 }
 
+#[test]
+#[ignore = "needs an optimized build"]
+fn containers_outlast_absences_crashes_and_copies_of_hosts() {
+    heal(FIRST_INCIDENT..FIRST_INCIDENT + 9);
+}
+
 /// Asserts that a seed fails with one of `words` in its output.
 #[track_caller]
 fn assert_detected(bug: &str, words: &[&str]) {
-    let output =
-        simulate(&["--seeds", &format!("0..{SEEDS_WITH_BUG}"), "--bug", bug, "--until-failure"]);
+    assert_detected_in(0..SEEDS_WITH_BUG, bug, words);
+}
+
+#[track_caller]
+fn assert_detected_in_incident(incident_index: usize, bug: &str, words: &str) {
+    let seed = FIRST_INCIDENT + incident_index;
+    assert_detected_in(seed..seed + 1, bug, &[words]);
+}
+
+#[track_caller]
+fn assert_detected_in(seeds: Range<usize>, bug: &str, words: &[&str]) {
+    let output = simulate(&["--seeds", &format!("{seeds:?}"), "--bug", bug, "--until-failure"]);
     let text = output_text(&output);
     assert!(!output.status.success(), "no world noticed the fault {bug}: {text}");
     assert!(words.iter().any(|word| text.contains(word)), "{bug} was not what failed: {text}");
@@ -128,4 +146,40 @@ fn detects_trust_in_a_demoted_managers_certificate() {
 #[ignore = "needs an optimized build"]
 fn detects_an_unrequested_container_stop() {
     assert_detected("nervous-agent", &["stopped the container of task"]);
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn detects_a_crash_that_waits_for_a_manager() {
+    assert_detected_in_incident(0, "no-restarts", "a crash without a manager is not healed");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn detects_a_stop_for_an_absence_alone() {
+    assert_detected_in_incident(1, "impatient-leader", "which nothing has replaced");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn detects_the_restart_of_a_replaced_writer() {
+    assert_detected_in_incident(4, "unconfirmed-restart", "restarts beside its successor");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn detects_a_copy_that_gets_its_node() {
+    assert_detected_in_incident(5, "silent-original", "a copy has the session or a task");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn detects_a_worker_that_follows_a_staging_manager() {
+    assert_detected_in_incident(7, "forgotten-history", "follows a copy of its manager");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn detects_a_container_of_an_ended_task() {
+    assert_detected_in_incident(8, "ignored-end", "runs a container for the ended task");
 }

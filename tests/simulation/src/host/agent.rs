@@ -2,6 +2,7 @@
 
 use super::{engine::Engine, kernel::Kernel};
 use crate::{
+    bug::{self, Bug, FaultyWorker},
     net::Connector,
     topology::{identity, node_id},
 };
@@ -75,8 +76,21 @@ pub(crate) struct AgentSetup {
     /// The address of the manager on the same host, while there is one.
     pub(crate) local_manager: watch::Receiver<Vec<String>>,
     pub(crate) running: Arc<Mutex<Option<RunningAgent>>>,
-    /// Enables [`crate::bug::Bug::NervousAgent`].
-    pub(crate) stops_on_session_loss: bool,
+    /// Stands for the hints of managers, because the simulation has no UDP.
+    pub(crate) hint_tx: watch::Sender<String>,
+    pub(crate) bug: Option<Bug>,
+}
+
+impl AgentSetup {
+    /// An agent that is down has the default state.
+    pub(crate) fn session_state(&self) -> SessionState {
+        let running = self.running.lock().expect("the lock is not poisoned");
+        running.as_ref().map(|running| running.session.borrow().clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn has_session(&self) -> bool {
+        self.session_state().manager.is_some()
+    }
 }
 
 /// Runs until the process is killed.
@@ -130,15 +144,15 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         tunnel: None,
         applied_generation: Some(applied_generation_rx),
         network_inspector: None,
-        tasks: worker,
+        tasks: FaultyWorker { worker, bug: setup.bug },
         log_subscriptions_tx: None,
         stream_calls_tx: None,
         usage_source: Some(usage_source),
         question_handlers: QuestionHandlers::default(),
         image_server: None,
-        dialer: Arc::new(SimulatedDialer(setup.connector)),
+        dialer: Arc::new(SimulatedDialer { connector: setup.connector, bug: setup.bug }),
         managers: managers_rx,
-        hint_rx: None,
+        hint_rx: Some(setup.hint_tx.subscribe()),
         history_tx: persisted.history_tx,
         stored_fallback_addrs: persisted.fallback_addrs,
         local_manager_addrs: setup.local_manager,
@@ -149,7 +163,10 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         stop: CancellationToken::new(),
     };
     tokio::spawn(persist_copy_refusal(running.session.clone(), Arc::clone(&setup.persisted)));
-    if setup.stops_on_session_loss {
+    if setup.bug == Some(Bug::ForgottenHistory) {
+        tokio::spawn(bug::forget_history(session.history_tx.clone()));
+    }
+    if setup.bug == Some(Bug::NervousAgent) {
         tokio::spawn(stop_container_on_session_loss(running.session, setup.engine));
     }
     tokio::join!(
@@ -208,7 +225,10 @@ async fn stop_container_on_session_loss(
     }
 }
 
-struct SimulatedDialer(Connector);
+struct SimulatedDialer {
+    connector: Connector,
+    bug: Option<Bug>,
+}
 
 impl Dialer for SimulatedDialer {
     fn open<'a>(
@@ -219,10 +239,14 @@ impl Dialer for SimulatedDialer {
         Box::pin(async move {
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
-            let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
+            let drops_responses = self.bug == Some(Bug::SilentOriginal);
+            let frames = ReceiverStream::new(queue).filter(move |frame: &Bytes| {
+                std::future::ready(!(drops_responses && bug::is_response(frame)))
+            });
+            let body = Body::from_stream(frames.map(Ok::<_, io::Error>));
             let request = Request::post(paths::SESSION).body(body).expect("a request");
             let response = self
-                .0
+                .connector
                 .send_one(addr, request)
                 .await
                 .map_err(|error| SessionEnd::TryAnotherManager(error.to_string()))?;

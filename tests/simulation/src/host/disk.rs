@@ -82,6 +82,16 @@ impl Disk {
         Self { state, path: PathBuf::from(name), sync_ms_max: Arc::new(GOOD_SYNC_MS.into()) }
     }
 
+    pub(crate) fn copy(&self) -> Self {
+        let copy = self.with(|p| DiskState {
+            written: p.written.clone(),
+            synced: p.synced.clone(),
+            unsynced: p.unsynced.clone(),
+            lies: None,
+        });
+        Self { state: Arc::new(Mutex::new(copy)), ..self.clone() }
+    }
+
     /// Keeps a random prefix of the unsynced writes and discards the rest.
     pub(crate) fn lose_power(&self, rng: &mut Rng) {
         self.with(|p| {
@@ -197,18 +207,6 @@ mod tests {
 
     fn record(index: u64) -> StoredRecord {
         StoredRecord { index, bytes: vec![index as u8] }
-    }
-
-    impl Disk {
-        fn copy(&self) -> Self {
-            let copy = self.with(|p| DiskState {
-                written: p.written.clone(),
-                synced: p.synced.clone(),
-                unsynced: p.unsynced.clone(),
-                lies: None,
-            });
-            Self { state: Arc::new(Mutex::new(copy)), ..self.clone() }
-        }
     }
 
     fn indexes(disk: &Disk) -> Vec<u64> {

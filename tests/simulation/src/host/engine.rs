@@ -3,6 +3,7 @@
 //! This module adds random latency to the agent's fake engine, and checks that no running
 //! containers share a host port, a device or an address.
 
+use futures_util::FutureExt as _;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -10,7 +11,7 @@ use std::{
     time::Duration,
 };
 use swarm_agent::executor::{
-    Phase,
+    CopyObservation, LocalData as _, Phase,
     fake::{FakeEngine, Hooks, Operation},
 };
 use swarm_types::{NetworkId, PortProtocol, TaskId};
@@ -28,6 +29,31 @@ impl Engine {
         engine
     }
 
+    /// Returns the engine of a host that boots from a snapshot of this one. Its containers are
+    /// stopped, and their addresses are not compared with those of other hosts.
+    pub(crate) fn copy(&self) -> Self {
+        let copy = Self::new(Addresses::default());
+        let containers = self.0.state().containers.clone();
+
+        for name in containers.keys().flat_map(|task| self.0.written_volumes(*task)) {
+            let Some(writes) = self.0.volume_writes(&name) else { continue };
+            copy.0.set_volume_writes(&name, writes);
+
+            let observed = self.0.observe_copy(&name).now_or_never();
+            if let Some(Ok(CopyObservation::Volume(directory))) = observed
+                && let Some(marker) = directory.marker
+            {
+                let marked = copy.0.mark_volume(&name, marker).now_or_never();
+                marked.expect("a marker has no latency").expect("the volume exists");
+            }
+        }
+
+        copy.0.state().containers = containers;
+        copy.0.state().hooks.resources.clone_from(&self.0.state().hooks.resources);
+        copy.lose_power();
+        copy
+    }
+
     pub(crate) fn executor(&self) -> Arc<FakeEngine<EngineMonitor>> {
         Arc::clone(&self.0)
     }
@@ -40,6 +66,15 @@ impl Engine {
     /// Returns the running containers that the agent began to stop since the last call.
     pub(crate) fn take_stopping(&self) -> Vec<TaskId> {
         std::mem::take(&mut self.0.state().hooks.stopping)
+    }
+
+    /// Returns the exited containers that the agent began to start since the last call.
+    pub(crate) fn take_restarting(&self) -> Vec<TaskId> {
+        std::mem::take(&mut self.0.state().hooks.restarting)
+    }
+
+    pub(crate) fn has_restarted(&self, task: TaskId) -> bool {
+        self.0.state().hooks.restarted.contains(&task)
     }
 
     /// Returns the user whose login the agent had when it created the container.
@@ -73,6 +108,7 @@ impl Engine {
     }
 }
 
+#[derive(Clone)]
 struct ContainerResources {
     ports: Vec<(PortProtocol, u32)>,
     devices: BTreeSet<String>,
@@ -86,6 +122,8 @@ pub(crate) struct EngineMonitor {
     running: BTreeSet<TaskId>,
     stopped: Vec<TaskId>,
     stopping: Vec<TaskId>,
+    restarting: Vec<TaskId>,
+    restarted: BTreeSet<TaskId>,
     addresses: Addresses,
     violation: Option<String>,
 }
@@ -101,6 +139,10 @@ impl Hooks for EngineMonitor {
     ) -> Option<Duration> {
         if let (Operation::Stop, Some(Phase::Running(_))) = (operation, phase) {
             self.stopping.push(task);
+        }
+        if let (Operation::Start, Some(Phase::Exited(_))) = (operation, phase) {
+            self.restarting.push(task);
+            self.restarted.insert(task);
         }
         let latency_ms_max: u64 = match operation {
             Operation::Create(_) => 200,

@@ -2,7 +2,7 @@
 
 use super::{disk::Disk, volumes::SimulatedVolumes, webhook::Webhook};
 use crate::{
-    bug::Bug,
+    bug::{self, Bug},
     net::{Connector, Delivery, Net},
     oracle::Oracle,
     topology::{addr, cluster_id, host_ip, identity, node_id},
@@ -24,8 +24,12 @@ use swarm_manager::{
 };
 use swarm_nodes::{logs::Logs, relay::Nodes};
 use swarm_pki::{Peer, StateIndex};
-use swarm_protocol::{ErrorCode, RaftJoinRequest, calls, paths};
-use swarm_raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes};
+use swarm_protocol::{ErrorCode, ManagerAddresses, RaftJoinRequest, calls, paths};
+use swarm_raft::{
+    Member, RaftNode, Tuning,
+    membership::{Membership, announce},
+    routes::RaftRoutes,
+};
 use swarm_raftlog::{Keys, RaftLog};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object};
@@ -51,6 +55,8 @@ pub(crate) struct ManagerSetup {
     /// no CA.
     pub(crate) host_access: Option<bool>,
     pub(crate) host_index: usize,
+    /// Differs from `host_index` on the copy of a host.
+    pub(crate) address_index: usize,
     pub(crate) raft_id: u64,
     /// The state in which the node's certificate was issued.
     pub(crate) certificate_from: StateIndex,
@@ -76,12 +82,12 @@ pub(crate) struct ManagerSetup {
 /// Runs until the process is killed.
 pub(crate) async fn run(setup: ManagerSetup) {
     let host_index = setup.host_index;
-    let own = addr(host_index);
+    let own = addr(setup.address_index);
     let mut deliveries = setup.net.listen(&own);
     let identity = identity(host_index, swarm_pki::Role::Manager, setup.certificate_from);
     let connector = Connector {
         net: setup.net.clone(),
-        host: host_ip(host_index),
+        host: host_ip(setup.address_index),
         peer: Peer::Manager(identity),
     };
     let peers = Arc::new(Peers::with_transport(Arc::new(connector)));
@@ -174,8 +180,11 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let router = server::router(&handlers);
     tokio::spawn(setup.oracle.clone().watch(host_index, store.subscribe()));
     controllers.start_controllers(&Loops::default(), &store);
-    tokio::spawn(membership.run_reconciler());
-    tokio::spawn(run_membership(setup.clone(), raft.clone(), Arc::clone(&peers)));
+    if setup.bug == Some(Bug::ImpatientLeader) {
+        tokio::spawn(bug::stop_absent_tasks(store.clone()));
+    }
+    tokio::spawn(membership.clone().run_reconciler());
+    tokio::spawn(run_membership(setup.clone(), raft.clone(), membership, Arc::clone(&peers)));
     *setup.running.lock().expect("the lock is not poisoned") =
         Some(RunningManager { raft: raft.clone(), store });
     tokio::spawn(panic_on_failure(host_index, raft));
@@ -185,7 +194,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
             router.clone(),
             docker_api.clone(),
             setup.net.clone(),
-            host_ip(host_index),
+            host_ip(setup.address_index),
         ));
     }
 }
@@ -238,7 +247,12 @@ async fn serve(delivery: Delivery, port: Router, docker_api: Router, net: Net, o
 }
 
 /// Joins Raft if necessary, then waits until this manager is removed.
-async fn run_membership(setup: ManagerSetup, raft: RaftNode, peers: Arc<Peers>) {
+async fn run_membership(
+    setup: ManagerSetup,
+    raft: RaftNode,
+    membership: Membership,
+    peers: Arc<Peers>,
+) {
     let is_member = *setup.joined.lock().expect("the lock is not poisoned");
     let is_member = if is_member {
         raft.resume_if_member().await
@@ -246,6 +260,15 @@ async fn run_membership(setup: ManagerSetup, raft: RaftNode, peers: Arc<Peers>) 
         become_member(&setup, &raft, &peers).await
     };
     if is_member {
+        let advertise = addr(setup.address_index);
+        let (_addresses_tx, addresses_rx) =
+            watch::channel(ManagerAddresses { advertise, ..ManagerAddresses::default() });
+        // Only a copy has a new address to announce.
+        if setup.address_index != setup.host_index {
+            let own = node_id(setup.host_index);
+            tokio::spawn(announce::run(raft.clone(), membership, own, addresses_rx));
+        }
+
         wait_until_removed(raft).await;
     }
     *setup.removed.lock().expect("the lock is not poisoned") = true;

@@ -1,6 +1,6 @@
 //! Decides whether a healed cluster has reached its desired state.
 
-use super::{NODES, World};
+use super::{NODES, World, steady_services};
 use crate::{
     client::{KEY_PREFIX, KEYS},
     topology::node_id,
@@ -15,6 +15,7 @@ impl World {
         self.managers_differ()
             .or_else(|| self.nodes_differ())
             .or_else(|| self.services_differ())
+            .or_else(|| steady_services::describe_difference(self))
             .or_else(|| self.networks_differ())
     }
 
@@ -71,6 +72,14 @@ impl World {
             };
             if node.api.status.state != NodeState::Ready {
                 return Some(format!("node {number} is {:?}", node.api.status.state));
+            }
+            let interrupted = self.newest.tasks_of_node(node.id()).find(|task| {
+                let status = &task.status;
+                status.state == TaskState::Running
+                    && (task.is_absent() || status.is_restarting() || status.has_exited())
+            });
+            if let Some(task) = interrupted {
+                return Some(format!("task {} does not serve again: {:?}", task.id, task.status));
             }
             let runs = |t: &&Arc<swarm_state::Task>| {
                 t.desired_state == TaskState::Running && t.status.state == TaskState::Running

@@ -22,7 +22,7 @@ const MESSAGE_BYTES_MAX: usize = 66 << 20;
 impl World {
     pub(crate) fn inject_fault(&mut self) {
         let host_index = self.rng.below(NODES);
-        match self.rng.below(26) {
+        match self.rng.below(28) {
             0..=3 => self.cut_power(host_index),
             4 | 5 => self.kill_manager(host_index),
             6 => self.kill_agent(host_index),
@@ -49,6 +49,11 @@ impl World {
             20 => (0..NODES).for_each(|host_index| self.cut_power(host_index)),
             21 => (0..NODES).for_each(|host_index| self.kill_manager(host_index)),
             22 | 23 => self.skew_clock(host_index),
+            24 => self.isolate(host_index),
+            25 => {
+                (0..NODES).for_each(|host_index| self.kill_manager(host_index));
+                (0..NODES).for_each(|host_index| self.crash_container(host_index));
+            }
             _ => {
                 let ms = [130, 700, 3000][self.rng.below(3)];
                 self.record_event(format!(
@@ -79,6 +84,13 @@ impl World {
         self.net.set_power(&host_ip(host_index), false);
         self.crashes += 1;
         self.record_event(format!("host {host_index} loses power until {restart_at:?}"));
+
+        // A copy that forgot its refusal would get the node now.
+        if let Some(copy) = &mut self.copy
+            && copy.agent_setup.host_index == host_index
+        {
+            copy.restart_agent();
+        }
     }
 
     pub(super) fn kill_manager(&mut self, host_index: usize) {
@@ -112,6 +124,14 @@ impl World {
                     self.net.cut(&host_ip(from), &host_ip(to));
                 }
             }
+        }
+    }
+
+    pub(super) fn isolate(&mut self, host_index: usize) {
+        self.record_event(format!("host {host_index} is cut off"));
+        for other in 0..NODES {
+            self.net.cut(&host_ip(host_index), &host_ip(other));
+            self.net.cut(&host_ip(other), &host_ip(host_index));
         }
     }
 

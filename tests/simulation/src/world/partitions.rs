@@ -159,7 +159,8 @@ pub(super) fn bootstrap_stable_cluster(world: &mut World) -> Result<(), String> 
         .initial_nodes
         .iter_mut()
         .for_each(|nodes| nodes.retain(|(host, _)| *host < NODES));
-    world.bootstrap()
+    world.boot_cluster()?;
+    world.start_clients()
 }
 
 /// Waits for convergence, and for the last requests of the clients and the end of their updates.
@@ -213,7 +214,7 @@ pub(super) fn run_for(world: &mut World, span: Duration) -> Result<BTreeSet<usiz
     Ok(down)
 }
 
-fn is_down(world: &World, host: usize) -> bool {
+pub(super) fn is_down(world: &World, host: usize) -> bool {
     world.newest.node(node_id(host)).is_some_and(|node| node.api.status.state == NodeState::Down)
 }
 

@@ -1,8 +1,10 @@
 //! Chooses the phases of a world by its seed, and runs them.
 
 use super::{
-    CLIENTS, World, autoscale, backups, deployments, devices, distance, partitions, rebalance,
-    schedules, sidecars, trouble, volumes, whole_stack,
+    CLIENTS, NODES, World, autoscale, backups,
+    copies::{self, CopyRole, HostCopy},
+    deployments, devices, distance, incidents, partitions, rebalance, schedules, sidecars,
+    steady_services, trouble, volumes, whole_stack,
 };
 use crate::{
     bug::Bug,
@@ -23,6 +25,10 @@ const AUTOSCALER_EVERY: u64 = 101;
 const REBALANCE_EVERY: u64 = 101;
 /// One in this many worlds ends with a job on a schedule.
 const SCHEDULE_EVERY: u64 = 127;
+/// In one of this many worlds the copy of a worker runs during the faults.
+const COPY_EVERY: u64 = 5;
+/// One in this many worlds has services that no client updates.
+const STEADY_SERVICES_EVERY: u64 = 3;
 /// One in this many worlds starts with five managers instead of three.
 const FIVE_MANAGERS_EVERY: u64 = 13;
 /// The lower seeds must detect the injected bugs, and the higher ones move volumes.
@@ -95,16 +101,21 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
         distance::check_distance(world, seed)?;
         return check_histories(world);
     }
+    if incidents::SEEDS.contains(&seed) {
+        incidents::check_in_idle_cluster(world, seed)?;
+        return check_histories(world);
+    }
     if seed % SITES_EVERY == 5 {
         distance::draw_sites(world);
     }
-    world.bootstrap()?;
+    bootstrap(world, seed)?;
     if whole_stack::SEEDS.contains(&seed) {
         trouble::start_admin(world);
         whole_stack::check_all_features(world, backups::enable)?;
         backups::check_recovery(world, crate::data::STICKY_VOLUME)?;
         whole_stack::check_backups_of_deployer(world)?;
         trouble::check_incident(world)?;
+        incidents::check_with_all_features(world, seed)?;
         return check_histories(world);
     }
     world.inject_faults()?;
@@ -129,6 +140,24 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
         schedules::check_schedule(world)?;
     }
     check_histories(world)
+}
+
+fn bootstrap(world: &mut World, seed: u64) -> Result<(), String> {
+    let has_all_features = whole_stack::SEEDS.contains(&seed);
+    let has_worker = world.initial_managers < NODES;
+    world.boot_cluster()?;
+
+    // Later the original may have no session, and its copy would then look like a moved host.
+    if has_worker && (has_all_features || seed % COPY_EVERY == 2) {
+        HostCopy::of(world, NODES - 1, CopyRole::SecondHost).boot(world);
+        copies::wait_for_refusal(world)?;
+    }
+
+    world.start_clients()?;
+    if has_all_features || seed % STEADY_SERVICES_EVERY == 1 {
+        steady_services::create(world)?;
+    }
+    Ok(())
 }
 
 fn check_histories(world: &World) -> Result<(), String> {

@@ -18,8 +18,9 @@ pub(super) const EVERY: u64 = 131;
 const REPLICAS: usize = 3;
 const FAULTS: usize = 8;
 const FAULT_INTERVAL: Duration = Duration::from_secs(3);
-/// A connected agent stops a sidecar this soon after the end of its primary.
-const ALONE_MAX: Duration = Duration::from_secs(2);
+/// After the exit of a primary, a connected agent waits up to three seconds for a manager. It then
+/// restarts the primary or stops the sidecar.
+const ALONE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn check_sidecars(world: &mut World) -> Result<(), String> {
     world.is_fault_free = false;
@@ -45,11 +46,12 @@ pub(super) fn check_sidecars(world: &mut World) -> Result<(), String> {
     world.converge()
 }
 
-/// The world updates no sidecar, so only the end of its primary justifies a stop.
+/// The world updates no sidecar, so only the end or a restart of its primary justifies a stop.
 pub(super) fn check_stop(world: &World, host_index: usize, sidecar: &Task) -> Result<(), String> {
+    let engine = &world.hosts[host_index].agent_setup.engine;
     match sidecar
         .primary()
-        .filter(|primary| world.hosts[host_index].agent_setup.engine.running().contains(primary))
+        .filter(|primary| engine.running().contains(primary) && !engine.has_restarted(*primary))
     {
         Some(primary) => {
             Err(format!("sidecar {} was stopped while its primary {primary} ran", sidecar.id))

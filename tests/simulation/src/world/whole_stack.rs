@@ -4,6 +4,9 @@
 //! The volumes follow the rules in `data.rs`, the singleton never runs twice, and the stack stays
 //! within its quota. After the faults, everything that has begun must end. A new feature gets a row
 //! in [`send_command`], and its rule in [`run_containers`].
+//!
+//! The copy of a worker and the services of `steady_services.rs` run beside the stack. The world
+//! ends with one of the incidents of `incidents.rs`.
 
 use super::{HEAL_TIMEOUT, NODES, World, deployer_backups};
 use crate::{
@@ -29,6 +32,7 @@ use swarm_planner::{
 use swarm_state::{State, Task};
 use swarm_types::{
     Availability, Payload, STACK_LABEL, TaskState,
+    restart::RESTART_LABEL,
     volumes::{STICKY_LABEL, WRITERS_LABEL},
 };
 
@@ -154,8 +158,10 @@ pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
             }
         }
     }
+    // The task of a node that is down stays desired until its successor has a node.
     let started = tasks_of(state, SINGLETON).filter(|task| {
-        task.desired_state == TaskState::Running && !task.status.state.is_terminal()
+        task.desired_state == TaskState::Running
+            && (TaskState::Assigned..=TaskState::Running).contains(&task.status.state)
     });
     // The sidecar has the count of its primary.
     let services = [WEB, WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON]
@@ -323,7 +329,7 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
     let mut changed = spec.clone();
     changed["TaskTemplate"]["ContainerSpec"]["Image"] =
         json!(format!("x:{}", rand::random::<u32>()));
-    let (path, body) = match rand::random_range(0..16) {
+    let (path, body) = match rand::random_range(0..17) {
         0 => (update, changed),
         1 => (update + "&rollback=previous", spec),
         2..=4 if name == WEB => {
@@ -370,6 +376,12 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
                 uses.as_array()?.iter().find(|used| used["Volume"] == STICKY_VOLUME)?["Node"]
                     .as_str()?;
             (format!("/swarm/volumes/{STICKY_VOLUME}/restore?node={node}"), json!({}))
+        }
+        13 => {
+            if spec["Labels"].as_object_mut()?.remove(RESTART_LABEL).is_none() {
+                spec["Labels"][RESTART_LABEL] = json!("in-place");
+            }
+            (update, spec)
         }
         _ => ("/swarm/rebalance".to_owned(), json!({})),
     };
