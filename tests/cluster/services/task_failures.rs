@@ -222,7 +222,7 @@ fn attempts_are_limited(cluster: &Cluster) -> Result<()> {
 
 fn crash_loop_in_place_fails_the_commands(cluster: &Cluster) -> Result<()> {
     let flags = "--no-resolve-image --label swarm.restart=in-place --update-monitor 20s";
-    let line = format!("service create --name looping {flags} {EXIT} 1 3");
+    let line = format!("service create --name looping --restart-delay 1s {flags} {EXIT} 1 3");
     expect_failure(cluster, &line, 1, "the cluster keeps restarting it")?;
 
     let states = swarm_stdout(cluster, "service ps --format {{.CurrentState}} looping")?;

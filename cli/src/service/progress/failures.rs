@@ -1,7 +1,10 @@
 //! Detects that the tasks of a service keep failing, and describes a failed task.
 
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_types::{NodeId, Service, Task, TaskId, TaskState, UpdateState, Version};
+use swarm_types::{
+    NodeId, Service, Task, TaskId, TaskState, Timestamp, UpdateState, Version,
+    restart::RestartRules,
+};
 
 /// The slot of a replicated task, or the node of a global one.
 type SlotKey = (u64, Option<NodeId>);
@@ -20,9 +23,17 @@ pub(super) struct FailureCounter {
     /// The number of each task's restarts in place at the previous poll.
     restarts: BTreeMap<TaskId, u64>,
     /// The restarts in place during this command.
-    crashes: BTreeMap<SlotKey, u64>,
+    crashes: BTreeMap<SlotKey, CrashSeries>,
     /// The failed task to display.
     pub(super) latest: Option<Task>,
+}
+
+/// The times are those of the agent.
+#[derive(Debug, Clone, Copy, Default)]
+struct CrashSeries {
+    count: u64,
+    first_at: Timestamp,
+    last_at: Timestamp,
 }
 
 impl FailureCounter {
@@ -72,17 +83,20 @@ impl FailureCounter {
             self.failed.entry(slot).or_default().insert(id);
         }
 
-        let policy = service.spec.task_template.restart_policy.as_ref();
-        let attempts = policy.and_then(|policy| policy.max_attempts).unwrap_or_default();
+        let rules = RestartRules::of(&service.spec.task_template);
         let (slot, reason) = newest.into_iter().find_map(|(slot, task)| {
             if is_failure(task) && !task.desired_state.is_desired() {
                 return Some((slot, NOT_RESTARTED.to_owned()));
             }
 
             let failed = self.failed.get(&slot).map_or(0, BTreeSet::len) as u64;
-            let count = failed + self.crashes.get(&slot).copied().unwrap_or_default();
+            let crashes = self.crashes.get(&slot).copied().unwrap_or_default();
+            let count = failed + crashes.count;
+            let span = crashes.last_at.since(crashes.first_at);
+            let is_loop = failed + rules.count_as_failures(crashes.count, span) >= failures_max;
+
             let is_down = task.status.state < TaskState::Running || is_failure(task);
-            if count >= failures_max && count > attempts && is_down {
+            if is_loop && count > rules.max_attempts && is_down {
                 let reason =
                     format!("a task failed {count} times; the cluster keeps restarting it");
                 return Some((slot, reason));
@@ -107,8 +121,13 @@ impl FailureCounter {
             None => 0,
         };
 
-        if count > known && task.status.last_crash().is_some() {
-            *self.crashes.entry(slot).or_default() += count - known;
+        if count > known
+            && let Some(crash) = task.status.last_crash()
+        {
+            let first = CrashSeries { first_at: crash.timestamp, ..CrashSeries::default() };
+            let series = self.crashes.entry(slot).or_insert(first);
+            series.count += count - known;
+            series.last_at = crash.timestamp;
             self.latest = Some(task.clone());
         }
     }

@@ -477,6 +477,22 @@ mod tests {
     }
 
     #[test]
+    fn quick_crashes_in_place_get_the_time_of_three_tasks() {
+        let service = service(&replicated(1), &json!(null));
+        let mut tasks = tasks("1 x starting");
+        let mut counter = crate::service::progress::failures::FailureCounter::default();
+
+        let given_up_at = [0, 0, 1, 2, 3, 5, 9, 16, 29].into_iter().find(|second| {
+            let restarts = tasks[0].status.restarts.get_or_insert_default();
+            restarts.count += 1;
+            restarts.exited_at = service.updated_at.after(Duration::from_secs(*second));
+            counter.observe_tasks(&service, &tasks, 3).is_some()
+        });
+
+        assert_eq!(given_up_at, Some(16));
+    }
+
+    #[test]
     fn a_global_service_counts_nodes_that_have_tasks() {
         let text = run(
             &json!({"Global": {}}),

@@ -209,6 +209,22 @@ impl RestartRules {
         self.window.is_zero() || now.since(attempt) < self.window
     }
 
+    /// Returns how many tasks in a row would have failed during these crashes in place. `span` is
+    /// the time from the first crash to the last.
+    ///
+    /// An application that waits for its database crashes three times within a second of the short
+    /// backoff. A limit of three failures must leave it as much time as three tasks would have.
+    #[must_use]
+    pub fn count_as_failures(&self, crashes: u64, span: Duration) -> u64 {
+        if crashes < 2 || self.named_delay().is_some() {
+            return crashes;
+        }
+
+        let run_nanos = span.as_nanos() / u128::from(crashes - 1);
+        let successors = span.as_nanos() / (self.delay.as_nanos() + run_nanos);
+        u64::try_from(1 + successors).unwrap_or(crashes)
+    }
+
     /// Returns `None` for Docker's default, which the clients write into a spec unasked.
     #[must_use]
     pub fn named_delay(&self) -> Option<Duration> {

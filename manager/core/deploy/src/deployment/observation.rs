@@ -8,10 +8,10 @@ use swarm_planner::{
     specs::{is_up_to_date, parse_constraints},
 };
 use swarm_state::{Node, Service, State, Task};
-use swarm_types::{Availability, NodeId, NodeState, TaskState, Timestamp};
+use swarm_types::{Availability, NodeId, NodeState, TaskState, Timestamp, restart::RestartRules};
 
 /// A slot with this many failures is in a crash loop.
-const CRASH_LOOP_FAILURES: usize = 3;
+const CRASH_LOOP_FAILURES: u64 = 3;
 /// Docker's default.
 const MONITOR: Duration = Duration::from_secs(5);
 /// A program that has run this long is a server, whatever its spec says.
@@ -184,18 +184,33 @@ impl<'a> Observation<'a> {
             && policy.is_some_and(|policy| {
                 policy.max_attempts.unwrap_or(0) > 0 && policy.window.unwrap_or(0) == 0
             });
-        // An exit with 0 that is restarted in place leaves neither a task nor a failure behind.
-        let loops_in_place = task.status.has_exited_cleanly()
-            && task.status.restart_count() >= CRASH_LOOP_FAILURES as u64;
-        let is_loop =
-            loops_in_place || failed().count().max(inherited().count()) >= CRASH_LOOP_FAILURES;
-        if !has_own_limit && is_loop {
+        let failures = if task.has_crashed() {
+            self.count_failures_in_place(task, since)
+        } else {
+            failed().count().max(inherited().count()) as u64
+        };
+        if !has_own_limit && failures >= CRASH_LOOP_FAILURES {
             self.crashed_at = failed()
                 .map(|task| task.updated_at)
                 .chain(inherited())
                 .chain(self.crashed_at)
                 .max();
         }
+    }
+
+    fn count_failures_in_place(&self, task: &Task, since: Timestamp) -> u64 {
+        let history = task.failures.iter().map(|failure| failure.at).filter(|at| *at > since);
+        let first_crash_at = task.first_crash_at().filter(|at| *at > since);
+
+        // The history is short, and lacks the exits with 0.
+        let mut crashes = history.clone().count() as u64;
+        if first_crash_at.is_some() || task.status.has_exited_cleanly() {
+            crashes = crashes.max(task.status.restart_count());
+        }
+
+        let first_at = history.chain(first_crash_at).min().unwrap_or(since);
+        let span = task.last_crash_at().unwrap_or_default().since(first_at);
+        RestartRules::of(&self.service.current.spec.task_template).count_as_failures(crashes, span)
     }
 
     /// No field tells a database from a program that is meant to run once, and that must not run

@@ -269,7 +269,7 @@ fn a_crash_loop_in_place_fails_a_deployment() {
     world.start("web=1", Service);
     world.run_until(|world| !world.running("web").is_empty());
 
-    for _ in 0..2 {
+    for _ in 0..5 {
         world.report_with("web", swarm_fixtures::crashed);
         world.report_with("web", swarm_fixtures::healed);
         world.run_for(4);
@@ -277,4 +277,19 @@ fn a_crash_loop_in_place_fails_a_deployment() {
     world.report_with("web", swarm_fixtures::crashed);
 
     assert_eq!(world.finish(), "failed service web: the container exited with code 3");
+}
+
+#[test]
+fn quick_crashes_in_place_get_the_time_of_three_tasks() {
+    let mut world = World::new();
+    world.start("web=1", Service);
+    world.run_until(|world| !world.running("web").is_empty());
+
+    for _ in 0..10 {
+        world.report_with("web", swarm_fixtures::crashed);
+        world.run_for(1);
+        world.report_with("web", swarm_fixtures::healed);
+    }
+
+    assert_eq!(world.finish(), "succeeded");
 }
