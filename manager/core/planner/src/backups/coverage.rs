@@ -35,7 +35,8 @@ pub struct Coverage {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CoveredData {
     pub location: DataLocation,
-    /// `None` also while no task runs that could execute it. The backup then has the files.
+    /// `None` also while no task runs that could execute it. The backup then has the files. A
+    /// task that restarts in place keeps its dump, and the backup waits for it.
     pub dump: Option<DumpCommand>,
     /// The authors of the specs that ask for this backup. It needs the rights of one of them.
     pub authors: BTreeSet<SpecAuthor>,
@@ -73,6 +74,10 @@ impl DumpCommand {
         // The run of a job counts as current whatever spec it has started with.
         let is_job = task.job_iteration.is_some();
         !is_job && crate::specs::spec_diff::has_current_spec(state, task)
+    }
+
+    pub(super) fn awaits_restart(&self, state: &State) -> bool {
+        state.task(self.task).is_some_and(|task| task.status.is_restarting())
     }
 }
 
@@ -188,7 +193,8 @@ impl Coverage {
             let dump = uses
                 .iter()
                 .filter(|used| claims.speaks_for_all_writers(&used.claim(state)))
-                .find_map(|used| used.dump(state));
+                .filter_map(|used| used.dump(state))
+                .min_by_key(|dump| dump.awaits_restart(state));
 
             covered.push(CoveredData {
                 location: DataLocation { stack, ..locate(state, name.clone(), *node, uses) },
@@ -442,7 +448,7 @@ impl<'a> DataUse<'a> {
         if self.is_reader || target != Path::new(self.target) {
             return None;
         }
-        let task = self.user.task.filter(|task| task.is_running())?;
+        let task = self.user.task.filter(|task| task.status.state == TaskState::Running)?;
 
         let dump = DumpCommand {
             task: task.id,

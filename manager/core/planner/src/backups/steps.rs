@@ -21,8 +21,8 @@ use swarm_types::{BackupRunId, BackupSourceId, NodeId, NodeState, Timestamp};
 
 /// The regular verification reads one part per day, and so all data in four weeks.
 pub const VERIFICATION_PARTS: u32 = 28;
-/// A run waits this long for a move or for the session of a node. The data then fails, so that the
-/// run can end.
+/// A run waits this long for a move, a restart in place or the session of a node. The data then
+/// fails, so that the run can end.
 const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 /// A source that has waited this long for its step is a problem. The wait ends at the latest with
 /// the bounds of the steps before it.
@@ -307,7 +307,7 @@ fn open_steps(
             (BackupRunKind::Backup, BackupSubject::State | BackupSubject::Images) => continue,
             (BackupRunKind::Backup, BackupSubject::Data(location)) => {
                 let Some(data) = coverage.data_of(source) else { continue };
-                match judge_readiness(state, source, location) {
+                match judge_readiness(state, source, data, location) {
                     DataReadiness::Blocked(obstacle) => StepAction::Fail(obstacle.to_string()),
                     DataReadiness::Delayed(obstacle) if !may_wait => {
                         StepAction::Fail(obstacle.to_string())
@@ -360,11 +360,14 @@ enum BackupObstacle<'a> {
     Moving,
     #[error("node {0} is not connected")]
     NodeDisconnected(&'a str),
+    #[error("the task of the dump command is restarting")]
+    Restarting,
 }
 
 fn judge_readiness<'a>(
     state: &State,
     source: &BackupSource,
+    data: &CoveredData,
     DataLocation { name, node, hostname, .. }: &'a DataLocation,
 ) -> DataReadiness<'a> {
     use DataReadiness::{Blocked, Delayed, Ready};
@@ -378,6 +381,7 @@ fn judge_readiness<'a>(
     let damage =
         volume.and_then(|volume| volume.copies.get(node)?.condition.explain(name, hostname));
     let is_moving = volume.is_some_and(|volume| volume.move_id.is_some());
+    let awaits_restart = data.dump.as_ref().is_some_and(|dump| dump.awaits_restart(state));
 
     match (node_state, damage) {
         (None, _) => Blocked(BackupObstacle::NodeRemoved(hostname)),
@@ -385,6 +389,7 @@ fn judge_readiness<'a>(
         // The copy is lost or superseded, so its snapshot would have no data or old data.
         (_, Some((cause, _))) => Blocked(BackupObstacle::Damaged { cause }),
         _ if is_moving => Delayed(BackupObstacle::Moving),
+        (Some(NodeState::Ready), None) if awaits_restart => Delayed(BackupObstacle::Restarting),
         (Some(NodeState::Ready), None) => Ready,
         // The agent restarts, or has yet to find a new leader.
         (Some(_), None) => Delayed(BackupObstacle::NodeDisconnected(hostname)),

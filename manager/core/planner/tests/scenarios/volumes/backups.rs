@@ -322,6 +322,21 @@ fn a_dump_does_not_delay_the_other_data_of_its_node() {
 }
 
 #[test]
+fn a_dump_waits_for_a_restart_in_place_and_then_fails() {
+    let dumped = both(mount("data"), label(DUMP_LABEL, "/data:dump"));
+    let mut leader = Leader::new(World::with_nodes(1).service_with("db", 1, dumped), "last=2");
+
+    leader.world.report_crash("db.1");
+    assert_eq!(leader.work_after(DAY), "");
+    leader.world.report_healed("db.1");
+    assert_eq!(leader.work_after(1), "data, state");
+
+    leader.world.report_crash("db.1");
+    assert_eq!(leader.work_after(DAY), "");
+    assert_eq!(leader.work_after(600), "data: the task of the dump command is restarting, state");
+}
+
+#[test]
 fn a_dead_node_fails_only_its_own_data_which_is_retried_and_becomes_overdue() {
     for world in [database(), World::with_nodes(1).global_with("agent", mount("data"))] {
         let mut leader = Leader::new(world, "last=1");
