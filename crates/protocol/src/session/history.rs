@@ -9,6 +9,7 @@
 //! - A node learns a tick only after the manager has synced it. A disk that was never copied or
 //!   rolled back thus contains every mark, however old the mark is and whatever the clocks say.
 //! - A refusal needs a majority of the voters that the node knew, because Raft repairs a minority.
+//!   Only those count that are members in the judged cluster.
 //! - Runs belong to a Raft id. A forced, restored or rebuilt manager has a new one, and lacks
 //!   nothing.
 
@@ -62,15 +63,19 @@ impl HistoryMarks {
         let logs: BTreeMap<u64, &RunLog> =
             others.iter().chain([own]).map(|log| (log.raft_id, log)).collect();
         let lacking_count = logs.values().filter(|log| log.lacks(self)).count();
-        let silent_count = members
-            .iter()
-            .filter(|id| self.by_raft_id.contains_key(*id) && !logs.contains_key(*id))
-            .count();
-        let majority = self.voter_count / 2 + 1;
+
+        // A snapshot from the time of a single manager does not know the later voters.
+        let (silent, non_members): (Vec<u64>, Vec<u64>) = self
+            .by_raft_id
+            .keys()
+            .copied()
+            .filter(|id| !logs.contains_key(id))
+            .partition(|id| members.contains(id));
+        let majority = self.voter_count.saturating_sub(non_members.len()) / 2 + 1;
 
         if lacking_count >= majority {
             HistoryVerdict::Incomplete
-        } else if own.lacks(self) && lacking_count + silent_count >= majority {
+        } else if own.lacks(self) && lacking_count + silent.len() >= majority {
             HistoryVerdict::Undecided
         } else {
             HistoryVerdict::Complete
@@ -257,6 +262,17 @@ mod tests {
         assert_eq!(marks.judge(&copy(1), &[original(2), original(3)], &members), Complete);
         assert_eq!(marks.judge(&copy(1), &[original(2)], &members), Undecided);
         assert_eq!(marks.judge(&original(2), &[copy(1)], &members), Complete);
-        assert_eq!(judge_alone(&marks, &copy(1)), Complete, "the others were demoted");
+    }
+
+    #[test]
+    fn a_snapshot_from_before_the_promotions_is_refused() {
+        let snapshot = manager(1);
+        let marks = marks_of(&[&ticked(&snapshot, 1), &manager(2), &manager(3)], INDEX);
+
+        let copy = booted(&snapshot, 2, INDEX);
+
+        assert_eq!(judge_alone(&marks, &copy), Incomplete);
+        assert_eq!(judge_alone(&marks, &manager(2)), Complete, "the others were demoted");
+        assert_eq!(marks.judge(&copy, &[manager(2)], &[1, 2].into()), Complete, "2 repaired it");
     }
 }
