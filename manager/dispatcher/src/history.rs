@@ -22,7 +22,7 @@ use tokio::{
 };
 
 /// The original must outlive the moment of a copy by this time, which is less than a boot takes.
-/// Each tick syncs one small file.
+/// Each tick syncs one block.
 const TICK_PERIOD: Duration = Duration::from_secs(2);
 /// A session pauses this long for each node between two messages with marks. All sessions together
 /// thus send at most 50 per second.
@@ -80,6 +80,7 @@ impl History {
     pub(crate) async fn run(self: Arc<Self>) {
         let leadership_rx = self.store.leadership();
         let mut previous_addr = None;
+        let mut is_disk_failing = false;
 
         while leadership_rx.has_changed().is_ok() {
             let next_tick_at = Instant::now() + TICK_PERIOD;
@@ -96,7 +97,16 @@ impl History {
             // A copy cannot take a node from a cluster of one host, so that disk may rest.
             let is_needed = self.store.state().node_count() > 1 || self.own_mark().is_none();
             if is_needed {
-                self.store_tick().await;
+                let stored = self.store_tick().await;
+                if !is_disk_failing && let Err(error) = &stored {
+                    tracing::warn!(
+                        %error,
+                        "could not store the runs of this manager; nodes cannot recognize a new \
+                         copy of it"
+                    );
+                }
+                is_disk_failing = stored.is_err();
+
                 self.collect_marks().await;
             }
 
@@ -104,17 +114,13 @@ impl History {
         }
     }
 
-    async fn store_tick(&self) {
+    async fn store_tick(&self) -> io::Result<()> {
         let mut ticked = self.lock_runs().clone();
         ticked.tick();
 
-        match (self.save)(ticked.clone()).await {
-            Ok(()) => *self.lock_runs() = ticked,
-            Err(error) => tracing::warn!(
-                %error,
-                "could not store the runs of this manager; nodes cannot recognize a new copy of it"
-            ),
-        }
+        (self.save)(ticked.clone()).await?;
+        *self.lock_runs() = ticked;
+        Ok(())
     }
 
     async fn collect_marks(&self) {
