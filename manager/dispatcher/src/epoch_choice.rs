@@ -105,11 +105,12 @@ pub(crate) fn explain_refusal(
     let node = state.node(node_id);
     let name = node.map_or(node_id.as_str(), |node| swarm_health::node_name(node));
 
-    // Within one epoch, only a disk that went back in time knows less than a node.
+    // Within one epoch, only a disk that went back in time knows less than a node. The node may
+    // lie, so the text does not take its side.
     if node.is_some() && state.cluster().is_some_and(|cluster| cluster.epoch == claim.epoch) {
         let message = format!(
-            "node {name} gets no session, because this manager is a copy or an old snapshot, and \
-             lacks what the node has seen"
+            "node {name} gets no session, because it reports a history that the managers lack: \
+             they are a copy or an old snapshot, or the node has followed one"
         );
         return Finding::error(CHECK, message, copy_advice());
     }
@@ -130,8 +131,8 @@ pub(crate) fn explain_refusal(
 pub(crate) fn copy_advice() -> String {
     format!(
         "{MANAGER_COPY_ADVICE}. Only if the original is gone and its nodes must go back to this \
-         state, run `swarm init --force-new-cluster` on the copy. If that manager is the \
-         original, the node has followed a copy, and must leave and join again"
+         state, run `swarm init --force-new-cluster` on the copy. If it is the node that has \
+         followed a copy, only the node must leave and join again"
     )
 }
 

@@ -390,6 +390,12 @@ impl LeaderTerm {
                 response_tx,
             ),
             LeaderMessage::Problems { node_id, epoch_claim: Some(claim), .. } => {
+                // The node has a session, so the refused host is a copy of it that has followed a
+                // copy of the managers. Only the next registration would clear the claim.
+                if self.liveness.is_down(node_id) == Some(false) {
+                    return drop(response_tx.send(LeaderResponse::Done));
+                }
+
                 self.liveness.extend_deadline(node_id, at.after(REFUSAL_GRACE));
                 self.writes.queue_request(node_id, NodeUpdate::Refused(claim), response_tx);
             }

@@ -24,13 +24,10 @@ impl DispatcherState {
             HistoryVerdict::Incomplete => {}
         }
 
-        // If the node has a session here, the caller is a copy of it that has followed a copy of
-        // this manager.
         let state = self.store.state();
         if let Some(caller) = caller
             && let Some(cluster) = state.cluster()
             && let Ok(node_id) = NodeId::parse(&caller.node_id)
-            && !self.serves_node(node_id)
         {
             let claim = EpochClaim { epoch: cluster.epoch, certified_epoch: caller.epoch() };
             self.report_refusal(&state, node_id, claim).await;
@@ -44,10 +41,6 @@ impl DispatcherState {
             "{manager} is a copy or an old snapshot, and lacks what this node has seen. {}",
             epoch_choice::copy_advice()
         )))
-    }
-
-    fn serves_node(&self, node_id: NodeId) -> bool {
-        self.sessions.lock().expect("the lock is not poisoned").contains_key(&node_id)
     }
 
     /// Reports a node that knows a newer state to the leader. Returns the error for its agent.

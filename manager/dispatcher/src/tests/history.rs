@@ -68,3 +68,20 @@ async fn a_node_learns_only_the_ticks_that_are_on_the_disk() {
     sleep(MANY_TICKS).await;
     assert!(receive_marks(&world).await.by_raft_id[&RAFT_ID].tick > first_tick);
 }
+
+#[tokio::test(start_paused = true)]
+async fn false_marks_in_the_name_of_a_connected_node_alarm_and_refuse_no_one_else() {
+    let mut world = world_with_one_voter().await;
+    let true_marks = receive_marks(&world).await;
+    let mut connected = Agent::connect(&world, node(2), node(2), 0).await;
+    connected.receive_assignment().await;
+
+    world.history = true_marks.clone();
+    world.history.by_raft_id.get_mut(&RAFT_ID).expect("the voter has a mark").tick = u64::MAX;
+    let reply = Agent::connect(&world, node(2), node(2), 0).await.receive().await;
+    sleep(MANY_TICKS).await;
+
+    assert!(matches!(reply, FromManager::Close(CloseReason::TryAnotherManager(_))), "{reply:?}");
+    assert!(check_newer_nodes(&world.store.state(), 1).is_none());
+    world.dispatcher.check_history(None, &true_marks).await.expect("the history has the marks");
+}
