@@ -24,7 +24,7 @@ use tokio::{
 /// The original must outlive the moment of a copy by this time, which is less than a boot takes.
 /// Each tick syncs one block.
 const TICK_PERIOD: Duration = Duration::from_secs(2);
-/// A session pauses this long for each node between two messages with marks. All sessions together
+/// A session pauses this long for each node between two ticks that it sends. All sessions together
 /// thus send at most 50 per second.
 const PAUSE_PER_NODE: Duration = Duration::from_millis(20);
 
@@ -201,33 +201,28 @@ impl History {
     }
 }
 
-/// Paces the marks of one session. They are due at its start, after a tick and after an assignment.
+/// Paces the marks that one session sends after the ticks.
 pub(crate) struct MarkFeed {
     history: Arc<History>,
     ticks_rx: watch::Receiver<BTreeMap<u64, HistoryMark>>,
     paused_until: Instant,
-    /// The value of `delivered_index` when the marks were last due.
-    marked_index: Option<u64>,
 }
 
 impl MarkFeed {
     pub(crate) fn new(history: Arc<History>) -> Self {
         let ticks_rx = history.other_marks.subscribe();
-        Self { history, ticks_rx, paused_until: Instant::now(), marked_index: None }
+        Self { history, ticks_rx, paused_until: Instant::now() }
     }
 
-    /// `delivered_index` is that of the session's last assignment. Cancel-safe.
-    pub(crate) async fn next_marks(&mut self, delivered_index: u64) -> HistoryMarks {
+    /// Cancel-safe.
+    pub(crate) async fn next_marks(&mut self) -> HistoryMarks {
         loop {
             sleep_until(self.paused_until).await;
-            if self.marked_index == Some(delivered_index) {
-                self.ticks_rx.changed().await.expect("`history` has the sender");
-            }
+            self.ticks_rx.changed().await.expect("`history` has the sender");
 
             let node_count = self.history.store.state().node_count();
             let pause = PAUSE_PER_NODE * u32::try_from(node_count).unwrap_or(u32::MAX);
             self.paused_until = Instant::now() + pause;
-            self.marked_index = Some(delivered_index);
 
             if let Some(marks) = self.history.marks() {
                 return marks;

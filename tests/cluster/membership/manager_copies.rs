@@ -58,7 +58,10 @@ fn copy_takes_no_worker(cluster: &Cluster) -> Result<()> {
     cluster.agent(MANAGER).start_again()?;
     let session = format!("has a session with {}:2377", cluster.host(MANAGER).ip());
     wait_for_finding_on_worker(cluster, &session)?;
+
     cluster.swarm(COPY, &["leave", "--force"])?.ok()?;
+    let copy_ip = cluster.host(COPY).ip().to_string();
+    cluster.swarm(COPY, &["init", "--advertise-addr", &copy_ip])?.ok()?;
     expect_no_restarts(cluster, &containers)
 }
 

@@ -418,7 +418,6 @@ impl Session {
             }
 
             let postponed_until = self.postponed_until;
-            let delivered_index = self.delivered.index;
             outbox.set_session_problem(postponed_until.map(|_| POSTPONED_PROBLEM));
 
             tokio::select! {
@@ -470,7 +469,7 @@ impl Session {
                     sent.release(&tasks);
                     self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
                 }
-                marks = mark_feed.next_marks(delivered_index) => {
+                marks = mark_feed.next_marks() => {
                     self.send(&FromManager::History(marks)).await?;
                 }
                 Some(call) = calls_rx.recv() => self.send(&call).await?,
@@ -580,6 +579,13 @@ impl Session {
         sent: &mut SentAssignments,
         mut assign: Assignment,
     ) -> Result<(), SessionEnd> {
+        // The marks go first, so that a copy from a moment ago cannot undo this change of tasks.
+        let changes_tasks =
+            assign.from.is_none() || !assign.tasks.is_empty() || !assign.removed.is_empty();
+        if changes_tasks && let Some(marks) = self.shared.history.marks() {
+            self.send(&FromManager::History(marks)).await?;
+        }
+
         let generation = self.in_epoch(assign.generation);
         assign.generation = generation;
         assign.from = assign.from.map(|from| self.in_epoch(from));

@@ -1,11 +1,15 @@
 //! Tests the marks that a session sends, and the refusal of a node that has seen more.
 
-use super::world::{Agent, RAFT_ID, World, node, node_state, world};
+use super::world::{Agent, RAFT_ID, World, node, node_state, put, task, world};
 use crate::epoch_choice::check_newer_nodes;
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use swarm_protocol::{CloseReason, FromManager, history::HistoryMarks};
+use swarm_state::Object;
 use swarm_store::Peer;
-use swarm_types::NodeState;
+use swarm_types::{Actor, NodeState};
 use tokio::time::sleep;
 
 const MANY_TICKS: Duration = Duration::from_secs(60);
@@ -84,4 +88,18 @@ async fn false_marks_in_the_name_of_a_connected_node_alarm_and_refuse_no_one_els
     assert!(matches!(reply, FromManager::Close(CloseReason::TryAnotherManager(_))), "{reply:?}");
     assert!(check_newer_nodes(&world.store.state(), 1).is_none());
     world.dispatcher.check_history(None, &true_marks).await.expect("the history has the marks");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_gets_the_mark_of_an_entry_before_its_task() {
+    let world = world_with_one_voter().await;
+    let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
+    agent.receive_assignment().await;
+
+    put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
+
+    let FromManager::History(marks) = agent.receive().await else { panic!("expected the marks") };
+    let assignment = agent.receive_assignment().await;
+    assert_eq!(assignment.tasks.len(), 1);
+    assert!(marks.by_raft_id[&RAFT_ID].index >= assignment.generation.index);
 }
