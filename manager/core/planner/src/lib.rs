@@ -49,6 +49,7 @@
 //!   deleted.
 //! - `rotations.rs`, `rollbacks.rs`: which versions of a secret are revoked, and which ones a
 //!   rollback restores.
+//! - `kept_tasks/`: which tasks wait for their node, and which stay on it through a reboot.
 //! - `service_gap.rs`: whether the proxies hold the requests of a service that no task serves.
 //! - `revisions.rs`: whether a change of a service is a revision.
 //! - `volumes/`: the home of local data, its writers, and what the nodes must protect.
@@ -100,6 +101,7 @@ pub mod volume_moves;
 // Indexes and definitions that the stages share.
 pub mod accounting;
 mod dirty_set;
+mod kept_tasks;
 pub mod predicates;
 mod slots;
 pub mod waiting;

@@ -7,6 +7,7 @@ use crate::{
     clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
     join_timeout::remove_overdue,
+    kept_tasks::reboot::RebootExemptions,
     orchestrator::{
         causes::volume_move::advance_moves,
         orphans::evictions,
@@ -14,8 +15,7 @@ use crate::{
         replacement::{
             absence::{end_absences, stop_replaced_tasks},
             address_handover::hand_over_addresses,
-            node_wait::hold_successors,
-            reboot::{RebootExemptions, hold_for_reboots},
+            node_wait::{hold_for_reboots, hold_successors},
         },
     },
     plan::{CHANGES_PER_PASS_MAX, Plan, Progress},

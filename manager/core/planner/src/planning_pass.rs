@@ -6,7 +6,7 @@ use crate::{
         loads::Loads,
     },
     dirty_set::DirtySet,
-    orchestrator::replacement::reboot::RebootExemptions,
+    kept_tasks::reboot::RebootExemptions,
     predicates::{is_on_node, is_unplaced},
     revisions::record_revision,
     rollbacks::keep_rotations,

@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
     Availability, EndpointSpec, Labels, NodeDescription, NodeId, NodeState, PortConfig,
-    PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState,
+    PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState, restart::RestartMode,
 };
 
 /// Asks [`TaskState::is_desired`] about a stored task. Its observed state does not matter. An
@@ -134,6 +134,10 @@ pub(crate) fn is_ready(node: &Node) -> bool {
     node.api.status.state == NodeState::Ready
         && node.api.spec.availability == Availability::Active
         && !node.api.description.engine.unresponsive
+}
+
+pub(crate) fn restarts_in_place(service: &Service) -> bool {
+    RestartMode::from_label(&service.current.spec.labels) == Some(RestartMode::InPlace)
 }
 
 /// Whether the service publishes a port in the routing mesh, or has a route and no network on which

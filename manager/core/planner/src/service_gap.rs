@@ -9,8 +9,7 @@
 //! another task is about to free. The proxies bound each hold.
 
 use crate::{
-    orchestrator::replacement::node_wait::restarts_in_place,
-    predicates::{ended_by_itself, is_desired, is_live, is_node_gone},
+    predicates::{ended_by_itself, is_desired, is_live, is_node_gone, restarts_in_place},
     slots::SlotKey,
 };
 use std::collections::BTreeMap;

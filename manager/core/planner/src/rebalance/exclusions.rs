@@ -2,8 +2,7 @@
 
 use crate::{
     accounting::affinities::Affinities,
-    orchestrator::replacement::node_wait::restarts_in_place,
-    predicates::{is_live, is_on_node},
+    predicates::{is_live, is_on_node, restarts_in_place},
     service_status::replicas,
     volumes::mounts::has_anonymous_data,
 };

@@ -6,8 +6,7 @@
 use super::{affinity::has_staying_task, filters::PlacementRequest};
 use crate::{
     accounting::loads::Loads,
-    orchestrator::replacement::node_wait::restarts_in_place,
-    predicates::{is_live, is_unplaced},
+    predicates::{is_live, is_unplaced, restarts_in_place},
     specs::template::Templates,
     volumes::{binding::Binding, mounts::has_anonymous_data, records::VolumeRecords},
 };

@@ -3,7 +3,7 @@
 use super::{affinity::placement_order, filters::PlacementRequest, volumes::choose_node};
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
-    orchestrator::replacement::reboot::RebootExemptions,
+    kept_tasks::reboot::RebootExemptions,
     predicates::is_live,
     specs::template::Templates,
     volumes::{binding::Binding, records::VolumeRecords},

@@ -4,10 +4,10 @@
 //! the dashboards. The mark becomes a problem for a day. It also keeps the task in the history, so
 //! that its agent does not remove the container from which the operator can copy the files.
 
-use super::{node_wait::restarts_in_place, stop_cause::StopCause};
+use super::stop_cause::StopCause;
 use crate::{
     orchestrator::service_pass::ServicePass,
-    predicates::{is_live, is_stop_final},
+    predicates::{is_live, is_stop_final, restarts_in_place},
     slots::SlotKey,
     specs::spec_diff::has_current_spec,
 };

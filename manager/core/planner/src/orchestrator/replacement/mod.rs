@@ -7,7 +7,7 @@
 //! `stop.rs` decides on every stop. The task of a node that is down is absent (`absence.rs`) until
 //! its successor has a node, which `node_wait.rs` may delay. `deferred_stop.rs` takes over then.
 //! On a full network, `address_handover.rs` ends that task at once.
-//! `reboot.rs` exempts some tasks from the drain of a reboot, and `lost_files.rs` marks a task that
+//! `kept_tasks/reboot.rs` exempts some tasks from the drain of a reboot, and `lost_files.rs` marks a task that
 //! restarts in place and is replaced after all.
 //!
 //! Invariant: the marks on the two tasks are the whole state of a replacement, so a new leader
@@ -24,7 +24,6 @@ pub(crate) mod overlap;
 pub(crate) mod parallelism_budget;
 pub(crate) mod phase;
 pub(crate) mod predecessor;
-pub(crate) mod reboot;
 pub(crate) mod relocation;
 pub(crate) mod request;
 pub(crate) mod restart;

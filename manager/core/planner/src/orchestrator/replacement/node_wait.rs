@@ -7,24 +7,18 @@
 
 use crate::{
     accounting::affinities::Affinities,
+    kept_tasks::{awaits_update, is_bound_to, is_of_former_site},
     planning_pass::PlanningPass,
-    predicates::{is_on_node, is_stop_final, is_unplaced},
+    predicates::{is_on_node, is_stop_final, is_unplaced, restarts_in_place},
     service_status::replicas,
-    specs::spec_diff::has_current_spec,
-    volumes::{binding::Binding, mounts::slot_data},
+    slots::SlotKey,
+    volumes::binding::Binding,
 };
 use std::{collections::BTreeMap, time::Duration};
-use swarm_state::{Node, Service, State, Task};
+use swarm_state::{Node, State, Task};
 use swarm_types::{
-    Extensions, NodeId, TaskId, TaskState,
-    access::stack_of,
-    restart::{RESTART_LABEL, RestartMode},
-    schedule::format_duration,
-    status_text::NO_NODE,
+    Extensions, NodeId, TaskId, TaskState, schedule::format_duration, status_text::NO_NODE,
 };
-
-/// Within this time after a restore, the leader has declared the nodes of the former site down.
-const RESTORE_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// Runs before the scheduler, and tells it which successors get no node yet.
 pub(crate) fn hold_successors(planning: &mut PlanningPass<'_>) {
@@ -51,6 +45,24 @@ pub(crate) fn hold_successors(planning: &mut PlanningPass<'_>) {
             let binding = planning.volumes.binding(successor, planning.templates);
             if !matches!(binding, Binding::Node { node: home, .. } if home == node.id()) {
                 planning.held_successors.insert(successor.id, explain_wait(node, wait));
+            }
+        }
+    }
+}
+
+/// Runs before the scheduler, and tells it which successors get no node during a reboot.
+pub(crate) fn hold_for_reboots(planning: &mut PlanningPass<'_>) {
+    for ((service, slot), node) in planning.reboots.waiting_slots.clone() {
+        let hostname = planning.state.hostname(node);
+        let reason = format!(
+            "{NO_NODE} (waiting for the reboot of node {hostname}, which keeps a container that \
+             restarts in place; `swarm node drain {hostname}` ends the wait)"
+        );
+
+        // The move of a volume has chosen the node of its successor.
+        for task in planning.tasks(service, SlotKey::Number(slot)).iter() {
+            if is_unplaced(task) && task.node_id.is_none() {
+                planning.held_successors.insert(task.id, reason.clone());
             }
         }
     }
@@ -83,12 +95,6 @@ fn find_node_waits(
     waits
 }
 
-pub(crate) fn restarts_in_place(service: &Service) -> bool {
-    let labels = &service.current.spec.labels;
-    labels.contains_key(RESTART_LABEL)
-        && Extensions::parse(labels).0.restart.mode == RestartMode::InPlace
-}
-
 /// Returns the longest wait that the labels of the task's service and of its sidecars ask for.
 fn own_wait(state: &State, task: &Task) -> Option<Duration> {
     let service = state.service(task.service_id?)?;
@@ -104,45 +110,6 @@ fn own_wait(state: &State, task: &Task) -> Option<Duration> {
         .max()?;
 
     if awaits_update(state, service, task) || wait.is_zero() { None } else { Some(wait) }
-}
-
-/// Whether an update replaces the container in any case.
-pub(super) fn awaits_update(state: &State, service: &Service, task: &Task) -> bool {
-    !service.is_paused() && service.canary.is_none() && !has_current_spec(state, task)
-}
-
-/// Whether `task` belongs on the node of `waiting`. No stack delays the failover of another one.
-pub(super) fn is_bound_to(
-    state: &State,
-    affinities: &Affinities,
-    task: &Task,
-    waiting: &Task,
-) -> bool {
-    let service_of = |task: &Task| state.service(task.service_id?);
-    let (Some(service), Some(waiting_service)) = (service_of(task), service_of(waiting)) else {
-        return false;
-    };
-    if stack_of(&service.current.spec.labels) != stack_of(&waiting_service.current.spec.labels) {
-        return false;
-    }
-
-    if let Some(rules) = affinities.rules(waiting_service.id) {
-        // The follower of a service with several replicas can join another one.
-        let must_follow = rules.followers.contains(&service.id) && replicas(waiting_service) == 1;
-        if must_follow || rules.with.contains_key(&service.id) {
-            return true;
-        }
-    }
-
-    let data = slot_data(state, waiting.spec, waiting.slot);
-    !data.is_empty() && !data.is_disjoint(&slot_data(state, task.spec, task.slot))
-}
-
-/// Whether the node has been down since the cluster was restored from a backup with this task.
-pub(super) fn is_of_former_site(state: &State, task: &Task, node: &Node) -> bool {
-    let restored_at = state.cluster().and_then(|cluster| cluster.restored_at);
-    restored_at
-        .is_some_and(|at| task.created_at <= at && node.state_since <= at.after(RESTORE_PERIOD))
 }
 
 fn explain_wait(node: &Node, wait: Duration) -> String {

@@ -8,12 +8,12 @@
 //! `tests/xtask/src/stops.rs` fails if another file of the manager ends a task.
 
 use super::{
-    absence::find_final_cause, lost_files::mark_lost_files, node_wait::restarts_in_place,
-    restart::should_restart, stop_cause::StopCause,
+    absence::find_final_cause, lost_files::mark_lost_files, restart::should_restart,
+    stop_cause::StopCause,
 };
 use crate::{
     orchestrator::service_pass::ServicePass,
-    predicates::{is_desired, is_on_node, is_stop_final},
+    predicates::{is_desired, is_on_node, is_stop_final, restarts_in_place},
     scheduler::filters::PlacementRequest,
     sidecars::sidecar_tasks,
     slots::SlotKey,

@@ -5,21 +5,18 @@
 //! run with stops as in any drain, but its successor waits for n1. It would otherwise pull Grafana
 //! away after the reboot.
 
-use super::node_wait::{awaits_update, is_bound_to, is_of_former_site, restarts_in_place};
+use super::{awaits_update, is_bound_to, is_of_former_site};
 use crate::{
     accounting::affinities::Affinities,
-    planning_pass::PlanningPass,
-    predicates::{is_node_gone, is_on_node, is_stop_final, is_unplaced},
+    predicates::{is_node_gone, is_on_node, is_stop_final, is_unplaced, restarts_in_place},
     service_status::replicas,
-    slots::SlotKey,
     specs::template::Templates,
     volumes::mounts::{is_sticky, slot_data},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Node, State, Task};
 use swarm_types::{
-    NodeId, RestartCondition, ServiceId, TaskId, TaskState,
-    status_text::{NO_NODE, has_left_swarm},
+    NodeId, RestartCondition, ServiceId, TaskId, TaskState, status_text::has_left_swarm,
 };
 
 #[derive(Debug, Default)]
@@ -27,7 +24,7 @@ pub(crate) struct RebootExemptions {
     /// A primary stands for its sidecars.
     kept_tasks: BTreeSet<TaskId>,
     /// The replicas that get no successor before their node is back.
-    waiting_slots: BTreeMap<(ServiceId, u64), NodeId>,
+    pub(crate) waiting_slots: BTreeMap<(ServiceId, u64), NodeId>,
 }
 
 impl RebootExemptions {
@@ -57,24 +54,6 @@ impl RebootExemptions {
 
     pub(crate) fn delays_successor(&self, task: &Task) -> bool {
         replica_slot(task).is_some_and(|slot| self.waiting_slots.contains_key(&slot))
-    }
-}
-
-/// Runs before the scheduler, and tells it which successors get no node during a reboot.
-pub(crate) fn hold_for_reboots(planning: &mut PlanningPass<'_>) {
-    for ((service, slot), node) in planning.reboots.waiting_slots.clone() {
-        let hostname = planning.state.hostname(node);
-        let reason = format!(
-            "{NO_NODE} (waiting for the reboot of node {hostname}, which keeps a container that \
-             restarts in place; `swarm node drain {hostname}` ends the wait)"
-        );
-
-        // The move of a volume has chosen the node of its successor.
-        for task in planning.tasks(service, SlotKey::Number(slot)).iter() {
-            if is_unplaced(task) && task.node_id.is_none() {
-                planning.held_successors.insert(task.id, reason.clone());
-            }
-        }
     }
 }
 
