@@ -473,6 +473,21 @@ async fn a_task_whose_end_another_host_has_reported_is_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stored_task_has_its_first_start_only_after_an_assignment() {
+    let mut fixture = Fixture::new().await;
+    fixture.engine.set_down(true);
+    fixture.assign(&[task(1)]).await;
+
+    fixture.restart(true).await;
+    fixture.engine.set_down(false);
+    fixture.settle().await;
+
+    assert_eq!(fixture.engine.phase(task(1).id), Some(Phase::Created));
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_stops_its_containers_and_keeps_them() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;

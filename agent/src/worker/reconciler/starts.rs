@@ -38,8 +38,11 @@ impl Reconciler {
             let assigned =
                 entry.template.as_ref().and_then(|(task, _)| self.view.tasks.get(&task.id));
             let exclusive_data = assigned.into_iter().flat_map(|task| &task.exclusive_data);
-            let may_start =
-                gate.as_ref().is_some_and(|gate| gate.admits(&entry.record, exclusive_data));
+            // The stored assignment may be that of an old snapshot, whose tasks have run since on
+            // the original. `restart.rs` decides for a container that has run on this disk.
+            let is_confirmed = self.has_full_assignment || entry.record.status.has_exited();
+            let may_start = is_confirmed
+                && gate.as_ref().is_some_and(|gate| gate.admits(&entry.record, exclusive_data));
 
             entry.directives.send_if_modified(|directive| {
                 std::mem::replace(&mut directive.may_start, may_start) != may_start
