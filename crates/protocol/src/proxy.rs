@@ -20,8 +20,9 @@ pub struct ProxyConfig {
     pub routes: OrdMap<String, Arc<Route>>,
     pub tasks: OrdMap<TaskId, Arc<RoutedTask>>,
     pub canaries: OrdMap<ServiceId, Arc<RoutedCanary>>,
-    /// The services that are about to serve again. Their requests wait until this long after the
-    /// last task left. The awaited task may have no address yet, and is then not in `tasks`.
+    /// The services that are about to serve again, so that a request without a task waits. A hold
+    /// ends this long after the proxy has received its value. The awaited task may have no address
+    /// yet, and is then not in `tasks`.
     pub holds: OrdMap<ServiceId, Duration>,
     /// By the lower-case name that the certificate serves: a host, a wildcard such as
     /// `*.example.com`, or an IP address. The empty name serves the clients that no other name
@@ -31,7 +32,7 @@ pub struct ProxyConfig {
     pub challenges: OrdMap<String, Arc<Challenge>>,
 }
 
-/// The longest of [`ProxyConfig::holds`]. It covers 10 s each for the old task's open requests, for
+/// The longest wait of one held request. It covers 10 s each for the old task's open requests, for
 /// the default stop grace period and for a start.
 pub const HOLD_MAX: Duration = Duration::from_secs(30);
 

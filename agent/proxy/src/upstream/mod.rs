@@ -257,11 +257,12 @@ impl Upstream {
         mut first: Option<TaskLease>,
         transport: Transport<'_>,
     ) -> Result<(TaskLease, TaskConnection), StatusCode> {
+        let arrived_at = Instant::now();
         let mut tried = Vec::new();
         let mut connects = FuturesUnordered::new();
         // Read before the connects, because another request may find the task listening after this
         // one was refused.
-        let mut was_expected = self.tasks.expects_task(selector.backends, Instant::now());
+        let mut was_expected = self.tasks.expects_task(selector.backends, arrived_at, arrived_at);
 
         loop {
             let changed = self.tasks.changed.notified();
@@ -285,7 +286,8 @@ impl Upstream {
                 continue;
             }
 
-            let is_expected = self.tasks.expects_task(selector.backends, Instant::now());
+            let is_expected =
+                self.tasks.expects_task(selector.backends, arrived_at, Instant::now());
             if !was_expected && !is_expected {
                 return Err(StatusCode::SERVICE_UNAVAILABLE);
             }

@@ -40,7 +40,7 @@ struct Entries {
     listed: HashMap<TaskId, Arc<RoutedTask>>,
     services: HashMap<ServiceId, ServiceTasks>,
     canaries: HashMap<ServiceId, CanarySplit>,
-    holds: HashMap<ServiceId, Duration>,
+    hold_ends: HashMap<ServiceId, Instant>,
     /// The retired tasks with the ends of their drains.
     draining: Vec<(Arc<Task>, Instant)>,
 }
@@ -49,8 +49,8 @@ struct ServiceTasks {
     in_service: Vec<Arc<Task>>,
     expected: BTreeSet<TaskId>,
     listed_count: usize,
-    /// When a task last left the service. A hold counts from here.
-    retired_at: Instant,
+    /// The end of the wait for `expected`.
+    hold_until: Instant,
     turn: AtomicUsize,
 }
 
@@ -103,8 +103,8 @@ impl TaskTable {
 
         for (service, limit) in holds {
             match limit {
-                Some(limit) => entries.holds.insert(service, limit),
-                None => entries.holds.remove(&service),
+                Some(limit) => entries.hold_ends.insert(service, now + limit),
+                None => entries.hold_ends.remove(&service),
             };
         }
 
@@ -156,9 +156,9 @@ impl TaskTable {
             let now = Instant::now();
             let mut entries = self.entries.write();
             entries.draining.retain(|(_, deadline)| now < *deadline);
-            entries.services.retain(|_, service| {
-                service.listed_count > 0 || now < service.retired_at + HOLD_MAX
-            });
+            entries
+                .services
+                .retain(|_, service| service.listed_count > 0 || now < service.hold_until);
         }
     }
 
@@ -224,23 +224,33 @@ impl TaskTable {
     }
 
     /// Whether a task is about to serve, so that a request without a task should wait.
-    pub(super) fn expects_task(&self, backends: &[Backend], now: Instant) -> bool {
+    pub(super) fn expects_task(
+        &self,
+        backends: &[Backend],
+        arrived_at: Instant,
+        now: Instant,
+    ) -> bool {
         let entries = self.entries.read();
-        backends.iter().any(|backend| {
-            let Some(service) = entries.services.get(&backend.service) else { return false };
-            let limit = match entries.holds.get(&backend.service) {
-                Some(limit) => *limit,
-                None if service.expected.is_empty() => Duration::ZERO,
-                None => HOLD_MAX,
-            };
+        let is_held = backends.iter().any(|backend| entries.is_holding(backend.service, now));
+        if is_held && now < arrived_at + HOLD_MAX {
+            return true;
+        }
 
-            let is_holding = now.saturating_duration_since(service.retired_at) < limit;
-            is_holding || service.in_service.iter().any(|task| task.is_starting(now))
-        })
+        let mut tasks = entries.services_of(backends).flat_map(|(service, _)| &service.in_service);
+        tasks.any(|task| task.is_starting(now))
     }
 }
 
 impl Entries {
+    fn is_holding(&self, id: ServiceId, now: Instant) -> bool {
+        match (self.hold_ends.get(&id), self.services.get(&id)) {
+            (Some(end), _) => now < *end,
+            // A manager of 0.2.0 sends no holds.
+            (None, Some(service)) => !service.expected.is_empty() && now < service.hold_until,
+            (None, None) => false,
+        }
+    }
+
     /// Returns the split and the tasks in service, if one of them is a canary task. Both versions
     /// thus count over the same time.
     fn split_of(&self, service: ServiceId) -> Option<(&CanarySplit, &[Arc<Task>])> {
@@ -261,7 +271,7 @@ impl Entries {
             expected: BTreeSet::new(),
             listed_count: 0,
             // This process may have started during an update.
-            retired_at: now,
+            hold_until: now + HOLD_MAX,
             turn: AtomicUsize::new(0),
         });
 
@@ -287,7 +297,7 @@ impl Entries {
         if let Some(index) = service.in_service.iter().position(|task| task.id == id) {
             let task = service.in_service.swap_remove(index);
             task.retire();
-            service.retired_at = now;
+            service.hold_until = now + HOLD_MAX;
             self.draining.push((task, now + DRAIN_MAX));
         }
     }
@@ -349,11 +359,22 @@ mod tests {
         let before = Instant::now();
 
         table.apply(vec![(id(1), None)], Vec::new(), vec![(service, Some(limit))], || ());
-        assert!(table.expects_task(&[backend()], before + limit / 2));
-        assert!(!table.expects_task(&[backend()], Instant::now() + limit));
+        assert!(table.expects_task(&[backend()], before, before + limit / 2));
+        assert!(!table.expects_task(&[backend()], before, Instant::now() + limit));
 
         table.apply(Vec::new(), Vec::new(), vec![(service, None)], || ());
-        assert!(!table.expects_task(&[backend()], before));
+        assert!(!table.expects_task(&[backend()], before, before));
+    }
+
+    #[test]
+    fn each_request_of_a_long_hold_gets_its_own_wait() {
+        let table = TaskTable::default();
+        table.apply(Vec::new(), Vec::new(), vec![(backend().service, Some(HOLD_MAX * 10))], || ());
+
+        let arrived_at = Instant::now() + HOLD_MAX * 5;
+
+        assert!(table.expects_task(&[backend()], arrived_at, arrived_at + HOLD_MAX / 2));
+        assert!(!table.expects_task(&[backend()], arrived_at, arrived_at + HOLD_MAX));
     }
 
     #[test]

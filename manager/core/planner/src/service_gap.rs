@@ -2,49 +2,58 @@
 //! proxies hold its requests.
 //!
 //! For example, a restore stops the only task of `wiki`, and the successor has no node until the
-//! files are in place. The rule knows nothing of restores. It sees a slot with a new task, whose
-//! former task has neither failed nor lost its node. A new cause of replacement thus needs no case.
+//! files are in place. The rule sees a slot with a new task, whose former task has neither failed
+//! nor lost its node. A new cause of replacement thus needs no case.
 //!
-//! A successor that fits nowhere counts too, because it may wait only for a port or a volume that
-//! another task is about to free. The proxies bound each hold.
+//! A successor that fits nowhere counts for a short time, because it may wait only for a port or a
+//! volume that another task is about to free.
 
 use crate::{
-    predicates::{ended_by_itself, is_desired, is_live, is_node_gone, restarts_in_place},
+    predicates::{
+        ended_by_itself, is_desired, is_live, is_node_gone, is_on_node, is_stop_final,
+        restarts_in_place,
+    },
     slots::SlotKey,
+    volumes::mounts::slot_data,
 };
 use std::collections::BTreeMap;
 use swarm_state::{State, Task};
 use swarm_types::{ServiceId, TaskState};
 
-/// Why a service has no task in service for a moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Why a service has no task in service for a moment. A later variant deserves a longer hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceGap {
-    /// The leader has stopped a task that worked, and a successor is on its way.
-    Replacement,
     /// A node starts a container again in place.
     Restart,
+    /// A planned replacement has no node for its successor, or a successor has failed.
+    Stalled,
+    /// A planned replacement or a reboot is under way.
+    Planned,
 }
 
-/// Returns `None` while a task serves, and during an outage. The result depends on the service, its
-/// tasks, their nodes and the settings of the cluster.
+/// Returns `None` during an outage, and while a task serves on a node that does not reboot. The
+/// result depends on the service, its tasks, their nodes and the settings of the cluster.
 #[must_use]
 pub fn find_gap(state: &State, service: ServiceId) -> Option<ServiceGap> {
     let tasks = || state.tasks_of_service(service);
-    if tasks().any(|task| task.is_in_service()) {
+    if tasks().any(|task| task.is_in_service() && !is_on_rebooting_node(state, task)) {
         return None;
     }
 
-    if has_planned_successor(state, service) {
-        Some(ServiceGap::Replacement)
-    } else if tasks().any(|task| is_restarting(state, task)) {
-        Some(ServiceGap::Restart)
-    } else {
-        None
+    // The hold begins early, because a host that shuts down may report no exit.
+    let mut current = tasks().filter(|task| is_on_node(task) && !is_stop_final(task));
+    if current.any(|task| is_on_rebooting_node(state, task)) {
+        return Some(ServiceGap::Planned);
+    }
+
+    match find_replacement_gap(state, service) {
+        None if tasks().any(|task| is_restarting(state, task)) => Some(ServiceGap::Restart),
+        gap => gap,
     }
 }
 
-fn has_planned_successor(state: &State, service: ServiceId) -> bool {
-    let tasks = || state.tasks_of_service(service);
+fn find_replacement_gap(state: &State, service: ServiceId) -> Option<ServiceGap> {
+    let tasks = || state.tasks_of_service(service).map(|task| &**task);
 
     let mut former_tasks = BTreeMap::new();
     for task in tasks().filter(|task| !is_new(task) && task.desired_state < TaskState::Remove) {
@@ -55,13 +64,47 @@ fn has_planned_successor(state: &State, service: ServiceId) -> bool {
     }
 
     let may_have_served = !keeps_history(state) || tasks().any(|task| task.running_since.is_some());
-    tasks().filter(|task| is_new(task)).any(|task| match former_tasks.get(&SlotKey::of(task)) {
-        // The replacement continues after a failed successor, for example as a rollback.
-        _ if task.is_part_of_update() || task.is_part_of_move() => true,
-        Some(former) => !has_failed(former) && !has_lost_node(state, former),
+    let gaps = tasks().filter(|task| is_new(task)).filter_map(|task| {
+        let former = former_tasks.get(&SlotKey::of(task)).copied();
+        judge_successor(state, task, former, may_have_served)
+    });
+    gaps.max()
+}
+
+fn judge_successor(
+    state: &State,
+    task: &Task,
+    former: Option<&Task>,
+    may_have_served: bool,
+) -> Option<ServiceGap> {
+    let is_marked = task.is_part_of_update() || task.is_part_of_move();
+    let is_planned = match former {
+        Some(former) if has_failed(former) => false,
+        Some(former) => !has_lost_node(state, former) || is_on_rebooting_node(state, former),
         // A global service has changed its nodes, or the former task is deleted.
         None => may_have_served && !task.has_restart_delay(),
-    })
+    };
+    if !is_planned {
+        // The replacement continues after a failed successor, for example as a rollback.
+        return if is_marked { Some(ServiceGap::Stalled) } else { None };
+    }
+
+    let awaits_former =
+        former.is_some_and(|former| is_on_node(former) || is_on_rebooting_node(state, former));
+    if is_on_node(task) || awaits_former || awaits_data(state, task) {
+        Some(ServiceGap::Planned)
+    } else {
+        Some(ServiceGap::Stalled)
+    }
+}
+
+fn awaits_data(state: &State, task: &Task) -> bool {
+    let mut moves = state.volumes().active_moves();
+    moves.any(|moving| !slot_data(state, task.spec, task.slot).is_disjoint(&moving.volumes))
+}
+
+fn is_on_rebooting_node(state: &State, task: &Task) -> bool {
+    task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.api.spec.is_rebooting())
 }
 
 /// Includes a task that has failed to start, until the planner has decided what follows it.

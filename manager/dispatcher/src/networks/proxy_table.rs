@@ -33,6 +33,9 @@ pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> =
 /// Covers a restart delay of 5 s and a start. The clients of a crash loop, whose delays grow,
 /// get their 503 after this time.
 const RESTART_HOLD: Duration = Duration::from_secs(10);
+/// Covers the last copy of a large volume. It ends the hold of a host that never returns from its
+/// reboot, and that of a proxy that has lost its managers.
+const PLANNED_HOLD: Duration = Duration::from_secs(3600);
 
 /// Empty while the proxy is off. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -145,7 +148,8 @@ impl ProxyTable {
     fn update_hold(&mut self, state: &State, id: ServiceId) {
         let gap = if self.ports.contains_key(&id) { find_gap(state, id) } else { None };
         let limit = gap.map(|gap| match gap {
-            ServiceGap::Replacement => HOLD_MAX,
+            ServiceGap::Planned => PLANNED_HOLD,
+            ServiceGap::Stalled => HOLD_MAX,
             ServiceGap::Restart => RESTART_HOLD,
         });
         if self.config.holds.get(&id) == limit.as_ref() {
@@ -187,7 +191,7 @@ impl ProxyTable {
 
         let readiness = if task.is_in_service() {
             Readiness::InService
-        } else if self.config.holds.get(&service) == Some(&HOLD_MAX) {
+        } else if self.config.holds.get(&service).is_some_and(|limit| *limit >= HOLD_MAX) {
             Readiness::Expected
         } else {
             Readiness::OutOfService
@@ -224,13 +228,22 @@ fn affected_services(state: &State, events: &[Event]) -> BTreeSet<ServiceId> {
         match event.new.as_ref().or(event.old.as_ref()) {
             Some(Object::Service(service)) => services.extend([service.id]),
             Some(Object::Task(task)) => services.extend(task.service_id),
-            Some(Object::Node(node)) => {
+            Some(Object::Node(node)) if changes_presence(event) => {
                 services.extend(state.tasks_of_node(node.id()).filter_map(|task| task.service_id))
             }
             _ => {}
         }
     }
     services
+}
+
+/// Most writes of a node only renew its description, and need no pass over its services.
+fn changes_presence(event: &Event) -> bool {
+    let [old, new] = [&event.old, &event.new].map(|object| {
+        let node = &object.as_ref()?.as_node()?.api;
+        Some((node.status.state, node.spec.is_rebooting()))
+    });
+    old != new
 }
 
 fn affected_canary(event: &Event) -> Option<ServiceId> {

@@ -2,6 +2,7 @@
 
 use crate::world::{World, constrain, label};
 use swarm_planner::scheduler::{DrainOutcome, preview_reboot};
+use swarm_planner::service_gap::{ServiceGap, find_gap};
 use swarm_types::{NodeState, REBOOT_LABEL, ServiceSpec, restart::RESTART_LABEL};
 
 pub(super) fn in_place(spec: &mut ServiceSpec) {
@@ -95,4 +96,20 @@ fn a_lasting_drain_moves_the_task_that_a_reboot_has_kept() {
 
         assert_eq!(world.spread("wiki"), [0, 1]);
     }
+}
+
+#[test]
+fn the_requests_of_a_kept_task_are_held_from_the_drain_until_its_return() {
+    let mut world = with_spare_node(World::with_nodes(1).service_with("wiki", 1, in_place));
+    let gap = |world: &World| find_gap(&world.state, world.get("wiki").id);
+
+    begin_reboot(&mut world);
+    assert_eq!(gap(&world), Some(ServiceGap::Planned));
+
+    world.down("n1");
+    world.settle();
+    assert_eq!(gap(&world), Some(ServiceGap::Planned));
+
+    finish_slow_reboot(&mut world);
+    assert_eq!(gap(&world), None);
 }

@@ -23,9 +23,12 @@ fn assert_holds_throughout(world: &mut World) {
         }
         world.advance(1);
 
-        let expected = if serves(world) { None } else { Some(ServiceGap::Replacement) };
-        assert_eq!(gap(world), expected, "{}", world.tasks("db"));
-        had_gap |= expected.is_some();
+        let is_held = gap(world) >= Some(ServiceGap::Stalled);
+        assert_eq!(is_held, !serves(world), "{}", world.tasks("db"));
+        if is_held && world.state.volumes().active_moves().next().is_some() {
+            assert_eq!(gap(world), Some(ServiceGap::Planned), "{}", world.tasks("db"));
+        }
+        had_gap |= is_held;
     }
 
     assert!(had_gap && serves(world), "{}", world.tasks("db"));
@@ -116,4 +119,17 @@ fn a_restart_in_place_is_a_gap_of_its_own_kind() {
     world.record_reports(world.node_id("n1"), &[(task.id, status)]);
 
     assert_eq!(gap(&world), Some(ServiceGap::Restart));
+}
+
+#[test]
+fn a_successor_without_a_node_is_stalled_unless_the_node_reboots() {
+    let mut world = database();
+    world.drain("n1");
+    world.settle_for(60);
+    assert_eq!(gap(&world), Some(ServiceGap::Stalled), "{}", world.tasks("db"));
+
+    world.label("n1", swarm_types::REBOOT_LABEL, "active,1");
+    world.down("n1");
+    world.settle();
+    assert_eq!(gap(&world), Some(ServiceGap::Planned));
 }
