@@ -30,6 +30,12 @@ use swarm_types::{Availability, NodeId, REBOOT_LABEL};
 /// already shutting down.
 const REBOOT_SCRIPT: &str = r#"systemd-run --quiet --on-active=2 --timer-property=AccuracySec=100ms systemctl reboot ||
     [ "$(systemctl is-system-running)" = stopping ]"#;
+/// At its shutdown, dockerd gives each kept container its stop grace period, and bounds its own
+/// wait. systemd would kill it after 90 s. The reboot removes this file.
+const ENGINE_TIMEOUT_SCRIPT: &str = r"directory=/run/systemd/system/docker.service.d
+mkdir -p $directory
+printf '[Service]\nTimeoutStopSec=infinity\n' >$directory/swarm-reboot.conf
+systemctl daemon-reload";
 /// `ufw limit` blocks a client after six connections in 30 seconds.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(7);
 
@@ -201,7 +207,7 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
         drain(member, &[(REBOOT_LABEL, Some(record.to_string()))], policy, timeout, cli).await?;
 
         wait_for_quorum(id, check_restart, cli).await?;
-        let requested = host.run(REBOOT_SCRIPT).await;
+        let requested = host.run(&format!("{ENGINE_TIMEOUT_SCRIPT}\n{REBOOT_SCRIPT}")).await;
         // The interrupted run may have requested the reboot, which then closes this connection.
         match requested {
             Ok(_) => print_step(member, "rebooting")?,
