@@ -188,7 +188,8 @@ fn is_blocked(state: &State, task: &Task, now: Timestamp) -> bool {
     }
 
     // A stopping task may still hold the port or the memory that its successor needs.
-    let predecessor = task.awaited_task().and_then(|id| state.task(id));
+    let predecessor =
+        task.awaited_task().and_then(|id| state.task(id)).filter(|old| !old.is_absent());
     let is_certain = is_unschedulable(task) && !task.is_part_of_update() && predecessor.is_none();
     if is_certain {
         return true;

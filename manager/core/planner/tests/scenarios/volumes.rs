@@ -145,7 +145,7 @@ fn a_sticky_task_waits_for_its_node_until_the_operator_forgets_the_volume() {
     world.down("n1");
     assert_waits(&mut world, "db.1", "volume data is on node n1, which is down");
     world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1").unwrap());
-    assert_eq!(world.step(), "assign db.1 to n2\n");
+    assert_eq!(world.step(), "stop db.1 on n1\nassign db.1 to n2 and start it\n");
     assert!(existing_volumes(&world.state, &world.newest("db.1")).is_empty());
 }
 

@@ -7,11 +7,12 @@
 //!
 //! Invariants:
 //! - The batch that gives a successor a node makes the stop final, so a slot has one writer.
+//! - A pending successor awaits the absent task, so a leader without the mark runs only one.
 //! - A task whose data has another home does not return.
 
 use super::{
     deferred_stop::{self, defer_if_node_is_down},
-    predecessor::stopping_predecessor,
+    predecessor::{running_predecessor, stopping_predecessor},
     settings::UpdateSettings,
     step,
     stop_cause::StopCause,
@@ -64,9 +65,11 @@ pub(crate) fn end_absences(planning: &mut PlanningPass<'_>, services: &BTreeSet<
     }
 }
 
-/// Runs after the scheduler, and stops the absent tasks whose successors it has assigned.
+/// Runs after the scheduler, and stops the absent tasks whose successors it has assigned. The other
+/// successors await their absent tasks.
 pub(crate) fn stop_replaced_tasks(planning: &mut PlanningPass<'_>) {
     for (service, key) in std::mem::take(&mut planning.absent_replicas) {
+        await_absent_task(planning, service, key);
         if !planning.is_edited(service, key) {
             continue;
         }
@@ -78,6 +81,33 @@ pub(crate) fn stop_replaced_tasks(planning: &mut PlanningPass<'_>) {
                 pass.stop(key, task.id, StopCause::Superseded);
                 deferred_stop::advance_slot(&mut pass, key);
             }
+        }
+    }
+}
+
+/// A manager of 0.2.0 drops the mark `absent`. If it first leads after the node's return, it finds
+/// two desired tasks. They must look like a handover, or it starts one beside the other.
+fn await_absent_task(planning: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey) {
+    let tasks = planning.tasks(service, key);
+
+    for successor in tasks.iter().filter(|task| is_unplaced(task)) {
+        // A stored desired state cannot go back. An update has started such a task beside the old
+        // one before the absence.
+        let stored = planning.state.task(successor.id);
+        if stored.is_some_and(|stored| stored.desired_state > TaskState::Ready) {
+            continue;
+        }
+
+        let absent = tasks
+            .iter()
+            .rfind(|task| task.is_absent() && task.job_iteration == successor.job_iteration);
+        if let Some(absent) = absent
+            && successor.handover_source().is_none()
+        {
+            planning.edit(service, key, successor.id, |task| {
+                task.desired_state = TaskState::Ready;
+                task.wait_for(Some(running_predecessor(absent)));
+            });
         }
     }
 }

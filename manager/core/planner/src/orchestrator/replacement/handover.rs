@@ -70,7 +70,11 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
                 pass.recheck_at(after, key);
                 continue;
             }
-            if task_to_replace(&pass.tasks(key), &task).is_some() {
+
+            let tasks = pass.tasks(key);
+            let awaits_absent_task =
+                tasks.iter().any(|old| old.is_absent() && task.handover_source() == Some(old.id));
+            if awaits_absent_task || task_to_replace(&tasks, &task).is_some() {
                 continue;
             }
 

@@ -8,9 +8,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_planner::{
     predicates::is_stop_final, service_status::service_status, volumes::forget_volume,
 };
-use swarm_state::{Change, Cluster, Object};
+use swarm_state::{Change, Cluster, Object, Task};
 use swarm_types::{
-    Actor, Mount, NodeState, RestartCondition, ServiceSpec, TaskId, TaskState,
+    Actor, Mount, NodeState, ReplicatedJob, RestartCondition, ServiceMode, ServiceSpec, TaskId,
+    TaskState,
     placement::WITH_LABEL,
     restart::{NODE_WAIT_LABEL, RESTART_LABEL},
     status_text::NODE_LEFT,
@@ -114,6 +115,35 @@ fn the_batch_that_assigns_the_successor_stops_the_task_and_its_sidecar() {
     world.step();
 
     assert!(world.state.tasks_of_node(world.node_id("n1")).all(|task| is_stop_final(task)));
+}
+
+/// A manager of 0.2.0 drops the mark.
+#[test]
+fn a_leader_without_the_mark_starts_no_successor_beside_the_task() {
+    let job = ReplicatedJob { max_concurrent: Some(1), total_completions: Some(1) };
+    let mut with_job = World::with_nodes(1);
+    with_job.add_service(
+        "db",
+        ServiceMode { replicated_job: Some(job), ..Default::default() },
+        |_| {},
+    );
+
+    for mut world in [database(2, sticky), with_job.settled()] {
+        let id = world.newest("db.1").id;
+        lose_node(&mut world, 600);
+        let unmarked = Task::clone(world.state.task(id).unwrap()).with(Task::end_absence);
+        world.commit(Actor::Planner, vec![Change::update(Object::Task(Arc::new(unmarked)))]);
+
+        world.node_state("n1", NodeState::Ready);
+        for _ in 0..5 {
+            world.step();
+            world.run_agents();
+            let running = world.state.tasks().filter(|task| task.is_running());
+            assert!(running.count() <= 1, "{}", world.tasks("db"));
+        }
+
+        assert!(world.newest("db.1").is_running(), "{}", world.tasks("db"));
+    }
 }
 
 #[test]
