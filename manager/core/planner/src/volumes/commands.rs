@@ -9,8 +9,8 @@ use super::{
     records::{VolumeRecords, release_slot},
 };
 use crate::predicates::{is_desired, is_on_node};
-use std::time::Duration;
-use swarm_state::{Change, CopyState, Node, State, Task, Volume, VolumeCopy};
+use std::{sync::Arc, time::Duration};
+use swarm_state::{Change, CopyState, Node, Object, State, Task, Volume, VolumeCopy};
 use swarm_types::{NodeId, NodeState, TaskState, Timestamp, claims::CopyCondition};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -113,7 +113,8 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
     }
 
     // A task that its agent rejects for a missing volume must not prevent this.
-    require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
+    let absent_users =
+        require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
 
     let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
     let is_bound = stored.is_pinned
@@ -140,7 +141,7 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
         volume.is_pinned &= !volume.copies.is_empty();
     }
 
-    Ok(records.changes())
+    Ok([records.changes(), absent_users].concat())
 }
 
 /// Declares that `node` has the data. It takes the place of the copy on `from`, or else of all
@@ -153,8 +154,9 @@ pub fn adopt_volume(
     now: Timestamp,
 ) -> Result<Vec<Change>, VolumeError> {
     let replaced = find_replaced_copies(state, name, node, from)?;
+    let mut absent_users = Vec::new();
     for id in &replaced {
-        require_unused(state, name, *id, is_on_node)?;
+        absent_users.extend(require_unused(state, name, *id, is_on_node)?);
     }
 
     let mut records = VolumeRecords::new(state);
@@ -165,7 +167,7 @@ pub fn adopt_volume(
     volume.copies.retain(|id, copy| {
         !replaced.contains(id) || copy.hostname != node.api.description.hostname
     });
-    Ok(records.changes())
+    Ok([records.changes(), absent_users].concat())
 }
 
 /// Returns the nodes whose copies become outdated when `target` adopts the volume.
@@ -211,10 +213,11 @@ pub fn adopt_slot_volume(
     slot: u64,
     now: Timestamp,
 ) -> Result<Vec<Change>, VolumeError> {
+    let mut absent_users = Vec::new();
     if state.volumes().named(name).is_some() {
         for (id, copy) in idle_volume(state, name)?.current_copies() {
             if id != node.id() && copy.has_slot(service, slot) {
-                require_unused(state, name, id, is_on_node)?;
+                absent_users.extend(require_unused(state, name, id, is_on_node)?);
             }
         }
     }
@@ -227,7 +230,7 @@ pub fn adopt_slot_volume(
         copy.slots.entry(service.to_owned()).or_default().insert(slot);
     }
 
-    Ok(records.changes())
+    Ok([records.changes(), absent_users].concat())
 }
 
 /// Gives the slots of the `sources` to `target`, and keeps the sources as outdated.
@@ -321,19 +324,24 @@ fn names_copy(state: &State, text: &str, node: NodeId, copy: &VolumeCopy) -> boo
     [node.as_str(), node.short(), &copy.hostname, &state.hostname(node)].contains(&text)
 }
 
+/// Returns changes that store the absent users of the copy as they are. The command and a pass that
+/// reinstates such a task then conflict, so no task returns to data that was given up.
 fn require_unused(
     state: &State,
     name: &str,
     node: NodeId,
     counts: impl Fn(&Task) -> bool,
-) -> Result<(), VolumeError> {
+) -> Result<Vec<Change>, VolumeError> {
     // A node that is down reports no stop, so only its desired tasks count.
     let is_alive = state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
     let user = volume_users(state, name, node)
         .find(|task| counts(task) && task.slot > 0 && (is_alive || is_desired(task)));
 
     match user.and_then(|task| state.spec(task.spec)) {
-        None => Ok(()),
+        None => {
+            let absent = volume_users(state, name, node).filter(|task| task.is_absent());
+            Ok(absent.map(|task| Change::update(Object::Task(Arc::clone(task)))).collect())
+        }
         Some(spec) => Err(VolumeError::InUse {
             volume: name.to_owned(),
             service: spec.service_name.clone(),

@@ -234,7 +234,7 @@ impl World {
         }
     }
 
-    fn apply(&mut self, by: Actor, changes: Vec<Change>) -> ApplyOutcome {
+    pub(crate) fn apply(&mut self, by: Actor, changes: Vec<Change>) -> ApplyOutcome {
         let applied =
             self.state.apply(self.state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
         self.planner.observe(&applied.events, &self.state);

@@ -6,7 +6,9 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_planner::{
-    predicates::is_stop_final, service_status::service_status, volumes::forget_volume,
+    predicates::is_stop_final,
+    service_status::service_status,
+    volumes::{adopt_slot_volume, adopt_volume, forget_volume},
 };
 use swarm_state::{Change, Cluster, Object, Task};
 use swarm_types::{
@@ -163,6 +165,35 @@ fn a_command_makes_the_stop_final_without_another_node() {
         world.settle_for(6);
 
         assert!(is_stop_final(world.state.task(id).unwrap()), "{}", world.tasks("db"));
+    }
+}
+
+#[test]
+fn a_return_and_a_command_that_gives_up_the_data_exclude_each_other() {
+    let commands: [fn(&World) -> Vec<Change>; 3] = [
+        |world| forget_volume(&world.state, "data", "").unwrap(),
+        |world| adopt_volume(&world.state, "data", world.node("n2"), "", world.now).unwrap(),
+        |world| {
+            adopt_slot_volume(&world.state, "data", world.node("n2"), "db", 1, world.now).unwrap()
+        },
+    ];
+    for command in commands {
+        for is_command_first in [false, true] {
+            let mut world = database(2, sticky);
+            let id = world.newest("db.1").id;
+            lose_node(&mut world, 12);
+            let command = (Actor::Operator, command(&world));
+            world.node_state("n1", NodeState::Ready);
+            let pass = (Actor::Planner, world.plan().plan.changes);
+
+            let batches = if is_command_first { [command, pass] } else { [pass, command] };
+            let is_stored =
+                batches.map(|(by, changes)| world.apply(by, changes).results[0].is_ok());
+            world.settle();
+
+            assert_eq!(is_stored, [true, false]);
+            assert_eq!(is_stop_final(world.state.task(id).unwrap()), is_command_first);
+        }
     }
 }
 
