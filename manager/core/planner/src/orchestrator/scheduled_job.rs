@@ -28,8 +28,9 @@ use crate::{
         is_unregistered, may_run_tasks,
     },
     slots::SlotKey,
+    specs::defaults::REPORT_GRACE,
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Predecessor, RunLimits, ScheduleState, Task};
 use swarm_types::{
     Availability, RestartCondition, TaskState, Timestamp,
@@ -38,9 +39,6 @@ use swarm_types::{
 
 /// Applies if the restart policy has no limit, so that a failing run ends.
 pub(super) const RETRIES: u64 = 2;
-/// The time in which the agents tell a new leader that a run has ended. Until then that run causes
-/// no overlap and has no timeout.
-const REPORT_GRACE: Duration = Duration::from_secs(15);
 
 pub(super) fn reconcile_scheduled_job(
     pass: &mut ServicePass<'_, '_>,
@@ -256,6 +254,7 @@ fn unstarted_slots(
         .collect()
 }
 
+/// Until this time the run causes no overlap and has no timeout, because it may have ended.
 /// Returns `None` for a run that this leader has started.
 fn grace_end(
     pass: &ServicePass<'_, '_>,

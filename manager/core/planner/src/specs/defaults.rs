@@ -19,6 +19,8 @@ pub(crate) const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 pub(crate) const TASK_HISTORY_LIMIT: i64 = 5;
 /// The tasks of a node are orphaned when it has been down this long.
 pub(crate) const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// The time in which an agent reports the ends of its tasks, after an election or an absence.
+pub(crate) const REPORT_GRACE: Duration = Duration::from_secs(15);
 /// A failure lowers the rank of its node for this long.
 pub(crate) const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
 /// The length of a slot's failure history. It suffices to detect a node with too many failures.

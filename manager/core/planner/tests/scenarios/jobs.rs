@@ -148,6 +148,37 @@ fn a_completion_counts_after_a_long_absence() {
     }
 }
 
+/// The job has gone on with its second slot, and n1 is back with the first one.
+fn return_without_retry(nodes: usize) -> World {
+    let mut world = World::with_nodes(nodes);
+    world.add_service("job", replicated(1, 2), restart(RestartCondition::None, Duration::ZERO, 0));
+    world.settle();
+    world.down("n1");
+    world.advance(120);
+    world.settle();
+    world.node_state("n1", NodeState::Ready);
+    world
+}
+
+#[test]
+fn a_returning_task_takes_its_place_back_from_a_slot_without_a_node() {
+    assert_eq!(return_without_retry(1).step(), "reinstate job.1 on n1\ndelete job.2\n");
+}
+
+#[test]
+fn a_returning_task_beyond_the_concurrency_stops_unless_it_has_completed() {
+    for (reported, completions) in [(TaskState::Running, 0), (TaskState::Complete, 1)] {
+        let mut world = return_without_retry(2).settled();
+        let task = world.state.tasks().find(|task| task.slot == 1).unwrap().clone();
+
+        world.report_task(&task, reported);
+        world.settle_for(15);
+
+        assert!(world.state.task(task.id).unwrap().status.state.is_terminal());
+        assert_eq!(counts(&world), (1, 1, completions));
+    }
+}
+
 #[test]
 fn a_global_job_runs_once_on_every_node() {
     let mut world = global(2);
@@ -189,6 +220,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => Just(Event::NewLeader),
         1 => Just(Event::LostPass),
         4 => (1_u8..9).prop_map(Event::Seconds),
+        2 => Just(Event::Seconds(150)),
         6 => Just(Event::Agents),
     ]
 }

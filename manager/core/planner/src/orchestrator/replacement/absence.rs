@@ -21,8 +21,10 @@ use crate::{
     orchestrator::service_pass::ServicePass,
     planning_pass::PlanningPass,
     predicates::{is_live, is_on_node, is_stop_final, is_unplaced},
+    service_status::job_size,
     sidecars::is_sidecar_service,
     slots::SlotKey,
+    specs::defaults::REPORT_GRACE,
     volumes::mounts::{lasting_slot, slot_data},
 };
 use std::collections::BTreeSet;
@@ -157,9 +159,54 @@ fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 
         match final_cause {
             Some(cause) => pass.shut_down(key, task.id, cause, false),
-            None if has_returned => reinstate(pass, key, task),
+            None if has_returned => {
+                if try_regain_concurrency(pass, key, task) {
+                    reinstate(pass, key, task);
+                } else {
+                    stop_surplus_task(pass, key, task);
+                }
+            }
             None => {}
         }
+    }
+}
+
+/// A job goes on with its next slot if an absent task gets no retry, because the node may be dead.
+/// Returns whether the job has room for the task again. A slot that has never had a node yields.
+fn try_regain_concurrency(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) -> bool {
+    let service = pass.service();
+    let Some(job) = &service.current.spec.mode.replicated_job else { return true };
+    let is_active = |key: &SlotKey| pass.tasks(*key).iter().any(|task| is_live(task));
+
+    // The run of a schedule keeps the place of an absent task, and so does a pending retry.
+    if service.schedule.is_some() || is_active(&key) || task.status.state.is_terminal() {
+        return true;
+    }
+
+    let (concurrent, _) = job_size(job);
+    let active = Vec::from_iter(pass.all_slots().into_iter().filter(is_active));
+    if (active.len() as u64) < concurrent {
+        return true;
+    }
+
+    for other in active.into_iter().rev() {
+        if pass.tasks(other).iter().all(|task| is_unplaced(task)) {
+            pass.remove_all(other);
+            return true;
+        }
+    }
+    false
+}
+
+/// The task may have completed during the absence, and a completion after a stop does not count.
+fn stop_surplus_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
+    let Some(node) = pass.planning.node(task.node_id) else { return };
+    let reported_by = node.state_since.max(pass.planning.leader_since).after(REPORT_GRACE);
+
+    if pass.planning.now < reported_by {
+        pass.recheck_at(reported_by, key);
+    } else {
+        pass.shut_down(key, task.id, StopCause::Concurrency, false);
     }
 }
 

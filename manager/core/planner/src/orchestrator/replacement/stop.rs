@@ -50,6 +50,7 @@ fn decide_stop(
         StopCause::SlotRemoved
         | StopCause::Outdated
         | StopCause::RunEnded
+        | StopCause::Concurrency
         | StopCause::Drain
         | StopCause::NodeRemoved
         | StopCause::Placement

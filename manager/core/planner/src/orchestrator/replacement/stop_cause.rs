@@ -10,6 +10,8 @@ pub(crate) enum StopCause {
     Outdated,
     /// The job was cancelled, or its run has timed out or makes way for the next one.
     RunEnded,
+    /// Other tasks of the job have taken all the places that its concurrency allows.
+    Concurrency,
     Drain,
     /// The node was removed, or has left the swarm.
     NodeRemoved,
