@@ -4,7 +4,7 @@ mod absences;
 mod bound_ports;
 mod full_disk;
 mod lost_files;
-mod reboots;
+pub(crate) mod reboots;
 mod returns;
 
 use crate::world::{GIB, World, constrain, reserve_memory};

@@ -295,17 +295,17 @@ impl World {
 
     /// Reports that the slot's newest desired task has exited with 3, and restarts in place.
     pub(crate) fn report_crash(&mut self, task: &str) {
-        let task = self.newest(task);
-        let status =
-            swarm_fixtures::crashed(TaskStatus { timestamp: self.now, ..task.status.clone() });
-        self.record_reports(task.node_id.expect("the task is on a node"), &[(task.id, status)]);
+        self.report_change(&self.newest(task), swarm_fixtures::crashed);
     }
 
     /// Reports that the task runs again after [`Self::report_crash`].
     pub(crate) fn report_healed(&mut self, task: &str) {
-        let task = self.newest(task);
-        let status =
-            swarm_fixtures::healed(TaskStatus { timestamp: self.now, ..task.status.clone() });
+        self.report_change(&self.newest(task), swarm_fixtures::healed);
+    }
+
+    /// Reports the status that `change` makes of the stored one.
+    pub(crate) fn report_change(&mut self, task: &Task, change: fn(TaskStatus) -> TaskStatus) {
+        let status = change(TaskStatus { timestamp: self.now, ..task.status.clone() });
         self.record_reports(task.node_id.expect("the task is on a node"), &[(task.id, status)]);
     }
 

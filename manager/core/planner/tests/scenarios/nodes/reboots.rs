@@ -18,12 +18,16 @@ pub(super) fn with_spare_node(world: World) -> World {
 }
 
 /// Writes what the API stores for the drain of a reboot.
-fn begin_reboot(world: &mut World) {
-    let tasks = world.state.tasks_of_node(world.node_id("n1"));
+pub(crate) fn drain_for_reboot(world: &mut World, name: &str) {
+    let tasks = world.state.tasks_of_node(world.node_id(name));
     let slots = tasks.filter_map(|task| Some((task.service_id?, task.slot))).collect();
-    world.edit_node("n1", |node| node.drained_slots = slots);
-    world.label("n1", REBOOT_LABEL, "active,1");
-    world.drain("n1");
+    world.edit_node(name, |node| node.drained_slots = slots);
+    world.label(name, REBOOT_LABEL, "active,1");
+    world.drain(name);
+}
+
+fn begin_reboot(world: &mut World) {
+    drain_for_reboot(world, "n1");
     world.settle_for(2);
 }
 

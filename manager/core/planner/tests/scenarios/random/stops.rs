@@ -2,7 +2,9 @@
 
 use crate::world::World;
 use swarm_planner::{
+    orchestrator::has_container_files,
     predicates::{is_on_node, is_stop_final},
+    service_status::replicas,
     specs::has_current_spec,
 };
 use swarm_state::{State, Task};
@@ -37,9 +39,9 @@ fn is_node_down(state: &State, task: &Task) -> bool {
 fn is_requested(state: &State, task: &Task) -> bool {
     let Some(node) = task.node_id.and_then(|id| state.node(id)) else { return true };
     let Some(stored) = state.task(task.id) else { return true };
-    if node.api.spec.availability == Availability::Drain
-        || stored.desired_state == TaskState::Remove
-    {
+    let is_drained = node.api.spec.availability == Availability::Drain
+        && !(node.api.spec.is_rebooting() && must_survive_reboot(state, task));
+    if is_drained || stored.desired_state == TaskState::Remove {
         return true;
     }
 
@@ -58,6 +60,13 @@ fn is_requested(state: &State, task: &Task) -> bool {
     let has_rules =
         state.services().any(|service| !Affinity::of(&service.current.spec.labels).is_empty());
     !is_node_down(state, task) && (has_constraints || has_rules && task.slot == 0)
+}
+
+fn must_survive_reboot(state: &State, task: &Task) -> bool {
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+    let is_irreplaceable = service.current.spec.mode.is_global() || replicas(service) == 1;
+
+    is_irreplaceable && has_container_files(state, task) && !task.is_being_replaced()
 }
 
 /// The task of a node that is down yields only to a task on another node.

@@ -6,6 +6,7 @@ use super::{
     operator::{Operator, Refusal, STACK},
 };
 use crate::{
+    nodes::reboots::drain_for_reboot,
     sidecars::assert_paired,
     volumes::restores::back_up,
     world::{GIB, World, label},
@@ -65,6 +66,12 @@ enum Command {
     CancelMove,
     RunJob,
     EndTask(u8),
+    RestartInPlace(u8),
+    /// The task stays down until [`Command::HealCrashes`].
+    Crash(u8),
+    HealCrashes,
+    /// Takes the next step of the reboot in progress, or drains this node for one.
+    AdvanceReboot(u8),
     /// Runs each controller of the leader once, and then the agents.
     Round,
 }
@@ -107,6 +114,10 @@ fn command() -> impl Strategy<Value = Command> {
         1 => Just(CancelMove),
         1 => Just(RunJob),
         3 => any::<u8>().prop_map(EndTask),
+        4 => any::<u8>().prop_map(RestartInPlace),
+        5 => any::<u8>().prop_map(Crash),
+        3 => Just(HealCrashes),
+        6 => any::<u8>().prop_map(AdvanceReboot),
         25 => Just(Round),
     ]
 }
@@ -120,7 +131,6 @@ fn add_feature(spec: &mut ServiceSpec, kind: u8) {
         3 => label(NEVER_WITH_LABEL, other)(spec),
         4 => label(AUTOSCALE_LABEL, "min=1,max=6,cpu=1")(spec),
         5 => label("swarm.reload", "SIGHUP")(spec),
-        6 if kind >= 64 => label(restart::RESTART_LABEL, "in-place")(spec),
         6 => spec.task_template.force_update += 1,
         _ => remove_features(spec),
     }
@@ -303,9 +313,44 @@ fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
                 if is_complete { TaskState::Complete } else { TaskState::Failed },
             );
         }
+        Command::RestartInPlace(which) => operator
+            .put(edited(name(which), &|spec| label(restart::RESTART_LABEL, "in-place")(spec)))?,
+        Command::Crash(which) => {
+            // Without a manager, a node also restarts a task that lacks the label.
+            let mut tasks = chaos.on_nodes();
+            tasks.retain(|task| task.is_running() && task.job_iteration.is_none());
+            let task = super::pick(&tasks, which).ok_or("no task runs")?;
+            chaos.world.report_change(&task, swarm_fixtures::crashed);
+        }
+        Command::HealCrashes => heal_crashes(chaos),
+        Command::AdvanceReboot(which) => advance_reboot(chaos, which),
         Command::Round => run_round(&mut chaos.world),
     }
     Ok(())
+}
+
+fn heal_crashes(chaos: &mut Chaos) {
+    for task in chaos.on_nodes().iter().filter(|task| task.status.is_restarting()) {
+        chaos.world.report_change(task, swarm_fixtures::healed);
+    }
+}
+
+fn advance_reboot(chaos: &mut Chaos, which: u8) {
+    let names = chaos.node_names();
+    let world = &mut chaos.world;
+
+    match names.iter().find(|name| world.node(name).api.spec.is_rebooting()) {
+        None => drain_for_reboot(world, &names[usize::from(which) % names.len()]),
+        Some(name) if world.node(name).api.status.state != NodeState::Down => world.down(name),
+        Some(name) => {
+            world.node_state(name, NodeState::Ready);
+            run_round(world);
+            world.edit_node(name, |node| {
+                node.api.spec.labels.remove(REBOOT_LABEL);
+                node.api.spec.availability = Availability::Active;
+            });
+        }
+    }
 }
 
 fn run_round(world: &mut World) {
@@ -399,6 +444,7 @@ fn heal_stack(chaos: &mut Chaos) {
             node.api.description.engine.disk_full = false;
         });
     }
+    heal_crashes(chaos);
     wait_until_idle(chaos);
     let policy = StackPolicy::clone(
         chaos.world.state.access().policy(STACK).expect("the stack has a quota"),
@@ -498,6 +544,9 @@ fn the_stack_accepts_each_command() {
     assert_eq!(chaos.world.running("shop_log"), 2);
     let commands = [
         RunJob,
+        RestartInPlace(2),
+        Crash(0),
+        HealCrashes,
         Rebalance,
         MoveVolume(3),
         RestoreVolume(7),
