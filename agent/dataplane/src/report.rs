@@ -12,8 +12,6 @@ pub struct Report {
     pub repairs: Vec<String>,
     /// Deleted conntrack entries.
     pub purged: usize,
-    /// TCP connections that were reset.
-    pub reset: usize,
     /// Why encrypted networks reach no other node. The text is also in `warnings`.
     pub tunnel_error: Option<String>,
     /// Failures after which traffic may still reach a task that is out of service.

@@ -8,8 +8,8 @@
 //! - within 5 s of the agent's own changes, whose events hide those of external changes;
 //! - before a container is connected to a network that does not exist yet.
 //!
-//! Each pass also resets the connections that the [`ResetPlanner`] names. Its timers and a new
-//! session trigger an incremental pass.
+//! Each pass also starts the resets that the [`ResetPlanner`] names. Its timers and a new session
+//! trigger an incremental pass.
 //!
 //! Between the passes the loop polls the host's forwarding and the occupied published ports
 //! ([`Dataplane::poll`]). While another process holds any other needed resource, the retries back
@@ -749,14 +749,10 @@ fn apply_plan(
 
     resetter.reset(&plan.desired, &resets.lost, &mut reset_report);
     resetter.verify(&plan.desired, &resets.doubtful, &mut reset_report);
-    if reset_report.reset > 0 {
-        tracing::info!(count = reset_report.reset, "reset the connections of lost tasks");
-    }
     if !reset_report.warnings.is_empty() {
         planner.record_failure();
     }
 
-    report.purged += reset_report.purged;
     report.warnings.extend(reset_report.warnings);
     PassOutcome { plan, report }
 }

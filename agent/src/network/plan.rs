@@ -376,4 +376,4 @@ pub(super) fn protocol(protocol: PortProtocol) -> Protocol {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -8,9 +8,11 @@
 //!
 //! | The far end | Its connections are |
 //! |---|---|
-//! | has ended, or its node was removed | reset |
+//! | was stopped by its agent | verified after [`LAST_RESPONSE_TIME`] |
+//! | has ended in another way, or its node was removed | reset |
 //! | must stop, and its node is down | reset |
 //! | serves until its successor runs, and its node is silent | reset |
+//! | is on a silent node, and its service has another backend | reset if they are balanced |
 //! | is on a node that has been silent for [`SILENCE_MAX`] | reset |
 //! | has restarted in place, or its node has returned | verified |
 //! | is on any node, and this node has a new session | verified |
@@ -35,6 +37,8 @@ use tokio::time::Instant;
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A verification is repeated, because the data path or the container may return after the node.
 const VERIFICATION_DELAYS_SECS: [u64; 4] = [1, 4, 16, 64];
+/// The last packets of a task that has stopped get at least this time to arrive.
+const LAST_RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// Conntrack forgets a connection after five idle days, and no reset would find it then. A
 /// verification counts as traffic.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -73,6 +77,8 @@ struct AddressHolder {
     id: TaskId,
     node: NodeId,
     lifecycle: TaskLifecycle,
+    /// Its service has a task in service, which a client of the VIP could use.
+    is_service_up: bool,
 }
 
 /// A node that is down.
@@ -127,7 +133,8 @@ impl ResetPlanner {
     ) -> ResetPlan {
         let mut plan = ResetPlan::default();
         let mut returned = ConnectionFilter::default();
-        self.update_tasks(address_holders(own, view), &mut plan.departed, &mut returned);
+        let stopped = self.update_tasks(own, view, &mut plan.departed, &mut returned);
+        self.schedule_stopped(&stopped, now);
         self.update_nodes(own, view, &mut plan.departed, &mut returned);
 
         self.plan_silent_nodes(targets, avoided, now, &mut plan);
@@ -136,12 +143,18 @@ impl ResetPlanner {
         plan
     }
 
+    /// Returns the tasks that their agents have stopped.
     fn update_tasks(
         &mut self,
-        tasks: AddressHolders,
+        own: NodeId,
+        view: &NetworkView,
         departed: &mut ConnectionFilter,
         returned: &mut ConnectionFilter,
-    ) {
+    ) -> ConnectionFilter {
+        let tasks = address_holders(own, view);
+        let has_agent = |node: NodeId| view.nodes.get(&node).is_some_and(|peer| !peer.is_down);
+
+        let mut stopped = ConnectionFilter::default();
         for (network, previous) in &self.tasks {
             let present = tasks.get(network);
             for (address, old) in previous {
@@ -152,12 +165,31 @@ impl ResetPlanner {
                             returned.add_task(network, *address);
                         }
                     }
+                    Some(_) | None
+                        if old.lifecycle.fate == TaskFate::Stops && has_agent(old.node) =>
+                    {
+                        stopped.add_task(network, *address);
+                    }
                     Some(_) | None => departed.add_task(network, *address),
                 }
             }
         }
 
         self.tasks = tasks;
+        stopped
+    }
+
+    /// A stopped task has closed its connections, but its FIN may be lost.
+    fn schedule_stopped(&mut self, stopped: &ConnectionFilter, now: Instant) {
+        if stopped.is_empty() {
+            return;
+        }
+
+        // The stops of a rolling update share their verifications.
+        let latest = now + 2 * LAST_RESPONSE_TIME;
+        let shared = self.verifications.range(now + LAST_RESPONSE_TIME..latest).next();
+        let due_at = shared.map_or(latest, |(due_at, _)| *due_at);
+        self.verifications.entry(due_at).or_default().merge(stopped);
     }
 
     fn update_nodes(
@@ -228,15 +260,21 @@ impl ResetPlanner {
                 let Some(absence) = self.absences.get(&task.node) else { continue };
 
                 let fate = task.lifecycle.fate;
-                let is_lost = match fate {
-                    TaskFate::Stays => false,
-                    TaskFate::AwaitsSuccessor => absence.silence != Silence::None,
-                    TaskFate::Stops => true,
-                };
-                if is_lost && !absence.reset_tasks.contains(&(task.id, fate)) {
-                    lost.add_task(network, *address);
-                    replaced.push(*task);
+                if absence.reset_tasks.contains(&(task.id, fate)) {
+                    continue;
                 }
+
+                let is_silent = absence.silence != Silence::None;
+                match fate {
+                    TaskFate::Stops => lost.add_task(network, *address),
+                    TaskFate::AwaitsSuccessor if is_silent => lost.add_task(network, *address),
+                    // Nothing replaces the task of a global service, but its clients need not wait.
+                    TaskFate::Stays if is_silent && task.is_service_up => {
+                        lost.add_backend(network, *address);
+                    }
+                    TaskFate::AwaitsSuccessor | TaskFate::Stays => continue,
+                }
+                replaced.push(*task);
             }
         }
 
@@ -276,12 +314,18 @@ impl ResetPlanner {
 fn address_holders(own: NodeId, view: &NetworkView) -> AddressHolders {
     let mut networks = AddressHolders::new();
     for (id, table) in &view.tables {
+        let serving = table.endpoints.values().filter(|endpoint| {
+            endpoint.in_service && view.nodes.get(&endpoint.node).is_some_and(|peer| !peer.is_down)
+        });
+        let services_up = BTreeSet::from_iter(serving.map(|endpoint| endpoint.service));
+
         let tasks = networks.entry(id.to_string()).or_default();
         for endpoint in table.endpoints.values() {
             let task = AddressHolder {
                 id: endpoint.task,
                 node: endpoint.node,
                 lifecycle: endpoint.lifecycle,
+                is_service_up: services_up.contains(&endpoint.service),
             };
             tasks.extend(endpoint.addresses.iter().map(|address| (*address, task)));
         }
@@ -291,8 +335,12 @@ fn address_holders(own: NodeId, view: &NetworkView) -> AddressHolders {
         let tasks = networks.entry(transit_id(is_encrypted).to_owned()).or_default();
         for (id, routed) in &view.proxy.tasks {
             if routed.node != own && routed.is_encrypted == is_encrypted {
-                let task =
-                    AddressHolder { id: *id, node: routed.node, lifecycle: routed.lifecycle };
+                let task = AddressHolder {
+                    id: *id,
+                    node: routed.node,
+                    lifecycle: routed.lifecycle,
+                    is_service_up: false,
+                };
                 tasks.insert(routed.address.into(), task);
             }
         }

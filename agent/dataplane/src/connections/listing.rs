@@ -69,6 +69,12 @@ impl Connection {
         Self::new(self.far, self.near, None)
     }
 
+    /// Returns the far task if a load balancer of this node has chosen it.
+    pub(super) fn backend(&self) -> Option<IpAddr> {
+        let flow = self.flow.as_ref()?;
+        if flow.is_translated() && flow.reply.0 == self.far.local { self.far_task } else { None }
+    }
+
     /// Any other connection, such as a balanced UDP flow, has no socket to reset.
     pub(super) fn is_established_tcp(&self) -> bool {
         self.flow.as_ref().is_none_or(|flow| flow.is_established_tcp)

@@ -11,11 +11,12 @@
 //! A probe alone *verifies* a connection. The ACK travels to the far end, whose kernel answers with
 //! a RST only if it no longer has the socket.
 //!
-//! `listing` finds the connections of a namespace, `injector` exchanges the packets of `segment`,
-//! and `resetter` does so in all namespaces. The caller decides which ends are lost.
+//! The caller decides which ends are lost. `resetter` selects their connections from the `listing`
+//! of each namespace. The thread of `queue` lets `injector` exchange the packets of `segment`.
 
 mod injector;
 mod listing;
+mod queue;
 mod resetter;
 mod segment;
 

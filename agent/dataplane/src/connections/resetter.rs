@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::injector::Injector;
-use super::listing::{Connection, TcpEnd, observe_host, observe_network};
-use crate::desired::{DesiredState, Network};
+use super::listing::{Connection, observe_host, observe_network};
+use super::queue::{MeshSnapshot, ResetBatch, ResetQueue};
+use crate::desired::{DesiredState, TransitRole};
 use crate::devices::netns::Netns;
 use crate::error::{Error, chain};
 use crate::names::Prefix;
-use crate::netfilter::conntrack;
 use crate::report::Report;
 
 /// Selects connections between this node and others by one of their ends.
@@ -17,6 +16,8 @@ use crate::report::Report;
 pub struct ConnectionFilter {
     /// The addresses of tasks and containers, by the keys of [`DesiredState::networks`].
     pub tasks: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// Like `tasks`, but selects only the connections to them through a VIP or a published port.
+    pub backends: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Data path indexes. Each stands for the node's tasks, its proxy and its published ports.
     pub nodes: BTreeSet<u16>,
 }
@@ -26,20 +27,29 @@ impl ConnectionFilter {
         self.tasks.entry(network.to_owned()).or_default().insert(address);
     }
 
+    pub fn add_backend(&mut self, network: &str, address: IpAddr) {
+        self.backends.entry(network.to_owned()).or_default().insert(address);
+    }
+
     pub fn merge(&mut self, other: &Self) {
         for (network, addresses) in &other.tasks {
             self.tasks.entry(network.clone()).or_default().extend(addresses);
+        }
+        for (network, addresses) in &other.backends {
+            self.backends.entry(network.clone()).or_default().extend(addresses);
         }
         self.nodes.extend(&other.nodes);
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.tasks.is_empty() && self.nodes.is_empty()
+        self.tasks.is_empty() && self.backends.is_empty() && self.nodes.is_empty()
     }
 
     fn concerns(&self, network: &str) -> bool {
-        !self.nodes.is_empty() || self.tasks.contains_key(network)
+        !self.nodes.is_empty()
+            || self.tasks.contains_key(network)
+            || self.backends.contains_key(network)
     }
 
     fn selects(&self, network: &str, connection: &Connection) -> bool {
@@ -49,19 +59,24 @@ impl ConnectionFilter {
         {
             return true;
         }
+        if let Some(backends) = self.backends.get(network)
+            && connection.backend().is_some_and(|task| backends.contains(&task))
+        {
+            return true;
+        }
         connection.far_nodes.iter().any(|node| self.nodes.contains(node))
     }
 }
 
-/// Its methods block. They take the state that the kernel has, and add failures to the warnings of
-/// the report.
+/// Lists the connections at once, and exchanges their packets in the background. Its methods take
+/// the state that the kernel has. They add failures to the warnings of the report, also those of
+/// earlier calls.
 #[derive(Debug)]
 pub struct ConnectionResetter {
     prefix: Prefix,
     host: Netns,
-    /// The reset connections of the routing mesh whose task may return. That task cannot verify
-    /// them, because the mesh device drops the packets of unknown connections.
-    half_reset: Vec<Connection>,
+    /// Starts with the first batch.
+    queue: Option<ResetQueue>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,11 +87,11 @@ enum Operation {
 
 impl ConnectionResetter {
     pub(crate) fn new(prefix: Prefix, host: Netns) -> Self {
-        Self { prefix, host, half_reset: Vec::new() }
+        Self { prefix, host, queue: None }
     }
 
     /// Resets the present connections with `ends`, and deletes their flows. Later connections are
-    /// unaffected. Call it while the routes to `ends` exist, because a socket needs one to answer.
+    /// unaffected. Call it before a pass removes the routes and the flows of `ends`.
     pub fn reset(&mut self, applied: &DesiredState, ends: &ConnectionFilter, report: &mut Report) {
         self.run(Operation::Reset, applied, ends, report);
     }
@@ -87,6 +102,12 @@ impl ConnectionResetter {
         self.run(Operation::Verify, applied, ends, report);
     }
 
+    /// Waits until the earlier calls have taken effect.
+    pub fn flush(&mut self, report: &mut Report) {
+        let errors = self.queue.iter_mut().flat_map(ResetQueue::flush);
+        report.warnings.extend(errors.map(|error| chain("cluster networks", &error)));
+    }
+
     fn run(
         &mut self,
         operation: Operation,
@@ -94,94 +115,109 @@ impl ConnectionResetter {
         ends: &ConnectionFilter,
         report: &mut Report,
     ) {
-        for (id, network) in applied.networks.iter().filter(|(id, _)| ends.concerns(id)) {
-            let is_selected = |connection: &Connection| ends.selects(id, connection);
+        let errors = self.queue.iter_mut().flat_map(ResetQueue::take_errors);
+        report.warnings.extend(errors.map(|error| chain("cluster networks", &error)));
 
-            let in_network = match Netns::of_network(self.prefix, id) {
-                Ok(Some(namespace)) => namespace.enter(|| {
-                    operation.apply(observe_network(applied, network)?, is_selected, report)
-                }),
-                // The pass has reported why the network is missing.
-                Ok(None) => continue,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = in_network {
+        for id in applied.networks.keys().filter(|id| ends.concerns(id)) {
+            let selection = Selection { operation, ends, network: id };
+            if let Err(error) = self.run_in_network(applied, selection) {
                 report.warnings.push(chain(&format!("network {id}"), &error));
             }
-
-            let Some(mesh) = applied.mesh.as_ref().filter(|mesh| mesh.network == *id) else {
-                continue;
-            };
-            let half_reset = &mut self.half_reset;
-            let in_host = self.host.enter(|| {
-                let connections = observe_host(applied, mesh, network)?;
-                forget_outdated(half_reset, network, &connections);
-                if operation == Operation::Verify {
-                    finish_resets(half_reset, is_selected)?;
-                }
-
-                half_reset.extend(operation.apply(connections, is_selected, report)?);
-                Ok(())
-            });
-            if let Err(error) = in_host {
+            if let Err(error) = self.run_in_host(applied, selection) {
                 report.warnings.push(chain("routing mesh", &error));
             }
         }
     }
-}
 
-impl Operation {
-    /// Returns the connections that it has reset.
-    fn apply(
-        self,
-        connections: Vec<Connection>,
-        is_selected: impl Fn(&Connection) -> bool,
-        report: &mut Report,
-    ) -> Result<Vec<Connection>, Error> {
-        let mut injector = Injector::default();
-        let mut lost = Vec::new();
-        for connection in connections {
-            match self {
-                Self::Reset if is_selected(&connection) => lost.push(connection),
-                // The far end cannot answer.
-                Self::Verify if connection.is_unrouted => lost.push(connection),
-                Self::Verify if is_selected(&connection) && connection.is_established_tcp() => {
-                    injector.verify(connection.near).map_err(Error::Reset)?;
-                }
-                Self::Reset | Self::Verify => {}
-            }
+    fn run_in_network(
+        &mut self,
+        applied: &DesiredState,
+        selection: Selection<'_>,
+    ) -> Result<(), Error> {
+        // The pass has reported why a network is missing.
+        let Some(namespace) = Netns::of_network(self.prefix, selection.network)? else {
+            return Ok(());
+        };
+
+        let network = &applied.networks[selection.network];
+        let batch = selection.select(namespace.enter(|| observe_network(applied, network))?);
+        if batch.is_empty() {
+            return Ok(());
         }
 
-        let flows: Vec<_> = lost.iter().filter_map(|connection| connection.flow.clone()).collect();
-        lost.retain(Connection::is_established_tcp);
-        report.reset += injector.reset(&lost).map_err(Error::Reset)?.len();
+        // A socket of the proxy answers at once, but only until a pass removes its route.
+        if matches!(network.transit, TransitRole::Transit(_)) {
+            return namespace.enter(|| batch.apply());
+        }
+        self.enqueue(namespace, batch)
+    }
 
-        // A client that no probe has reached gets its RST for its next packet.
-        report.purged += conntrack::delete_flows(&flows)?;
-        Ok(lost)
+    fn run_in_host(
+        &mut self,
+        applied: &DesiredState,
+        selection: Selection<'_>,
+    ) -> Result<(), Error> {
+        let Some(mesh) = applied.mesh.as_ref().filter(|mesh| mesh.network == selection.network)
+        else {
+            return Ok(());
+        };
+
+        let ingress = &applied.networks[selection.network];
+        let connections = self.host.enter(|| observe_host(applied, mesh, ingress))?;
+        let snapshot = MeshSnapshot {
+            tasks: ingress.remote.clone(),
+            in_use: connections.iter().map(|connection| connection.far).collect(),
+            returned_nodes: match selection.operation {
+                Operation::Reset => BTreeSet::new(),
+                Operation::Verify => selection.ends.nodes.clone(),
+            },
+        };
+
+        // Without a thread, no connection is half reset.
+        let batch = selection.select(connections);
+        if batch.is_empty() && self.queue.is_none() {
+            return Ok(());
+        }
+        self.enqueue(self.host.clone(), ResetBatch { mesh: Some(snapshot), ..batch })
+    }
+
+    fn enqueue(&mut self, namespace: Netns, batch: ResetBatch) -> Result<(), Error> {
+        let queue = match self.queue.take() {
+            Some(queue) => queue,
+            None => ResetQueue::start()?,
+        };
+        self.queue.insert(queue).push(namespace, batch);
+        Ok(())
     }
 }
 
-/// Drops the connections whose task has left its node, or whose ports a new connection uses.
-fn forget_outdated(half_reset: &mut Vec<Connection>, ingress: &Network, present: &[Connection]) {
-    let in_use: BTreeSet<TcpEnd> = present.iter().map(|connection| connection.far).collect();
-
-    half_reset.retain(|connection| {
-        let node = connection.far_task.and_then(|task| ingress.remote.get(&task));
-        let has_task = node.is_some_and(|node| connection.far_nodes.contains(node));
-        has_task && !in_use.contains(&connection.far)
-    });
+#[derive(Debug, Clone, Copy)]
+struct Selection<'a> {
+    operation: Operation,
+    ends: &'a ConnectionFilter,
+    network: &'a str,
 }
 
-/// Resets the ends of the selected tasks, and drops the connections of those that answer.
-fn finish_resets(
-    half_reset: &mut Vec<Connection>,
-    is_selected: impl Fn(&Connection) -> bool,
-) -> Result<(), Error> {
-    let selected = half_reset.iter().filter(|connection| is_selected(connection));
-    let of_tasks: Vec<Connection> = selected.map(Connection::reversed).collect();
+impl Selection<'_> {
+    fn select(self, connections: Vec<Connection>) -> ResetBatch {
+        let mut batch = ResetBatch::default();
+        for connection in connections {
+            let is_selected = self.ends.selects(self.network, &connection);
+            // An address without a route may have been on any node.
+            let may_be_selected = is_selected || !self.ends.nodes.is_empty();
 
-    let answered = Injector::default().reset(&of_tasks).map_err(Error::Reset)?;
-    half_reset.retain(|connection| !answered.contains(&connection.far));
-    Ok(())
+            match self.operation {
+                Operation::Reset if is_selected => batch.lost.push(connection),
+                // The far end cannot answer.
+                Operation::Verify if connection.is_unrouted && may_be_selected => {
+                    batch.lost.push(connection);
+                }
+                Operation::Verify if is_selected && connection.is_established_tcp() => {
+                    batch.doubtful.push(connection.near);
+                }
+                Operation::Reset | Operation::Verify => {}
+            }
+        }
+        batch
+    }
 }

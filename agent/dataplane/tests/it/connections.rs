@@ -80,12 +80,14 @@ fn expect_resets_at_both_ends(
         nft("add table ip cut");
         nft("add chain ip cut c { type filter hook input priority 0 ; policy drop ; }");
         resetters[survivor].reset(&states[survivor], &others[survivor], &mut report);
+        resetters[survivor].flush(&mut report);
         expect_reset(&ends[survivor]);
 
         nft("delete table ip cut");
         let [mut new_client, mut new_server] = open();
         for host in [survivor, absent] {
             resetters[host].verify(&states[host], &others[host], &mut report);
+            resetters[host].flush(&mut report);
         }
         expect_reset(&ends[absent]);
         new_client.write_all(b"x").expect("a healthy client");
@@ -177,6 +179,52 @@ fn a_replaced_task_without_an_agent_gets_the_reset_too() {
     bed.planes[1].connection_resetter().reset(&states[1], &replaced, &mut Report::default());
 
     ends.iter().for_each(expect_reset);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_client_is_reset_although_the_next_pass_removes_its_server() {
+    let states = plain_states();
+    let mut bed = set_up(&states);
+    let client = bed.container(1, CLIENT);
+    let server = start_server(&mut bed);
+    let connections = [VIP, SERVER].map(|address| connect(&client, address.into(), &server));
+
+    let mut departed = ConnectionFilter::default();
+    departed.add_task(NET, SERVER.into());
+    let mut resetter = bed.planes[0].connection_resetter();
+    resetter.reset(&states[0], &departed, &mut Report::default());
+    bed.planes[0].update(&desired(1, &[(1, CLIENT)], &[]));
+
+    for [of_client, _] in &connections {
+        expect_reset(of_client);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_lost_backend_keeps_its_direct_connections_and_its_finished_responses() {
+    let states = plain_states();
+    let mut bed = set_up(&states);
+    let client = bed.container(1, CLIENT);
+    let server = start_server(&mut bed);
+    let [mut unread, mut responder] = connect(&client, VIP.into(), &server);
+    responder.write_all(b"last").expect("a response");
+    drop(responder);
+    let mut direct = connect(&client, SERVER.into(), &server);
+    let balanced = connect(&client, VIP.into(), &server);
+
+    let mut lost = ConnectionFilter::default();
+    lost.add_backend(NET, SERVER.into());
+    let mut resetter = bed.planes[0].connection_resetter();
+    resetter.reset(&states[0], &lost, &mut Report::default());
+    resetter.flush(&mut Report::default());
+
+    expect_reset(&balanced[0]);
+    direct[0].write_all(b"x").expect("a healthy client");
+    direct[1].read_exact(&mut [0]).expect("a healthy server");
+    assert!(unread.take_error().expect("a socket").is_none());
+    assert_eq!(unread.read_to_end(&mut Vec::new()).expect("an orderly end"), 4);
 }
 
 #[test]

@@ -205,7 +205,8 @@ fn unanswered_connections_move_to_a_live_task_and_open_ones_stay() {
         let mut replaced = ConnectionFilter::default();
         replaced.add_task(NET, REMOTE.into());
         let applied = state(1, &[LOCAL], true);
-        bed.planes[0].connection_resetter().reset(&applied, &replaced, &mut Report::default());
+        let mut resetter = bed.planes[0].connection_resetter();
+        resetter.reset(&applied, &replaced, &mut Report::default());
         let ended = open.read_exact(&mut [0]);
         assert_eq!(ended.map_err(|error| error.kind()), Err(std::io::ErrorKind::ConnectionReset));
     }

@@ -30,7 +30,7 @@ fn address(text: &str) -> IpAddr {
 }
 
 /// Two nodes and one network with a task on each; the task on the second is not in service.
-fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
+pub(in crate::network) fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
     let id = NetworkId::from_random([9; 16]);
     let service = ServiceId::from_random([8; 16]);
     let endpoint = |n: u8, in_service| NetworkEndpoint {

@@ -1,7 +1,7 @@
 //! Tests the plans of node 1, whose proxy leads to a task on node 2.
 
 use super::*;
-use crate::network::avoidance::probe_targets;
+use crate::network::{avoidance::probe_targets, plan::tests::view};
 use std::sync::Arc;
 use swarm_dataplane::Reachability::{Reachable, Recovering, Unreachable};
 use swarm_protocol::{
@@ -126,6 +126,51 @@ fn an_address_is_reset_only_before_its_route_changes() {
 
         assert_eq!(fixture.plan_after(0).departed, the_task());
         assert_eq!(fixture.plan_after(60), ResetPlan::default());
+    }
+}
+
+#[test]
+fn a_graceful_stop_is_only_verified_after_its_last_response() {
+    let mut fixture = Fixture::new(TaskFate::Stops, false, Reachable);
+    fixture.plan_after(0);
+
+    fixture.holder = None;
+
+    assert_eq!(fixture.plan_after(0), ResetPlan::default());
+    assert_eq!(fixture.plan_after(1), ResetPlan::default());
+    assert_eq!(fixture.plan_after(3), ResetPlan { doubtful: the_task(), ..ResetPlan::default() });
+    assert_eq!(fixture.planner.next_due(), None);
+}
+
+#[test]
+fn a_replaced_task_that_serves_again_keeps_its_new_connections() {
+    let mut fixture = Fixture::new(TaskFate::AwaitsSuccessor, true, Unreachable);
+    fixture.plan_after(0);
+
+    fixture.is_down = false;
+
+    for fate in [TaskFate::AwaitsSuccessor, TaskFate::Stops] {
+        fixture.lifecycle.fate = fate;
+        assert!(fixture.plan_after(60).lost.is_empty());
+    }
+}
+
+#[test]
+fn the_clients_of_a_vip_leave_a_silent_task_only_for_another_one() {
+    for has_other_task in [false, true] {
+        let [own, lost] = [1, 2].map(|number| NodeId::from_random([number; 16]));
+        let mut view = view(|table| {
+            let other = table.endpoints.get_mut(&TaskId::from_random([1; 16])).expect("a task");
+            Arc::make_mut(other).in_service = has_other_task;
+        });
+        Arc::make_mut(&mut view.nodes).get_mut(&lost).expect("a node").is_down = true;
+        let avoided = [(DataPath { node: 2, is_encrypted: false }, Unreachable)].into();
+
+        let targets = probe_targets(&view);
+        let plan = ResetPlanner::default().plan(own, &view, &targets, &avoided, Instant::now());
+
+        assert_eq!(plan.lost.backends.len(), usize::from(has_other_task));
+        assert!(plan.lost.tasks.is_empty());
     }
 }
 
