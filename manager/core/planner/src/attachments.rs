@@ -142,7 +142,7 @@ pub fn attach_container(
 }
 
 /// Chooses the addresses of a container, and returns the changes that release them. The addresses
-/// of replaced tasks on nodes that are down are the last resort.
+/// that a node which is down must give up are the last resort.
 fn plan_addresses(
     state: &State,
     network: &Network,
@@ -155,7 +155,7 @@ fn plan_addresses(
     }
 
     let lost_holder =
-        |address: IpAddr| find_reclaimable(state, state.address_holder(network.id, address)?);
+        |address: IpAddr| find_reclaimable(state, state.address_holder(network.id, address)?, now);
     let is_available = |address: IpAddr| is_free(address) || lost_holder(address).is_some();
     let addresses = choose_for_container(network, requested, is_available, now)?;
     let mut holders = Vec::from_iter(addresses.iter().filter_map(|net| lost_holder(net.addr())));
@@ -298,11 +298,12 @@ fn task_of(
     })
 }
 
-/// Orphans the attachments of lost nodes and deletes orphaned attachments. Returns the time of the
-/// next check.
+/// Orphans the attachments of lost nodes and the `reclaimed` ones, and deletes orphaned
+/// attachments. Returns the time of the next check.
 pub(crate) fn reap_attachments(
     state: &State,
     tasks: &BTreeMap<TaskId, Arc<Task>>,
+    reclaimed: &BTreeSet<TaskId>,
     now: Timestamp,
     changes: &mut Vec<Change>,
 ) -> Option<Timestamp> {
@@ -310,6 +311,8 @@ pub(crate) fn reap_attachments(
     for task in tasks.values() {
         if task.status.state == TaskState::Orphaned {
             changes.push(Change::delete(&Object::Task(Arc::clone(task))));
+        } else if reclaimed.contains(&task.id) {
+            changes.push(plan_orphaning(task, ADDRESS_TAKEN, now));
         } else if is_on_node(task) {
             let node = task.node_id.and_then(|id| state.node(id)).map(|n| &**n);
             match orphan_decision(node, now) {

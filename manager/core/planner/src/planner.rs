@@ -321,7 +321,7 @@ impl Planner {
         hold_for_reboots(&mut pass);
         let (placement_failures, placed) = schedule(&mut pass, &reconciled, &self.waiting);
         stop_replaced_tasks(&mut pass);
-        hand_over_addresses(&mut pass, &self.waiting);
+        let reclaimed = hand_over_addresses(&mut pass, &self.waiting);
 
         let changes_left = CHANGES_PER_PASS_MAX.saturating_sub(pass.change_count());
         let mut changes = pass.finish();
@@ -334,7 +334,7 @@ impl Planner {
         }
 
         self.dirty_set.attachments_due =
-            reap_attachments(state, &self.attachments, now, &mut changes);
+            reap_attachments(state, &self.attachments, &reclaimed, now, &mut changes);
         self.dirty_set.networks_due = networks::delete_removed(state, now, &mut changes);
         self.dirty_set.join_timeout_due =
             remove_overdue(state, &self.unregistered, now, &mut changes);

@@ -12,19 +12,35 @@ use crate::{
     predicates::{is_desired, is_node_gone, is_on_node, is_stop_final},
     slots::SlotKey,
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use swarm_state::{Attachment, Key, State, Task};
-use swarm_types::{ServiceId, SharedSpec};
+use swarm_types::{ServiceId, SharedSpec, Timestamp};
+
+/// Nothing replaces a standalone container, so it keeps its addresses through a reboot of its host.
+const CONTAINER_RETURN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Whether the task holds addresses only because its agent cannot confirm its stop.
 pub(crate) fn is_reclaimable(state: &State, task: &Task) -> bool {
     is_stop_final(task) && is_lost_holder(state, task)
 }
 
-/// Returns the holder of an address if it is such a task.
-pub(crate) fn find_reclaimable(state: &State, holder: Key) -> Option<&Arc<Task>> {
+/// Returns the holder of an address if it is such a task, or the container of a node that stays
+/// down.
+pub(crate) fn find_reclaimable(state: &State, holder: Key, now: Timestamp) -> Option<&Arc<Task>> {
     let Key::Task(id) = holder else { return None };
-    state.task(id).filter(|task| is_reclaimable(state, task))
+    let is_overdue = container_deadline(state, holder).is_some_and(|deadline| deadline <= now);
+    state.task(id).filter(|task| is_overdue || is_reclaimable(state, task))
+}
+
+/// Returns when others may take the addresses of a standalone container whose node is down.
+pub(crate) fn container_deadline(state: &State, holder: Key) -> Option<Timestamp> {
+    let Key::Task(id) = holder else { return None };
+    let task = state.task(id)?;
+    if task.service_id.is_some() || !is_lost_holder(state, task) {
+        return None;
+    }
+
+    Some(state.node(task.node_id?)?.state_since.after(CONTAINER_RETURN_TIMEOUT))
 }
 
 fn is_lost_holder(state: &State, task: &Task) -> bool {

@@ -4,15 +4,15 @@
 //! old task and gives its address to the successor, so no other pending task can take it between.
 //!
 //! Invariants:
-//! - A task that nothing has replaced keeps its addresses.
-//! - The same batch quarantines a taken address, so the nodes drop the packets of its former owner.
+//! - A service's task that nothing has replaced keeps its addresses.
+//! - A taken address is quarantined, so the nodes drop the packets of its former owner.
 
 use super::stop_cause::StopCause;
 use crate::{
     accounting::{allocations::AddressHandover, quarantine::quarantine_addresses},
     allocator::{
         addresses::{FAMILIES, allocate_addresses},
-        lost_holders::find_reclaimable,
+        lost_holders::{container_deadline, find_reclaimable},
     },
     orchestrator::service_pass::ServicePass,
     planning_pass::PlanningPass,
@@ -25,8 +25,12 @@ use swarm_types::{ServiceId, TaskId};
 
 pub(crate) const ADDRESS_TAKEN: &str = "node is down, and the network needs the address";
 
-/// Runs after the scheduler. `waiting` are the services with unplaced tasks.
-pub(crate) fn hand_over_addresses(planning: &mut PlanningPass<'_>, waiting: &BTreeSet<ServiceId>) {
+/// Runs after the scheduler. `waiting` are the services with unplaced tasks. Returns the
+/// standalone containers that must release their addresses.
+pub(crate) fn hand_over_addresses(
+    planning: &mut PlanningPass<'_>,
+    waiting: &BTreeSet<ServiceId>,
+) -> BTreeSet<TaskId> {
     // Read these first. A handover also finds full networks, but leaves no task waiting for them.
     let exhausted = Vec::from_iter(planning.allocations.exhausted.keys().copied());
 
@@ -36,9 +40,17 @@ pub(crate) fn hand_over_addresses(planning: &mut PlanningPass<'_>, waiting: &BTr
 
     let state = planning.state;
     let changes_before = planning.change_count();
+    let mut containers = BTreeSet::new();
+    let mut deadlines = BTreeSet::new();
     for (_, holder) in exhausted.into_iter().flat_map(|network| state.addresses_of(network)) {
-        let Some(task) = find_reclaimable(state, holder) else { continue };
-        let Some(service) = task.service_id else { continue };
+        let Some(task) = find_reclaimable(state, holder, planning.now) else {
+            deadlines.extend(container_deadline(state, holder));
+            continue;
+        };
+        let Some(service) = task.service_id else {
+            containers.insert(task.id);
+            continue;
+        };
 
         let mut pass = ServicePass::new(planning, service, false);
         if pass.is_full() {
@@ -47,12 +59,16 @@ pub(crate) fn hand_over_addresses(planning: &mut PlanningPass<'_>, waiting: &BTr
         release_addresses(&mut pass, SlotKey::of(task), task.id);
     }
 
-    // The next pass must find the shortage again if this batch fails.
-    if planning.change_count() > changes_before {
-        for service in waiting {
+    let has_released = planning.change_count() > changes_before || !containers.is_empty();
+    for service in waiting {
+        if has_released {
+            // The next pass must find the shortage again if this batch fails.
             planning.dirty_set.mark_service(*service);
+        } else if let Some(deadline) = deadlines.first() {
+            planning.dirty_set.mark_at(*deadline, *service, None);
         }
     }
+    containers
 }
 
 /// Prefers free addresses, because the predecessor may still serve until the successor runs.

@@ -115,6 +115,21 @@ fn a_replaced_task_keeps_its_address_until_a_task_or_a_container_needs_it() {
 }
 
 #[test]
+fn a_container_on_a_down_node_gives_up_a_needed_address_after_five_minutes() {
+    let (mut world, blue) = world_with_network(false);
+    attach_on_n2(&mut world).expect("an address");
+    world.down("n2");
+    let mut world = world.service_with("web", 4, on(blue)).settled();
+
+    world.settle_for(299);
+    assert_eq!(world.running("web"), 3);
+
+    world.settle_for(2);
+    assert_eq!(world.running("web"), 4);
+    assert_eq!(world.state.network(blue).expect("is stored").quarantined.len(), 1);
+}
+
+#[test]
 fn a_container_on_a_down_node_does_not_prevent_the_removal_of_its_network() {
     let (mut world, blue) = world_with_network(false);
     attach_on_n2(&mut world).expect("an address");
