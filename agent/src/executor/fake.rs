@@ -83,6 +83,7 @@ pub struct FakeState<H> {
     pub lost_files: BTreeSet<TaskId>,
     /// The files and the signal of the last reload of each task.
     pub reloads: BTreeMap<TaskId, (Vec<TaskFile>, Option<String>)>,
+    pub boot_id: Option<String>,
     volumes: volumes::FakeVolumes,
     /// The first process of each container has the pid 1.
     last_restart_pid: i64,
@@ -217,6 +218,10 @@ impl<H: Hooks> FakeEngine<H> {
 }
 
 impl<H: Hooks> Executor for FakeEngine<H> {
+    fn boot_id(&self) -> Option<String> {
+        self.state().boot_id.clone()
+    }
+
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription> {
         Box::pin(async move {
             self.wait_until_responsive().await?;

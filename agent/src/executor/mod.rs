@@ -21,6 +21,7 @@
 //! An event ([`Executor::events`]) is only a hint to call [`Executor::inspect`]. A lost event costs
 //! time, never correctness.
 
+mod boot;
 pub mod container_config;
 mod devices;
 pub mod docker;
@@ -74,6 +75,9 @@ pub trait Executor: Send + Sync + 'static {
     fn check_network_driver(&self, _force: bool) -> ExecutorFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
+
+    /// Differs after each boot of the engine's host. `None` for a remote engine.
+    fn boot_id(&self) -> Option<String>;
 
     /// Whether containers survive a stopped engine, as of the last [`Executor::describe`].
     fn has_live_restore(&self) -> bool {

@@ -39,6 +39,10 @@ impl Process {
         Self::of(pid).unwrap_or(Self { pid, start_time: 0 })
     }
 
+    pub(crate) fn start_time(&self) -> u64 {
+        self.start_time
+    }
+
     pub(crate) fn pid(&self) -> i32 {
         self.pid
     }

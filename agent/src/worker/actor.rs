@@ -242,7 +242,7 @@ impl Actor {
 
         // Every retry starts with an inspection, so a successful one must not reset the back-off.
         if is_inspection && result.is_ok() {
-            return;
+            return self.compare_boots().await;
         }
         self.handle_result(result, progress).await;
     }
@@ -390,8 +390,9 @@ impl Actor {
         let primary_pid = self.directives.borrow().role.primary().and_then(|primary| primary.pid);
         let started = self.context.executor.start(self.id, &id, priority).await;
         self.observed = Observation::Stale;
-        if started.is_ok() && primary_pid.is_some() {
-            self.record.primary_pid = primary_pid;
+        if started.is_ok() {
+            self.record.boot_id = self.context.executor.boot_id();
+            self.record.primary_pid = primary_pid.or(self.record.primary_pid);
         }
 
         started.map_err(|error| match error {

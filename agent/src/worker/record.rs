@@ -57,6 +57,9 @@ pub(crate) struct TaskRecord {
     /// The attempts of this task that will expire.
     #[serde(default)]
     pub(crate) attempt_times: Vec<Timestamp>,
+    /// The boot of the host in which the container last ran.
+    #[serde(default)]
+    pub(crate) boot_id: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -92,6 +95,7 @@ impl TaskRecord {
             written_data: None,
             counted_exit: None,
             attempt_times: Vec::new(),
+            boot_id: None,
             name: container_config::container_name(task, shared, node_id),
             grace: spec.map(container_config::stop_grace).unwrap_or_default(),
             devices: held_devices(&task.generic_resources).cloned().collect(),

@@ -404,6 +404,10 @@ impl Executor for DockerExecutor {
         Box::pin(self.driver.verify(&self.engine, force))
     }
 
+    fn boot_id(&self) -> Option<String> {
+        if self.engine.is_local() { super::boot::current_boot() } else { None }
+    }
+
     fn has_live_restore(&self) -> bool {
         self.live_restore.is_on()
     }

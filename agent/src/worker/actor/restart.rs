@@ -2,7 +2,7 @@
 
 use super::{Actor, LoopState, StepError, now};
 use crate::{
-    executor::{ExecutorError, ExitStatus, Phase},
+    executor::{ExecutorError, ExitStatus, Phase, StopOrigin},
     worker::{
         restart::{RestartInput, RestartStep},
         step::Observation,
@@ -90,6 +90,30 @@ impl RestartTimers {
 }
 
 impl Actor {
+    /// Completes an inspection. The engine's evidence of a reboot consists of times, so a host that
+    /// boots with an earlier clock would take it for a crash.
+    pub(super) async fn compare_boots(&mut self) {
+        let boot_id = self.context.executor.boot_id();
+        // The journal of the standby knows whether a job completed before the reboot.
+        let is_job = self.template.as_ref().is_some_and(|(task, _)| task.is_job);
+        if is_job || boot_id == self.record.boot_id {
+            return;
+        }
+
+        let Observation::Present(container) = &mut self.observed else { return };
+        match &mut container.phase {
+            Phase::Exited(exit) if self.record.boot_id.is_some() => {
+                exit.stopped_by = Some(StopOrigin::Engine);
+            }
+            // Another client or an earlier release has started the container.
+            Phase::Running(_) => {
+                self.record.boot_id = boot_id;
+                self.report_record().await;
+            }
+            Phase::Exited(_) | Phase::Created => {}
+        }
+    }
+
     pub(super) async fn advance_restart(&mut self, step: RestartStep, progress: &mut LoopState) {
         let exit = self.observed.exit().expect("only an exited container restarts").clone();
         let outage = progress.restart.outage.as_mut().expect("the timers have seen the exit");

@@ -26,6 +26,7 @@ fn record(state: TaskState) -> TaskRecord {
         written_data: None,
         counted_exit: None,
         attempt_times: Vec::new(),
+        boot_id: None,
         host_ports: vec![(PortProtocol::Tcp, 80)],
     }
 }

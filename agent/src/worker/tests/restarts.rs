@@ -38,6 +38,7 @@ impl Fixture {
     async fn with_running(task: &AssignedTask) -> Self {
         let mut fixture = Self::new().await;
         fixture.engine.state().hooks.allows_restarts = true;
+        fixture.engine.state().boot_id = Some("first".into());
         fixture.assign(std::slice::from_ref(task)).await;
         fixture.reaches(task.id, TaskState::Running).await;
         fixture.engine.take_operations();
@@ -222,4 +223,20 @@ async fn a_sidecar_rejoins_its_primary_before_that_serves() {
     assert_eq!(verbs(&fixture.engine.take_operations()), ["start", "stop", "start"]);
     assert_eq!(fixture.restarts(1).await, (1, 1, false));
     assert_eq!(fixture.restarts(2).await, (1, 0, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reboot_that_the_engine_takes_for_a_crash_needs_a_manager() {
+    let web = permitted(InPlace);
+    let mut fixture = Fixture::with_running(&web).await;
+
+    fixture.engine.state().boot_id = Some("second".into());
+    fixture.crash();
+    fixture.restart(true).await;
+    sleep(Duration::from_secs(1)).await;
+
+    assert!(!fixture.runs());
+    fixture.confirm(&web).await;
+    assert_eq!(fixture.restarts(1).await, (1, 0, false));
+    assert_eq!(fixture.time_crash().await, 2);
 }
