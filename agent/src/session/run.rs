@@ -280,6 +280,7 @@ impl<T: TaskWorker> Session<T> {
                 }
             };
             self.publish_end(&ended);
+            self.tasks.set_session_open(false).await;
 
             let is_rejected = matches!(ended, SessionEnd::Removed | SessionEnd::Refused(_));
             let needs_other_manager = matches!(
@@ -540,6 +541,7 @@ impl<T: TaskWorker> Session<T> {
         }
 
         tracing::info!(manager = addr, "a manager accepted the session");
+        self.tasks.set_session_open(true).await;
         self.tasks.report_all_again().await;
         self.state.send_replace(SessionState {
             manager: Some(addr.to_owned()),

@@ -25,6 +25,10 @@ pub trait TaskWorker: Send + Sync + 'static {
     fn stand_down(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
+    /// Follows each start of a session, each end, and each failed attempt.
+    fn set_session_open(&self, _is_open: bool) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
     /// Marks all statuses as unacknowledged.
     fn report_all_again(&self) -> impl Future<Output = ()> + Send;
 }

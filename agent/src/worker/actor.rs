@@ -82,6 +82,8 @@ pub(super) struct ActorContext {
     pub(super) networks: watch::Receiver<NetworkConfig>,
     /// Increases with each new connection to the engine.
     pub(super) engine: watch::Receiver<u64>,
+    /// False once the node has had no session for some seconds.
+    pub(super) has_manager_rx: watch::Receiver<bool>,
     /// The secrets, configs and registry credentials received so far.
     pub(super) payloads: watch::Receiver<PayloadCache>,
     pub(super) reports: mpsc::Sender<Report>,
@@ -171,11 +173,12 @@ impl Actor {
             }
 
             progress.restart.observe(&self.observed);
+            let has_manager = *self.context.has_manager_rx.borrow_and_update();
             let mut restart = None;
             if let (Some(permit), Some((_, spec))) = (&directive.restart, &self.template) {
                 let rules = RestartRules::of(&spec.template);
                 self.record.update_attempts(permit, &rules, now());
-                restart = Some(progress.restart.input(permit, rules));
+                restart = Some(progress.restart.input(permit, rules, has_manager));
             }
 
             let has_assignment = self.context.payloads.borrow().complete;
@@ -638,6 +641,7 @@ impl Actor {
         tokio::select! {
             _ = self.directives.changed() => {}
             _ = self.context.engine.changed() => {}
+            _ = self.context.has_manager_rx.changed() => {}
             _ = self.context.payloads.changed() => {}
             () = tokio::time::sleep(wait) => {}
         }

@@ -152,6 +152,11 @@ impl WorkerHandle {
         self.call(Request::ReportAllAgain).await;
     }
 
+    /// A node that has had no session for some seconds heals its crashes alone.
+    pub async fn set_session_open(&self, is_open: bool) {
+        self.call(|reply_tx| Request::SetSessionOpen(is_open, reply_tx)).await;
+    }
+
     /// Affects only containers that are created afterwards.
     pub async fn set_node(&self, node: NodeContext) {
         self.call(|reply_tx| Request::SetNode(Box::new(node), reply_tx)).await;

@@ -34,6 +34,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
+mod outage;
 mod persistence;
 mod shutdown;
 mod starts;
@@ -42,6 +43,8 @@ use persistence::{DiskJobResult, REOPEN_DELAY};
 
 /// Actors and the watcher block when their queue is full.
 const QUEUED_UPDATES_MAX: usize = 1024;
+/// Outlasts an election, and the search for another manager.
+const SESSION_GAP_MAX: Duration = Duration::from_secs(5);
 /// A task passes four states before it runs, and each report is a write to the Raft log. The next
 /// state usually replaces such a status within this time.
 const INTERIM_STATUS_DELAY: Duration = Duration::from_millis(300);
@@ -51,6 +54,7 @@ pub(super) enum Request {
     Unreported(oneshot::Sender<Vec<StatusReport>>),
     Acknowledge(Vec<StatusReport>, oneshot::Sender<()>),
     ReportAllAgain(oneshot::Sender<()>),
+    SetSessionOpen(bool, oneshot::Sender<()>),
     SetNode(Box<NodeContext>, oneshot::Sender<()>),
     Containers(Vec<TaskId>, oneshot::Sender<BTreeMap<TaskId, ContainerId>>),
     WatchRuns(TaskId, oneshot::Sender<Option<watch::Receiver<ContainerRuns>>>),
@@ -93,6 +97,9 @@ pub(super) struct Reconciler {
     disk_jobs: JoinSet<DiskJobResult>,
     /// The time at which all delayed statuses become due.
     interim_statuses_due: Option<Instant>,
+    /// The time at which a node without a session counts as having no manager.
+    outage_due: Option<Instant>,
+    has_manager_tx: watch::Sender<bool>,
     node: watch::Sender<NodeContext>,
     /// Never persisted.
     payloads: watch::Sender<PayloadCache>,
@@ -126,6 +133,7 @@ impl Reconciler {
         let (payloads, payloads_rx) = watch::channel(PayloadCache::default());
         let (generation, generation_rx) = watch::channel(stored.view.generation);
         let (changed, changed_rx) = watch::channel(0);
+        let (has_manager_tx, has_manager_rx) = watch::channel(true);
         let (connections, engine) = watch::channel(0);
         let (reports_tx, reports) = mpsc::channel(QUEUED_UPDATES_MAX);
         let (engine_updates_tx, engine_updates_rx) = mpsc::channel(QUEUED_UPDATES_MAX);
@@ -157,6 +165,7 @@ impl Reconciler {
             node: node_rx,
             networks: networks.subscribe(),
             engine,
+            has_manager_rx,
             payloads: payloads_rx,
             reports: reports_tx,
         };
@@ -185,6 +194,8 @@ impl Reconciler {
             process_exits: JoinSet::new(),
             disk_jobs: JoinSet::new(),
             interim_statuses_due: None,
+            outage_due: Some(Instant::now() + SESSION_GAP_MAX),
+            has_manager_tx,
             node,
             payloads,
             generation,
@@ -247,6 +258,9 @@ impl Reconciler {
                 Some(()) = OptionFuture::from(self.interim_statuses_due.map(sleep_until)) => {
                     self.release_interim_statuses();
                 }
+                Some(()) = OptionFuture::from(self.outage_due.map(sleep_until)) => {
+                    self.set_has_manager(false);
+                }
             }
         }
     }
@@ -277,6 +291,10 @@ impl Reconciler {
             Request::ReportAllAgain(reply_tx) => {
                 self.tasks.values_mut().for_each(|entry| entry.reporting = Reporting::Due);
                 self.notify_reports_changed();
+                let _ = reply_tx.send(());
+            }
+            Request::SetSessionOpen(is_open, reply_tx) => {
+                self.set_session_open(is_open);
                 let _ = reply_tx.send(());
             }
             Request::SetNode(node, reply_tx) => {
@@ -533,6 +551,7 @@ impl Reconciler {
         }
 
         self.update_group_roles();
+        self.publish_restarted_tasks();
     }
 
     /// Takes the task out of service. Its state waits for the engine, which knows the exit code.

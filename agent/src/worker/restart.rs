@@ -27,8 +27,12 @@ use swarm_types::{
     restart::{RestartMode, RestartPermit, RestartRules, RunEnd},
 };
 
-/// A node that gets no confirmation within this time has no manager. It outlasts most elections.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node without a manager waits this long for a confirmation, because its session may be about to
+/// open, for example after a restart of the engine.
+const CONFIRMATION_WAIT_MIN: Duration = Duration::from_secs(3);
+/// A manager without a quorum closes its sessions. An open one therefore means a slow or electing
+/// cluster, unless it stays silent for this long.
+const CONFIRMATION_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The leader may have given up the node since an older request.
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(3);
 /// The managers may drop a report, for example after the host's clock was set back.
@@ -38,6 +42,8 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) struct RestartInput<'a> {
     pub(crate) permit: &'a RestartPermit,
     pub(crate) rules: RestartRules,
+    /// The node has a session, or had one a few seconds ago.
+    pub(crate) has_manager: bool,
     pub(crate) now: Timestamp,
     pub(crate) since_exit: Duration,
     /// The delay that the engine would give a container with `--restart always`.
@@ -108,7 +114,9 @@ pub(super) fn plan_restart(
             Confirmation::Received(_) => return Action::Transition(end),
             Confirmation::NotRequested => return Action::Restart(RestartStep::RequestConfirmation),
             Confirmation::Pending(age) => {
-                let remaining = CONFIRMATION_TIMEOUT.saturating_sub(age).max(remaining_delay);
+                let wait =
+                    if restart.has_manager { CONFIRMATION_WAIT_MAX } else { CONFIRMATION_WAIT_MIN };
+                let remaining = wait.saturating_sub(age).max(remaining_delay);
                 if !remaining.is_zero() {
                     return Action::Restart(RestartStep::Wait(remaining));
                 }

@@ -34,6 +34,10 @@ impl TaskWorker for WorkerHandle {
         Self::stand_down(self).await;
     }
 
+    async fn set_session_open(&self, is_open: bool) {
+        Self::set_session_open(self, is_open).await;
+    }
+
     async fn report_all_again(&self) {
         Self::report_all_again(self).await;
     }

@@ -129,6 +129,10 @@ impl<T: TaskWorker> TaskWorker for ObservedWorker<T> {
         self.worker.acknowledge(reports).await;
     }
 
+    async fn set_session_open(&self, is_open: bool) {
+        self.worker.set_session_open(is_open).await;
+    }
+
     async fn report_all_again(&self) {
         self.worker.report_all_again().await;
     }

@@ -10,6 +10,10 @@ pub struct TaskLifecycle {
     /// Counts the restarts in place. After a power failure the new process has the same address,
     /// and the old one has closed no connection.
     pub restarts: u64,
+    /// The task is out of service because its container has exited. Its node may restart it while
+    /// no manager can announce that.
+    #[serde(skip_serializing_if = "swarm_types::is_default")]
+    pub is_between_runs: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

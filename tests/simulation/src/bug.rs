@@ -106,6 +106,8 @@ pub(crate) struct FaultyWorker {
     pub(crate) bug: Option<Bug>,
 }
 
+// A default method would hide a call from the worker.
+#[deny(clippy::missing_trait_methods)]
 impl TaskWorker for FaultyWorker {
     fn generation(&self) -> Generation {
         self.worker.generation()
@@ -136,6 +138,10 @@ impl TaskWorker for FaultyWorker {
 
     async fn stand_down(&self) {
         TaskWorker::stand_down(&self.worker).await;
+    }
+
+    async fn set_session_open(&self, is_open: bool) {
+        self.worker.set_session_open(is_open).await;
     }
 
     async fn report_all_again(&self) {

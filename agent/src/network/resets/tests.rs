@@ -26,7 +26,7 @@ impl Fixture {
             planner: ResetPlanner::default(),
             now: Instant::now(),
             holder: Some((1, 2)),
-            lifecycle: TaskLifecycle { fate, restarts: 0 },
+            lifecycle: TaskLifecycle { fate, ..TaskLifecycle::default() },
             is_down,
             path,
         }

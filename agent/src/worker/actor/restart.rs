@@ -73,6 +73,7 @@ impl RestartTimers {
         &self,
         permit: &'a RestartPermit,
         rules: RestartRules,
+        has_manager: bool,
     ) -> RestartInput<'a> {
         let outage = self.outage.as_ref();
         let since_exit = outage.map(|outage| outage.noticed_after + outage.noticed_at.elapsed());
@@ -80,6 +81,7 @@ impl RestartTimers {
         RestartInput {
             permit,
             rules,
+            has_manager,
             now: now(),
             since_exit: since_exit.unwrap_or_default(),
             backoff: self.backoff,

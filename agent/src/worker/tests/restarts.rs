@@ -98,10 +98,20 @@ async fn the_backoff_doubles_until_a_run_is_stable() {
 async fn without_the_label_only_an_unconfirmed_crash_is_healed() {
     let web = permitted(Replace);
     let mut fixture = Fixture::with_running(&web).await;
+    fixture.worker.set_session_open(true).await;
+    assert_eq!(fixture.time_crash().await, 200, "the session is silent");
+    fixture.worker.set_session_open(false).await;
+    assert_eq!(fixture.time_crash().await, 50, "the session has just ended");
     assert_eq!(fixture.time_crash().await, 30);
-    assert_eq!(fixture.restarts(1).await, (1, 1, false));
+    assert_eq!(fixture.restarts(1).await, (3, 3, false));
 
+    // The cluster is slow, and elects a leader.
+    fixture.worker.set_session_open(true).await;
     fixture.crash();
+    for is_open in [true, false, true] {
+        fixture.worker.set_session_open(is_open).await;
+        sleep(Duration::from_secs(4)).await;
+    }
     fixture.confirm(&web).await;
 
     assert_eq!(fixture.reaches(web.id, TaskState::Failed).await.err, "task: non-zero exit (137)");

@@ -342,7 +342,9 @@ fn lifecycle(task: &Task) -> TaskLifecycle {
     };
 
     let restarts = task.status.restarts.as_ref().map_or(0, |restarts| restarts.count);
-    TaskLifecycle { fate, restarts }
+    let is_down = task.status.has_exited() || task.status.is_restarting();
+    let is_between_runs = is_down && task.effective_desired_state().is_desired();
+    TaskLifecycle { fate, restarts, is_between_runs }
 }
 
 fn is_endpoint(task: &Task) -> bool {

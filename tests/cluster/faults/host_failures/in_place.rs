@@ -44,17 +44,25 @@ pub(crate) fn container_returns(cluster: &Cluster) -> Result<()> {
 
 /// The frozen manager leaves the session open, like a partition that the node has not noticed.
 pub(crate) fn crash_without_manager(cluster: &Cluster) -> Result<()> {
-    create(cluster, &format!("--name healed --publish 8092:8080 {ON_WORKER} {WEB_1}"))?;
+    let flags = "--publish 8092:8080 --mount source=healed,target=/data";
+    create(cluster, &format!("--name healed {flags} --constraint node.role==worker {WEB_1}"))?;
+    let flags = "--publish 8093:8080 --label swarm.restart=in-place --restart-delay 10s";
+    create(cluster, &format!("--name late {flags} {ON_WORKER} {WEB_1}"))?;
     let before = wait_for_container(cluster, "healed")?;
     wait_for_response(cluster, 8092)?;
+    wait_for_response(cluster, 8093)?;
 
+    // The manager still takes this task out of service.
+    crash(cluster, &wait_for_container(cluster, "late")?)?;
+    wait_for_status(cluster, "late", "starting", 1)?;
     while_frozen(cluster, 1, "swarm-manager", || {
         crash(cluster, &before)?;
-        wait_for_response(cluster, 8092)
+        wait_for_response(cluster, 8092)?;
+        wait_for_response(cluster, 8093)
     })?;
 
     wait_for_restarts(cluster, "healed", 1)?;
-    remove(cluster, &["healed"])
+    remove(cluster, &["healed", "late"])
 }
 
 fn crash(cluster: &Cluster, task: &TaskContainer) -> Result<()> {
@@ -65,11 +73,15 @@ fn crash(cluster: &Cluster, task: &TaskContainer) -> Result<()> {
 }
 
 fn wait_for_restarts(cluster: &Cluster, service: &str, count: u64) -> Result<()> {
+    wait_for_status(cluster, service, "running", count)
+}
+
+fn wait_for_status(cluster: &Cluster, service: &str, state: &str, count: u64) -> Result<()> {
     cluster.until(&format!("{count} restarts of {service}"), LONG_TIMEOUT, || {
         let tasks = cluster.tasks(service)?;
         ensure!(tasks.len() == 1, "{tasks:?}");
         let status = &tasks[0]["Status"];
-        ensure!(status["State"] == "running" && status["Restarts"]["Count"] == count, "{status}");
+        ensure!(status["State"] == state && status["Restarts"]["Count"] == count, "{status}");
         Ok(())
     })
 }

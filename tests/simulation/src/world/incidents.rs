@@ -20,8 +20,11 @@ use swarm_types::Role;
 
 /// The seeds take the incidents in their order. `tests/worlds.rs` relies on that.
 pub(super) const SEEDS: Range<u64> = 10_000_000..11_000_000;
-/// An agent waits three seconds for a manager, and then starts the container.
-const RESTART_TIME: Duration = Duration::from_secs(5);
+/// A leader notices the loss of its quorum after 3 s, and closes its sessions 5 to 6 s later. An
+/// agent then looks for another manager for 5 s. The wait for a silent session would take 20 s.
+const RESTART_TIME: Duration = Duration::from_secs(15);
+/// A task with the label does not wait for a manager.
+const LABELLED_RESTART_TIME: Duration = Duration::from_secs(1);
 /// The leader acts on a change within this time, also on slow disks.
 const PLANNING_TIME: Duration = Duration::from_secs(3);
 /// After this time the nodes have seen a part of their manager's history that its copy lacks.
@@ -76,6 +79,9 @@ fn crash_without_quorum(world: &mut World) -> Result<(), String> {
     for container in healed.into_iter().chain([writer]) {
         container.crash(world);
     }
+    world.until(LABELLED_RESTART_TIME, "a crash without a manager is not healed", |world| {
+        !list_containers(world, IN_PLACE).is_empty()
+    })?;
     run_for(world, RESTART_TIME)?;
 
     if let Some(container) = healed.iter().find(|container| !container.runs(world)) {

@@ -18,8 +18,8 @@ pub(super) const EVERY: u64 = 131;
 const REPLICAS: usize = 3;
 const FAULTS: usize = 8;
 const FAULT_INTERVAL: Duration = Duration::from_secs(3);
-/// After the exit of a primary, a connected agent waits up to three seconds for a manager. It then
-/// restarts the primary or stops the sidecar.
+/// After the exit of a primary, a connected agent stops the sidecar once a manager has confirmed
+/// that exit. An election may come between.
 const ALONE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn check_sidecars(world: &mut World) -> Result<(), String> {
