@@ -3876,11 +3876,12 @@ components:
           description: The likely new node, or why the task waits.
           type: string
         Outcome:
-          description: A task of a global service stops. A task that fits on no other node waits.
+          description: A task of a global service stops. A task that fits on no other node waits. A task stays only in a reboot.
           enum:
           - moves
           - stops
           - waits
+          - stays
           type: string
         Task:
           type: string
@@ -3903,6 +3904,11 @@ components:
         Rows:
           items:
             $ref: '#/components/schemas/DrainMove'
+          type: array
+        StayingTasks:
+          description: The tasks of all pages that keep their containers through a reboot.
+          items:
+            type: string
           type: array
         Total:
           description: The number of matching rows on all pages.
@@ -5797,6 +5803,13 @@ components:
         Reason:
           description: Why the task waits or failed. Otherwise empty.
           type: string
+        RestartReason:
+          description: Why the node last did so. Empty without restarts.
+          type: string
+        Restarts:
+          description: How often its node has restarted the container in place.
+          minimum: 0
+          type: integer
         Service:
           type: string
         Since:
@@ -5816,6 +5829,8 @@ components:
       - Phase
       - Reason
       - HealthOutput
+      - Restarts
+      - RestartReason
       - Since
       - HasContainer
       - Usage
@@ -6340,7 +6355,7 @@ components:
           type: object
         drain:
           $ref: '#/components/schemas/DrainPreview'
-          description: What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1` also names the standalone containers.
+          description: What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1` also names the standalone containers. `reboot=1` previews the drain of `swarm host reboot`.
         events:
           description: Newest first.
           properties:
@@ -6592,6 +6607,13 @@ components:
         Reason:
           description: Why the task waits or failed. Otherwise empty.
           type: string
+        RestartReason:
+          description: Why the node last did so. Empty without restarts.
+          type: string
+        Restarts:
+          description: How often its node has restarted the container in place.
+          minimum: 0
+          type: integer
         Service:
           type: string
         Since:
@@ -6611,6 +6633,8 @@ components:
       - Phase
       - Reason
       - HealthOutput
+      - Restarts
+      - RestartReason
       - Since
       - HasContainer
       - Usage
@@ -6676,6 +6700,13 @@ components:
         Reason:
           description: Why the task waits or failed. Otherwise empty.
           type: string
+        RestartReason:
+          description: Why the node last did so. Empty without restarts.
+          type: string
+        Restarts:
+          description: How often its node has restarted the container in place.
+          minimum: 0
+          type: integer
         Service:
           type: string
         Since:
@@ -6695,6 +6726,8 @@ components:
       - Phase
       - Reason
       - HealthOutput
+      - Restarts
+      - RestartReason
       - Since
       - HasContainer
       - Usage
