@@ -109,7 +109,14 @@ fn record_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) {
         return;
     }
 
-    for key in pass.dirty_keys(dirty) {
+    // A removed slot may have lost its last task before this pass. Only a task that shared its copy
+    // can then take it out of the record.
+    let mut keys = pass.dirty_keys(dirty);
+    if keys.iter().any(|key| matches!(key, SlotKey::Number(_)) && pass.tasks(*key).is_empty()) {
+        keys = pass.all_slots();
+    }
+
+    for key in keys {
         let tasks = pass.tasks(key);
         if pass.planning.volumes.record_slot(&tasks, pass.planning.now) {
             // The batch may fail.
