@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{AssignedTask, SharedSpec};
 use swarm_types::{
-    ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskState, TaskStatus,
-    Timestamp,
+    ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskRestarts, TaskState,
+    TaskStatus, Timestamp,
     host_access::held_devices,
-    restart::{RestartPermit, RestartRules, RunEnd, TaskRestarts},
+    restart::{RestartPermit, RestartRules, RunEnd},
 };
 
 pub(crate) type HostPort = (PortProtocol, u32);

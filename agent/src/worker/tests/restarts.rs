@@ -3,10 +3,10 @@
 use super::*;
 use crate::executor::StopOrigin;
 use swarm_types::{
-    RestartCondition, RestartPolicy, Timestamp,
+    RestartCondition, RestartPolicy, TaskRestarts, Timestamp,
     restart::{
         RestartMode::{self, InPlace, Replace},
-        RestartPermit, TaskRestarts,
+        RestartPermit,
     },
 };
 use tokio::time::{Instant, sleep};

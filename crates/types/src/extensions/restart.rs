@@ -1,11 +1,12 @@
-//! The restart policy, and the settings and the status of restarts in place.
+//! The restart policy, and the settings and the permit of restarts in place.
 //!
 //! For example, Grafana keeps its dashboards in its container, and crashes. With the label
 //! `swarm.restart=in-place` its node starts the same container again, so the dashboards survive.
 //! The task keeps its id, and its status counts the restart.
 
 use crate::{
-    Labels, Nanos, RestartCondition, TaskCause, TaskSpec, TaskState, Timestamp, is_default,
+    Labels, Nanos, RestartCondition, TaskCause, TaskRestarts, TaskSpec, TaskState, Timestamp,
+    is_default,
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -61,39 +62,6 @@ impl Default for RestartSettings {
     fn default() -> Self {
         Self { mode: RestartMode::default(), node_wait: DEFAULT_NODE_WAIT }
     }
-}
-
-/// The restarts of a task's container, as its agent reports them. The counts only grow, so a report
-/// that replaces an undelivered one hides no restart.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct TaskRestarts {
-    /// All restarts, including the one that is under way.
-    pub count: u64,
-    /// The restarts that used an attempt of the restart policy, because the program exited or
-    /// became unhealthy. The others followed a stop of the engine or the host, or the restart of a
-    /// sidecar's primary.
-    pub attempts: u64,
-    /// Those of `attempts` that have not expired, if the policy has a limit and a window.
-    #[serde(skip_serializing_if = "is_default")]
-    pub attempts_in_window: u64,
-    /// The container has exited, and does not serve again yet. It waits for its delay, starts, or
-    /// has not passed its health check.
-    #[serde(skip_serializing_if = "is_default")]
-    pub in_progress: bool,
-    /// The time of the last exit, by the agent's clock.
-    pub exited_at: Timestamp,
-    pub exit_code: i64,
-    /// The error with which the last exit would have failed the task. Empty if the task would have
-    /// completed.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub err: String,
-    #[serde(skip_serializing_if = "is_default")]
-    pub cause: TaskCause,
-    /// The task is a sidecar, and last restarted only to rejoin its primary. That is no crash. The
-    /// leader sets this field.
-    #[serde(skip_serializing_if = "is_default")]
-    pub is_rejoin: bool,
 }
 
 /// Lets a node start the container of a task again, within the task's restart policy.

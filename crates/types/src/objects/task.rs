@@ -141,7 +141,7 @@ pub struct TaskStatus {
     pub cause: Option<Box<TaskCause>>,
     /// `None` until the node restarts the container in place. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub restarts: Option<Box<crate::restart::TaskRestarts>>,
+    pub restarts: Option<Box<TaskRestarts>>,
 }
 
 /// The facts that Docker's error of a task omits.
@@ -172,6 +172,39 @@ impl TaskCause {
     pub fn into_field(self) -> Option<Box<Self>> {
         if is_default(&self) { None } else { Some(Box::new(self)) }
     }
+}
+
+/// The restarts of a task's container, as its agent reports them. The counts only grow, so a report
+/// that replaces an undelivered one hides no restart.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TaskRestarts {
+    /// All restarts, including the one that is under way.
+    pub count: u64,
+    /// The restarts that used an attempt of the restart policy, because the program exited or
+    /// became unhealthy. The others followed a stop of the engine or the host, or the restart of a
+    /// sidecar's primary.
+    pub attempts: u64,
+    /// Those of `attempts` that have not expired, if the policy has a limit and a window.
+    #[serde(skip_serializing_if = "is_default")]
+    pub attempts_in_window: u64,
+    /// The container has exited, and does not serve again yet. It waits for its delay, starts, or
+    /// has not passed its health check.
+    #[serde(skip_serializing_if = "is_default")]
+    pub in_progress: bool,
+    /// The time of the last exit, by the agent's clock.
+    pub exited_at: Timestamp,
+    pub exit_code: i64,
+    /// The error with which the last exit would have failed the task. Empty if the task would have
+    /// completed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub err: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub cause: TaskCause,
+    /// The task is a sidecar, and last restarted only to rejoin its primary. That is no crash. The
+    /// leader sets this field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_rejoin: bool,
 }
 
 impl TaskStatus {

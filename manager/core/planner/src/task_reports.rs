@@ -4,8 +4,7 @@ use crate::specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Change, Key, NodeFailure, Object, State, Task};
 use swarm_types::{
-    Actor, NodeId, Resources, TaskCause, TaskId, TaskState, TaskStatus, Timestamp,
-    restart::TaskRestarts,
+    Actor, NodeId, Resources, TaskCause, TaskId, TaskRestarts, TaskState, TaskStatus, Timestamp,
 };
 
 /// A higher count of restarts is stored as this one, so that sums of reported counts do not

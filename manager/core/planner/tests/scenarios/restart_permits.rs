@@ -7,8 +7,8 @@ use crate::{
 use std::time::Duration;
 use swarm_planner::orchestrator::restart_permit;
 use swarm_types::{
-    Mount, MountType, RestartCondition, TaskState, TaskStatus,
-    restart::{RESTART_LABEL, RestartMode, RestartPermit, TaskRestarts},
+    Mount, MountType, RestartCondition, TaskRestarts, TaskState, TaskStatus,
+    restart::{RESTART_LABEL, RestartMode, RestartPermit},
 };
 
 fn permit(world: &World, task: &str) -> RestartPermit {
