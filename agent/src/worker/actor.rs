@@ -233,7 +233,12 @@ impl Actor {
             (Action::Start, Some(id)) => self.start(id).await,
             (Action::Stop, Some(id)) => {
                 let since = *progress.first_stop_at.get_or_insert_with(Instant::now);
-                self.stop(id, since).await
+                let stopped = self.stop(id, since).await;
+                // The report follows the stop, so that no successor runs beside the container.
+                if stopped.is_ok() && self.record.mark_started_by_client(now()) {
+                    self.report_record().await;
+                }
+                stopped
             }
             (Action::Remove, Some(id)) => self.remove(id).await,
             (Action::Start | Action::Stop | Action::Remove, None) => {

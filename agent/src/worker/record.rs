@@ -139,6 +139,19 @@ impl TaskRecord {
         }
     }
 
+    /// Records that the container has run again after this agent saw it end. Returns `false` for
+    /// any other task.
+    pub(crate) fn mark_started_by_client(&mut self, now: Timestamp) -> bool {
+        let has_exited = matches!(self.status.state, TaskState::Complete | TaskState::Failed);
+        if !has_exited || !self.is_reportable() {
+            return false;
+        }
+
+        self.status.timestamp = now;
+        self.status.cause.get_or_insert_default().client_started = true;
+        true
+    }
+
     pub(crate) fn set_container(&mut self, observed: Option<&Container>) {
         if let Some(container) = observed {
             self.container = Some(container.id.clone());

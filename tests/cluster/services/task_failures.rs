@@ -21,6 +21,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("a killed container is replaced", killed_container_is_replaced),
             ("a removed container is replaced", removed_container_is_replaced),
             ("a stopped container is replaced", stopped_container_is_replaced),
+            ("a backup tool stops and starts a container", started_container_gets_a_successor),
             ("an unhealthy container is replaced", unhealthy_container_is_replaced),
             ("the restart delay applies", the_restart_delay_applies),
             ("attempts are limited", attempts_are_limited),
@@ -92,6 +93,25 @@ fn stopped_container_is_replaced(cluster: &Cluster) -> Result<()> {
         "{old}"
     );
     remove(cluster, &["stopped"])
+}
+
+fn started_container_gets_a_successor(cluster: &Cluster) -> Result<()> {
+    create(cluster, &format!("--name saved --restart-condition on-failure {SLEEP}"))?;
+    let before = wait_for_container(cluster, "saved")?;
+    let host = cluster.host(before.host);
+
+    host.docker(&["stop", &before.id()?])?.ok()?;
+    cluster.until("the end of the task", TIMEOUT, || {
+        let old = predecessor(cluster, "saved", &before.task)?;
+        ensure!(old["DesiredState"] == "shutdown", "{old}");
+        Ok(())
+    })?;
+    host.docker(&["start", &before.id()?])?.ok()?;
+
+    wait_for_replacement(cluster, "saved", &before)?;
+    let containers = cluster.containers("saved")?;
+    ensure!(containers.len() == 1, "these run: {containers:?}");
+    remove(cluster, &["saved"])
 }
 
 fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {

@@ -155,6 +155,9 @@ pub struct TaskCause {
     /// `docker stop` does.
     #[serde(skip_serializing_if = "is_default")]
     pub client_stopped: bool,
+    /// A client started the container after the end of its task, and the agent has stopped it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub client_started: bool,
     /// The kernel killed a process of the container for lack of memory.
     #[serde(rename = "OOMKilled", skip_serializing_if = "is_default")]
     pub oom_killed: bool,

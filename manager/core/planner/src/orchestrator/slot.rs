@@ -35,6 +35,8 @@ pub(super) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         }
     }
 
+    ended::resume_started_slot(pass, key);
+
     if pass.is_global
         && eligibility == NodeEligibility::Eligible
         && Occupancy::of(&pass.tasks(key)) == Occupancy::Free

@@ -9,12 +9,13 @@ use crate::{
             overlap::may_outstay_drain,
             predecessor::waits_until,
             restart::{restart, should_restart},
+            step,
             stop_cause::StopCause,
         },
         service_pass::ServicePass,
     },
     predicates::{is_desired, is_live, may_run_tasks},
-    slots::SlotKey,
+    slots::{Occupancy, SlotKey},
 };
 use swarm_state::Task;
 
@@ -57,6 +58,25 @@ pub(crate) fn reconcile_task(
     } else if !pass.is_global && has_lost_node(pass, task) {
         defer_if_node_is_down(pass, key, task);
         restart(pass, key, task);
+    }
+}
+
+/// Gives a new task to a slot whose restart policy has given up, if a client asks for that.
+///
+/// For example, a backup tool runs `docker stop` and `docker start` on the container of a service
+/// with the condition `on-failure`. The task has ended, so the agent stops the container again.
+pub(crate) fn resume_started_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    let tasks = pass.tasks(key);
+    let Some(newest) = tasks.last() else { return };
+    let was_started = newest.status.cause.as_ref().is_some_and(|cause| cause.client_started);
+    if !was_started || pass.is_job || Occupancy::of(&tasks) != Occupancy::Exhausted {
+        return;
+    }
+
+    pass.edit(key, newest.id, Task::give_up_slot);
+    // The free slot of a global service gets its task when its node is eligible.
+    if !pass.is_global {
+        step::fill(pass, key);
     }
 }
 
