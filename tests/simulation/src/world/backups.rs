@@ -3,7 +3,7 @@
 
 use super::{HEAL_TIMEOUT, World};
 use std::time::{Duration, SystemTime};
-use swarm_state::{BackupSettings, BackupSource, Batch};
+use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, Batch};
 use swarm_types::{
     Actor, Timestamp, Version,
     backups::{BackupKey, BackupTarget},
@@ -56,13 +56,7 @@ pub(super) fn enable(world: &mut World) -> Result<(), String> {
 /// its repository through all moves.
 pub(super) fn check_recovery(world: &mut World, volume: &str) -> Result<(), String> {
     let before = world.newest.backups().clone();
-    let is_renewed = |world: &World, source: &BackupSource| {
-        let mut old = before.source(source.id).into_iter().flat_map(|old| &old.snapshots);
-        !source.snapshots.is_empty()
-            && old.all(|snapshot| {
-                !world.volumes.bucket.contents().snapshots.contains_key(&snapshot.id)
-            })
-    };
+    let deadline = Timestamp::from_system(SystemTime::now() + HEAL_TIMEOUT);
     let result = world.until(HEAL_TIMEOUT, "the backups do not recover", |world| {
         let sources = Vec::from_iter(
             world
@@ -71,7 +65,30 @@ pub(super) fn check_recovery(world: &mut World, volume: &str) -> Result<(), Stri
                 .sources()
                 .filter(|source| ["state", volume].contains(&source.name())),
         );
-        sources.len() == 2 && sources.iter().all(|source| is_renewed(world, source))
+        sources.len() == 2
+            && sources.iter().all(|source| {
+                let old = before.source(source.id).map(|old| old.snapshots.as_slice());
+                is_renewed(world, source, old.unwrap_or_default(), deadline)
+            })
     });
     result.map_err(|what| format!("{what}: {:?}", world.newest.backups()))
+}
+
+fn is_renewed(
+    world: &World,
+    source: &BackupSource,
+    old: &[BackupSnapshot],
+    deadline: Timestamp,
+) -> bool {
+    let Some(newest) = source.snapshots.last() else { return false };
+    if old.iter().any(|snapshot| snapshot.id == newest.id) {
+        return false;
+    }
+
+    // A leader whose clock was hours ahead has given late dates, and a date never goes back.
+    let was_clock_ahead = old.iter().any(|snapshot| snapshot.time > deadline);
+    old.iter().all(|snapshot| {
+        let may_stay = was_clock_ahead && snapshot.kept_until > deadline;
+        may_stay || !world.volumes.bucket.contents().snapshots.contains_key(&snapshot.id)
+    })
 }
