@@ -39,6 +39,19 @@ fn a_copy_of_a_host_is_an_error_that_names_its_address() {
 }
 
 #[test]
+fn a_copy_that_may_have_had_the_node_is_reported_with_its_writes() {
+    let mut world = World::new();
+    let mut node = world.node("n1");
+
+    let address = HostAddress { source: "10.0.0.9".into(), data_path: None };
+    node.hosts.copies.push(OtherHost { address, since: START });
+    node.hosts.moves = 2;
+    world.put(Object::Node(node.into()));
+
+    world.assert_cause(0, "may hold writes that the node lacks");
+}
+
+#[test]
 fn an_agent_has_thirty_seconds_to_connect() {
     let mut world = World::new();
 
