@@ -54,6 +54,10 @@ pub(crate) struct TaskRecord {
     /// The time of the exit whose restart is counted, until the container has started.
     #[serde(default)]
     pub(crate) counted_exit: Option<Timestamp>,
+    /// Whether a client caused the exit in `counted_exit`. The engine forgets that after 256
+    /// events, and each health check makes three.
+    #[serde(default)]
+    pub(crate) was_stopped_by_client: bool,
     /// The attempts of this task that will expire.
     #[serde(default)]
     pub(crate) attempt_times: Vec<Timestamp>,
@@ -94,6 +98,7 @@ impl TaskRecord {
             primary_pid: None,
             written_data: None,
             counted_exit: None,
+            was_stopped_by_client: false,
             attempt_times: Vec::new(),
             boot_id: None,
             name: container_config::container_name(task, shared, node_id),
@@ -298,6 +303,7 @@ impl TaskRecord {
         }
 
         self.counted_exit = Some(exit.finished_at);
+        self.was_stopped_by_client = exit.stopped_by == Some(StopOrigin::Client);
         self.status.restarts = Some(Box::new(restarts));
         self.status.message = "restarting".to_owned();
         self.status.err.clear();
@@ -313,6 +319,7 @@ impl TaskRecord {
     /// Forgets the previous run, once the container has a new process.
     pub(crate) fn mark_restarted(&mut self) {
         self.counted_exit = None;
+        self.was_stopped_by_client = false;
         self.unhealthy = false;
         self.stale_socket = false;
         self.health_output.clear();

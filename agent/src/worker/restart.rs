@@ -98,7 +98,11 @@ pub(super) fn plan_restart(
         return Action::Transition(end);
     }
 
-    let (delay, needs_manager) = match exit.stopped_by {
+    let stopped_by = match exit.stopped_by {
+        None if has_begun && record.was_stopped_by_client => Some(StopOrigin::Client),
+        observed => observed,
+    };
+    let (delay, needs_manager) = match stopped_by {
         Some(StopOrigin::Engine) => (Duration::ZERO, true),
         // The client may be about to start or to remove the container. The agent itself is the
         // client that stops an unhealthy one.

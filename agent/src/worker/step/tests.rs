@@ -25,6 +25,7 @@ fn record(state: TaskState) -> TaskRecord {
         devices: Vec::new(),
         written_data: None,
         counted_exit: None,
+        was_stopped_by_client: false,
         attempt_times: Vec::new(),
         boot_id: None,
         host_ports: vec![(PortProtocol::Tcp, 80)],

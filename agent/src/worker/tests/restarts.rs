@@ -147,6 +147,25 @@ async fn a_reboot_a_stop_by_hand_and_a_single_writer_need_a_recent_confirmation(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_by_hand_that_the_engine_has_forgotten_needs_a_manager() {
+    let db = permitted(InPlace);
+    let mut fixture = Fixture::with_running(&db).await;
+
+    for stopped_by in [Some(StopOrigin::Client), None] {
+        let exit = ExitStatus { exit_code: 137, stopped_by, ..ExitStatus::default() };
+        let died = ContainerEventKind::Died { exit_code: 137 };
+        fixture.engine.change(db.id, Some(Phase::Exited(exit)), died);
+        sleep(Duration::from_secs(10)).await;
+    }
+    fixture.restart(true).await;
+    sleep(Duration::from_secs(6)).await;
+
+    assert!(!fixture.runs());
+    fixture.confirm(&db).await;
+    assert_eq!(fixture.restarts(1).await, (1, 1, false));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_task_that_was_replaced_during_a_reboot_stays_down() {
     let mut fixture = Fixture::with_running(&permitted(InPlace)).await;
     fixture.engine.reboot();
