@@ -91,7 +91,15 @@ pub(super) fn plan_restart(
         return if has_begun { start(input) } else { Action::Restart(RestartStep::Begin(None)) };
     }
 
-    let run_end = RunEnd::of(end.state, Some(&record.cause_of(end.state, Some(exit))));
+    let cause = record.cause_of(end.state, Some(exit));
+    let run_end = match RunEnd::of(end.state, Some(&cause)) {
+        // Many programs exit with 0 on their stop signal. If that ended the task, the
+        // `docker start` of a backup tool would bring a new container, without the files.
+        RunEnd::Completed if cause.client_stopped && permit.mode == RestartMode::InPlace => {
+            RunEnd::Failed
+        }
+        run_end => run_end,
+    };
     let own_restarts = record.status.restarts.as_deref();
     let used = rules.count_attempts(&permit.inherited_attempts, own_restarts, restart.now);
     if !has_begun && !rules.allows(run_end, used) {

@@ -166,6 +166,20 @@ async fn a_stop_by_hand_that_the_engine_has_forgotten_needs_a_manager() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_clean_stop_by_hand_keeps_the_container_of_an_on_failure_task() {
+    let db = AssignedTask { spec: spec_with_policy().id, ..permitted(InPlace) };
+    let mut fixture = Fixture::with_running(&db).await;
+
+    let exit = ExitStatus { stopped_by: Some(StopOrigin::Client), ..ExitStatus::default() };
+    let died = ContainerEventKind::Died { exit_code: 0 };
+    fixture.engine.change(db.id, Some(Phase::Exited(exit)), died);
+    sleep(Duration::from_secs(21)).await;
+    fixture.confirm(&db).await;
+
+    assert_eq!(fixture.restarts(1).await, (1, 1, false));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_task_that_was_replaced_during_a_reboot_stays_down() {
     let mut fixture = Fixture::with_running(&permitted(InPlace)).await;
     fixture.engine.reboot();

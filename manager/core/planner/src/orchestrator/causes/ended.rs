@@ -6,6 +6,7 @@ use crate::{
         orphans::awaits_node,
         replacement::{
             deferred_stop::defer_if_node_is_down,
+            lost_files::mark_late_loss,
             overlap::may_outstay_drain,
             predecessor::waits_until,
             restart::{restart, should_restart},
@@ -74,6 +75,7 @@ pub(crate) fn resume_started_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) 
     }
 
     pass.edit(key, newest.id, Task::give_up_slot);
+    mark_late_loss(pass, key, newest);
     // The free slot of a global service gets its task when its node is eligible.
     if !pass.is_global {
         step::fill(pass, key);

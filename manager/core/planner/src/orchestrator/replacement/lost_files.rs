@@ -49,6 +49,17 @@ pub(super) fn mark_lost_files(
         return;
     }
 
+    report_loss(pass, key, task);
+}
+
+/// The restart policy gave `task` no successor at its stop, and its slot now gets one after all.
+pub(crate) fn mark_late_loss(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
+    if has_container_files(pass.planning.state, task) {
+        report_loss(pass, key, task);
+    }
+}
+
+fn report_loss(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     let until = pass.planning.now.after(REPORT_PERIOD);
     pass.edit(key, task.id, |task| task.report_lost_files(until));
 }

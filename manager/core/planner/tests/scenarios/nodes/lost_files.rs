@@ -2,7 +2,7 @@
 
 use super::reboots::{in_place, with_spare_node};
 use crate::world::World;
-use swarm_types::TaskState;
+use swarm_types::{RestartCondition, TaskState};
 
 fn wiki() -> World {
     with_spare_node(World::with_nodes(1).service_with("wiki", 1, in_place))
@@ -48,4 +48,26 @@ fn the_history_keeps_the_container_for_a_day_under_any_limit() {
     world.advance(86_400);
     world.settle();
     assert_eq!(world.tasks("wiki"), "wiki.1 on n2 running, desired running\n");
+}
+
+#[test]
+fn the_new_task_after_a_start_by_hand_is_a_loss() {
+    let mut world = with_spare_node(World::with_nodes(1).service_with("wiki", 1, |spec| {
+        in_place(spec);
+        let policy = spec.task_template.restart_policy.get_or_insert_default();
+        policy.condition = RestartCondition::None;
+    }));
+    let task = world.newest("wiki.1");
+    world.report_task(&task, TaskState::Complete);
+    world.settle_for(1);
+    assert_eq!(count_losses(&world), 0);
+
+    world.report_change(&task, |mut status| {
+        status.state = TaskState::Complete;
+        status.cause.get_or_insert_default().client_started = true;
+        status
+    });
+    world.settle();
+
+    assert_eq!(count_losses(&world), 1);
 }
