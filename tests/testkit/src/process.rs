@@ -39,7 +39,15 @@ impl Process {
     }
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        send(self.pid, signal)
+        // nsenter stops when its child stops. Until it continues too, it reaps no child, and the
+        // host cannot be switched off.
+        let parent = self.status_field("PPid");
+        send(self.pid, signal)?;
+        if signal == Signal::SIGCONT {
+            // The process may have outlived its parent.
+            drop(parent.and_then(|parent| send(parent.parse()?, signal)));
+        }
+        Ok(())
     }
 
     /// Sends SIGKILL and waits up to ten seconds until the process is gone. Succeeds if it has
