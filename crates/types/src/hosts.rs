@@ -47,6 +47,9 @@ pub struct NodeHosts {
     /// The host that was silent when a newly started agent took the node to another address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<PreviousHost>,
+    /// The last host from which `previous` took the node back, with the time of that return.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub displaced: Option<OtherHost>,
     /// The refused hosts that still run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<OtherHost>,

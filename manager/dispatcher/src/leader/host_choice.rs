@@ -104,7 +104,11 @@ impl Candidate {
             node.hosts.copies.retain(|copy| copy.address.ip() != self.address.ip());
         }
 
-        if self.is_returning(node, now) || self.standing == Some(HostStanding::Chosen) {
+        let is_returning = self.is_returning(node, now);
+        if is_returning {
+            node.hosts.displaced = Some(OtherHost { address: former.clone(), since: now });
+        }
+        if is_returning || self.standing == Some(HostStanding::Chosen) {
             node.hosts.previous = None;
             return;
         }
@@ -259,6 +263,15 @@ mod tests {
             assert_eq!(host(1, Resumed).decide(&taken, true, at(1)), HostDecision::DisplaceCopy);
             assert_eq!(copy.decide(&returned, true, at(1)), HostDecision::Refuse);
         }
+    }
+
+    #[test]
+    fn the_node_remembers_a_displaced_copy_and_no_plain_move() {
+        let moved = node_after(&[host(2, Started)]);
+        let returned = node_after(&[host(2, Started), host(1, Started)]);
+
+        assert_eq!(moved.hosts.displaced, None);
+        assert_eq!(returned.hosts.displaced.unwrap().address, host(2, Started).address);
     }
 
     #[test]

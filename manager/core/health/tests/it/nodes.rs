@@ -52,6 +52,19 @@ fn a_copy_that_may_have_had_the_node_is_reported_with_its_writes() {
 }
 
 #[test]
+fn a_displaced_copy_is_reported_for_a_day_after_it_is_gone() {
+    let mut world = World::new();
+    let mut node = world.node("n1");
+
+    let address = HostAddress { source: "10.0.0.9".into(), data_path: None };
+    node.hosts.displaced = Some(OtherHost { address, since: START });
+    world.put(Object::Node(node.into()));
+
+    world.assert_cause(24 * 3600 - 1, "host at 10.0.0.9 had the node");
+    assert_eq!(world.report(24 * 3600), "");
+}
+
+#[test]
 fn an_agent_has_thirty_seconds_to_connect() {
     let mut world = World::new();
 
