@@ -77,6 +77,8 @@ pub(super) struct Reconciler {
     list_now: Arc<Notify>,
     /// Only a full assignment proves that the container of an unknown task is an orphan.
     has_full_assignment: bool,
+    /// The managers have refused this host, so its assignment is its own and may lack tasks.
+    has_stood_down: bool,
     /// Prevents new actors while all actors are being halted.
     halting: bool,
     has_sidecars: bool,
@@ -184,6 +186,7 @@ impl Reconciler {
             engine_updates_rx,
             list_now,
             has_full_assignment: false,
+            has_stood_down: false,
             halting: false,
             has_sidecars: false,
             listed_as_running: None,
@@ -422,6 +425,7 @@ impl Reconciler {
         let added: Vec<(TaskId, Observation)> =
             new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
         self.has_full_assignment |= complete;
+        self.has_stood_down = false;
         self.update_group_roles();
         self.update_start_permissions();
 
@@ -634,10 +638,11 @@ impl Reconciler {
                 continue;
             };
 
+            // A tool that recreates a container copies the label of its task.
             let is_duplicate =
                 entry.record.container.as_ref().is_some_and(|id| *id != container.id);
             if is_duplicate && container.running && entry.must_stay_stopped() {
-                self.stop_duplicate(container);
+                self.stop_unowned(container);
                 continue;
             }
 
@@ -699,6 +704,13 @@ impl Reconciler {
     }
 
     fn remove_orphan(&mut self, container: &ListedContainer) {
+        // The operator may still choose this host, or need the container's files.
+        if self.has_stood_down {
+            if container.running {
+                self.stop_unowned(container);
+            }
+            return;
+        }
         if !self.has_full_assignment || !self.removing.insert(container.id.clone()) {
             return;
         }
@@ -723,9 +735,8 @@ impl Reconciler {
         });
     }
 
-    /// A tool that recreates a container copies the label of its task. The actor knows only the
-    /// original.
-    fn stop_duplicate(&mut self, container: &ListedContainer) {
+    /// Stops a container that no actor knows, and keeps it.
+    fn stop_unowned(&mut self, container: &ListedContainer) {
         if !self.removing.insert(container.id.clone()) {
             return;
         }
@@ -733,7 +744,7 @@ impl Reconciler {
         tracing::warn!(
             task = %container.task,
             container = ?container.id,
-            "stopping a second container of a task that has ended"
+            "stopping a container that belongs to no running task"
         );
         let executor = Arc::clone(&self.context.executor);
         let container = container.clone();

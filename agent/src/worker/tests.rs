@@ -488,6 +488,17 @@ async fn a_stored_task_has_its_first_start_only_after_an_assignment() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_keeps_a_container_that_its_records_lack() {
+    let fixture = Fixture::new().await;
+    fixture.engine.state().containers.insert(task(9).id, running());
+
+    fixture.worker.stand_down().await;
+    fixture.settle().await;
+
+    assert!(fixture.engine.phase(task(9).id).is_some_and(|phase| phase != running()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_stops_its_containers_and_keeps_them() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;

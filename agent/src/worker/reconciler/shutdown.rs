@@ -60,6 +60,7 @@ impl Reconciler {
         if let Err(error) = self.assign(stopped) {
             tracing::error!(%error, "could not stop the tasks of this copy");
         }
+        self.has_stood_down = true;
         self.networks.send_replace(NetworkConfig::NoCluster);
     }
 
