@@ -235,7 +235,9 @@ impl Actor {
                 let since = *progress.first_stop_at.get_or_insert_with(Instant::now);
                 let stopped = self.stop(id, since).await;
                 // The report follows the stop, so that no successor runs beside the container.
-                if stopped.is_ok() && self.record.mark_started_by_client(now()) {
+                // A halt of the agent also returns `Ok`, and leaves the observation as it was.
+                let has_stopped = stopped.is_ok() && self.observed == Observation::Stale;
+                if has_stopped && self.record.mark_started_by_client(now()) {
                     self.report_record().await;
                 }
                 stopped
@@ -508,6 +510,12 @@ impl Actor {
                 self.record.set_container(observed.as_ref());
                 self.running_tx.send_replace(running);
                 self.observed = observed.map_or(Observation::Missing, Observation::Present);
+
+                // The report makes the reconciler hold back the successor.
+                let is_running = self.running_tx.borrow().is_some();
+                if is_running && self.record.status.state.is_terminal() {
+                    self.report_record().await;
+                }
                 Ok(())
             }
         }

@@ -603,6 +603,8 @@ impl Reconciler {
                     ContainerEventKind::Died { exit_code } => entry.wake(Some(exit_code)),
                     ContainerEventKind::Health | ContainerEventKind::Removed => entry.wake(None),
                     ContainerEventKind::Started if state.is_terminal() => {
+                        // Only a list shows whether this is a second container of the task.
+                        self.list_now.notify_one();
                         self.update_start_permissions();
                         entry.wake(None);
                     }

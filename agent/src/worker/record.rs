@@ -147,8 +147,7 @@ impl TaskRecord {
     /// Records that the container has run again after this agent saw it end. Returns `false` for
     /// any other task.
     pub(crate) fn mark_started_by_client(&mut self, now: Timestamp) -> bool {
-        let has_exited = matches!(self.status.state, TaskState::Complete | TaskState::Failed);
-        if !has_exited || !self.is_reportable() {
+        if !self.has_ended_by_exit() {
             return false;
         }
 
