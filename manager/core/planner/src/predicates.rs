@@ -140,6 +140,12 @@ pub(crate) fn restarts_in_place(service: &Service) -> bool {
     RestartMode::from_label(&service.current.spec.labels) == Some(RestartMode::InPlace)
 }
 
+/// Includes the sidecars, because they lose their containers together with their primary.
+pub(crate) fn group_restarts_in_place(state: &State, service: &Service) -> bool {
+    restarts_in_place(service)
+        || state.sidecars_of(&service.current.spec).any(|sidecar| restarts_in_place(sidecar))
+}
+
 /// Whether the service publishes a port in the routing mesh, or has a route and no network on which
 /// the proxy could reach it.
 #[must_use]

@@ -8,7 +8,7 @@
 use super::{awaits_update, is_bound_to, is_of_former_site};
 use crate::{
     accounting::affinities::Affinities,
-    predicates::{is_node_gone, is_on_node, is_stop_final, is_unplaced, restarts_in_place},
+    predicates::{group_restarts_in_place, is_node_gone, is_on_node, is_stop_final, is_unplaced},
     service_status::replicas,
     specs::template::Templates,
     volumes::mounts::{is_sticky, slot_data},
@@ -61,7 +61,7 @@ fn should_keep(state: &State, templates: &Templates, task: &Task, node: &Node) -
     let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
     let Some(template) = templates.get(task.spec) else { return false };
 
-    let can_restart = restarts_in_place(service)
+    let can_restart = group_restarts_in_place(state, service)
         && service.job.is_none()
         && template.restart.condition != RestartCondition::None;
     let has_files = is_on_node(task) && task.status.state >= TaskState::Starting;

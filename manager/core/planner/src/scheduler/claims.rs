@@ -6,7 +6,7 @@
 use super::{affinity::has_staying_task, filters::PlacementRequest};
 use crate::{
     accounting::loads::Loads,
-    predicates::{is_live, is_unplaced, restarts_in_place},
+    predicates::{group_restarts_in_place, is_live, is_unplaced},
     specs::template::Templates,
     volumes::{binding::Binding, mounts::has_anonymous_data, records::VolumeRecords},
 };
@@ -77,7 +77,7 @@ pub(super) fn node_to_claim(
         let request = PlacementRequest::of(state, *id, &rival.template);
         // The rival could take a partner of the service along, and the next claim would chase both.
         let may_move = rival.is_stateless
-            && !state.service(*id).is_some_and(|rival| restarts_in_place(rival))
+            && !state.service(*id).is_some_and(|rival| group_restarts_in_place(state, rival))
             && !state
                 .tasks_of_service(*id)
                 .any(|task| is_live(task) && has_anonymous_data(state, task))

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     orchestrator::service_pass::ServicePass,
-    predicates::{is_desired, is_on_node, is_stop_final, restarts_in_place},
+    predicates::{group_restarts_in_place, is_desired, is_on_node, is_stop_final},
     scheduler::filters::PlacementRequest,
     sidecars::sidecar_tasks,
     slots::SlotKey,
@@ -98,7 +98,7 @@ fn gains_by_eviction(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let binding = planning.volumes.binding(task, planning.templates);
     let has_local_files = binding.home().is_some()
         || has_anonymous_data(planning.state, task)
-        || restarts_in_place(&pass.service());
+        || group_restarts_in_place(planning.state, &pass.service());
     if has_local_files {
         return false;
     }

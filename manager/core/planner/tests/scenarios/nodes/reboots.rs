@@ -71,6 +71,24 @@ fn a_reboot_keeps_the_only_replica_and_the_tasks_that_fit_nowhere_else() {
     assert_eq!([world.spread("web"), world.spread("plain")], [[0, 2], [0, 1]]);
 }
 
+pub(super) fn with_in_place_sidecar() -> World {
+    with_spare_node(World::with_nodes(1).service("web", 1).service_with("cache", 1, |spec| {
+        in_place(spec);
+        label("swarm.sidecar-of", "web")(spec);
+    }))
+}
+
+#[test]
+fn a_reboot_keeps_a_task_whose_sidecar_alone_restarts_in_place() {
+    let mut world = with_in_place_sidecar();
+    let before = world.newest("cache.1").id;
+
+    begin_reboot(&mut world);
+    finish_slow_reboot(&mut world);
+
+    assert_eq!(world.newest("cache.1").id, before);
+}
+
 #[test]
 fn the_partner_of_a_kept_task_stops_and_returns_to_it() {
     let mut world =
