@@ -6,10 +6,10 @@
 
 use super::stop_cause::StopCause;
 use crate::{
+    kept_tasks::awaits_update,
     orchestrator::service_pass::ServicePass,
     predicates::{is_live, is_stop_final, restarts_in_place},
     slots::SlotKey,
-    specs::spec_diff::has_current_spec,
 };
 use std::time::Duration;
 use swarm_state::{State, Task};
@@ -38,10 +38,10 @@ pub(super) fn mark_lost_files(
         return;
     }
 
-    // The operator has asked for a new container, or for none.
+    // The operator has asked for a new container, or for none. A paused update asks for nothing.
     let is_requested = matches!(cause, StopCause::Outdated | StopCause::SlotRemoved)
-        || pass.is_outdated(task)
-        || pass.primary(key).is_some_and(|primary| !has_current_spec(state, &primary));
+        || pass.is_outdated(task) && !pass.service().is_paused()
+        || pass.primary(key).is_some_and(|primary| is_being_updated(state, &primary));
     // A move has failed, and the slot keeps its first container.
     let is_abandoned =
         pass.tasks(key).iter().any(|other| is_live(other) && other.created_at < task.created_at);
@@ -50,6 +50,11 @@ pub(super) fn mark_lost_files(
     }
 
     report_loss(pass, key, task);
+}
+
+fn is_being_updated(state: &State, task: &Task) -> bool {
+    let service = task.service_id.and_then(|id| state.service(id));
+    service.is_none_or(|service| awaits_update(state, service, task))
 }
 
 /// The restart policy gave `task` no successor at its stop, and its slot now gets one after all.

@@ -134,8 +134,10 @@ impl ServicePass<'_, '_> {
             }
             StopDecision::Stop => {
                 self.edit(key, id, |task| write_shutdown(task, now));
-                self.stop_absent_sidecars(task);
-                if frees_slot || task.has_given_up_slot() {
+
+                let is_replaced = frees_slot || task.has_given_up_slot();
+                self.stop_absent_sidecars(task, cause, is_replaced);
+                if is_replaced {
                     mark_lost_files(self, key, task, cause);
                 }
             }
@@ -203,7 +205,7 @@ impl ServicePass<'_, '_> {
     }
 
     /// The pass may have reconciled the sidecars already, and one batch stops the whole group.
-    fn stop_absent_sidecars(&mut self, primary: &Task) {
+    fn stop_absent_sidecars(&mut self, primary: &Task, cause: StopCause, is_replaced: bool) {
         let now = self.planning.now;
         let key = SlotKey::Primary(primary.id);
 
@@ -212,6 +214,10 @@ impl ServicePass<'_, '_> {
                 && let Some(service) = sidecar.service_id
             {
                 self.planning.edit(service, key, sidecar.id, |task| write_shutdown(task, now));
+                if is_replaced {
+                    let mut pass = ServicePass::new(self.planning, service, false);
+                    mark_lost_files(&mut pass, key, &sidecar, cause);
+                }
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Tests which replacements of a task that restarts in place count as a loss of its files.
 
-use super::reboots::{in_place, with_spare_node};
+use super::reboots::{in_place, with_in_place_sidecar, with_spare_node};
 use crate::world::World;
-use swarm_types::{RestartCondition, TaskState};
+use swarm_types::{RestartCondition, TaskState, UpdateOrder};
 
 fn wiki() -> World {
     with_spare_node(World::with_nodes(1).service_with("wiki", 1, in_place))
@@ -67,6 +67,36 @@ fn the_new_task_after_a_start_by_hand_is_a_loss() {
         status.cause.get_or_insert_default().client_started = true;
         status
     });
+    world.settle();
+
+    assert_eq!(count_losses(&world), 1);
+}
+
+#[test]
+fn the_sidecar_of_a_task_on_a_dead_node_is_a_loss() {
+    let mut world = with_in_place_sidecar();
+
+    world.down("n1");
+    world.settle();
+    world.advance(600);
+    world.settle();
+
+    assert_eq!(count_losses(&world), 1);
+}
+
+#[test]
+fn a_paused_update_hides_no_loss() {
+    let mut world = with_spare_node(World::with_nodes(1).service_with("wiki", 1, |spec| {
+        in_place(spec);
+        spec.update_config.get_or_insert_default().order = Some(UpdateOrder::StartFirst);
+    }));
+    world.image("wiki", "broken");
+    world.step();
+    world.report("wiki.1", TaskState::Rejected);
+    world.step();
+    assert!(world.update_status("wiki").starts_with("paused"));
+
+    world.remove_node("n1");
     world.settle();
 
     assert_eq!(count_losses(&world), 1);
