@@ -147,7 +147,7 @@ fn renew_unplaced(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
 /// The loss of a node uses an attempt too, which bounds the tasks of a run.
 fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     if task.is_absent() {
-        if is_next_run_due(pass) {
+        if must_end_absence(pass) {
             pass.shut_down(key, task.id, StopCause::RunEnded, false);
         }
         return;
@@ -183,7 +183,7 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
 
     let cause = if !has_lost_node {
         StopCause::NoContainer
-    } else if !retries && is_next_run_due(pass) {
+    } else if !retries && must_end_absence(pass) {
         StopCause::RunEnded
     } else {
         StopCause::NodeUnavailable
@@ -211,9 +211,10 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     });
 }
 
-/// A run waits for an absent task only until then, so that a dead node blocks no schedule.
-fn is_next_run_due(pass: &ServicePass<'_, '_>) -> bool {
-    next_run_at(&pass.service()).is_some_and(|at| at <= pass.planning.now)
+/// A run waits for an absent task only until the next run is due, so that a dead node blocks no
+/// schedule. A suspended schedule has no such bound, and does not wait.
+fn must_end_absence(pass: &ServicePass<'_, '_>) -> bool {
+    next_run_at(&pass.service()).is_none_or(|at| at <= pass.planning.now)
 }
 
 /// Whether the node gets a task of a global job. A node that reconnects after an election does.
