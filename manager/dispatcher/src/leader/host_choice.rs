@@ -105,7 +105,8 @@ impl Candidate {
         }
 
         let is_returning = self.is_returning(node, now);
-        if is_returning {
+        // An agent that dials another manager changes only its source.
+        if is_returning && !self.keeps_data_path(node) {
             node.hosts.displaced = Some(OtherHost { address: former.clone(), since: now });
         }
         if is_returning || self.standing == Some(HostStanding::Chosen) {
@@ -272,6 +273,16 @@ mod tests {
 
         assert_eq!(moved.hosts.displaced, None);
         assert_eq!(returned.hosts.displaced.unwrap().address, host(2, Started).address);
+    }
+
+    #[test]
+    fn a_host_that_dials_another_manager_displaces_no_copy() {
+        let mut by_loopback = host(1, Started);
+        by_loopback.address.source = "127.0.0.1".into();
+
+        let node = node_after(&[by_loopback, host(1, Resumed)]);
+
+        assert_eq!(node.hosts.displaced, None);
     }
 
     #[test]
