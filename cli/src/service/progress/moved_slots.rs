@@ -67,7 +67,7 @@ impl SlotWait {
 
             let filters = Filters::from_flags(&[format!("service={}", service.id)]);
             let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
-            let has_exit = tasks.iter().any(|task| task.status.has_exited_cleanly());
+            let has_exit = tasks.iter().any(has_completed_a_run);
             let is_exit_intended = if has_exit {
                 let obstacles = read_obstacles(service.id.as_str(), cli).await?;
                 may_exit(service, obstacles.as_ref())
@@ -116,6 +116,7 @@ impl SlotWait {
             && let Some(crash) = newest.status.last_crash()
         {
             return match crash.state {
+                TaskState::Complete if is_exit_intended => SlotState::Works,
                 TaskState::Complete => SlotState::Failed("its program exited with 0".to_owned()),
                 _ => SlotState::Failed(crash.err),
             };
@@ -166,4 +167,10 @@ impl SlotWait {
             (None, state) => SlotState::Starting(format!("has the state {state}")),
         }
     }
+}
+
+/// Includes a task that runs again after a restart in place.
+fn has_completed_a_run(task: &Task) -> bool {
+    task.status.has_exited_cleanly()
+        || task.status.last_crash().is_some_and(|end| end.state == TaskState::Complete)
 }
