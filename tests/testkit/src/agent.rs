@@ -288,15 +288,6 @@ impl AgentProcess {
         tail(&self.log(), lines)
     }
 
-    /// `nsenter` suspends itself together with the agent, and would then never reap it.
-    pub(crate) fn resume_parent(&self) -> Result<()> {
-        let parent = self.running().as_ref().map(|running| running.child.id());
-        if let Some(pid) = parent {
-            process::send(pid, Signal::SIGCONT)?;
-        }
-        Ok(())
-    }
-
     /// Keeps the agent running when this value is dropped.
     pub(crate) fn persist(&mut self) {
         self.persistent = true;

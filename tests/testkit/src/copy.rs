@@ -41,7 +41,6 @@ impl Cluster {
         for writer in &writers {
             writer.signal(Signal::SIGCONT)?;
         }
-        agent.resume_parent()?;
 
         copied.map(|()| DiskSnapshot { dir })
     }

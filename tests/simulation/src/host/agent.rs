@@ -109,6 +109,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
     let worker = WorkerHandle::open(config, setup.engine.executor())
         .await
         .expect("a worker without records opens");
+
     let description = NodeDescription {
         hostname,
         platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
@@ -123,6 +124,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         })),
         ..NodeDescription::default()
     };
+
     let persisted = setup.persisted.lock().expect("the lock is not poisoned").clone();
     let (managers, managers_rx) = watch::channel(persisted.managers);
     let (_description, description_rx) = watch::channel(Some(description));
@@ -138,6 +140,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         network_config: network_config_rx.clone(),
     };
     *setup.running.lock().expect("the lock is not poisoned") = Some(running.clone());
+
     let session = Session {
         node_id: node_id(setup.host_index),
         data_path_addr: None,
@@ -162,6 +165,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         state,
         stop: CancellationToken::new(),
     };
+
     tokio::spawn(persist_copy_refusal(running.session.clone(), Arc::clone(&setup.persisted)));
     if setup.bug == Some(Bug::ForgottenHistory) {
         tokio::spawn(bug::forget_history(session.history_tx.clone()));
@@ -169,6 +173,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
     if setup.bug == Some(Bug::NervousAgent) {
         tokio::spawn(stop_container_on_session_loss(running.session, setup.engine));
     }
+
     tokio::join!(
         session.run(),
         persist_managers(running.orders, managers, &setup.persisted),

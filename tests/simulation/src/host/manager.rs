@@ -91,6 +91,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         peer: Peer::Manager(identity),
     };
     let peers = Arc::new(Peers::with_transport(Arc::new(connector)));
+
     let keys = Keys::open(&setup.dir, None).expect("keys");
     let disk = setup.disk.clone();
     let log = RaftLog::open_in_place(Box::new(setup.disk.clone()), &keys, move || disk.sync_time())
@@ -108,6 +109,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     if *setup.joined.lock().expect("the lock is not poisoned") {
         raft.suspend();
     }
+
     let store = raft.store();
     let membership = Membership::new(raft.clone());
     let leader_client = Arc::new(LeaderClient::new(
@@ -124,6 +126,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         runs::open(&setup.dir, &raft),
     );
     leader_client.set_dispatcher(dispatcher.clone());
+
     let nodes = Nodes::new(
         store.clone(),
         Arc::clone(&peers),
@@ -139,6 +142,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         logs.clone(),
         nodes.clone(),
     );
+
     let webhook = setup.webhook.clone();
     let docker_api = swarm_api::router(context.clone());
     let controllers = controllers::Dependencies {
@@ -161,6 +165,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         },
         planner_metrics: Default::default(),
     };
+
     let handlers = Handlers {
         raft: RaftRoutes {
             node: raft.clone(),
@@ -178,6 +183,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         node_id: node_id(host_index),
     };
     let router = server::router(&handlers);
+
     tokio::spawn(setup.oracle.clone().watch(host_index, store.subscribe()));
     controllers.start_controllers(&Loops::default(), &store);
     if setup.bug == Some(Bug::ImpatientLeader) {
@@ -188,6 +194,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     *setup.running.lock().expect("the lock is not poisoned") =
         Some(RunningManager { raft: raft.clone(), store });
     tokio::spawn(panic_on_failure(host_index, raft));
+
     while let Some(delivery) = deliveries.recv().await {
         tokio::spawn(serve(
             delivery,
