@@ -10,7 +10,7 @@
 //! - The agent rejects assignments and node configurations that are older than the generation it
 //!   has.
 //! - Each Hello has what the node has seen of the managers, so a copy of them opens no session.
-//! - Losing all managers changes nothing on this host.
+//! - Losing all managers stops no task. The worker then restarts crashed tasks itself.
 
 mod dial;
 mod hints;
