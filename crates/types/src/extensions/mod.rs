@@ -8,6 +8,7 @@ pub mod bound_ports;
 pub mod claims;
 mod devices;
 pub mod host_access;
+pub mod members;
 pub mod placement;
 pub(crate) mod port_handover;
 pub mod restart;
@@ -46,6 +47,8 @@ pub struct Extensions {
     /// The value of [`RELOAD_LABEL`], without the prefix `SIG`.
     pub reload_signal: Option<&'static str>,
     pub restart: restart::RestartSettings,
+    pub unhealthy: members::UnhealthyPolicy,
+    pub members: members::MemberSettings,
     pub canary: CanaryPolicy,
     pub schedule: schedule::SchedulePolicy,
 }
@@ -260,6 +263,31 @@ const LABELS: &[Label] = &[
         expected: "a duration of up to 24h, such as 10m, or 0",
         parse: |extensions, value| {
             period::parse_period(value).map(|wait| extensions.restart.node_wait = wait)
+        },
+    },
+    Label {
+        name: members::UNHEALTHY_LABEL,
+        since: Release::V0_3,
+        expected: "keep or replace",
+        parse: |extensions, value| {
+            members::UnhealthyPolicy::parse(value).map(|policy| extensions.unhealthy = policy)
+        },
+    },
+    Label {
+        name: members::PRIMARY_LABEL,
+        since: Release::V0_3,
+        expected: "http:PORT/PATH or cmd:COMMAND, such as http:8008/primary",
+        parse: |extensions, value| {
+            extensions.members.primary = Some(members::PrimaryProbe::parse(value)?);
+            Some(())
+        },
+    },
+    Label {
+        name: members::QUORUM_LABEL,
+        since: Release::V0_3,
+        expected: "majority, or a number of tasks from 1",
+        parse: |extensions, value| {
+            members::Quorum::parse(value).map(|quorum| extensions.members.quorum = Some(quorum))
         },
     },
     targets_label(claims::SHARED_LABEL),

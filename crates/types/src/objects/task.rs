@@ -3,7 +3,7 @@
 
 use crate::{
     GenericResource, Labels, NodeId, PortConfig, Resources, ServiceId, TaskId, TaskSpec, Timestamp,
-    Version, is_default, limits::truncate_status_text, text_enum::text_enum,
+    Version, is_default, limits::truncate_status_text, members::MemberRole, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -142,6 +142,14 @@ pub struct TaskStatus {
     /// `None` until the node restarts the container in place. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<Box<TaskRestarts>>,
+    /// The container runs, is kept, and does not pass its health check. Docker does not have this
+    /// field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unhealthy: bool,
+    /// The task's response to the probe of `swarm.primary`, or `None` if it gives none. `Primary`
+    /// is only a claim, which the managers judge. Docker does not have this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimed_role: Option<MemberRole>,
 }
 
 /// The facts that Docker's error of a task omits.

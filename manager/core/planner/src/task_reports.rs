@@ -94,6 +94,7 @@ fn record(
 
     let mut task = (**stored).clone();
     task.record_status(status, now);
+    task.rank_claim(&stored.status, state);
     record_failures(&mut task, &stored.status, NodeFailure { node, at: now });
 
     // The agent does not know that the task was shut down. After a reboot it would report a

@@ -31,6 +31,7 @@
 //! - `objects/task_marks.rs` names each question about the private marks of a task, and each
 //!   change.
 //! - `objects/task_crashes.rs` says what a restart in place means to the readers of a task.
+//! - `primary.rs` alone decides which task is the primary of a service.
 //! - `rows.rs` keeps tasks, secrets and configs in the order of their creation, and `row_index.rs`
 //!   finds them by a hash.
 //! - `task_table.rs` counts the tasks per service and state.
@@ -47,6 +48,7 @@ mod claims;
 mod collections;
 pub mod objects;
 mod payloads;
+mod primary;
 mod relocation;
 mod requirement;
 mod row_index;
@@ -70,6 +72,7 @@ pub use change::{Batch, Change, Conflict, Entry, Guard, Key, Object, Table};
 pub use collections::id_map::{IdHasher, IdMap};
 pub use objects::*;
 pub use payloads::{CurrentVersion, PayloadVersion, VersionContent};
+pub use primary::{find_claimants, find_primary};
 pub use relocation::RebalanceMove;
 pub use requirement::{Feature, NewerState, Requirement};
 pub use schedule::{RunLimits, ScheduleState};

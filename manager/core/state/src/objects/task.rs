@@ -86,6 +86,9 @@ pub struct Task {
     /// `None` until the node restarts the container in place. `task_crashes.rs` has its questions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) crash_times: Option<Box<CrashTimes>>,
+    /// Among the tasks that claim to be the primary of their service, the highest rank wins.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub(crate) claim_rank: i32,
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub generic_resources: ThinVec<GenericResource>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -163,6 +166,7 @@ impl Task {
             lost_files_until: None,
             running_since: None,
             crash_times: None,
+            claim_rank: 0,
             generic_resources: ThinVec::new(),
             job_iteration: None,
             attachments: ThinVec::new(),

@@ -32,6 +32,12 @@ impl Task {
         self.status.current_state() == TaskState::Running
     }
 
+    /// Whether the container runs, is kept, and does not pass its health check.
+    #[must_use]
+    pub fn is_unhealthy(&self) -> bool {
+        self.status.unhealthy && !self.status.state.is_terminal()
+    }
+
     /// Returns the time at which the task began to run after its last crash, or else for the first
     /// time. `None` if it has not done so yet, and while it restarts.
     #[must_use]

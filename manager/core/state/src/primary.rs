@@ -1,0 +1,86 @@
+//! Decides which task is the primary of a service with the label `swarm.primary`.
+//!
+//! For example, the host of the primary `db.1` loses its network, and the database promotes `db.2`.
+//! The agent of `db.1` cannot withdraw its claim, so the state has two. The rule:
+//!
+//! - A claim counts while its container runs, and its node is not down.
+//! - A *promotion* outranks all earlier claims. It is the claim of a task that last responded as a
+//!   replica, like `db.2`.
+//! - Any other claim ranks below all earlier ones. A former primary that restarts, or that responds
+//!   again after a long silence, may not know of its successor yet.
+//!
+//! The leader ranks the claims as it records them, so no clock takes part.
+
+use crate::{Service, State, Task};
+use std::{cmp::Reverse, sync::Arc};
+use swarm_types::{
+    NodeState, TaskState, TaskStatus,
+    members::{MemberRole, PrimaryProbe},
+};
+
+/// Returns `None` if the service has no probe, or no claim counts. A task that is told to stop
+/// stays the primary until it has handed over or exited.
+#[must_use]
+pub fn find_primary<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Task>> {
+    find_claimants(state, service).first().copied()
+}
+
+/// Returns the tasks whose claims count, the primary first.
+#[must_use]
+pub fn find_claimants<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
+    if service.primary_probe().is_none() {
+        return Vec::new();
+    }
+
+    let mut claimants: Vec<_> =
+        state.tasks_of_service(service.id).filter(|task| has_valid_claim(state, task)).collect();
+    claimants.sort_by_key(|task| (Reverse(task.claim_rank), task.slot, task.id));
+    claimants
+}
+
+fn has_valid_claim(state: &State, task: &Task) -> bool {
+    if !task.claims_primary() || task.is_absent() {
+        return false;
+    }
+
+    let node = task.node_id.and_then(|id| state.node(id));
+    node.is_some_and(|node| node.api.status.state != NodeState::Down)
+}
+
+impl Service {
+    #[must_use]
+    pub fn primary_probe(&self) -> Option<PrimaryProbe> {
+        PrimaryProbe::from_label(&self.current.spec.labels)
+    }
+}
+
+impl Task {
+    /// Whether the container runs and passes the probe, by the last report of its agent. Only
+    /// [`find_primary`] says whether the task is the primary.
+    #[must_use]
+    pub fn claims_primary(&self) -> bool {
+        self.status.claimed_role == Some(MemberRole::Primary)
+            && self.status.current_state() == TaskState::Running
+            && !self.status.has_exited()
+    }
+
+    /// Ranks the claim in the task's status, unless the `earlier` status had the same claim.
+    pub fn rank_claim(&mut self, earlier: &TaskStatus, state: &State) {
+        let Some(service) = self.service_id else { return };
+        if self.status.claimed_role != Some(MemberRole::Primary) {
+            self.claim_rank = 0;
+            return;
+        }
+
+        // A role ends with the run of the container, even if the report of that end was lost.
+        let has_restarted = self.status.restarts_since(earlier) > 0;
+        let earlier_role = if has_restarted { None } else { earlier.claimed_role };
+
+        let ranks = state.tasks_of_service(service).map(|task| task.claim_rank);
+        self.claim_rank = match earlier_role {
+            Some(MemberRole::Primary) => self.claim_rank,
+            Some(MemberRole::Replica) => ranks.fold(0, i32::max).saturating_add(1),
+            None => ranks.fold(0, i32::min).saturating_sub(1),
+        };
+    }
+}
