@@ -1,6 +1,8 @@
 //! Defines the labels of autoscaling, its decisions and its status.
 
-use crate::{ServiceSpec, Timestamp, period::parse_period, text_enum::text_enum};
+use crate::{
+    ServiceSpec, Timestamp, members::MemberSettings, period::parse_period, text_enum::text_enum,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -60,6 +62,11 @@ pub enum AutoscaleError {
     #[error("only a replicated service can be autoscaled")]
     Mode,
     #[error(
+        "a service with swarm.primary or swarm.quorum cannot be autoscaled, because each replica \
+         must join and leave its cluster: scale it by hand"
+    )]
+    Members,
+    #[error(
         "a percentage of {0} needs a reservation or a limit: set --reserve-{0} or --limit-{0}, or \
          write an amount"
     )]
@@ -109,6 +116,9 @@ impl AutoscalePolicy {
         }
         if spec.mode.replicated.is_none() {
             return Err(AutoscaleError::Mode);
+        }
+        if MemberSettings::from_labels(&spec.labels).has_members() {
+            return Err(AutoscaleError::Members);
         }
 
         let is_unreachable = |metric: &Metric| {

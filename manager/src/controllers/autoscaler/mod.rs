@@ -123,8 +123,15 @@ async fn commit_decision(
     store: &Store,
     state: State,
     service: Arc<Service>,
-    decision: ScalingDecision,
+    mut decision: ScalingDecision,
 ) -> Option<Limit> {
+    // The service may have become sticky after its last update, which then had no warning.
+    if decision.to > decision.from
+        && let Some(warning) = swarm_planner::volumes::autoscale_warning(&state, &service)
+    {
+        decision.reason = format!("{}; {warning}", decision.reason);
+    }
+
     let name = service.current.spec.name.clone();
     let planned = blocking::run(move || plan_scaling(state, &service, &decision)).await;
     let (batch, limit) = match planned {

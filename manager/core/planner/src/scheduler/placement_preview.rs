@@ -21,7 +21,7 @@ use crate::{
         binding::Binding,
         mounts::{group_claims, slot_data},
         records::VolumeRecords,
-        warnings::{departure_warnings, replacement_warnings},
+        warnings::{autoscale_warning, departure_warnings, replacement_warnings},
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -100,6 +100,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
         let warnings = [
             departure_warnings(&preview.records, service),
             replacement_warnings(&preview.records, service),
+            Vec::from_iter(autoscale_warning(state, service)),
         ];
         forecast
             .data_warnings

@@ -8,7 +8,8 @@
 //! task may run, and `writers` and `stack_files` when it may start. `conditions` exchanges the
 //! records with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends
 //! a move, and `orchestrator/causes/volume_move.rs` replaces its tasks. `missing_data` holds a task
-//! until its data is back from a backup. `obstacle` lists why a task waits.
+//! until its data is back from a backup. `obstacle` lists why a task waits. `members` relates the
+//! copies of a service that replicates itself.
 //!
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
@@ -45,5 +46,7 @@ pub use upkeep::{
     UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search,
     volumes_to_search,
 };
-pub use warnings::{UnresolvedVolume, check_sticky_spec, contested_sticky_data, volume_warning};
+pub use warnings::{
+    UnresolvedVolume, autoscale_warning, check_sticky_spec, contested_sticky_data, volume_warning,
+};
 pub use writers::{contested_data, exclusive_data};

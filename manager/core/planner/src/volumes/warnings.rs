@@ -20,8 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Service, State};
 use swarm_types::{
     ServiceSpec, UpdateOrder,
+    autoscale::AutoscalePolicy,
     claims::{DISPOSABLE_LABEL, DataClaim, Storage},
-    volumes::{STICKY_LABEL, resolve_name, sticky_label},
+    volumes::{STICKY_LABEL, resolve_name, sticky_label, writers_label},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -91,6 +92,25 @@ fn is_constrained_to_one_node(state: &State, spec: &ServiceSpec) -> bool {
         !all.is_empty()
             && state.nodes().filter(|node| all.iter().all(|c| c.matches(node))).count() <= 1
     })
+}
+
+/// Warns if the autoscaler can add replicas that get sticky data of their own.
+#[must_use]
+pub fn autoscale_warning(state: &State, service: &Service) -> Option<String> {
+    let spec = &service.current.spec;
+    AutoscalePolicy::of(spec)?;
+    if !VolumeRecords::new(state).has_sticky_data(service) {
+        return None;
+    }
+
+    // With that label, the replicas that mount one name join one copy.
+    let joins_copy = writers_label(&spec.labels).is_some();
+    let source = group_claims(state, service)
+        .filter(|claim| claim.has_home() && claim.writes())
+        .map(DataClaim::source)
+        .find(|source| !joins_copy || source.contains(".Task.Slot"))?;
+
+    Some(format!("a replica that the autoscaler adds may start with an empty copy of {source}"))
 }
 
 /// Returns the sticky data that `spec` begins to write beside `other`.
