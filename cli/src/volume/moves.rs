@@ -94,7 +94,7 @@ pub(crate) async fn follow_move(
         )));
     }
 
-    if let Err(error) = wait_for_tasks(uses, cli).await {
+    if let Err(error) = wait_for_tasks(uses, Duration::ZERO, cli).await {
         return Err(CliError::new(format!(
             "the data of {volumes} has moved to {target}, but not all of its tasks run: {error}"
         )));
@@ -107,14 +107,14 @@ pub(crate) async fn follow_move(
 }
 
 /// All earlier tasks have stopped before the last pass, and the move binds the slots. So a task
-/// that runs is on the target.
-pub(super) async fn wait_for_tasks(uses: Vec<VolumeUse>, cli: &Cli) -> CliResult {
+/// that runs is on the target. The leader may keep a task pending for `hold`.
+pub(super) async fn wait_for_tasks(uses: Vec<VolumeUse>, hold: Duration, cli: &Cli) -> CliResult {
     let mut slots = Slots::new();
     for used in uses.into_iter().filter(|used| used.slot > 0) {
         slots.entry(used.service).or_default().insert(used.slot);
     }
 
-    wait_for_slots(&slots, PLACEMENT_TIMEOUT, cli).await
+    wait_for_slots(&slots, hold + PLACEMENT_TIMEOUT, cli).await
 }
 
 pub(super) async fn wait_for_end(

@@ -9,10 +9,11 @@ use crate::query::escape;
 use crate::render::list::ago;
 use crate::service::progress::{ProgressMessage, Screen};
 use crate::times::{rfc_3339, to_seconds_text};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use swarm_client::paths;
 use swarm_template::human;
 use swarm_types::Timestamp;
+use swarm_types::backups::policy::MEMBER_HOLD_MAX;
 use swarm_types::volumes::{MovePhase, StartedVolumeMove, VolumeMoveStatus};
 
 #[derive(clap::Args, Debug)]
@@ -89,7 +90,10 @@ pub(super) async fn run(args: &RestoreArgs, invocation: &Invocation, cli: &Cli) 
         return Err(CliError::new(format!("the restore failed: {error}")));
     }
 
-    if let Err(error) = wait_for_tasks(uses, cli).await {
+    // Only the restore of members has several nodes.
+    let has_members = uses.iter().any(|used| used.node != uses[0].node);
+    let hold = if has_members { MEMBER_HOLD_MAX } else { Duration::ZERO };
+    if let Err(error) = wait_for_tasks(uses, hold, cli).await {
         return Err(CliError::new(format!(
             "the data of {volumes} is back on {target}, but not all of its tasks run: {error}"
         )));

@@ -394,6 +394,8 @@ impl PortRefusal<'_> {
 pub const NETWORK_UNAVAILABLE: &str = "cluster network unavailable";
 /// An agent also responds so to a request about volumes that it does not know.
 pub const INVALID_MESSAGE: &str = "a node sent an invalid message";
+/// The agents of all releases report a freeze that has reached its limit with these words.
+pub const FREEZE_OVERRUN: &str = "the copy needs a pause of more than";
 /// The agents of all releases report a lack of space with one of these.
 const SPACE_ERRORS: [&str; 2] = ["the disk can spare", "the disk is nearly full"];
 
@@ -413,6 +415,12 @@ pub fn is_unknown_request(refusal: &str, hostname: &str) -> bool {
 #[must_use]
 pub fn is_lack_of_space(backup_error: &str) -> bool {
     SPACE_ERRORS.iter().any(|words| backup_error.contains(words))
+}
+
+/// Whether a backup has failed because its freeze has reached the limit.
+#[must_use]
+pub fn is_freeze_overrun(backup_error: &str) -> bool {
+    backup_error.contains(FREEZE_OVERRUN)
 }
 
 /// Whether the finding is a failed connection to the manager at `addr`.

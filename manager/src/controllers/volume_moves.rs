@@ -1,7 +1,11 @@
 //! Runs the two copy passes of each move or restore, and cleans up after a failed one.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{
+    FutureExt as _, StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -139,7 +143,7 @@ impl MoveJob {
             // Dropping the copy closes its streams, upon which the nodes end their parts.
             tokio::select! {
                 biased;
-                result = self.copy_volumes(moving) => result,
+                result = self.copy_parts(moving) => result,
                 reason = self.wait_for_exceeded_bound(moving) => Err(reason),
             }
         };
@@ -175,6 +179,13 @@ impl MoveJob {
                 return reason;
             }
         }
+    }
+
+    async fn copy_parts(&self, moving: &VolumeMove) -> Result<(), String> {
+        for part in moving.parts() {
+            self.copy_volumes(&part).await?;
+        }
+        Ok(())
     }
 
     async fn copy_volumes(&self, moving: &VolumeMove) -> Result<(), String> {
@@ -228,8 +239,15 @@ impl MoveJob {
         }
     }
 
-    /// Waits for the node without a limit, because the tasks can use no other one.
+    /// A member whose node is down does not keep the others from getting their files back.
     async fn undo_restore(&self, moving: &VolumeMove) -> Result<(), String> {
+        let parts = moving.parts();
+        let undoings = Vec::from_iter(parts.iter().map(|part| self.undo_part(part)));
+        join_all(undoings).await.into_iter().collect()
+    }
+
+    /// Waits for the node without a limit, because the tasks can use no other one.
+    async fn undo_part(&self, moving: &VolumeMove) -> Result<(), String> {
         let mut outcome = Ok(());
         for order in undo_orders(moving) {
             while let Err(error) = self.copier.abort(&order).await {
@@ -307,12 +325,13 @@ fn restore_order(
         snapshot: snapshot.id.clone(),
         bytes: snapshot.bytes,
         sets_aside: restore.kind == RestoreKind::Replace,
+        is_for_tasks: restore.kind != RestoreKind::Beside,
         proof,
     })
 }
 
 fn undo_orders(moving: &VolumeMove) -> Vec<UndoOrder> {
-    let proofs = MountProof::for_undo(moving).into_iter();
+    let proofs = moving.parts().into_iter().flat_map(|part| MountProof::for_undo(&part));
     proofs
         .map(|proof| UndoOrder {
             attempt: moving.attempt,

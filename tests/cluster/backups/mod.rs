@@ -3,6 +3,7 @@
 mod disaster;
 mod faults;
 mod freezes;
+mod members;
 mod shares;
 mod turns;
 

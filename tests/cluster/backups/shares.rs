@@ -11,6 +11,10 @@ const MIB: u64 = 1 << 20;
 const CHECKS: &[Check<Cluster>] = &[
     ("a deployer erases no snapshot without a grant", a_deployer_erases_no_snapshot),
     ("failed dumps count, and end at the quota", failed_dumps_end_at_the_quota),
+    (
+        "the backup of a replica restores all members",
+        super::members::the_backup_of_a_replica_restores_all_members,
+    ),
 ];
 
 pub(super) fn scenario() -> Scenario {

@@ -98,6 +98,10 @@ pub struct RestoreRequest {
     /// What the data must have been when the snapshot was taken.
     #[serde(default)]
     pub origin_scope: MountScope,
+    /// Whether tasks will start on the files. The snapshot may be that of a replica's volume with
+    /// another name.
+    #[serde(default)]
+    pub is_for_tasks: bool,
 }
 
 /// One pass of a move over the files of a volume.

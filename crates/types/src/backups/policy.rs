@@ -24,6 +24,12 @@ pub const DEFAULT_SCHEDULE: &str = "0 3 * * *";
 pub const DEFAULT_TIMEZONE: &str = "UTC";
 /// Most clients wait longer for a response.
 pub const DEFAULT_FREEZE_LIMIT: Duration = Duration::from_secs(10);
+/// Applies to a member that may lead its cluster. The followers of etcd start an election one
+/// second after the last heartbeat, which may precede the freeze by 100 ms.
+pub const LEADER_FREEZE_LIMIT: Duration = Duration::from_millis(700);
+/// A restored member waits this long for those with newer backups to become healthy. It then starts
+/// anyway.
+pub const MEMBER_HOLD_MAX: Duration = Duration::from_secs(60);
 /// Outlasts a weekend.
 pub const DEFAULT_MIN_AGE: Duration = Duration::from_secs(3 * 24 * 3600);
 /// The value of the grant `field` with which a stack may shorten the retention of its snapshots.

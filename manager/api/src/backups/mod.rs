@@ -16,8 +16,9 @@ use swarm_admission::{
     status::{ApiResult, empty, json},
 };
 use swarm_health::{describe_backup_run, list_backups, shows_backup_source};
-use swarm_planner::backups::{
-    accept_shrinkage, forget_damaged_sources, may_shorten_retention, request_run,
+use swarm_planner::{
+    backups::{accept_shrinkage, forget_damaged_sources, may_shorten_retention, request_run},
+    volumes::has_backup_name,
 };
 use swarm_state::{
     BackupRun, BackupRunKind, BackupSource, Change, ExternalEffect, Guard, Key, Object, Table,
@@ -162,7 +163,7 @@ fn is_selected(
     source: &BackupSource,
 ) -> bool {
     shows_backup_source(view, source)
-        && (names.is_empty() || names.contains(source.name()))
+        && (names.is_empty() || names.iter().any(|name| has_backup_name(&view.state, source, name)))
         && (stack.is_empty() || source.stack() == Some(stack.as_str()))
 }
 
@@ -185,7 +186,10 @@ fn plan_selection<T>(
     for source in
         sources.filter(|source| is_affected(source.id) && is_selected(view, selection, source))
     {
-        names_by_stack.entry(source.stack().unwrap_or_default()).or_default().insert(source.name());
+        let requested = selection.names.iter().map(String::as_str);
+        let names = names_by_stack.entry(source.stack().unwrap_or_default()).or_default();
+        names.insert(source.name());
+        names.extend(requested.filter(|name| has_backup_name(&view.state, source, name)));
     }
 
     let left_out = selection

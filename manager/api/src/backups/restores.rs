@@ -16,10 +16,10 @@ use swarm_admission::{
 };
 use swarm_planner::{
     volume_moves::{RestoreRequest, StartedRestore, start_restore},
-    volumes::{VolumeError, move_status, volume_uses},
+    volumes::{VolumeError, has_backup_name, move_status, volume_uses},
 };
 use swarm_protocol::volumes::{check_name, replaced_volume_name};
-use swarm_state::{BackupSource, RestoreKind, State, VolumeMove};
+use swarm_state::{BackupSource, DataLocation, RestoreKind, State, VolumeMove};
 use swarm_types::{Timestamp, claims::is_bind_path, volumes::StartedVolumeMove};
 
 pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -36,9 +36,7 @@ pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult 
 
     let plan_write = |view: &View| {
         let state = &view.state;
-        let sees_backup =
-            state.backups().sources_of(volume).any(|(source, _)| shows_source(view, source));
-        if !sees_backup {
+        if list_visible_backups(view, volume).is_empty() {
             return Err(VolumeError::NoBackup(volume.to_owned()).into());
         }
         require_own_name(view, volume, beside.unwrap_or(volume))?;
@@ -81,6 +79,14 @@ pub(crate) fn shows_move(view: &View, moving: &VolumeMove) -> bool {
     !sources.is_empty() && sources.iter().all(|source| shows_source(view, source))
 }
 
+fn list_visible_backups<'a>(view: &'a View, volume: &str) -> Vec<&'a DataLocation> {
+    let visible = view.state.backups().sources().filter(|source| shows_source(view, source));
+    visible
+        .filter(|source| has_backup_name(&view.state, source, volume))
+        .filter_map(|source| source.location())
+        .collect()
+}
+
 fn shows_source(view: &View, source: &BackupSource) -> bool {
     if view.principal.is_cluster_admin() {
         return true;
@@ -91,10 +97,10 @@ fn shows_source(view: &View, source: &BackupSource) -> bool {
 }
 
 fn restored_sources<'a>(state: &'a State, moving: &VolumeMove) -> Vec<&'a BackupSource> {
-    let snapshots = moving.restore.iter().flat_map(|restore| restore.snapshots.values());
-    snapshots
-        .filter_map(|snapshot| {
-            state.backups().sources().find(|source| source.repository == snapshot.repository)
+    let sources = state.backups().sources();
+    sources
+        .filter(|source| {
+            moving.snapshots().any(|snapshot| snapshot.repository == source.repository)
         })
         .map(|source| &**source)
         .collect()
@@ -107,17 +113,16 @@ fn require_own_name(view: &View, volume: &str, written: &str) -> Result<(), Deni
         return Ok(());
     }
 
-    let sources =
-        view.state.backups().sources_of(volume).filter(|(source, _)| shows_source(view, source));
-    let verdicts = sources
-        .map(|(_, location)| check_restored_name(&view.state, &location.stack, volume, written));
+    let verdicts = list_visible_backups(view, volume)
+        .into_iter()
+        .map(|location| check_restored_name(&view.state, &location.stack, volume, written));
     // It is enough that the stack of one visible backup may use the name.
     verdicts.reduce(Result::or).unwrap_or(Ok(()))
 }
 
 fn require_rights(
     view: &View,
-    StartedRestore { volume_move: moving, home, .. }: &StartedRestore,
+    StartedRestore { volume_move: moving, changes_node, .. }: &StartedRestore,
 ) -> Result<(), Denial> {
     let state = &view.state;
     if view.principal.is_cluster_admin() {
@@ -125,12 +130,14 @@ fn require_rights(
     }
 
     // The leader proves each pass again. This only refuses early.
-    for volume in &moving.volumes {
-        RestoreProof::new(state, moving, volume)?;
+    for part in moving.parts() {
+        for volume in &part.volumes {
+            RestoreProof::new(state, &part, volume)?;
+        }
     }
 
     let refuse = |action: &str| Denial(format!("only an admin of the cluster may {action}"));
-    if moving.target != *home {
+    if *changes_node {
         return Err(refuse("restore a volume on another node"));
     }
 
@@ -157,18 +164,31 @@ fn has_same_group(state: &State, moving: &VolumeMove, other: &VolumeMove) -> boo
 
 fn describe_start(
     view: &View,
-    StartedRestore { volume_move: moving, without_backup, .. }: &StartedRestore,
+    StartedRestore { volume_move: moving, without_backup, partial_service, .. }: &StartedRestore,
 ) -> StartedVolumeMove {
     let state = &view.state;
     let status = move_status(state, moving, 0);
     let mut uses = volume_uses(state, view.services().into_iter().map(|service| &**service), None);
-    uses.retain(|used| moving.volumes.contains(&used.volume) && used.node == status.source);
+    let parts = moving.parts();
+    let statuses = Vec::from_iter(parts.iter().map(|part| move_status(state, part, 0)));
+    uses.retain(|used| {
+        statuses.iter().any(|part| part.volumes.contains(&used.volume) && used.node == part.source)
+    });
 
     let mut warnings = Vec::from_iter(
         without_backup
             .iter()
             .map(|name| format!("the tasks also use {name}, which has no such backup")),
     );
+
+    if let Some(members) = moving.members() {
+        warnings.push(format!("all members of {} stop, and return to the backup", members.service));
+    }
+    if let Some(service) = partial_service {
+        warnings.push(format!(
+            "the other replicas of {service} keep their files, and may overwrite the restored ones"
+        ));
+    }
 
     for source in restored_sources(state, moving) {
         let Some(snapshot) = source.shrunk_from() else { continue };
@@ -182,6 +202,12 @@ fn describe_start(
         }
     }
 
+    warnings.extend(parts.iter().flat_map(|part| describe_replaced_files(state, part)));
+    StartedVolumeMove { status, uses, warnings }
+}
+
+fn describe_replaced_files(state: &State, moving: &VolumeMove) -> Vec<String> {
+    let mut warnings = Vec::new();
     let replaces_files =
         moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);
     for name in &moving.volumes {
@@ -192,10 +218,10 @@ fn describe_start(
             let replaced = replaced_volume_name(name, moving.attempt);
             warnings.push(format!(
                 "if {name} has files on {}, the restore keeps them in {replaced}",
-                status.target
+                state.hostname(moving.target)
             ));
         }
     }
 
-    StartedVolumeMove { status, uses, warnings }
+    warnings
 }

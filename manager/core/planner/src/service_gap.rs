@@ -100,7 +100,7 @@ fn judge_successor(
 
 fn awaits_data(state: &State, task: &Task) -> bool {
     let mut moves = state.volumes().active_moves();
-    moves.any(|moving| !slot_data(state, task.spec, task.slot).is_disjoint(&moving.volumes))
+    moves.any(|moving| !slot_data(state, task.spec, task.slot).is_disjoint(&moving.all_volumes()))
 }
 
 fn is_on_rebooting_node(state: &State, task: &Task) -> bool {

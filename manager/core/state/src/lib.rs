@@ -81,6 +81,6 @@ pub use stacks::*;
 pub use tables::State;
 pub use task_table::TaskClass;
 pub use volumes::{
-    CopyRecovery, CopyState, Departure, RestoreKind, RestoredSnapshot, Volume, VolumeCopy,
-    VolumeMove, VolumeRestore, VolumeTables,
+    CopyRecovery, CopyState, Departure, MemberRestore, RestoreKind, RestorePart, RestoredSnapshot,
+    Volume, VolumeCopy, VolumeMove, VolumeRestore, VolumeTables,
 };

@@ -22,6 +22,8 @@ pub enum Feature {
     /// An older manager would drop the issuers, and the credential would then exceed them.
     CredentialIssuers,
     DnsZones,
+    /// An older manager would restore only the first member.
+    MemberRestore,
 }
 
 /// This build must not use the state, because it would ignore or drop a part of it.
@@ -94,6 +96,11 @@ impl Requirement {
             {
                 Some(Self { release: Release::V0_2, feature: Feature::DnsZones })
             }
+            Change::Put { object: Object::VolumeMove(moving), .. }
+                if moving.members().is_some() =>
+            {
+                Some(Self { release: Release::V0_3, feature: Feature::MemberRestore })
+            }
             _ => None,
         });
 
@@ -126,6 +133,7 @@ impl fmt::Display for Feature {
             Self::Setting(flag) => write!(f, "the setting {flag}"),
             Self::CredentialIssuers => f.write_str("a credential that one user issues to another"),
             Self::DnsZones => f.write_str("a DNS zone"),
+            Self::MemberRestore => f.write_str("the restore of all members of a service"),
         }
     }
 }

@@ -55,6 +55,9 @@ pub struct VolumeCopy {
     /// sticky.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<CopyRecovery>,
+    /// The time of the snapshot that a restore has given a member, until that member may start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_snapshot_time: Option<Timestamp>,
 }
 
 /// The leader's attempts to bring a copy back. They end when its node returns, or with a restore,
@@ -90,7 +93,8 @@ pub enum CopyState {
     Kept,
 }
 
-/// The move of the volumes that a group of tasks uses on one node.
+/// The move of the volumes that a group of tasks uses on one node. The restore of members has
+/// further [parts](Self::parts).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct VolumeMove {
     pub id: VolumeMoveId,
@@ -121,6 +125,27 @@ pub struct VolumeRestore {
     pub snapshots: BTreeMap<String, RestoredSnapshot>,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub requester: Requester,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members: Option<MemberRestore>,
+}
+
+/// Extends a restore to all members of a service. They pass each phase together.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberRestore {
+    pub service: String,
+    /// The slots that get files.
+    pub slots: BTreeSet<u64>,
+    /// The move itself describes the first member.
+    pub other_parts: Vec<RestorePart>,
+}
+
+/// The fields of [`VolumeMove`] and [`VolumeRestore`] in which the members differ.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestorePart {
+    pub origin: NodeId,
+    pub source: NodeId,
+    pub target: NodeId,
+    pub snapshots: BTreeMap<String, RestoredSnapshot>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,6 +166,44 @@ pub struct RestoredSnapshot {
     pub id: String,
     pub taken_at: Timestamp,
     pub bytes: u64,
+}
+
+impl VolumeMove {
+    #[must_use]
+    pub fn members(&self) -> Option<&MemberRestore> {
+        self.restore.as_ref()?.members.as_ref()
+    }
+
+    /// Returns a move between two nodes for each member, or else only this move. A part must not be
+    /// stored, because it has the id of the whole.
+    #[must_use]
+    pub fn parts(&self) -> Vec<Self> {
+        let mut first = self.clone();
+        let members = first.restore.as_mut().and_then(|restore| restore.members.take());
+        let Some(members) = members else { return vec![first] };
+
+        let mut parts = vec![first.clone()];
+        for RestorePart { origin, source, target, snapshots } in members.other_parts {
+            let volumes = snapshots.keys().cloned().collect();
+            let restore =
+                first.restore.clone().map(|restore| VolumeRestore { origin, snapshots, ..restore });
+            parts.push(Self { volumes, source, target, restore, ..first.clone() });
+        }
+        parts
+    }
+
+    /// Includes the volumes of all parts.
+    #[must_use]
+    pub fn all_volumes(&self) -> BTreeSet<String> {
+        self.parts().into_iter().flat_map(|part| part.volumes).collect()
+    }
+
+    /// Returns the snapshot for each volume of each part.
+    pub fn snapshots(&self) -> impl Iterator<Item = &RestoredSnapshot> {
+        let first = self.restore.iter().map(|restore| &restore.snapshots);
+        let others = self.members().into_iter().flat_map(|members| &members.other_parts);
+        first.chain(others.map(|part| &part.snapshots)).flat_map(BTreeMap::values)
+    }
 }
 
 impl Volume {
@@ -200,6 +263,7 @@ impl VolumeCopy {
             condition: CopyCondition::Unchecked,
             left_by: None,
             recovery: None,
+            held_snapshot_time: None,
         }
     }
 

@@ -1,4 +1,5 @@
 //! Starts the restores that a restored cluster needs, and says in the records why data is not back.
+//! It also lets restored members start, in their order.
 
 use crate::controllers::driver::{Controller, LeaderTerm, PassResult};
 use std::time::Duration;
@@ -44,6 +45,8 @@ impl Controller for DataRecovery {
     }
 }
 
+/// A restored member that may not start yet counts too.
 fn has_missing_copy(volume: &Volume) -> bool {
     volume.copies.values().any(|copy| copy.recovery.is_some())
+        || volume.homes().any(|(_, copy)| copy.held_snapshot_time.is_some())
 }

@@ -21,9 +21,9 @@ use swarm_planner::backups::{
     VERIFICATION_PARTS, WorkVerdict, begin_steps, find_long_waits, find_spare_shares,
     list_unmeasured_sources, next_steps, plan_backups, record_step, snapshots_to_delete,
 };
-use swarm_state::{BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, State, Table};
+use swarm_state::{BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, Key, State, Table};
 use swarm_store::{ProposeError, Store};
-use swarm_types::{Actor, Timestamp, schedule::format_duration};
+use swarm_types::{Actor, Timestamp, schedule::format_duration, status_text::is_freeze_overrun};
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::Instant,
@@ -206,6 +206,13 @@ impl Controller for Backups {
     const PAUSE: Duration = Duration::from_millis(200);
 
     fn wakes_on(&self, event: &Event) -> bool {
+        // A promotion ends the step that would freeze the task.
+        if let Key::Task(id) = event.key {
+            let mut replicas =
+                self.started.iter().flat_map(|started| started.step.frozen_replicas());
+            return replicas.any(|replica| replica == id);
+        }
+
         let table = event.key.table();
         table == Table::Backups
             || self.has_settings && matches!(table, Table::Volumes | Table::Services | Table::Nodes)
@@ -261,6 +268,16 @@ impl StepJob {
                 (Ok(output), _) => return Ok(output),
                 (Err(CopyError::Interrupted(error)), Some(delay)) => {
                     tracing::info!(sources, error, "a step of a backup was interrupted; retrying");
+                    tokio::time::sleep(delay).await;
+                }
+                (Err(CopyError::Refused(error)), Some(delay))
+                    if self.step.has_brief_freeze() && is_freeze_overrun(&error) =>
+                {
+                    tracing::info!(
+                        sources,
+                        error,
+                        "the freeze of a member was too short; retrying"
+                    );
                     tokio::time::sleep(delay).await;
                 }
                 (Err(error), _) => {

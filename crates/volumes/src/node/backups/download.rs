@@ -35,7 +35,9 @@ pub(crate) fn download(
 
     let destination = &request.volume;
     let contents = SnapshotContents::take_from(&mut snapshot.labels)?;
-    if matches!(&contents, SnapshotContents::Dump { source } if source == destination) {
+    if let SnapshotContents::Dump { source } = &contents
+        && (request.is_for_tasks || source == destination)
+    {
         return Err(refused(format!(
             "the backup is a dump, on which no task can start; \
              run \"swarm volume restore --as NAME {destination}\", and load its file \"dump\""

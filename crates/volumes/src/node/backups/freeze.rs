@@ -22,7 +22,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 use swarm_protocol::volumes::VolumeError;
-use swarm_types::access::PauseScope;
+use swarm_types::{access::PauseScope, status_text::FREEZE_OVERRUN};
 
 /// A longer first pass is repeated, because many files have changed meanwhile.
 const SHORT_PASS: Duration = Duration::from_secs(10);
@@ -110,8 +110,7 @@ impl Freeze<'_> {
         let time_left = || deadline.saturating_duration_since(Instant::now());
         let overrun = || {
             refused(format!(
-                "the copy needs a pause of more than {limit:?}; \
-                 raise swarm.backup.max-freeze, or name a dump command"
+                "{FREEZE_OVERRUN} {limit:?}; raise swarm.backup.max-freeze, or name a dump command"
             ))
         };
         let check = || if time_left().is_zero() { Err(overrun()) } else { (self.check)() };

@@ -6,7 +6,10 @@ use super::{
 };
 use std::collections::BTreeSet;
 use swarm_access::View;
-use swarm_planner::backups::{Coverage, CoverageGap, next_run_at};
+use swarm_planner::{
+    backups::{Coverage, CoverageGap, next_run_at},
+    volumes::has_backup_name,
+};
 use swarm_state::{
     BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, BackupSubject, DataLocation, State,
 };
@@ -33,7 +36,8 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
         state
             .backups()
             .sources()
-            .filter(|source| shows_backup_source(view, source) && matches(source.name())),
+            .filter(|source| shows_backup_source(view, source))
+            .filter(|source| name.is_none_or(|name| has_backup_name(state, source, name))),
     );
     let snapshots_max = if name.is_some() { usize::MAX } else { 1 };
     let mut sources = Vec::from_iter(
@@ -46,7 +50,7 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
             .backups()
             .sources()
             .filter(|source| !source.is_retired)
-            .filter_map(|source| source.location())
+            .filter_map(|source| locate_data(&coverage, source))
             .map(key_of),
     );
     let cluster_gap = if takes_backups(state) { None } else { Some(DISABLED.to_owned()) };
@@ -88,6 +92,11 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
             .map(|settings| describe_backup_settings(view, settings, now)),
         sources,
     }
+}
+
+/// The source of a replicated volume may have yet to follow to another member.
+fn locate_data<'a>(coverage: &'a Coverage, source: &'a BackupSource) -> Option<&'a DataLocation> {
+    coverage.data_of(source).map(|data| &data.location).or(source.location())
 }
 
 fn key_of(location: &DataLocation) -> (&str, NodeId) {
@@ -207,7 +216,7 @@ pub fn check_missing_backups(state: &State) -> Option<Finding> {
             .backups()
             .sources()
             .filter(|source| !source.snapshots.is_empty())
-            .filter_map(|source| source.location())
+            .filter_map(|source| locate_data(&coverage, source))
             .map(key_of),
     );
 

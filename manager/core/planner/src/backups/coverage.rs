@@ -4,8 +4,14 @@
 //! For example, `db` mounts the volume `data` and binds `/srv/import`. The volume is covered. The
 //! bind is listed as a gap until a label includes it.
 
-use super::pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause};
-use crate::predicates::{is_desired, may_run_tasks};
+use super::{
+    members::{MemberBackup, choose_members},
+    pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause},
+};
+use crate::{
+    predicates::{is_desired, may_run_tasks},
+    volumes::mounts::resolve_on_node,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -21,13 +27,12 @@ use swarm_types::{
         CopyCondition, DISPOSABLE_LABEL, DataClaim, SHARED_LABEL, Storage, declared_targets,
         is_bind_path,
     },
-    volumes::{expand_source, resolve_name},
 };
 
 /// Also exists while backups are disabled. It then says what they would cover.
 #[derive(Debug, Clone, Default)]
 pub struct Coverage {
-    /// In the order of name and node.
+    /// In the order of name and node. It has one copy of a replicated volume.
     pub covered: Vec<CoveredData>,
     pub uncovered: Vec<UncoveredData>,
 }
@@ -49,6 +54,7 @@ pub struct CoveredData {
     pub(super) stacks: BTreeSet<String>,
     /// Equal for all data that tasks use together, directly or through other tasks.
     pub(super) group: usize,
+    pub(super) member: Option<MemberBackup>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -206,13 +212,15 @@ impl Coverage {
                 retentions,
                 stacks: deciding.iter().map(|used| used.user.stack().to_owned()).collect(),
                 group,
+                member: None,
             });
         }
 
-        Self { covered, uncovered }
+        Self { covered: choose_members(state, covered), uncovered }
     }
 
-    /// Returns `None` for the state, the images and a retired source.
+    /// Returns `None` for the state, the images and a retired source. The data of a replicated
+    /// volume may be at another member than the source, until the leader's next pass.
     #[must_use]
     pub fn data_of(&self, source: &BackupSource) -> Option<&CoveredData> {
         if source.is_retired {
@@ -220,13 +228,17 @@ impl Coverage {
         }
 
         let own = source.location()?;
-        let index = self
-            .covered
-            .binary_search_by_key(&(&own.name, own.node), |data| {
-                (&data.location.name, data.location.node)
-            })
-            .ok()?;
-        let data = &self.covered[index];
+        let position = self.covered.binary_search_by_key(&(&own.name, own.node), |data| {
+            (&data.location.name, data.location.node)
+        });
+        let data = match position {
+            Ok(index) => &self.covered[index],
+            Err(_) => self.covered.iter().find(|data| {
+                let mut others = data.member.iter().flat_map(|member| &member.other_replicas);
+                others.any(|(name, node)| *name == own.name && *node == own.node)
+            })?,
+        };
+
         data.stacks.contains(&own.stack).then_some(data)
     }
 }
@@ -384,13 +396,8 @@ impl<'a> DataUser<'a> {
         let storage = Storage::of(mount).filter(|storage| *storage != Storage::Device)?;
         let source = DataClaim { storage, mount }.source();
         let service = &self.service.current.spec.name;
-        let name = expand_source(source, |field| match field {
-            ".Node.ID" => Some(self.node.to_string()),
-            ".Node.Hostname" => Some(state.hostname(self.node)),
-            _ => {
-                resolve_name(&format!("{{{{{field}}}}}"), Some(self.service.id), service, self.slot)
-            }
-        });
+        let identity = (Some(self.service.id), service.as_str());
+        let name = resolve_on_node(state, source, identity, self.slot, Some(self.node));
 
         let copy =
             name.as_ref().and_then(|name| state.volumes().named(name)?.copies.get(&self.node));

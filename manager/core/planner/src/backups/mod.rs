@@ -8,7 +8,8 @@
 //! orders it, `bounds` ends it, and `results` stores its outcome after `retention`. `expiry` dates
 //! the snapshots, `pace` limits their number, and `share` limits the bytes of a stack.
 //!
-//! `pauses` decides whose labels count for data that several stacks mount.
+//! `pauses` decides whose labels count for data that several stacks mount. `members` chooses the
+//! copy and the freeze for a service that replicates itself.
 //!
 //! Invariants:
 //! - A run saves the state last, so that state names the snapshots of the run. A run that drags on
@@ -28,6 +29,7 @@ mod bounds;
 mod commands;
 mod coverage;
 mod expiry;
+mod members;
 mod pace;
 mod pauses;
 mod results;

@@ -5,6 +5,7 @@
 //! `stack rm` the source *retires*: it keeps its snapshots, and gets no new ones.
 
 use super::coverage::{Coverage, CoveredData};
+use crate::volumes::members::MemberVolume;
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use swarm_state::{BackupSource, BackupSubject, Change, DataLocation, Object, State};
 use swarm_types::{BackupSourceId, IdSource, NodeId, Timestamp};
@@ -61,6 +62,8 @@ impl<'a> SourceDrafts<'a> {
         let mut missing = vec![BackupSubject::State, BackupSubject::Images];
         missing.retain(|subject| self.all.values().all(|source| source.subject != *subject));
 
+        self.follow_replicas(coverage);
+
         let mut unmatched = BTreeMap::<String, Vec<Arc<BackupSource>>>::new();
         for source in self.all.values().filter(|source| source.location().is_some()) {
             unmatched.entry(source.name().to_owned()).or_default().push(Arc::clone(source));
@@ -103,6 +106,30 @@ impl<'a> SourceDrafts<'a> {
         }
 
         self.bound_retired();
+    }
+
+    /// Moves the one source of each replicated volume to the chosen member, with its history.
+    fn follow_replicas(&mut self, coverage: &Coverage) {
+        for data in coverage.covered.iter().filter(|data| data.member.is_some()) {
+            let Some(volume) = MemberVolume::of_location(self.state, &data.location) else {
+                continue;
+            };
+            if !volume.is_replicated() {
+                continue;
+            }
+
+            let is_own = |old: &DataLocation| data.stacks.contains(&old.stack) && volume.is_at(old);
+            let own = Vec::from_iter(
+                self.all.values().filter(|source| source.location().is_some_and(is_own)).cloned(),
+            );
+            let Some(common) = volume.choose_source(own.iter()) else { continue };
+
+            self.assign(common, data);
+            for other in own.iter().filter(|other| other.id != common.id && !other.is_retired) {
+                let retired = BackupSource { is_retired: true, ..(**other).clone() };
+                self.all.insert(other.id, Arc::new(retired));
+            }
+        }
     }
 
     fn assign(&mut self, source: &BackupSource, data: &CoveredData) {
@@ -185,6 +212,12 @@ pub fn follow_data(state: &State, name: &str, from: NodeId, to: NodeId) -> Vec<C
         (!source.is_retired, source.snapshots.last().map(|snapshot| snapshot.time))
     });
     let Some((source, location)) = newest else { return Vec::new() };
+
+    // The slot has had this source before its service got a primary.
+    let volume = MemberVolume::of_location(state, location);
+    if source.is_retired && volume.is_some_and(MemberVolume::is_replicated) {
+        return Vec::new();
+    }
 
     let subject = BackupSubject::Data(DataLocation {
         node: to,

@@ -7,6 +7,7 @@
 use super::{
     bounds::WorkKind,
     coverage::{Coverage, CoveredData},
+    members::{CopyStanding, MemberBackup},
     schedule::{active_settings, awaits_recovery},
     share::is_measurement_due,
     turns::{RunningStep, TURN, Turns},
@@ -17,7 +18,10 @@ use std::{
     time::Duration,
 };
 use swarm_state::{BackupRun, BackupRunKind, BackupSource, BackupSubject, DataLocation, State};
-use swarm_types::{BackupRunId, BackupSourceId, NodeId, NodeState, Timestamp};
+use swarm_types::{
+    BackupRunId, BackupSourceId, NodeId, NodeState, TaskId, Timestamp,
+    backups::policy::LEADER_FREEZE_LIMIT,
+};
 
 /// The regular verification reads one part per day, and so all data in four weeks.
 pub const VERIFICATION_PARTS: u32 = 28;
@@ -66,6 +70,12 @@ impl BackupStep {
     /// Whether the state still waits for its result.
     #[must_use]
     pub fn is_current(&self, state: &State) -> bool {
+        // The freeze may still be ahead, so the run repeats the step on another replica.
+        let mut replicas = self.frozen_replicas().filter_map(|id| state.task(id));
+        if replicas.any(|task| task.claims_primary()) {
+            return false;
+        }
+
         let backups = state.backups();
         let is_awaited = |source: &BackupSource| {
             if self.action == StepAction::Prune {
@@ -106,14 +116,36 @@ impl BackupStep {
         }
     }
 
+    /// Returns the tasks that the step may freeze because they are not the primary.
+    pub fn frozen_replicas(&self) -> impl Iterator<Item = TaskId> {
+        let frozen = self.data().iter().filter(|data| data.dump.is_none());
+        frozen.filter_map(|data| match data.member.as_ref()?.standing {
+            CopyStanding::Replica { task, .. } => Some(task),
+            _ => None,
+        })
+    }
+
+    /// Whether the limit of the freeze is so short that a busy moment of the node can exceed it.
+    #[must_use]
+    pub fn has_brief_freeze(&self) -> bool {
+        let mut of_members = self.data().iter().filter(|data| data.member.is_some());
+        of_members.any(|data| data.freeze_limit <= LEADER_FREEZE_LIMIT)
+    }
+
+    pub(super) fn members(&self) -> impl Iterator<Item = &MemberBackup> {
+        self.data().iter().filter_map(|data| data.member.as_ref())
+    }
+
+    fn data(&self) -> &[CoveredData] {
+        if let StepAction::SaveData(_, data) = &self.action { data } else { &[] }
+    }
+
     pub(super) fn has_dump(&self) -> bool {
-        let StepAction::SaveData(_, data) = &self.action else { return false };
-        data.iter().any(|data| data.dump.is_some())
+        self.data().iter().any(|data| data.dump.is_some())
     }
 
     pub(super) fn has_frozen_copy(&self) -> bool {
-        let StepAction::SaveData(_, data) = &self.action else { return false };
-        data.iter().any(|data| data.dump.is_none())
+        self.data().iter().any(|data| data.dump.is_none())
     }
 }
 
@@ -277,11 +309,7 @@ fn last_state_read_at(source: &BackupSource) -> Option<Timestamp> {
 }
 
 pub(super) fn is_prune_due(state: &State, source: &BackupSource) -> bool {
-    let mut restored = state
-        .volumes()
-        .active_moves()
-        .flat_map(|moving| &moving.restore)
-        .flat_map(|restore| restore.snapshots.values());
+    let mut restored = state.volumes().active_moves().flat_map(|moving| moving.snapshots());
 
     source.deletable.is_some()
         && active_settings(state).is_some()
@@ -307,6 +335,13 @@ fn open_steps(
             (BackupRunKind::Backup, BackupSubject::State | BackupSubject::Images) => continue,
             (BackupRunKind::Backup, BackupSubject::Data(location)) => {
                 let Some(data) = coverage.data_of(source) else { continue };
+
+                // The source has yet to follow to another replica.
+                if data.location.name != location.name || data.location.node != location.node {
+                    waiting.insert(data.group);
+                    continue;
+                }
+
                 match judge_readiness(state, source, data, location) {
                     DataReadiness::Blocked(obstacle) => StepAction::Fail(obstacle.to_string()),
                     DataReadiness::Delayed(obstacle) if !may_wait => {
@@ -362,6 +397,8 @@ enum BackupObstacle<'a> {
     NodeDisconnected(&'a str),
     #[error("the task of the dump command is restarting")]
     Restarting,
+    #[error("the service has no primary, so no replica is known to be current")]
+    NoPrimary,
 }
 
 fn judge_readiness<'a>(
@@ -382,8 +419,12 @@ fn judge_readiness<'a>(
         volume.and_then(|volume| volume.copies.get(node)?.condition.explain(name, hostname));
     let is_moving = volume.is_some_and(|volume| volume.move_id.is_some());
     let awaits_restart = data.dump.as_ref().is_some_and(|dump| dump.awaits_restart(state));
+    let is_unconfirmed =
+        data.member.as_ref().is_some_and(|member| member.standing == CopyStanding::Unconfirmed);
 
     match (node_state, damage) {
+        // After the failover the backup may read another node.
+        _ if is_unconfirmed => Delayed(BackupObstacle::NoPrimary),
         (None, _) => Blocked(BackupObstacle::NodeRemoved(hostname)),
         (Some(NodeState::Down), _) => Blocked(BackupObstacle::NodeDown(hostname)),
         // The copy is lost or superseded, so its snapshot would have no data or old data.

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use swarm_state::{BackupSource, State};
-use swarm_types::{BackupSourceId, NodeId, Timestamp, status_text::is_lack_of_space};
+use swarm_types::{BackupSourceId, NodeId, ServiceId, Timestamp, status_text::is_lack_of_space};
 
 /// Most steps end within this time, so they still run one after the other.
 pub(super) const TURN: Duration = Duration::from_secs(30);
@@ -102,6 +102,9 @@ pub(super) struct Turns<'a> {
     busy_sources: BTreeSet<BackupSourceId>,
     /// Two steps of one stack would each take the rest of its share.
     busy_shares: BTreeSet<String>,
+    /// Two frozen members could cost the quorum. A restore also needs the times of their snapshots
+    /// in the order of the freezes.
+    busy_services: BTreeSet<ServiceId>,
     stack_served_at: BTreeMap<String, Timestamp>,
     group_served_at: BTreeMap<String, Timestamp>,
 }
@@ -124,6 +127,7 @@ impl<'a> Turns<'a> {
             uses: Vec::new(),
             busy_sources: BTreeSet::new(),
             busy_shares: BTreeSet::new(),
+            busy_services: BTreeSet::new(),
             stack_served_at: BTreeMap::new(),
             group_served_at: BTreeMap::new(),
         };
@@ -168,6 +172,10 @@ impl<'a> Turns<'a> {
             return false;
         }
 
+        if step.members().any(|member| self.busy_services.contains(&member.service)) {
+            return false;
+        }
+
         let limited_stacks = list_limited_stacks(self.state, step);
         if limited_stacks.into_iter().any(|stack| self.busy_shares.contains(stack)) {
             return false;
@@ -209,6 +217,7 @@ impl<'a> Turns<'a> {
 
     fn add_step(&mut self, step: &BackupStep, elapsed: Duration) {
         self.busy_sources.extend(step.sources.iter().map(|source| source.id));
+        self.busy_services.extend(step.members().map(|member| member.service));
         self.busy_shares
             .extend(list_limited_stacks(self.state, step).into_iter().map(str::to_owned));
 

@@ -2,18 +2,22 @@
 //!
 //! `moves` and `restores` serve the operator, and `recovery` starts the restores of a restored
 //! cluster. `restore_group` chooses their volumes and snapshots, and `restore_outcome` stores their
-//! results. `orchestrator/causes/volume_move.rs` stops the tasks.
+//! results. `orchestrator/causes/volume_move.rs` stops the tasks. `member_restore` and
+//! `start_order` bring back a service that replicates itself.
 //!
 //! Invariants:
 //! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.
 //! - The volumes that a task writes together return together, or not at all.
+//! - So do the members of a service, unless the operator names one shard.
 //! - The leader restores only data that a restored cluster lacks, and replaces no files with it.
 
+mod member_restore;
 pub(crate) mod moves;
 pub(crate) mod recovery;
 mod restore_group;
 pub(crate) mod restore_outcome;
 pub(crate) mod restores;
+mod start_order;
 
 pub use moves::{cancel_move, end_copy_pass, start_move};
 pub use recovery::{advance_data_recovery, plan_data_recovery};

@@ -313,9 +313,9 @@ pub fn end_copy_pass(
     result: Result<(), String>,
     now: Timestamp,
 ) -> Vec<Change> {
-    if let Some(restore) = &volume_move.restore {
+    if volume_move.restore.is_some() {
         let result = result.map_err(|error| printable(&error));
-        return end_restore_pass(state, volume_move, restore, result, now);
+        return end_restore_pass(state, volume_move, result, now);
     }
 
     let mut records = VolumeRecords::new(state);

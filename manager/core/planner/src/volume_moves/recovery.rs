@@ -7,16 +7,17 @@
 use super::{
     restore_group::{RestoreGroup, UsingSlot},
     restores::{RestoreRequest, plan_restore},
+    start_order::release_members,
 };
 use crate::{
     backups::is_excluded,
     predicates::{is_node_gone, is_ready},
     volumes::{
-        commands::VolumeError, missing_data::restore_command, mounts::accepts_loss,
-        records::VolumeRecords,
+        commands::VolumeError, members::MemberVolume, missing_data::format_restore_command,
+        mounts::accepts_loss, records::VolumeRecords,
     },
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 use swarm_state::{
     Change, CopyRecovery, CopyState, Node, Object, RestoreKind, State, VolumeCopy, VolumeMove,
 };
@@ -70,6 +71,18 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
         .sources()
         .filter(|source| !source.is_retired && !source.snapshots.is_empty());
     for location in restorable.filter_map(|source| source.location()) {
+        // One backup serves all replicas.
+        if let Some(members) = MemberVolume::of_location(state, location)
+            && members.is_replicated()
+        {
+            for member in members.copies().iter().filter(|copy| copy.record(state).is_some()) {
+                let copies = &mut records.edit(&member.name).copies;
+                copies
+                    .entry(member.node)
+                    .and_modify(|copy| copy.recovery = Some(automatic.clone()));
+            }
+        }
+
         let volume = records.edit(&location.name);
         if volume.copies.is_empty() {
             volume.stack.clone_from(&location.stack);
@@ -127,6 +140,11 @@ enum RecoveryObstacle<'a> {
          or start empty with `swarm volume forget --node {host} {name}`"
     )]
     AwaitsOperator { host: &'a str, name: &'a str, command: String },
+    #[error(
+        "was on node {host}, and the replica on node {survivor} is newer than the backup: \
+         start this member empty with `swarm volume forget --node {host} {name}`"
+    )]
+    NewerReplica { host: &'a str, name: &'a str, survivor: &'a str },
     #[error("waits for its restore")]
     Queued,
     #[error("waits for a node to be restored on ({0}): add or label a node, or change the service")]
@@ -136,7 +154,8 @@ enum RecoveryObstacle<'a> {
     Failed(&'a str),
 }
 
-/// Returns the batches that start the next restore, or else those that update the missing copies.
+/// Returns the batches that start the next restore, or else those that update the missing and the
+/// held copies.
 #[must_use]
 pub fn advance_data_recovery(
     state: &State,
@@ -152,11 +171,16 @@ pub fn advance_data_recovery(
     );
 
     // A node takes one copy of a name: that of its host name, or else that of the lowest slot.
-    missing.sort_by_cached_key(|(_, _, copy, _)| {
+    // Of members with their own backups the newest goes first, as `start_order` explains.
+    missing.sort_by_cached_key(|&(name, node, copy, _)| {
+        let group = RestoreGroup { state, origin: node, home: node };
+        let own_backup = if group.is_of_peer(name) { group.backup(name) } else { None };
+        let saved_at = own_backup.and_then(|source| source.snapshots.last()).map(|last| last.time);
+
         let has_namesake = state
             .nodes()
             .any(|node| is_ready(node) && node.api.description.hostname == copy.hostname);
-        (!has_namesake, copy.slots.values().flatten().min().copied())
+        (Reverse(saved_at), !has_namesake, copy.slots.values().flatten().min().copied())
     });
 
     let mut records = VolumeRecords::new(state);
@@ -181,6 +205,7 @@ pub fn advance_data_recovery(
         records.edit(name).copies.entry(node).and_modify(|copy| copy.recovery = recovery);
     }
 
+    release_members(state, &mut records, now);
     records.changes().into_iter().map(|change| vec![change]).collect()
 }
 
@@ -217,7 +242,11 @@ impl<'a> MissingCopy<'a> {
             return RecoveryStep::GiveUp;
         }
 
-        let obstacle = match restore_command(state, name, home) {
+        if let Some(obstacle) = self.find_surviving_replica() {
+            return RecoveryStep::Wait(obstacle);
+        }
+
+        let obstacle = match format_restore_command(state, name, home) {
             None => RecoveryObstacle::NoBackup { host, name },
             // The operator has cancelled the restore, or scaling has removed the slot.
             Some(command)
@@ -247,6 +276,38 @@ impl<'a> MissingCopy<'a> {
         } else {
             RecoveryStep::Wait(obstacle)
         }
+    }
+
+    /// A member with the backup could become the primary, and overwrite the newer data of a replica
+    /// whose node returns.
+    fn find_surviving_replica(&self) -> Option<RecoveryObstacle<'a>> {
+        let Self { group: RestoreGroup { state, home, .. }, name, copy, .. } = *self;
+        let restored_at = state.cluster()?.restored_at?;
+        let volume = MemberVolume::of_copy(state, name, home)?;
+        if !volume.is_replicated() {
+            return None;
+        }
+
+        for other in volume.copies() {
+            let Some(record) = other.record(state) else { continue };
+            if volume.is_former(&other) || !other.may_have_data(state) {
+                continue;
+            }
+
+            let survivor = &record.hostname;
+            if record.recovery.is_some() {
+                return Some(RecoveryObstacle::NodeMayReturn { host: survivor, id: other.node });
+            }
+            if record.recorded_at <= restored_at {
+                return Some(RecoveryObstacle::NewerReplica {
+                    host: &copy.hostname,
+                    name,
+                    survivor,
+                });
+            }
+        }
+
+        None
     }
 
     /// Whether the copy had no files, or is not sticky and has the label of each user for a start

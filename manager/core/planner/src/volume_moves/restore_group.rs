@@ -7,6 +7,7 @@ use crate::{
     predicates::is_node_gone,
     service_status::replicas,
     volumes::{
+        members::MemberVolume,
         missing_data::backup_of,
         mounts::{SlotMount, slot_mounts},
     },
@@ -211,9 +212,13 @@ impl<'a> RestoreGroup<'a> {
         at: Option<Timestamp>,
     ) -> Option<RestoredSnapshot> {
         let source = self.backup(name)?;
-        let others = Vec::from_iter(
-            self.written_with(name).intersection(restored).filter_map(|other| self.backup(other)),
-        );
+
+        // All replicas get one snapshot, whichever of them was frozen with its sidecar's volume.
+        let mut related = self.written_with(name);
+        related.retain(|other| self.is_replicated(other) == self.is_replicated(name));
+
+        let others =
+            Vec::from_iter(related.intersection(restored).filter_map(|other| self.backup(other)));
         let is_complete = |snapshot: &&BackupSnapshot| {
             others
                 .iter()
@@ -234,6 +239,16 @@ impl<'a> RestoreGroup<'a> {
             taken_at: *time,
             bytes: *bytes,
         })
+    }
+
+    fn is_replicated(self, name: &str) -> bool {
+        MemberVolume::of_copy(self.state, name, self.home).is_some_and(MemberVolume::is_replicated)
+    }
+
+    /// Whether the copy is that of a member with a backup of its own.
+    pub(super) fn is_of_peer(self, name: &str) -> bool {
+        let volume = MemberVolume::of_copy(self.state, name, self.home);
+        volume.is_some_and(|volume| !volume.is_replicated())
     }
 
     /// Returns a model of each task that the target must run.

@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{
-    BackupSource, Change, CopyRecovery, Node, Object, RestoreKind, State, VolumeMove, VolumeRestore,
+    BackupSource, Change, CopyRecovery, Node, Object, RestoreKind, State, VolumeMove,
 };
 use swarm_types::{Timestamp, volumes::MovePhase};
 
@@ -22,36 +22,28 @@ use swarm_types::{Timestamp, volumes::MovePhase};
 pub(super) fn end_restore_pass(
     state: &State,
     moving: &VolumeMove,
-    restore: &VolumeRestore,
     result: Result<(), String>,
     now: Timestamp,
 ) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
     let mut changes = Vec::new();
     if result.is_err() && moving.phase == MovePhase::Copying {
-        changes.extend(request_verification(state, restore));
+        changes.extend(request_verification(state, moving));
     }
 
     let enter = |phase| VolumeMove { phase, phase_since: now, ..moving.clone() };
-    let target = result
-        .and_then(|()| state.node(moving.target).ok_or_else(|| "the node was removed".to_owned()));
+    let parts = moving.parts();
+    let targets: Option<Vec<_>> = parts.iter().map(|part| state.node(part.target)).collect();
+    let targets = result.and_then(|()| targets.ok_or_else(|| "the node was removed".to_owned()));
 
-    match (target, moving.phase) {
+    match (targets, moving.phase) {
         // The download is complete.
         (Ok(_), MovePhase::Copying) => records.put_move(enter(MovePhase::Preparing)),
         // The files are installed.
-        (Ok(target), MovePhase::Finishing) => {
-            let group = RestoreGroup { state, origin: restore.origin, home: moving.source };
-            for name in &moving.volumes {
-                if restore.kind == RestoreKind::Beside {
-                    transfer_slots(records.edit(name), &[], target, now);
-                } else {
-                    switch_copy(&mut records, group, name, target, now);
-                    changes.extend(follow_data(state, name, restore.origin, moving.target));
-                }
+        (Ok(targets), MovePhase::Finishing) => {
+            for (part, target) in parts.iter().zip(targets) {
+                changes.extend(complete_part(&mut records, state, part, target, now));
             }
-
-            mark_missing_data(&mut records, group, &moving.volumes);
             records.put_move(enter(MovePhase::Completed));
         }
         // The node has undone the installation.
@@ -69,9 +61,9 @@ pub(super) fn end_restore_pass(
 
 /// A download may have met damage. Only a verification reports that, and keeps the next backup from
 /// building on it.
-fn request_verification(state: &State, restore: &VolumeRestore) -> Vec<Change> {
+fn request_verification(state: &State, moving: &VolumeMove) -> Vec<Change> {
     let sources = state.backups().sources().filter(|source| {
-        restore.snapshots.values().any(|snapshot| snapshot.repository == source.repository)
+        moving.snapshots().any(|snapshot| snapshot.repository == source.repository)
     });
 
     sources
@@ -82,6 +74,39 @@ fn request_verification(state: &State, restore: &VolumeRestore) -> Vec<Change> {
             })))
         })
         .collect()
+}
+
+/// Returns the changes of the sources.
+fn complete_part(
+    records: &mut VolumeRecords<'_>,
+    state: &State,
+    part: &VolumeMove,
+    target: &Node,
+    now: Timestamp,
+) -> Vec<Change> {
+    let restore = part.restore.as_ref().expect("each part of a restore is one");
+    let group = RestoreGroup { state, origin: restore.origin, home: part.source };
+
+    let mut changes = Vec::new();
+    for (name, snapshot) in &restore.snapshots {
+        if restore.kind == RestoreKind::Beside {
+            transfer_slots(records.edit(name), &[], target, now);
+            continue;
+        }
+
+        switch_copy(records, group, name, target, now);
+        changes.extend(follow_data(state, name, restore.origin, part.target));
+
+        // `start_order` releases the member.
+        if group.is_of_peer(name)
+            && let Some(copy) = records.edit(name).copies.get_mut(&part.target)
+        {
+            copy.held_snapshot_time = Some(snapshot.taken_at);
+        }
+    }
+
+    mark_missing_data(records, group, &part.volumes);
+    changes
 }
 
 fn switch_copy(
@@ -97,6 +122,7 @@ fn switch_copy(
     // The record of a removed volume is gone, and each replica must still find its own data.
     if group.copy(name).is_none()
         && let Some(location) = group.backup(name).and_then(BackupSource::location)
+        && location.node == group.origin
         && let Some(copy) = volume.copies.get_mut(&target.id())
     {
         copy.slots
@@ -133,11 +159,13 @@ pub(super) fn cancel_restore(state: &State, moving: &VolumeMove, now: Timestamp)
     let mut records = VolumeRecords::new(state);
     if moving.phase != MovePhase::Cancelling {
         fail_restore(&mut records, state, moving, "the operator cancelled the restore", now);
-    } else if is_node_gone(state, moving.target) {
+    } else if moving.parts().iter().any(|part| is_node_gone(state, part.target)) {
         fail_restore(&mut records, state, moving, "it is down", now);
     }
 
-    edit_recoveries(&mut records, moving, |recovery, _| recovery.is_manual = true);
+    for part in moving.parts() {
+        edit_recoveries(&mut records, &part, |recovery, _| recovery.is_manual = true);
+    }
     records.changes()
 }
 
@@ -148,19 +176,13 @@ pub(crate) fn fail_restore(
     error: &str,
     now: Timestamp,
 ) {
-    let target = state.hostname(moving.target);
-    edit_recoveries(records, moving, |recovery, hostname| {
-        recovery.failed_on.insert(moving.target);
-        // The same host may have joined again, with newer files.
-        recovery.is_manual |= hostname == target;
-        recovery.obstacle = format!(
-            "is not back on node {target} ({error}): try again with `swarm volume restore`, \
-             accept the files of a node with `swarm volume adopt`, \
-             or start empty with `swarm volume forget`"
-        );
-    });
+    let parts = moving.parts();
+    for part in &parts {
+        record_failed_recovery(records, state, part, error);
+    }
 
-    let is_in_place = moving.source == moving.target
+    let target = Vec::from_iter(parts.iter().map(|part| state.hostname(part.target))).join(" or ");
+    let is_in_place = parts.iter().any(|part| part.source == part.target)
         && moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);
     let (phase, error) = match moving.phase {
         // The node may have exchanged some of the files, and must undo that.
@@ -176,6 +198,25 @@ pub(crate) fn fail_restore(
         _ => (MovePhase::Failed, error.to_owned()),
     };
     records.put_move(VolumeMove { phase, error, phase_since: now, ..moving.clone() });
+}
+
+fn record_failed_recovery(
+    records: &mut VolumeRecords<'_>,
+    state: &State,
+    part: &VolumeMove,
+    error: &str,
+) {
+    let target = state.hostname(part.target);
+    edit_recoveries(records, part, |recovery, hostname| {
+        recovery.failed_on.insert(part.target);
+        // The same host may have joined again, with newer files.
+        recovery.is_manual |= hostname == target;
+        recovery.obstacle = format!(
+            "is not back on node {target} ({error}): try again with `swarm volume restore`, \
+             accept the files of a node with `swarm volume adopt`, \
+             or start empty with `swarm volume forget`"
+        );
+    });
 }
 
 /// `edit` also gets the host name of the copy.

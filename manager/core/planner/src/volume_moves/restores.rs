@@ -4,6 +4,9 @@
 //! is down, the backup goes to a node that can run `db.1`, with all other volumes of that task.
 
 use super::{
+    member_restore::{
+        find_member_volume, find_partial_service, plan_member_restore, selects_all_members,
+    },
     moves::{new_move, require_no_global_user, store_new_move},
     restore_group::RestoreGroup,
 };
@@ -12,6 +15,7 @@ use crate::{
     scheduler::volumes::TargetCheck,
     volumes::{
         commands::{VolumeError, idle_volume},
+        members::MemberVolume,
         missing_data::{backup_locations, backup_of},
         mounts::slot_mounts,
         records::VolumeRecords,
@@ -19,8 +23,8 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{
-    BackupSource, Change, CopyState, DataLocation, Node, Requester, RestoreKind, State, Task,
-    VolumeMove, VolumeRestore,
+    BackupSource, Change, CopyState, DataLocation, MemberRestore, Node, Requester, RestoreKind,
+    RestorePart, State, Task, VolumeMove, VolumeRestore,
 };
 use swarm_types::{IdSource, NodeId, NodeState, Timestamp, claims::is_bind_path};
 
@@ -29,7 +33,7 @@ pub struct RestoreRequest<'a> {
     /// The name of a volume, or the path of a bind.
     pub volume: &'a str,
     /// The host name or the id of the node whose backups count. It may be empty if only one node
-    /// has some.
+    /// has some, or to restore all members.
     pub from: &'a str,
     /// The default is the node of the data. The scheduler chooses if that one is down or removed.
     pub target: Option<&'a Node>,
@@ -44,8 +48,10 @@ pub struct RestoreRequest<'a> {
 pub struct StartedRestore {
     pub volume_move: VolumeMove,
     pub changes: Vec<Change>,
-    /// The node of the present data.
-    pub home: NodeId,
+    /// Whether some files go to another node than that of the present data.
+    pub changes_node: bool,
+    /// A service whose other members keep their present files.
+    pub partial_service: Option<String>,
     /// The other data of the tasks, which would have returned too if it had a backup.
     pub without_backup: BTreeSet<String>,
 }
@@ -58,7 +64,9 @@ pub fn start_restore(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<StartedRestore, VolumeError> {
-    let group = RestoreGroup::of(state, request.volume, select_origin(state, request)?);
+    let origin = select_origin(state, request)?;
+    let request = RestoreRequest { volume: &origin.name, ..request };
+    let group = RestoreGroup::of(state, request.volume, origin.node);
 
     if let Some(name) = request.beside {
         let is_mounted = state.services().any(|service| {
@@ -70,36 +78,48 @@ pub fn start_restore(
         if is_mounted || exists {
             return Err(VolumeError::NameTaken(name.to_owned()));
         }
+
+        return plan_restore(group, request, RestoreKind::Beside, now, ids);
     }
 
-    let kind = if request.beside.is_some() { RestoreKind::Beside } else { RestoreKind::Replace };
-    plan_restore(group, request, kind, now, ids)
+    if let Some(volume) = find_member_volume(group, origin)
+        && selects_all_members(volume, request)
+    {
+        return plan_member_restore(volume, request, now, ids);
+    }
+
+    let started = plan_restore(group, request, RestoreKind::Replace, now, ids)?;
+    Ok(StartedRestore { partial_service: find_partial_service(group, origin), ..started })
 }
 
-fn select_origin(
-    state: &State,
-    RestoreRequest { volume, from, .. }: RestoreRequest<'_>,
-) -> Result<NodeId, VolumeError> {
+fn select_origin<'a>(
+    state: &'a State,
+    RestoreRequest { volume, from, beside, .. }: RestoreRequest<'_>,
+) -> Result<&'a DataLocation, VolumeError> {
     let mut locations = backup_locations(state, volume);
     if !from.is_empty() {
-        locations.retain(|location| {
-            [location.node.as_str(), location.node.short(), &location.hostname].contains(&from)
-        });
+        locations.retain(|location| is_backup_from(state, location, from));
     }
 
     // The backups of a former copy count only if no current copy has some.
     let record = state.volumes().named(volume);
     let is_current = |location: &&DataLocation| {
-        backup_of(state, volume, location.node).is_some_and(|source| !source.is_retired)
+        backup_of(state, &location.name, location.node).is_some_and(|source| !source.is_retired)
             || record.is_some_and(|record| record.state_on(location.node) == Some(CopyState::InUse))
     };
     if locations.iter().any(is_current) {
         locations.retain(is_current);
     }
 
+    let members = locations.first().and_then(|first| MemberVolume::of_location(state, first));
+    let is_one_cluster =
+        members.is_some_and(|members| locations.iter().all(|location| members.is_at(location)));
+
     let volume = volume.to_owned();
     match locations[..] {
-        [only] => Ok(only.node),
+        [only] => Ok(only),
+        // The members return together.
+        [first, ..] if is_one_cluster && from.is_empty() && beside.is_none() => Ok(first),
         [] if from.is_empty() => Err(VolumeError::NoBackup(volume)),
         [] => Err(VolumeError::NoBackupFromNode { volume, node: from.to_owned() }),
         _ => {
@@ -112,6 +132,19 @@ fn select_origin(
     }
 }
 
+/// The node of any replica names the common backup, because that changes its node.
+fn is_backup_from(state: &State, location: &DataLocation, from: &str) -> bool {
+    let is_named = |node: NodeId, host: &str| [node.as_str(), node.short(), host].contains(&from);
+    if is_named(location.node, &location.hostname) {
+        return true;
+    }
+
+    MemberVolume::of_location(state, location).is_some_and(|volume| {
+        volume.is_replicated()
+            && volume.copies().iter().any(|copy| is_named(copy.node, &state.hostname(copy.node)))
+    })
+}
+
 pub(super) fn plan_restore(
     group: RestoreGroup<'_>,
     request: RestoreRequest<'_>,
@@ -119,61 +152,130 @@ pub(super) fn plan_restore(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<StartedRestore, VolumeError> {
-    let RestoreGroup { state, origin, home } = group;
-    let name = request.volume;
-    let related = match kind {
-        // The files go into a new volume, which no task mounts.
-        RestoreKind::Beside => BTreeSet::from([name.to_owned()]),
-        // The tasks change their node, so they also need the data that they only read.
-        _ if is_node_gone(state, home) => group.mounted_with(name),
-        // The node is up, so only the data that must have one age goes back in time.
-        _ => group.written_with(name),
-    };
+    let mut draft = RestoreDraft::new(group.state, kind);
+    draft.add_part(group, request)?;
+    draft.start(None, request.requester, now, ids)
+}
 
-    // A label has excluded such a volume since its last backup.
-    let is_retired = |name: &str| group.backup(name).is_none_or(|source| source.is_retired);
-    let is_current = |other: &&String| {
-        !is_retired(other) || is_retired(name) || group.was_last_frozen_with(name, other)
-    };
-    let current = BTreeSet::from_iter(related.iter().filter(is_current).cloned());
+/// Collects the parts of one restore.
+pub(super) struct RestoreDraft<'a> {
+    state: &'a State,
+    kind: RestoreKind,
+    records: VolumeRecords<'a>,
+    parts: Vec<RestorePart>,
+    changes_node: bool,
+    without_backup: BTreeSet<String>,
+}
 
-    let choose = |other: &String| {
-        let snapshot = group.choose_snapshot(other, &current, request.at)?;
-        Some((request.beside.unwrap_or(other).to_owned(), snapshot))
-    };
-    let snapshots = BTreeMap::from_iter(current.iter().filter_map(choose));
-    if !snapshots.contains_key(request.beside.unwrap_or(name)) {
-        return Err(VolumeError::NoEarlierBackup(name.to_owned()));
-    }
-
-    let volumes = BTreeSet::from_iter(snapshots.keys().cloned());
-    let mut records = VolumeRecords::new(state);
-    for volume in &volumes {
-        if state.volumes().named(volume).is_some() {
-            idle_volume(state, volume)?;
-        } else {
-            // A new record belongs to the stack of its backup.
-            let source = group.backup(if kind == RestoreKind::Beside { name } else { volume });
-            let stack = source.and_then(BackupSource::stack).unwrap_or_default();
-            stack.clone_into(&mut records.edit(volume).stack);
+impl<'a> RestoreDraft<'a> {
+    pub(super) fn new(state: &'a State, kind: RestoreKind) -> Self {
+        Self {
+            state,
+            kind,
+            records: VolumeRecords::new(state),
+            parts: Vec::new(),
+            changes_node: false,
+            without_backup: BTreeSet::new(),
         }
     }
 
-    let target = TargetChoice { group, name, volumes: &volumes, kind }.choose(request.target)?;
-    let without_backup =
-        related.into_iter().filter(|other| other != name && !volumes.contains(other)).collect();
-    let source = if kind == RestoreKind::Beside { target } else { home };
+    /// Chooses the volumes, the snapshots and the target for the data of one node.
+    pub(super) fn add_part(
+        &mut self,
+        group: RestoreGroup<'_>,
+        request: RestoreRequest<'_>,
+    ) -> Result<(), VolumeError> {
+        let RestoreGroup { state, origin, home } = group;
+        let kind = self.kind;
+        let name = request.volume;
 
-    let restore = VolumeRestore {
-        kind,
-        origin,
-        snapshots,
-        requester: request.requester.cloned().unwrap_or_default(),
-    };
-    let volume_move =
-        VolumeMove { restore: Some(restore), ..new_move(state, volumes, source, target, now, ids) };
-    let changes = store_new_move(state, records, &volume_move)?;
-    Ok(StartedRestore { volume_move, changes, home, without_backup })
+        // Two members on one node may share a volume.
+        if self.parts.iter().any(|part| part.source == home && part.snapshots.contains_key(name)) {
+            return Ok(());
+        }
+
+        let related = match kind {
+            // The files go into a new volume, which no task mounts.
+            RestoreKind::Beside => BTreeSet::from([name.to_owned()]),
+            // The tasks change their node, so they also need the data that they only read.
+            _ if is_node_gone(state, home) => group.mounted_with(name),
+            // The node is up, so only the data that must have one age goes back in time.
+            _ => group.written_with(name),
+        };
+
+        // A label has excluded such a volume since its last backup.
+        let is_retired = |name: &str| group.backup(name).is_none_or(|source| source.is_retired);
+        let is_current = |other: &&String| {
+            !is_retired(other) || is_retired(name) || group.was_last_frozen_with(name, other)
+        };
+        let current = BTreeSet::from_iter(related.iter().filter(is_current).cloned());
+
+        let choose = |other: &String| {
+            let snapshot = group.choose_snapshot(other, &current, request.at)?;
+            Some((request.beside.unwrap_or(other).to_owned(), snapshot))
+        };
+        let snapshots = BTreeMap::from_iter(current.iter().filter_map(choose));
+        if !snapshots.contains_key(request.beside.unwrap_or(name)) {
+            return Err(VolumeError::NoEarlierBackup(name.to_owned()));
+        }
+
+        let volumes = BTreeSet::from_iter(snapshots.keys().cloned());
+        for volume in &volumes {
+            if state.volumes().named(volume).is_some() {
+                idle_volume(state, volume)?;
+            } else {
+                // A new record belongs to the stack of its backup.
+                let source = group.backup(if kind == RestoreKind::Beside { name } else { volume });
+                let stack = source.and_then(BackupSource::stack).unwrap_or_default();
+                stack.clone_into(&mut self.records.edit(volume).stack);
+            }
+        }
+
+        let choice =
+            TargetChoice { group, name, volumes: &volumes, kind, earlier_parts: &self.parts };
+        let target = choice.choose(request.target)?;
+        let source = if kind == RestoreKind::Beside { target } else { home };
+
+        self.changes_node |= target != home;
+        self.without_backup
+            .extend(related.into_iter().filter(|other| other != name && !volumes.contains(other)));
+        self.parts.push(RestorePart { origin, source, target, snapshots });
+        Ok(())
+    }
+
+    /// Needs a part, and `members` for more than one.
+    pub(super) fn start(
+        self,
+        members: Option<MemberRestore>,
+        requester: Option<&Requester>,
+        now: Timestamp,
+        ids: &mut dyn IdSource,
+    ) -> Result<StartedRestore, VolumeError> {
+        let Self { state, kind, records, mut parts, changes_node, without_backup } = self;
+
+        // The attempt must be later than the records of all parts.
+        let all_volumes = parts.iter().flat_map(|part| part.snapshots.keys()).cloned().collect();
+        let RestorePart { origin, source, target, snapshots } = parts.remove(0);
+        let mut volume_move = new_move(state, all_volumes, source, target, now, ids);
+
+        volume_move.volumes = snapshots.keys().cloned().collect();
+        volume_move.restore = Some(VolumeRestore {
+            kind,
+            origin,
+            snapshots,
+            requester: requester.cloned().unwrap_or_default(),
+            members: members.map(|members| MemberRestore { other_parts: parts, ..members }),
+        });
+
+        let changes = store_new_move(state, records, &volume_move)?;
+        Ok(StartedRestore {
+            volume_move,
+            changes,
+            changes_node,
+            partial_service: None,
+            without_backup,
+        })
+    }
 }
 
 struct TargetChoice<'a> {
@@ -181,6 +283,7 @@ struct TargetChoice<'a> {
     name: &'a str,
     volumes: &'a BTreeSet<String>,
     kind: RestoreKind,
+    earlier_parts: &'a [RestorePart],
 }
 
 impl TargetChoice<'_> {
@@ -226,11 +329,11 @@ impl TargetChoice<'_> {
     /// Returns the error of the first choice.
     fn choose_other_node(&self) -> Result<NodeId, VolumeError> {
         let state = self.group.state;
-        let hostname = self
-            .group
-            .backup(self.name)
-            .and_then(BackupSource::location)
-            .map(|location| &location.hostname);
+        let hostname = match self.group.backup(self.name).and_then(BackupSource::location) {
+            Some(location) if location.node == self.group.origin => Some(&location.hostname),
+            // The backup is that of another replica.
+            _ => self.group.copy(self.name).map(|copy| &copy.hostname),
+        };
 
         // Only the leader avoids the nodes on which a restore has failed. The operator may retry.
         let recovery = if self.kind == RestoreKind::Recovery {
@@ -257,6 +360,7 @@ impl TargetChoice<'_> {
         let mut nodes = placement.nodes_by_load();
         nodes.retain(|node| {
             is_ready(node)
+                && self.earlier_parts.iter().all(|part| part.target != node.id())
                 && recovery.is_none_or(|recovery| !recovery.failed_on.contains(&node.id()))
         });
         nodes.sort_by_key(|node| {
@@ -310,7 +414,8 @@ impl TargetChoice<'_> {
 /// Includes the tasks that will follow the running restores.
 fn count_loads(state: &State) -> TargetCheck<'_> {
     let mut placement = TargetCheck::new(state);
-    for moving in state.volumes().active_moves().filter(|moving| moving.source != moving.target) {
+    let parts = state.volumes().active_moves().flat_map(|moving| moving.parts());
+    for moving in parts.filter(|moving| moving.source != moving.target) {
         if let Some(restore) = &moving.restore
             && let Some(target) = state.node(moving.target)
         {

@@ -4,6 +4,7 @@
 //! `db.2` gets a copy of its own on any other node. A job that mounts `data` joins a copy.
 
 use super::{
+    members::MemberVolume,
     missing_data::{backup_of, find_blocking_restore, find_missing_data, restore_command},
     mounts::{
         accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims,
@@ -221,11 +222,18 @@ impl VolumeRecords<'_> {
             .map(|command| format!("restore its backup with `{command}`, "))
             .unwrap_or_default();
 
+        let volume = MemberVolume::of_copy(self.state, name, node);
+        let forget = if volume.is_some_and(|volume| volume.has_replica_beside(node)) {
+            format!("start this member empty on another node with `swarm volume forget {on}`")
+        } else {
+            format!("give up the data with `swarm volume forget {on}`")
+        };
+
         let Some(node) = self.state.node(node) else {
             return format!(
                 "volume {name} is on node {host}, which was removed: \
                  run `swarm volume adopt {from} NODE` if the host has joined again, \
-                 {restore}or give up the data with `swarm volume forget {on}`"
+                 {restore}or {forget}"
             );
         };
 
@@ -235,9 +243,7 @@ impl VolumeRecords<'_> {
             format!("run `swarm volume move {from} NODE`")
         };
         let detail = match (node.api.status.state, node.api.spec.availability) {
-            (NodeState::Down, _) => format!(
-                "is down: start it, {restore}or give up the data with `swarm volume forget {on}`"
-            ),
+            (NodeState::Down, _) => format!("is down: start it, {restore}or {forget}"),
             (_, Availability::Drain) => format!("is drained: activate it, or {moving}"),
             (_, Availability::Pause) => format!("is paused: activate it, or {moving}"),
             _ if !is_ready(node) => "is not ready".to_owned(),
@@ -668,7 +674,7 @@ impl SlotRequest<'_, '_> {
     /// related service cannot use, if another node remains.
     fn excluded_nodes(&self, volumes: &[&Volume], related: &BTreeSet<String>) -> BTreeSet<NodeId> {
         let state = self.records.state;
-        let moves = volumes.iter().filter_map(|volume| self.records.move_of(volume));
+        let moves = volumes.iter().flat_map(|volume| self.records.move_parts(volume));
         let mut excluded: BTreeSet<NodeId> =
             moves.flat_map(|moving| [moving.source, moving.target]).collect();
 

@@ -5,13 +5,16 @@
 //! on n2.
 
 use super::{
-    mounts::volume_users,
+    missing_data::backup_of,
+    mounts::{slot_data, volume_users},
     records::{VolumeRecords, release_slot},
 };
-use crate::predicates::{is_desired, is_on_node};
-use std::{sync::Arc, time::Duration};
+use crate::predicates::{is_desired, is_node_gone, is_on_node};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use swarm_state::{Change, CopyState, Node, Object, State, Task, Volume, VolumeCopy};
-use swarm_types::{NodeId, NodeState, TaskState, Timestamp, claims::CopyCondition};
+use swarm_types::{
+    NodeId, NodeState, TaskState, Timestamp, claims::CopyCondition, members::MemberSettings,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
@@ -86,10 +89,19 @@ pub enum VolumeError {
          restore it there, and then run `swarm volume move`"
     )]
     Inseparable { volume: String, other: String, node: String },
+    #[error("the members of service {0} are restored together, each on its node: omit --node")]
+    OneNodeForMembers(String),
+    #[error(
+        "all members are restored together, and that of node {node} cannot be ({cause}): \
+         to let it start empty, run `swarm volume forget --node {node} {volume}` first"
+    )]
+    Member { volume: String, node: String, cause: Box<VolumeError> },
 }
 
 /// Gives up one copy. Its slots then start on an empty volume. `node` is a host name or an id, or
 /// empty for the only current copy.
+///
+/// A member whose node is gone also gives up its other data there, so that it can start elsewhere.
 pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change>, VolumeError> {
     let stored = idle_volume(state, name)?;
     let node = match select_copy(state, stored, node, "node") {
@@ -105,11 +117,64 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
     };
 
     let mut records = VolumeRecords::new(state);
+    let mut absent_users = forget_copy(&mut records, stored, node)?;
+    for other in list_other_member_data(state, stored, node) {
+        for change in forget_copy(&mut records, idle_volume(state, &other)?, node)? {
+            if !absent_users.contains(&change) {
+                absent_users.push(change);
+            }
+        }
+    }
+
+    Ok([records.changes(), absent_users].concat())
+}
+
+/// Omits the copies that another slot needs too.
+fn list_other_member_data(state: &State, forgotten: &Volume, node: NodeId) -> BTreeSet<String> {
+    let copy = &forgotten.copies[&node];
+
+    // After `swarm restore` the operator gives up a volume without a backup, and keeps the others.
+    let is_only_unsaved =
+        copy.recovery.is_some() && backup_of(state, &forgotten.name, node).is_none();
+    if is_only_unsaved || !is_node_gone(state, node) {
+        return BTreeSet::new();
+    }
+
+    let mut others = BTreeSet::new();
+    for (owner, slots) in &copy.slots {
+        let Some(service) = state.service_named(owner) else { continue };
+        if !MemberSettings::from_labels(&service.current.spec.labels).has_members() {
+            continue;
+        }
+
+        for name in slots.iter().flat_map(|slot| slot_data(state, service.current.template, *slot))
+        {
+            let other = state.volumes().named(&name).and_then(|volume| volume.copies.get(&node));
+            let Some(other) = other else { continue };
+
+            // A job is listed without slots.
+            let services = other.slots.values().filter(|slots| !slots.is_empty()).count();
+            if name != forgotten.name && services == 1 && other.slots.get(owner) == Some(slots) {
+                others.insert(name);
+            }
+        }
+    }
+    others
+}
+
+/// Returns the changes of [`require_unused`].
+fn forget_copy(
+    records: &mut VolumeRecords<'_>,
+    stored: &Volume,
+    node: NodeId,
+) -> Result<Vec<Change>, VolumeError> {
+    let state = records.state;
+    let name = &stored.name;
     let copy = &stored.copies[&node];
     if copy.left_by.is_some() && !copy.slots.is_empty() && copy.condition != CopyCondition::Lost {
         // One slot has left a shared copy. The other slots keep their data.
         records.edit(name).copies.entry(node).and_modify(|copy| copy.left_by = None);
-        return Ok(records.changes());
+        return Ok(Vec::new());
     }
 
     // A task that its agent rejects for a missing volume must not prevent this.
@@ -141,7 +206,7 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
         volume.is_pinned &= !volume.copies.is_empty();
     }
 
-    Ok([records.changes(), absent_users].concat())
+    Ok(absent_users)
 }
 
 /// Declares that `node` has the data. It takes the place of the copy on `from`, or else of all

@@ -9,7 +9,10 @@ use super::{
     records::VolumeRecords,
 };
 use crate::predicates::awaits_container_start;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use swarm_state::{Change, CopyState, Departure, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
     NodeId, Timestamp,
@@ -43,12 +46,13 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
             });
         };
 
-        let target = records.move_of(volume).map(|moving| moving.target);
-        if let Some(node) = target {
+        let targets =
+            BTreeSet::from_iter(records.move_parts(volume).into_iter().map(|part| part.target));
+        for &node in &targets {
             add(node, CopyRole::Expected, Timestamp::default(), CopyCondition::Unchecked);
         }
 
-        for (node, copy) in volume.copies.iter().filter(|(node, _)| Some(**node) != target) {
+        for (node, copy) in volume.copies.iter().filter(|(node, _)| !targets.contains(*node)) {
             let role = match copy.state {
                 CopyState::Planned => CopyRole::Expected,
                 CopyState::Kept => CopyRole::Outdated,

@@ -4,18 +4,28 @@
 //! them with an empty volume. It waits until the leader has restored `data`.
 
 use super::{
+    members::{MemberVolume, has_backup_name},
     mounts::{lasting_slot, owner_of, slot_data, slot_mounts},
     obstacle::VolumeObstacle,
     records::{VolumeRecords, is_of_stack},
 };
 use crate::predicates::is_node_gone;
-use std::collections::BTreeSet;
 use swarm_state::{BackupSource, DataLocation, RestoreKind, State, Task, Volume, VolumeCopy};
 use swarm_types::{NodeId, SpecId, Timestamp, claims::CopyCondition, volumes::MovePhase};
 
-/// Returns the source with the snapshots of a node's copy.
+/// Returns the source with the snapshots of a node's copy. That of a replicated volume may be at
+/// another member.
 #[must_use]
 pub fn backup_of<'a>(state: &'a State, name: &str, node: NodeId) -> Option<&'a BackupSource> {
+    if let Some(volume) = MemberVolume::of_copy(state, name, node)
+        && volume.is_replicated()
+    {
+        let saved = state.backups().sources().filter(|source| !source.snapshots.is_empty());
+        if let Some(common) = volume.choose_source(saved) {
+            return Some(common.as_ref());
+        }
+    }
+
     let is_own = |source: &&BackupSource| {
         source.location().is_some_and(|location| location.node == node && location.name == name)
     };
@@ -33,16 +43,34 @@ pub fn backup_of<'a>(state: &'a State, name: &str, node: NodeId) -> Option<&'a B
 
 /// Returns one location for each node that has backups of the name.
 pub(crate) fn backup_locations<'a>(state: &'a State, name: &str) -> Vec<&'a DataLocation> {
-    let nodes =
-        BTreeSet::from_iter(state.backups().sources_of(name).map(|(_, location)| location.node));
-    nodes.into_iter().filter_map(|node| backup_of(state, name, node)?.location()).collect()
+    let named = state.backups().sources().filter(|source| has_backup_name(state, source, name));
+    let mut locations = Vec::from_iter(named.filter_map(|source| {
+        let location = source.location()?;
+        backup_of(state, &location.name, location.node)?.location()
+    }));
+
+    locations.sort_by_key(|location| location.node);
+    locations.dedup();
+    locations
+}
+
+/// Returns the restore that repairs the node's copy. `None` if that has no backup, or if another
+/// replica has the data, which the restore would take back in time too.
+#[must_use]
+pub fn restore_command(state: &State, name: &str, node: NodeId) -> Option<String> {
+    let volume = MemberVolume::of_copy(state, name, node);
+    if volume.is_some_and(|volume| volume.has_replica_beside(node)) {
+        return None;
+    }
+
+    format_restore_command(state, name, node)
 }
 
 /// Returns `None` if the node's copy has no backup.
-#[must_use]
-pub fn restore_command(state: &State, name: &str, node: NodeId) -> Option<String> {
-    let host = &backup_of(state, name, node)?.location()?.hostname;
-    let has_several = state.backups().sources_of(name).any(|(_, other)| other.node != node);
+pub(crate) fn format_restore_command(state: &State, name: &str, node: NodeId) -> Option<String> {
+    let DataLocation { node: origin, hostname: host, .. } =
+        backup_of(state, name, node)?.location()?;
+    let has_several = state.backups().sources_of(name).any(|(_, other)| other.node != *origin);
     let from = if has_several { format!(" --from {host}") } else { String::new() };
     Some(format!("swarm volume restore {name}{from}"))
 }
@@ -89,12 +117,30 @@ pub(super) fn find_missing_data(
     // A cluster that never had backups restores nothing.
     state.backups().settings()?;
 
+    if let Some(obstacle) = find_member_restore(state, task) {
+        return Some(obstacle);
+    }
+
     let claimed = slot_data(state, task.spec, task.slot);
     let mounts = slot_mounts(state, task.spec, task.slot, task.node_id);
     mounts
         .iter()
         .filter_map(|mount| records.get(&mount.name))
         .find_map(|volume| find_missing_copy(records, volume, task, claimed.contains(&volume.name)))
+}
+
+/// A member that gets no files also waits during the download. It would otherwise copy the present
+/// data from the others, and bring it back after the restore.
+fn find_member_restore(state: &State, task: &Task) -> Option<VolumeObstacle> {
+    let service = &state.service(task.service_id?)?.current.spec.name;
+    let holding = state.volumes().active_moves().find(|moving| match moving.members() {
+        Some(members) if members.service == *service => {
+            moving.phase != MovePhase::Copying || !members.slots.contains(&task.slot)
+        }
+        _ => false,
+    })?;
+
+    Some(VolumeObstacle::RestoringMembers { volume: holding.volumes.first()?.clone() })
 }
 
 fn find_missing_copy(
@@ -114,12 +160,24 @@ fn find_missing_copy(
         return Some(obstacle);
     }
 
+    if awaited.is_none() && is_held_member(records.state, volume, task) {
+        return Some(VolumeObstacle::AwaitsNewerMembers { volume: volume.name.clone() });
+    }
+
     let (_, copy) = awaited?;
     let recovery = copy.recovery.as_ref()?;
     Some(VolumeObstacle::AwaitsRecovery {
         volume: volume.name.clone(),
         reason: recovery.obstacle.clone(),
     })
+}
+
+fn is_held_member(state: &State, volume: &Volume, task: &Task) -> bool {
+    let Some((node, copy)) = own_copy(state, volume, task) else { return false };
+
+    copy.held_snapshot_time.is_some()
+        && MemberVolume::of_copy(state, &volume.name, node)
+            .is_some_and(|members| task.service_id == Some(members.service.id))
 }
 
 /// Returns why a restore lets no task start on this node. Tasks may use the present files during
@@ -130,8 +188,8 @@ pub(super) fn find_blocking_restore(
     node: NodeId,
 ) -> Option<VolumeObstacle> {
     let state = records.state;
-    let moving =
-        records.move_of(volume).filter(|moving| [moving.source, moving.target].contains(&node))?;
+    let parts = records.move_parts(volume);
+    let moving = parts.iter().find(|part| [part.source, part.target].contains(&node))?;
     let restore = moving.restore.as_ref()?;
 
     let has_files = restore.kind == RestoreKind::Replace

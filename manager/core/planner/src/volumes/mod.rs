@@ -20,6 +20,7 @@
 pub(crate) mod binding;
 pub(crate) mod commands;
 pub(crate) mod conditions;
+pub(crate) mod members;
 pub(crate) mod missing_data;
 pub(crate) mod mounts;
 pub(crate) mod obstacle;
@@ -36,6 +37,7 @@ pub use conditions::{
     UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies,
     unsettled_copies,
 };
+pub use members::has_backup_name;
 pub use missing_data::{backup_of, last_awaited_backup, restore_command};
 pub use mounts::{
     awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks, volume_users,

@@ -133,21 +133,29 @@ pub(crate) fn slot_mounts(
                 continue;
             };
 
-            let name = expand_source(DataClaim { storage, mount }.source(), |field| match field {
-                ".Node.ID" => node.map(|id| id.to_string()),
-                ".Node.Hostname" => node.map(|id| state.hostname(id)),
-                _ => resolve_name(
-                    &format!("{{{{{field}}}}}"),
-                    spec.service_id,
-                    &spec.service_name,
-                    slot,
-                ),
-            });
+            let source = DataClaim { storage, mount }.source();
+            let service = (spec.service_id, spec.service_name.as_str());
+            let name = resolve_on_node(state, source, service, slot, node);
             mounts.extend(name.map(|name| SlotMount { name, mount, labels }));
         }
     }
 
     mounts
+}
+
+/// Expands the templates in the source of a mount, including those of the node.
+pub(crate) fn resolve_on_node(
+    state: &State,
+    source: &str,
+    (service_id, service_name): (Option<ServiceId>, &str),
+    slot: u64,
+    node: Option<NodeId>,
+) -> Option<String> {
+    expand_source(source, |field| match field {
+        ".Node.ID" => node.map(|id| id.to_string()),
+        ".Node.Hostname" => node.map(|id| state.hostname(id)),
+        _ => resolve_name(&format!("{{{{{field}}}}}"), service_id, service_name, slot),
+    })
 }
 
 /// Returns the tasks of a node whose slots mount one of the names, in the order of their ids.

@@ -14,6 +14,10 @@ pub(crate) enum VolumeObstacle {
     AwaitsRecovery { volume: String, reason: String },
     #[error("volume {volume} is being restored on node {target}")]
     Restoring { volume: String, target: String },
+    #[error("volume {volume} is being restored for all members")]
+    RestoringMembers { volume: String },
+    #[error("volume {volume} is restored, and the members with newer backups start first")]
+    AwaitsNewerMembers { volume: String },
     #[error("volume {volume} is moving to node {target}")]
     Moving { volume: String, target: String },
     /// The node reports the copy as lost or superseded.

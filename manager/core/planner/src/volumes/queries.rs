@@ -72,39 +72,37 @@ pub fn volume_uses<'a>(
     uses
 }
 
+/// Lists the nodes of all members in `source` and `target`.
 #[must_use]
 pub fn move_status(state: &State, volume_move: &VolumeMove, copied_bytes: u64) -> VolumeMoveStatus {
-    let is_removed = state.node(volume_move.source).is_none();
-    let copy = volume_move
-        .volumes
-        .iter()
-        .find_map(|name| state.volumes().named(name)?.copies.get(&volume_move.source));
-    let source = match copy {
-        Some(copy) if is_removed => copy.hostname.clone(),
-        _ => state.hostname(volume_move.source),
-    };
+    let parts = volume_move.parts();
+    let sources = Vec::from_iter(parts.iter().map(|part| name_source_node(state, part)));
+    let targets = Vec::from_iter(parts.iter().map(|part| state.hostname(part.target)));
+
+    let oldest = volume_move.snapshots().map(|snapshot| snapshot.taken_at).min();
+    let sizes = volume_move.snapshots().map(|snapshot| snapshot.bytes);
+    let total_bytes = sizes.fold(0, u64::saturating_add);
 
     VolumeMoveStatus {
         id: volume_move.id,
-        volumes: volume_move.volumes.iter().cloned().collect(),
-        source,
-        target: state.hostname(volume_move.target),
+        volumes: volume_move.all_volumes().into_iter().collect(),
+        source: sources.join(", "),
+        target: targets.join(", "),
         phase: volume_move.phase,
         error: volume_move.error.clone(),
         copied_bytes,
         started_at: volume_move.started_at,
-        restore: volume_move.restore.as_ref().map(|restore| VolumeRestoreStatus {
-            taken_at: restore
-                .snapshots
-                .values()
-                .map(|snapshot| snapshot.taken_at)
-                .min()
-                .unwrap_or_default(),
-            total_bytes: restore
-                .snapshots
-                .values()
-                .map(|snapshot| snapshot.bytes)
-                .fold(0, u64::saturating_add),
-        }),
+        restore: oldest.map(|taken_at| VolumeRestoreStatus { taken_at, total_bytes }),
+    }
+}
+
+fn name_source_node(state: &State, part: &VolumeMove) -> String {
+    let is_removed = state.node(part.source).is_none();
+    let copy =
+        part.volumes.iter().find_map(|name| state.volumes().named(name)?.copies.get(&part.source));
+
+    match copy {
+        Some(copy) if is_removed => copy.hostname.clone(),
+        _ => state.hostname(part.source),
     }
 }

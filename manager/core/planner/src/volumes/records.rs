@@ -91,7 +91,7 @@ impl<'a> VolumeRecords<'a> {
     pub(crate) fn put_move(&mut self, volume_move: VolumeMove) {
         let move_id = (!volume_move.phase.is_terminal()).then_some(volume_move.id);
 
-        for name in &volume_move.volumes {
+        for name in &volume_move.all_volumes() {
             let volume = self.edit(name);
             volume.move_id = move_id;
 
@@ -119,6 +119,13 @@ impl<'a> VolumeRecords<'a> {
 
     pub(super) fn move_of(&self, volume: &Volume) -> Option<&'a Arc<VolumeMove>> {
         self.state.volumes().volume_move(volume.move_id?)
+    }
+
+    /// Returns the parts of the volume's move that have this volume.
+    pub(super) fn move_parts(&self, volume: &Volume) -> Vec<VolumeMove> {
+        let mut parts = self.move_of(volume).map(|moving| moving.parts()).unwrap_or_default();
+        parts.retain(|part| part.volumes.contains(&volume.name));
+        parts
     }
 
     /// Whether the slots of `owner` wait for the node of this data.
@@ -498,7 +505,7 @@ impl<'a> VolumeRecords<'a> {
         }
 
         // The target of a move gets its record at the switch.
-        if self.move_of(volume).is_some_and(|volume_move| volume_move.target == node.id()) {
+        if self.move_parts(volume).iter().any(|part| part.target == node.id()) {
             return false;
         }
 

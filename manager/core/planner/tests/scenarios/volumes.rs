@@ -4,6 +4,7 @@ mod backup_turns;
 mod backups;
 mod claims;
 mod gaps;
+mod members;
 pub(crate) mod restores;
 
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};

@@ -22,6 +22,8 @@ pub struct RestoreOrder {
     /// Whether the node keeps the present files under another name. Otherwise it refuses a volume
     /// that has files.
     pub sets_aside: bool,
+    /// Whether tasks will start on the files. The node then refuses a dump.
+    pub is_for_tasks: bool,
     pub proof: RestoreProof,
 }
 

@@ -116,6 +116,7 @@ impl ProvenRequest {
             is_final,
             scope: destination.scope().clone(),
             origin_scope: order.proof.origin_scope().clone(),
+            is_for_tasks: order.is_for_tasks,
         };
 
         let needs_check =

@@ -165,32 +165,37 @@ impl<'a> MovePass<'_, 'a> {
     /// A restore has no successors. The next tasks of its slots stay pending until it has ended.
     fn advance_restore(&mut self, kind: RestoreKind) -> Result<MovePhase, String> {
         let state = self.planning.state;
-        let VolumeMove { source, target, phase, .. } = *self.moving;
+        let phase = self.moving.phase;
+        let parts = self.moving.parts();
         if phase == MovePhase::Cancelling {
-            return match state.node(target) {
-                Some(_) => Ok(phase),
-                None => Err("it was removed".to_owned()),
-            };
+            let has_all_targets = parts.iter().all(|part| state.node(part.target).is_some());
+            return if has_all_targets { Ok(phase) } else { Err("it was removed".to_owned()) };
         }
 
-        if is_node_gone(state, target) {
-            return Err(format!("node {} is down", state.hostname(target)));
-        }
-        if source != target && !may_run_tasks(state.node(target).map(|node| &**node)) {
-            return Err(format!("node {} is drained", state.hostname(target)));
-        }
-        if kind == RestoreKind::Recovery && !is_node_gone(state, source) {
-            return Err(format!("node {} has returned with its data", state.hostname(source)));
+        for &VolumeMove { source, target, .. } in &parts {
+            if is_node_gone(state, target) {
+                return Err(format!("node {} is down", state.hostname(target)));
+            }
+            if source != target && !may_run_tasks(state.node(target).map(|node| &**node)) {
+                return Err(format!("node {} is drained", state.hostname(target)));
+            }
+            if kind == RestoreKind::Recovery && !is_node_gone(state, source) {
+                return Err(format!("node {} has returned with its data", state.hostname(source)));
+            }
         }
 
         if matches!(phase, MovePhase::Copying | MovePhase::Finishing) {
             return Ok(phase);
         }
 
-        let nodes = [source].into_iter().chain((source != target).then_some(target));
-        let users = Vec::from_iter(
-            nodes.flat_map(|node| mounting_tasks(state, &self.moving.volumes, node)),
-        );
+        let mut users: Vec<&Arc<Task>> = Vec::new();
+        for VolumeMove { volumes, source, target, .. } in &parts {
+            users.extend(mounting_tasks(state, volumes, *source));
+            users.extend(mounting_tasks(state, volumes, *target));
+        }
+        users.sort_by_key(|task| task.id);
+        users.dedup_by_key(|task| task.id);
+
         // A task on a dead node can write only to the copy that becomes a kept one.
         let mut running = users.iter().filter(|task| {
             is_on_node(task) && task.node_id.is_some_and(|node| !is_node_gone(state, node))

@@ -1,6 +1,7 @@
 //! Tests what the backups cover, when they run, and that no failure costs an earlier snapshot.
 
 mod floor;
+mod replication;
 mod share;
 
 use super::*;

@@ -1,6 +1,8 @@
 //! Tests that a restore deletes nothing, and that no task of a restored cluster starts without its
 //! data.
 
+mod replication;
+
 use super::*;
 use swarm_planner::backups::{self, Coverage};
 use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, Cluster};

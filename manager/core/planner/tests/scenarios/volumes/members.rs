@@ -1,0 +1,97 @@
+//! Builds the services with members for the tests of backups and restores, and tests the rest.
+
+use super::*;
+use swarm_planner::volumes::autoscale_warning;
+use swarm_types::autoscale::{AUTOSCALE_LABEL, AutoscaleError, AutoscalePolicy};
+use swarm_types::members::MemberRole;
+
+const POLICY: &str = "max=5,cpu=1";
+
+/// Runs `db.1` to `db.3` on n1 to n3, without a probe.
+pub(super) fn peers(sources: &str) -> World {
+    let edit = both(sticky(sources), label("swarm.quorum", "majority"));
+    let mut world = World::with_nodes(1).service_with("db", 1, edit).settled();
+    for count in [2, 3] {
+        world.advance(1);
+        world.add_node(&format!("n{count}"));
+        world.scale("db", count);
+        world.settle();
+    }
+
+    assert_eq!(locations(&mut world), ["n1", "n2", "n3"]);
+    world
+}
+
+/// Like [`peers`], and `db.1` is the primary.
+pub(super) fn replicas(sources: &str) -> World {
+    let mut world = peers(sources);
+    add_probe(&mut world);
+    world
+}
+
+pub(super) fn add_probe(world: &mut World) {
+    world.update("db", label("swarm.primary", "http:8008/primary"));
+    world.settle();
+    claim(world, "db.1");
+    resign(world, "db.2");
+    resign(world, "db.3");
+}
+
+pub(super) fn claim(world: &mut World, slot: &str) {
+    world.advance(1);
+    world.report_change(&world.newest(slot), |status| TaskStatus {
+        claimed_role: Some(MemberRole::Primary),
+        ..status
+    });
+}
+
+pub(super) fn resign(world: &mut World, slot: &str) {
+    world.advance(1);
+    world.report_change(&world.newest(slot), |status| TaskStatus {
+        claimed_role: Some(MemberRole::Replica),
+        ..status
+    });
+}
+
+pub(super) fn locations(world: &mut World) -> [String; 3] {
+    ["db.1", "db.2", "db.3"].map(|slot| location(world, slot))
+}
+
+#[test]
+fn one_command_starts_the_member_of_a_dead_host_empty() {
+    let mut world = replicas("data wal");
+    restores::back_up(&mut world);
+    world.add_node("n4");
+    world.down("n2");
+    assert_waits(
+        &mut world,
+        "db.2",
+        "volume data is on node n2, which is down: start it, or start",
+    );
+
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n2").unwrap());
+
+    assert_eq!(locations(&mut world), ["n1", "n4", "n3"]);
+}
+
+#[test]
+fn the_autoscaler_refuses_members() {
+    for world in [peers("data"), replicas("data")] {
+        let policy = AutoscalePolicy::parse(POLICY, &world.get("db").current.spec);
+
+        assert_eq!(policy, Err(AutoscaleError::Members));
+    }
+}
+
+#[test]
+fn an_autoscaled_sticky_service_gets_a_warning() {
+    let world = World::with_nodes(2)
+        .service_with("db", 1, both(sticky("data"), label(AUTOSCALE_LABEL, POLICY)))
+        .service_with("web", 1, both(mount("cache"), label(AUTOSCALE_LABEL, POLICY)))
+        .settled();
+
+    let warnings = preview_placement(&world.state, &[world.get("db").id]).data_warnings;
+
+    assert!(warnings.iter().any(|(_, text)| text.ends_with("an empty copy of data")));
+    assert_eq!(autoscale_warning(&world.state, world.get("web")), None);
+}
