@@ -45,9 +45,8 @@ pub(crate) fn state_style(text: &str) -> Style {
         None => match state.as_str() {
             "ready" | "active" | "leader" | "reachable" | "running" | "healthy" | "complete"
             | "ok" | "succeeded" => GOOD,
-            "down" | "unreachable" | "failed" | "rejected" | "orphaned" | "wrong" | "denied" => {
-                ERROR
-            }
+            "down" | "unreachable" | "failed" | "rejected" | "orphaned" | "unhealthy" | "wrong"
+            | "denied" => ERROR,
             "shutdown" | "remove" | "no" | "allowed" => Style::new(),
             _ => WARNING,
         },

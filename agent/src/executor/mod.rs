@@ -327,6 +327,8 @@ pub enum Health {
     Unhealthy,
     /// The container mounts the socket of a previous agent process, which refuses all connections.
     StaleSocket,
+    /// Another client has started the container without its secrets and configs.
+    MissingFiles,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

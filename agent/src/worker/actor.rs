@@ -9,6 +9,7 @@ mod restart;
 
 use super::{
     copies::NodeCopies,
+    kept_health::RecoveryDelay,
     record::TaskRecord,
     request_drain::wait_for_requests,
     sidecars::GroupRole,
@@ -26,7 +27,7 @@ use restart::RestartTimers;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{
-    Backoff, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp,
+    Backoff, CheckState, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp,
     limits::truncate_status_text,
     restart::{RestartPermit, RestartRules},
 };
@@ -52,6 +53,7 @@ pub(super) struct Directive {
     pub(super) reported_exit_code: Option<i64>,
     /// False while a container that must stop first may still run.
     pub(super) may_start: bool,
+    pub(super) keeps_unhealthy: bool,
     pub(super) restart: Option<RestartPermit>,
     /// The task has ended, and its successor waits on this node for the restart delay.
     pub(super) is_tolerated: bool,
@@ -117,6 +119,7 @@ struct LoopState {
     /// The template whose reload this actor has finished.
     reloaded: Option<SpecId>,
     restart: RestartTimers,
+    recovery: RecoveryDelay,
 }
 
 #[derive(PartialEq)]
@@ -145,6 +148,7 @@ impl Actor {
             first_stop_at: None,
             reloaded: None,
             restart: RestartTimers::default(),
+            recovery: RecoveryDelay::default(),
         };
 
         loop {
@@ -172,6 +176,9 @@ impl Actor {
                 self.record.primary_pid = directive.role.primary().and_then(|primary| primary.pid);
             }
 
+            if let Some(running) = self.observed.running() {
+                progress.recovery.observe(running.health, Instant::now());
+            }
             progress.restart.observe(&self.observed);
             let has_manager = *self.context.has_manager_rx.borrow_and_update();
             let mut restart = None;
@@ -191,6 +198,7 @@ impl Actor {
                 start_blocked: !directive.may_start,
                 has_assignment,
                 is_job: self.template.as_ref().is_some_and(|(task, _)| task.is_job),
+                keeps_unhealthy: directive.keeps_unhealthy,
                 is_tolerated: directive.is_tolerated,
                 restart,
             };
@@ -217,11 +225,28 @@ impl Actor {
                     self.record.mark_unhealthy(self.observed.container());
                     self.report_record().await;
                 }
+                Action::ReportCheck(check) => self.report_check(check, &mut progress).await,
                 // Few tasks restart, so the future does not enlarge every actor.
                 Action::Restart(step) => Box::pin(self.advance_restart(step, &mut progress)).await,
                 effect => self.perform(effect, &mut progress).await,
             }
         }
+    }
+
+    async fn report_check(&mut self, check: Option<CheckState>, progress: &mut LoopState) {
+        if check.is_none() && self.record.status.is_failing_check() {
+            let remaining = progress.recovery.advance_recovery(Instant::now());
+            if !remaining.is_zero() {
+                return self.wait_to_retry(remaining).await;
+            }
+            tracing::info!(task = %self.id, name = %self.record.name, "task is healthy again");
+        } else if check == Some(CheckState::Failing) {
+            tracing::warn!(task = %self.id, name = %self.record.name, "task is unhealthy");
+        }
+
+        let running = self.observed.running().expect("only a running container has a health");
+        self.record.set_check(check, running, now());
+        self.report_record().await;
     }
 
     async fn perform(&mut self, effect: Action, progress: &mut LoopState) {

@@ -27,6 +27,7 @@
 mod actor;
 mod copies;
 mod former_nodes;
+mod kept_health;
 mod reconciler;
 mod record;
 mod record_store;

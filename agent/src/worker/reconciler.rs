@@ -416,6 +416,7 @@ impl Reconciler {
                 entry.directives.send_modify(|directive| {
                     directive.spec = self.view.specs.get(&task.spec).cloned();
                     directive.volumes = Some((task.awaits_volumes, task.existing_volumes.clone()));
+                    directive.keeps_unhealthy = task.keeps_unhealthy;
                     directive.restart.clone_from(&task.restart);
                 });
             }
@@ -650,6 +651,7 @@ impl Reconciler {
 
             let matches_record = match entry.record.status.state {
                 TaskState::Running if entry.record.is_between_runs() => false,
+                TaskState::Running if entry.record.status.is_unhealthy() => false,
                 TaskState::Running => container.running && !container.unhealthy,
                 TaskState::Starting => false, // A health event may have been lost.
                 state if state.is_terminal() => !container.running,

@@ -2,14 +2,14 @@
 //! the template.
 
 use crate::executor::{
-    Container, ContainerId, ExitStatus, Health, Phase, StopOrigin, container_config,
+    Container, ContainerId, ExitStatus, Health, Phase, RunningStatus, StopOrigin, container_config,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{AssignedTask, SharedSpec};
 use swarm_types::{
-    ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskRestarts, TaskState,
-    TaskStatus, Timestamp,
+    CheckState, ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskRestarts,
+    TaskState, TaskStatus, Timestamp,
     host_access::held_devices,
     restart::{RestartPermit, RestartRules, RunEnd},
 };
@@ -144,6 +144,25 @@ impl TaskRecord {
         }
     }
 
+    /// The status keeps the output of the first failure, because each check may print another.
+    pub(crate) fn set_check(
+        &mut self,
+        check: Option<CheckState>,
+        running: &RunningStatus,
+        now: Timestamp,
+    ) {
+        // The leader orders these reports by their times, also after the clock was set back.
+        self.status.timestamp = now.max(self.status.timestamp.after(Duration::from_nanos(1)));
+        self.status.check = check;
+
+        let health_output = running.health_output.trim().to_owned();
+        self.status.cause = TaskCause { health_output, ..TaskCause::default() }.into_field();
+        self.status.truncate_texts();
+        if let Some(container) = &mut self.status.container_status {
+            container.healthy = running.health == Health::Healthy;
+        }
+    }
+
     /// Records that the container has run again after this agent saw it end. Returns `false` for
     /// any other task.
     pub(crate) fn mark_started_by_client(&mut self, now: Timestamp) -> bool {
@@ -178,6 +197,9 @@ impl TaskRecord {
         }
         self.status.err = transition.err;
 
+        if transition.state.is_terminal() && self.status.check.take().is_some() {
+            self.status.cause = None;
+        }
         if matches!(transition.state, TaskState::Failed | TaskState::Complete) {
             let exit = observed.and_then(Container::exit);
             self.status.cause = self.cause_of(transition.state, exit).into_field();
@@ -221,7 +243,7 @@ impl TaskRecord {
             Some(Phase::Running(running)) => {
                 status.pid = running.pid;
                 status.has_anonymous_volume = running.has_anonymous_volume;
-                status.healthy = running.health == Health::Healthy;
+                status.healthy = running.health == Health::Healthy && self.status.check.is_none();
                 self.status.port_status.ports = running.ports.clone();
             }
             Some(Phase::Exited(ended)) => status.exit_code = ended.exit_code,

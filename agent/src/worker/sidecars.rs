@@ -19,7 +19,9 @@ use std::{
     sync::Arc,
 };
 use swarm_protocol::{AssignedTask, SharedSpec};
-use swarm_types::{TaskState, limits::truncate_status_text, status_text::WAITING_FOR_SIDECARS};
+use swarm_types::{
+    CheckState, TaskState, limits::truncate_status_text, status_text::WAITING_FOR_SIDECARS,
+};
 
 /// The role of a task, with the state of the other side.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,10 +65,11 @@ impl PrimaryState {
             goal >= TaskGoal::Stopped && pid.is_none() && record.status.is_waiting_for_sidecars();
         let has_ended = record.status.state.is_terminal() || has_stopped;
 
-        // A starting primary waits for its sidecars only once it is healthy.
+        // A starting primary waits for its sidecars only once it is healthy, unless it is kept.
         let state = record.status.state;
-        let is_healthy = state == TaskState::Running && !record.status.is_restarting()
+        let has_started = state == TaskState::Running && !record.status.is_restarting()
             || state >= TaskState::Starting && record.status.is_waiting_for_sidecars();
+        let is_healthy = has_started && record.status.check.is_none();
 
         Self {
             template: if record.container.is_some() { template.cloned() } else { None },
@@ -130,7 +133,11 @@ impl SidecarStates {
         for (name, statuses) in services {
             let reached = statuses
                 .iter()
-                .map(|status| status.state)
+                .map(|status| match status.check {
+                    // A kept sidecar delays its primary until its health check has a result.
+                    Some(CheckState::Pending) => status.current_state(),
+                    _ => status.state,
+                })
                 .filter(|state| *state <= TaskState::Complete)
                 .max()
                 .unwrap_or_default();

@@ -2,11 +2,12 @@
 //! Performs no I/O.
 
 use super::{
+    kept_health::judge_check,
     record::{TaskRecord, Transition},
     restart::{RestartInput, RestartStep, plan_restart},
 };
-use crate::executor::{Container, ExitStatus, Health, Phase, StopOrigin};
-use swarm_types::TaskState;
+use crate::executor::{Container, ExitStatus, Health, Phase, RunningStatus, StopOrigin};
+use swarm_types::{CheckState, TaskState};
 
 /// The desired state of a task, reduced to the cases that a node distinguishes. It only goes
 /// forward.
@@ -62,6 +63,13 @@ impl Observation {
         }
     }
 
+    pub(crate) fn running(&self) -> Option<&RunningStatus> {
+        match &self.container()?.phase {
+            Phase::Running(running) => Some(running),
+            Phase::Created | Phase::Exited(_) => None,
+        }
+    }
+
     pub(crate) fn exit(&self) -> Option<&ExitStatus> {
         self.container()?.exit()
     }
@@ -81,6 +89,7 @@ pub(crate) struct StepInput<'a> {
     /// A manager has sent this process an assignment, so a failed task can be replaced.
     pub(crate) has_assignment: bool,
     pub(crate) is_job: bool,
+    pub(crate) keeps_unhealthy: bool,
     /// The task has ended, and its successor waits on this node for the restart delay.
     pub(crate) is_tolerated: bool,
     /// `None` without a permit.
@@ -92,6 +101,8 @@ pub(crate) enum Action {
     Transition(Transition),
     /// Records the failed health check before the container is stopped.
     MarkUnhealthy,
+    /// Reports a change in the health of a kept task.
+    ReportCheck(Option<CheckState>),
     Inspect,
     EnsureImage,
     Create,
@@ -131,6 +142,10 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         return stop_if_running(input.observed, shutdown.clone(), shutdown);
     }
 
+    if let Some(report) = plan_check_report(record, input) {
+        return report;
+    }
+
     match record.status.state {
         TaskState::Accepted => {
             Action::Transition(Transition::to(TaskState::Preparing, "preparing"))
@@ -141,6 +156,24 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         TaskState::Running => keep_running(record, input),
         _ => Action::Transition(Transition::to(TaskState::Accepted, "accepted")),
     }
+}
+
+/// The report precedes the state `running`, so that the task never seems healthy by mistake.
+fn plan_check_report(record: &TaskRecord, input: &StepInput<'_>) -> Option<Action> {
+    let status = &record.status;
+    let running = input.observed.running()?;
+    // A task that has lost the label still reports its recovery.
+    let is_followed = input.keeps_unhealthy || status.check.is_some();
+    if !is_followed || status.state < TaskState::Starting {
+        return None;
+    }
+
+    let reported_pid = status.container_status.as_ref().map(|container| container.pid);
+    let is_new_process = status.state == TaskState::Starting
+        || status.is_restarting()
+        || reported_pid != Some(running.pid);
+    let check = judge_check(status.check, running.health, is_new_process);
+    if check == status.check { None } else { Some(Action::ReportCheck(check)) }
 }
 
 /// The container of a task that has ended is stopped. The one exception serves backup tools, which
@@ -197,6 +230,11 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
                 Health::Unchecked | Health::Healthy if !record.unhealthy => {
                     Action::Transition(Transition::started())
                 }
+                Health::Starting | Health::Unhealthy
+                    if input.keeps_unhealthy && !record.unhealthy =>
+                {
+                    Action::Transition(Transition::started())
+                }
                 Health::Starting if !record.unhealthy => match &record.status.container_status {
                     // A deployment reads from the pid that the container has started.
                     Some(reported) if reported.pid != running.pid => {
@@ -220,7 +258,7 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
             Phase::Exited(exit) => {
                 plan_restart(record, exit, after_exit(record, exit, input), input)
             }
-            Phase::Running(running) if running.health == Health::Unhealthy || record.unhealthy => {
+            Phase::Running(running) if is_fatal(running.health, input) || record.unhealthy => {
                 stop_unhealthy(record)
             }
             Phase::Running(running)
@@ -242,6 +280,10 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
             }
         },
     }
+}
+
+fn is_fatal(health: Health, input: &StepInput<'_>) -> bool {
+    health == Health::MissingFiles || health == Health::Unhealthy && !input.keeps_unhealthy
 }
 
 fn stop_unhealthy(record: &TaskRecord) -> Action {

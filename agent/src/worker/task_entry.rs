@@ -82,6 +82,7 @@ impl TaskEntry {
             change_count: 0,
             reported_exit_code: None,
             may_start: false,
+            keeps_unhealthy: template.as_ref().is_some_and(|(task, _)| task.keeps_unhealthy),
             restart: template.as_ref().and_then(|(task, _)| task.restart.clone()),
             is_tolerated: false,
             halt: false,

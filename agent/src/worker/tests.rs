@@ -14,6 +14,7 @@ use swarm_types::{
 use tempfile::TempDir;
 
 mod copies;
+mod kept_health;
 mod losses;
 mod predecessors;
 mod restarts;

@@ -202,7 +202,11 @@ fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -
         .iter()
         .map(|port| format!("*:{}->{}/{}", port.published_port, port.target_port, port.protocol))
         .collect();
-    let state = capitalized(task.status.state.as_str());
+    let state = if task.status.is_failing_check() {
+        "Unhealthy".to_owned()
+    } else {
+        capitalized(task.status.state.as_str())
+    };
     let age = ago(task.status.timestamp, now).to_lowercase();
     let restarts = match task.status.restart_count() {
         0 => String::new(),

@@ -39,8 +39,7 @@ pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskConta
             filters.add("service", service.id.as_str());
             let mut tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
             tasks.retain(|task| {
-                task.status.state == TaskState::Running
-                    && slot.is_none_or(|slot| slot_of(task) == slot)
+                task.status.is_up() && slot.is_none_or(|slot| slot_of(task) == slot)
             });
             (service, tasks)
         }
@@ -74,7 +73,9 @@ pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskConta
             name: format!("{}.{}", service.spec.name, slot_of(task)),
             hostname: node_of(task)?.description.hostname.clone(),
             path: format!("/containers/{}", escape(id)),
-            is_stable: is_ready(task) && task.desired_state == TaskState::Running,
+            is_stable: is_ready(task)
+                && task.desired_state == TaskState::Running
+                && !task.status.is_unhealthy(),
         })
     };
     let containers: Vec<_> = tasks.iter().filter_map(container_of).collect();

@@ -23,6 +23,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("a stopped container is replaced", stopped_container_is_replaced),
             ("a backup tool stops and starts a container", started_container_gets_a_successor),
             ("an unhealthy container is replaced", unhealthy_container_is_replaced),
+            ("a kept task serves only as the last resort", kept_task_is_the_last_resort),
             ("the restart delay applies", the_restart_delay_applies),
             ("attempts are limited", attempts_are_limited),
             ("a crash loop in place fails the commands", crash_loop_in_place_fails_the_commands),
@@ -112,6 +113,44 @@ fn started_container_gets_a_successor(cluster: &Cluster) -> Result<()> {
     let containers = cluster.containers("saved")?;
     ensure!(containers.len() == 1, "these run: {containers:?}");
     remove(cluster, &["saved"])
+}
+
+/// Both tasks are unhealthy from their start, like the members of a new etcd.
+fn kept_task_is_the_last_resort(cluster: &Cluster) -> Result<()> {
+    swarm_stdout(cluster, "network create --driver overlay ward")?;
+    let line = format!(
+        "--name kept --replicas 2 --network ward --label swarm.unhealthy=keep
+         --health-cmd 'test -e /tmp/well' --health-interval 300ms --health-retries 1 {HEALTH}"
+    );
+    create(cluster, &line)?;
+    cluster.until("two unhealthy tasks", TIMEOUT, || {
+        let states = swarm_stdout(cluster, "service ps --format {{.CurrentState}} kept")?;
+        ensure!(states.matches("Unhealthy").count() == 2, "{states}");
+        Ok(())
+    })?;
+
+    let tasks = cluster.tasks("kept")?;
+    let first = inspect(cluster, &tasks[0])?;
+    let second = inspect(cluster, &tasks[1])?;
+    first.exec(cluster, &["sh", "-c", "echo first >/www/name"])?;
+    second.exec(cluster, &["sh", "-c", "echo second >/www/name"])?;
+    let expect_answers = |expected: &[&str]| {
+        let script = "for n in $(seq 12); do wget -qO- http://kept:8080/name; done | sort -u";
+        cluster.until(&format!("answers from {expected:?}"), TIMEOUT, || {
+            let answers = first.exec(cluster, &["sh", "-c", script])?;
+            ensure!(Vec::from_iter(answers.lines()) == expected, "{answers}");
+            Ok(())
+        })
+    };
+    expect_answers(&["first", "second"])?;
+
+    second.exec(cluster, &["touch", "/tmp/well"])?;
+    expect_answers(&["second"])?;
+
+    second.exec(cluster, &["rm", "/tmp/well"])?;
+    expect_answers(&["first", "second"])?;
+    expect_lines(cluster, "service ls --filter name=kept --format {{.Replicas}}", &["0/2"])?;
+    remove(cluster, &["kept"])
 }
 
 fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {

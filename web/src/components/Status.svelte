@@ -38,6 +38,7 @@
       "down",
       "failed",
       "lost",
+      "unhealthy",
       "outdated",
       "unreachable",
       "disconnected",

@@ -46,7 +46,7 @@
         <div class="card">
           <Empty
             title="No terminal"
-            text={task.Phase === "running" ? "Your rights do not reach into this task." : "The task does not run."}
+            text={["running", "unhealthy"].includes(task.Phase) ? "Your rights do not reach into this task." : "The task does not run."}
           />
         </div>
       {:else}

@@ -40,7 +40,7 @@
   >
   <UsageCells usage={task.Usage} />
   <td class="actions">
-    {#if can("exec") && task.Phase === "running"}
+    {#if can("exec") && ["running", "unhealthy"].includes(task.Phase)}
       <a class="icon" href={pathTo("tasks", task.ID, "terminal")} aria-label="Terminal in {task.Name}" title="Terminal"
         ><SquareTerminal /></a
       >

@@ -14,6 +14,7 @@ impl Actor {
     pub(super) fn is_reload_due(&self, progress: &LoopState) -> bool {
         self.record.status.state == TaskState::Running
             && !self.record.is_between_runs()
+            && self.record.status.check != Some(swarm_types::CheckState::Pending)
             && progress.reloaded != self.template_id()
             && self.reload_signal().is_some()
     }

@@ -42,6 +42,9 @@ impl Reconciler {
 
         let view = readmit_restarted_tasks(&self.view.networks, |id| {
             let record = &self.tasks.get(&id)?.record;
+            if record.status.is_unhealthy() && record.status.is_up() {
+                return None;
+            }
             Some(record.status.state == TaskState::Running && !record.is_between_runs())
         });
         self.networks.send_if_modified(|config| match config {
@@ -54,8 +57,8 @@ impl Reconciler {
     }
 }
 
-/// `serves` returns `None` for the task of another node. That task may still be down, so it gets
-/// connections only if its service has no other.
+/// `serves` returns `None` for the task of another node, and for an unhealthy one. That task may
+/// not work, so it gets connections only if its service has no other.
 fn readmit_restarted_tasks(
     view: &NetworkView,
     serves: impl Fn(TaskId) -> Option<bool>,

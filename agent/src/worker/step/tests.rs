@@ -54,6 +54,7 @@ fn input(goal: TaskGoal, observed: &Observation) -> StepInput<'_> {
         start_blocked: false,
         has_assignment: true,
         is_job: false,
+        keeps_unhealthy: false,
         is_tolerated: false,
         restart: None,
     }
@@ -388,6 +389,7 @@ impl World {
                 self.record.apply(step, self.observed.container(), Timestamp::from_nanos(1));
             }
             Action::MarkUnhealthy => self.record.unhealthy = true,
+            Action::ReportCheck(_) => panic!("the task is not kept"),
             Action::Restart(_) => panic!("the task has no permit"),
             Action::Forget => return false,
             Action::Wait => {}

@@ -160,7 +160,11 @@ pub(super) fn describe_failure(
     log: &str,
 ) -> String {
     // After a restart in place the task may run again, or a rollback may have stopped it.
-    let crash = if has_failed(task) { None } else { task.status.last_crash() };
+    let crash = if has_failed(task) || task.status.is_failing_check() {
+        None
+    } else {
+        task.status.last_crash()
+    };
     let status = crash.as_ref().unwrap_or(&task.status);
 
     let cause = match (status.state, status.err.as_str()) {

@@ -68,15 +68,22 @@ impl SlotWait {
             let filters = Filters::from_flags(&[format!("service={}", service.id)]);
             let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
             let has_exit = tasks.iter().any(has_completed_a_run);
-            let is_exit_intended = if has_exit {
-                let obstacles = read_obstacles(service.id.as_str(), cli).await?;
-                may_exit(service, obstacles.as_ref())
+            let has_failing_check = tasks.iter().any(|task| task.status.is_failing_check());
+            let obstacles = if has_exit || has_failing_check {
+                read_obstacles(service.id.as_str(), cli).await?
             } else {
-                false
+                None
             };
+            let is_exit_intended = has_exit && may_exit(service, obstacles.as_ref());
+            let unhealthy = obstacles.unwrap_or_default().unhealthy_tasks;
 
             for slot in numbers {
                 let slot_tasks = Vec::from_iter(tasks.iter().filter(|task| task.slot == *slot));
+                if stays_unhealthy(&slot_tasks, &unhealthy) {
+                    failures.push(CliError::new(format!("{name}.{slot} runs, but is unhealthy")));
+                    continue;
+                }
+
                 match self.check_slot(service, &slot_tasks, is_exit_intended) {
                     SlotState::Works => {}
                     SlotState::Starting(state) => {
@@ -167,6 +174,12 @@ impl SlotWait {
             (None, state) => SlotState::Starting(format!("has the state {state}")),
         }
     }
+}
+
+/// Only the newest task of the slot counts, because its predecessor may have been unhealthy.
+fn stays_unhealthy(tasks: &[&Task], unhealthy: &[TaskId]) -> bool {
+    let newest = tasks.iter().max_by_key(|task| task.created_at);
+    newest.is_some_and(|task| unhealthy.contains(&task.id))
 }
 
 /// Includes a task that runs again after a restart in place.

@@ -254,6 +254,9 @@ impl<'a> ServiceWait<'a> {
                 self.name
             ))));
         }
+        if let Some(failure) = self.report_unhealthy_task(obstacles.as_ref(), &tasks) {
+            return Ok(failure);
+        }
         if let Some(failure) = self.report_dead_slot(obstacles, awaits_canary).await? {
             return Ok(failure);
         }
@@ -328,6 +331,9 @@ impl<'a> ServiceWait<'a> {
             }
         }
 
+        if let Some(failure) = self.report_unhealthy_task(obstacles.as_ref(), &tasks) {
+            return Ok(failure);
+        }
         let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else {
             return Ok(self.report_dead_slot(obstacles, false).await?.unwrap_or(outcome));
         };
@@ -338,6 +344,22 @@ impl<'a> ServiceWait<'a> {
         Ok(PollOutcome::Failed(CliError::new(format!(
             "service {} did not converge: {reason}",
             service.spec.name
+        ))))
+    }
+
+    fn report_unhealthy_task(
+        &mut self,
+        obstacles: Option<&ServiceObstacles>,
+        tasks: &[Task],
+    ) -> Option<PollOutcome> {
+        let unhealthy = &obstacles?.unhealthy_tasks;
+        let task = tasks.iter().find(|task| unhealthy.contains(&task.id))?;
+
+        self.failures.latest = Some(task.clone());
+        self.reported_task = None;
+        Some(PollOutcome::Failed(CliError::new(format!(
+            "service {} did not converge: a task stays unhealthy, and keeps running",
+            self.name
         ))))
     }
 

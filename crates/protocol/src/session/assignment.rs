@@ -159,6 +159,7 @@ mod tests {
             start_priority: Default::default(),
             is_job: false,
             awaits_healthy_primary: false,
+            keeps_unhealthy: false,
             restart: None,
         }
     }

@@ -414,6 +414,9 @@ pub struct AssignedTask {
     /// The sidecar starts only after the container of its primary has passed a health check.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub awaits_healthy_primary: bool,
+    /// A failed health check is reported, and stops nothing.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub keeps_unhealthy: bool,
     /// Without a permit, each exit of the container ends the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<RestartPermit>,

@@ -30,6 +30,12 @@ pub enum UnhealthyPolicy {
 }
 
 impl UnhealthyPolicy {
+    /// A malformed value counts as the default.
+    #[must_use]
+    pub fn from_labels(labels: &Labels) -> Self {
+        labels.get(UNHEALTHY_LABEL).and_then(|value| Self::parse(value)).unwrap_or_default()
+    }
+
     pub(super) fn parse(value: &str) -> Option<Self> {
         match value {
             "replace" => Some(Self::Replace),

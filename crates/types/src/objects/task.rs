@@ -23,7 +23,7 @@ text_enum! {
         Ready = "ready",
         /// Started; a health check has not passed yet.
         Starting = "starting",
-        /// Running, and healthy where it has a health check.
+        /// Running, and healthy where it has a health check. See also [`TaskStatus::check`].
         Running = "running",
         /// The container exited with code 0.
         Complete = "complete",
@@ -142,14 +142,23 @@ pub struct TaskStatus {
     /// `None` until the node restarts the container in place. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<Box<TaskRestarts>>,
-    /// The container runs, is kept, and does not pass its health check. Docker does not have this
-    /// field.
-    #[serde(skip_serializing_if = "is_default")]
-    pub unhealthy: bool,
     /// The task's response to the probe of `swarm.primary`, or `None` if it gives none. `Primary`
     /// is only a claim, which the managers judge. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimed_role: Option<MemberRole>,
+    /// Set while a task with `swarm.unhealthy=keep` does not pass its health check. Such a task has
+    /// the stored state `running` from its start. Docker does not have this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<CheckState>,
+}
+
+/// Why a kept task is not healthy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CheckState {
+    /// The process has neither passed its health check nor used up the retries.
+    Pending,
+    Failing,
 }
 
 /// The facts that Docker's error of a task omits.
@@ -220,7 +229,8 @@ pub struct TaskRestarts {
 
 impl TaskStatus {
     /// Returns the status without what only the managers read. Docker's clients know no restart in
-    /// place, so a restarting task is `starting`, and has the error of its crash.
+    /// place, so a restarting task is `starting`, and has the error of its crash. An unhealthy task
+    /// is `starting` too, so that these clients neither count it nor send it requests.
     #[must_use]
     pub fn to_api(&self) -> Self {
         let mut status = self.clone();
@@ -236,6 +246,9 @@ impl TaskStatus {
         {
             status.err = crash.err;
         }
+        if self.is_failing_check() && status.err.is_empty() {
+            status.err = "the health check fails".to_owned();
+        }
         status
     }
 
@@ -247,10 +260,32 @@ impl TaskStatus {
             && self.restarts.as_ref().is_some_and(|restarts| restarts.in_progress)
     }
 
-    /// Returns the state, but `starting` while the container restarts.
+    /// Whether the task is kept, and its health check fails or has not passed yet.
+    #[must_use]
+    pub fn is_unhealthy(&self) -> bool {
+        self.check.is_some() && !self.state.is_terminal() && !self.is_restarting()
+    }
+
+    /// Whether the task is kept, and its health check has used up its retries.
+    #[must_use]
+    pub fn is_failing_check(&self) -> bool {
+        self.is_unhealthy() && self.check == Some(CheckState::Failing)
+    }
+
+    /// Whether the task runs or is unhealthy, and its process has not exited.
+    #[must_use]
+    pub fn is_up(&self) -> bool {
+        (self.current_state() == TaskState::Running || self.is_unhealthy()) && !self.has_exited()
+    }
+
+    /// Returns the state, but `starting` while the container restarts or is unhealthy.
     #[must_use]
     pub fn current_state(&self) -> TaskState {
-        if self.is_restarting() { self.state.min(TaskState::Starting) } else { self.state }
+        if self.is_restarting() || self.is_unhealthy() {
+            self.state.min(TaskState::Starting)
+        } else {
+            self.state
+        }
     }
 
     #[must_use]

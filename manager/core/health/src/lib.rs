@@ -55,8 +55,8 @@ pub use reasons::{Reason, explain_cause, explain_last_crash, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
 pub use rules::{find_problems, nodes::merge_nodes};
 pub use slots::{
-    Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_holders,
-    slot_key, slot_rank,
+    Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, probation,
+    slot_holders, slot_key, slot_rank,
 };
 pub use tally::{NodeTally, ServiceTally, Tally};
 pub use usage::{Usage, limits, reservations, to_usage};

@@ -171,6 +171,9 @@ pub fn health_output(view: &View, task: &Task) -> String {
 /// nothing.
 #[must_use]
 pub fn explain_cause(view: &View, task: &Task) -> String {
+    if Phase::of(task, &view.state) == Phase::Unhealthy {
+        return explain_error(view, task);
+    }
     if task.status.err.is_empty() {
         return explain_last_crash(view, task);
     }
@@ -283,12 +286,15 @@ fn explain_phase(state: &State, task: &Task, now: Timestamp) -> Reason {
             format!("the task ended in the state {} without an error", task.status.state),
             READ_LOG,
         ),
+        Phase::Unhealthy => {
+            Reason::new("the container runs, but fails its health check", CHECK_HEALTH)
+        }
         Phase::Lost => Reason::new("the node of the task is down or was removed", ""),
         Phase::Starting if task.status.is_restarting() => {
             Reason::new("the node starts the container again", READ_LOG)
         }
         Phase::Starting | Phase::Waiting if is_slow_start(task, now) => {
-            let (activity, advice) = match task.status.state {
+            let (activity, advice) = match task.status.current_state() {
                 TaskState::Preparing => (
                     "its image",
                     "Check the path from the node to the registry, unless the image is large.",

@@ -48,6 +48,7 @@ pub enum Health {
 pub enum Phase {
     Failed,
     Lost,
+    Unhealthy,
     Waiting,
     Starting,
     Stopping,
@@ -73,6 +74,7 @@ impl Phase {
             _ if !is_desired(task) && is_on_node(task) && is_node_down() => Self::Lost,
             _ if !is_desired(task) => Self::Stopping,
             TaskState::Running => Self::Running,
+            _ if task.is_failing_check() => Self::Unhealthy,
             _ if !is_on_node(task)
                 || (task.has_restart_delay() && task.desired_state < TaskState::Running) =>
             {
@@ -124,6 +126,7 @@ pub(crate) enum FaultKind {
     NotRestarted,
     Restarting,
     Blocked,
+    Unhealthy,
     Slow,
 }
 
@@ -158,6 +161,7 @@ impl Fault {
             }
             _ if !is_desired(task) => (FaultKind::NotRestarted, task),
             TaskState::Failed | TaskState::Rejected => (FaultKind::Restarting, task),
+            _ if task.stays_unhealthy(task.created_at, now) => (FaultKind::Unhealthy, task),
             _ if is_blocked(state, task, now) => (FaultKind::Blocked, task),
             _ if is_restarting(state, task, ended, now) => {
                 (FaultKind::Restarting, ended.unwrap_or(task))
@@ -230,7 +234,13 @@ fn is_restarting(state: &State, task: &Task, ended: Option<&Arc<Task>>, now: Tim
         .and_then(|ended| ended.up_since())
         .map_or(Duration::ZERO, |start| ended_at.since(start));
     let may_be_loop = last_run < SHORT_RUN || task.failures.len() > 1;
-    may_be_loop && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)
+    may_be_loop && now.since(running_since) < probation(last_run)
+}
+
+/// Returns how long a slot must run after a failure to show that it is in no crash loop.
+#[must_use]
+pub fn probation(failed_run: Duration) -> Duration {
+    failed_run.saturating_mul(2).clamp(PROBATION_MIN, PROBATION_MAX)
 }
 
 /// Returns the newest task of each slot that ended by itself and was replaced. The completion of a

@@ -42,6 +42,8 @@ pub struct ServiceTally {
     pub updated: u64,
     /// The tasks that exited with code 0 and need no restart.
     pub completed: u64,
+    /// The kept tasks whose health check fails. They may still serve.
+    pub(crate) unhealthy: u64,
     pub(crate) fault: Option<Fault>,
     /// A node that went down with a task of this service.
     pub(crate) lost_node: Option<NodeId>,
@@ -135,6 +137,7 @@ impl Tally {
             if phase == Phase::Complete && fault.is_none() && needs_no_restart {
                 counts.completed += 1;
             }
+            counts.unhealthy += u64::from(phase == Phase::Unhealthy);
             if phase == Phase::Running {
                 let is_steady = fault.is_none()
                     || task.up_since().is_none_or(|since| now.since(since) >= PROBATION_MIN);
@@ -190,6 +193,7 @@ impl ServiceTally {
             _ if is_idle => Health::Scheduled,
             _ if self.desired == 0 => Health::Stopped,
             _ if self.completed >= self.desired => Health::Complete,
+            _ if self.unhealthy > 0 => Health::Degraded,
             _ if has_error && self.steady + self.completed == 0 => Health::Down,
             _ if has_error => Health::Degraded,
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => Health::Degraded,

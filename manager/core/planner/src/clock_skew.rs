@@ -149,6 +149,7 @@ impl Correction {
         corrected.running_since = task.running_since.map(|at| self.correct(at));
         corrected.correct_deadlines(|at| self.correct(at));
         corrected.correct_crash_times(|at| self.correct(at));
+        corrected.correct_health_times(|at| self.correct(at));
         for at in &mut corrected.restarts {
             *at = self.correct(*at);
         }

@@ -74,10 +74,21 @@ pub fn last_end(task: &Task) -> Option<Cow<'_, Task>> {
     }
 }
 
-/// Whether the task has neither run nor failed yet. An update waits only for such a task: it has
+/// Whether the task has neither run nor failed yet. An update waits for such a task: it has
 /// judged a crash, and awaits a restart in place no more than the successor of a failed task.
 pub(crate) fn awaits_first_run(task: &Task) -> bool {
-    is_live(task) && task.status.state < TaskState::Running && !task.has_crashed()
+    is_live(task) && is_before_first_run(task) && !task.has_crashed()
+}
+
+/// A kept task has the state `running` before its first health check passes.
+pub(crate) fn is_before_first_run(task: &Task) -> bool {
+    task.status.state < TaskState::Running || task.awaits_first_pass()
+}
+
+/// Whether an update or a canary waits for its task until a deadline: the task still starts, or may
+/// recover from a failing health check.
+pub(crate) fn awaits_verdict(task: &Task) -> bool {
+    awaits_first_run(task) || is_live(task) && task.is_failing_check()
 }
 
 /// Whether the task ended only because the scheduler does not know the architecture of an unpinned

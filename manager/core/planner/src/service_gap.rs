@@ -63,7 +63,8 @@ fn find_replacement_gap(state: &State, service: ServiceId) -> Option<ServiceGap>
         }
     }
 
-    let may_have_served = !keeps_history(state) || tasks().any(|task| task.running_since.is_some());
+    let may_have_served =
+        !keeps_history(state) || tasks().any(|task| task.running_since.is_some() && !is_new(task));
     let gaps = tasks().filter(|task| is_new(task)).filter_map(|task| {
         let former = former_tasks.get(&SlotKey::of(task)).copied();
         judge_successor(state, task, former, may_have_served)
@@ -107,9 +108,13 @@ fn is_on_rebooting_node(state: &State, task: &Task) -> bool {
     task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.api.spec.is_rebooting())
 }
 
-/// Includes a task that has failed to start, until the planner has decided what follows it.
+/// Includes a task that has failed to start, until the planner has decided what follows it. Also
+/// includes a kept task until its health check has a result, because it may not listen yet.
 fn is_new(task: &Task) -> bool {
-    is_desired(task) && task.running_since.is_none() && task.status.restarts.is_none()
+    let awaits_check = task.awaits_first_pass() && !task.is_failing_check();
+    is_desired(task)
+        && (task.running_since.is_none() || awaits_check)
+        && task.status.restarts.is_none()
 }
 
 fn keeps_history(state: &State) -> bool {

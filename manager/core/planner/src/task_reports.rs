@@ -116,6 +116,11 @@ fn record(
 fn is_overtaken(reported: &TaskStatus, stored: &TaskStatus) -> bool {
     let position = |status: &TaskStatus| (status.restart_count(), !status.is_restarting());
 
+    // The agent dates each change of the health after its previous status.
+    if position(reported) == position(stored) && reported.check != stored.check {
+        return reported.timestamp < stored.timestamp && !reported.has_exited();
+    }
+
     // An agent that has lost its records also reports a lower count, but with a later time.
     position(reported) < position(stored) && reported.timestamp < stored.timestamp
 }
@@ -142,6 +147,11 @@ fn record_failures(task: &mut Task, earlier: &TaskStatus, failure: NodeFailure) 
 #[must_use]
 pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> TaskStatus {
     status.truncate_texts();
+
+    // A primary that still waits for its sidecars is no fallback.
+    if status.state != TaskState::Running {
+        status.check = None;
+    }
 
     // Only the scheduler knows of a shortage.
     status.cause = status

@@ -14,9 +14,11 @@ const SHOWN_RESTART_MIN: Duration = Duration::from_secs(2);
 /// delay or an update.
 #[must_use]
 pub fn is_slow_start(task: &Task, now: Timestamp) -> bool {
-    task.status.state < TaskState::Running
+    let state = task.status.current_state();
+    state < TaskState::Running
         && !task.status.is_restarting()
-        && task.status.state != task.desired_state
+        && !task.is_failing_check()
+        && state != task.desired_state
         && now.since(task.updated_at) > SLOW_START
 }
 

@@ -31,6 +31,7 @@
 //! - `objects/task_marks.rs` names each question about the private marks of a task, and each
 //!   change.
 //! - `objects/task_crashes.rs` says what a restart in place means to the readers of a task.
+//! - `objects/task_health.rs` decides whether a task is available.
 //! - `primary.rs` alone decides which task is the primary of a service.
 //! - `rows.rs` keeps tasks, secrets and configs in the order of their creation, and `row_index.rs`
 //!   finds them by a hash.

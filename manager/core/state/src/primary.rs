@@ -14,7 +14,7 @@
 use crate::{Service, State, Task};
 use std::{cmp::Reverse, sync::Arc};
 use swarm_types::{
-    NodeState, TaskState, TaskStatus,
+    NodeState, TaskStatus,
     members::{MemberRole, PrimaryProbe},
 };
 
@@ -59,9 +59,7 @@ impl Task {
     /// [`find_primary`] says whether the task is the primary.
     #[must_use]
     pub fn claims_primary(&self) -> bool {
-        self.status.claimed_role == Some(MemberRole::Primary)
-            && self.status.current_state() == TaskState::Running
-            && !self.status.has_exited()
+        self.status.claimed_role == Some(MemberRole::Primary) && self.status.is_up()
     }
 
     /// Ranks the claim in the task's status, unless the `earlier` status had the same claim.

@@ -195,6 +195,21 @@ impl State {
         self.tasks.counts(id)
     }
 
+    #[must_use]
+    pub fn count_in_service(&self, id: ServiceId) -> u64 {
+        self.task_counts(id).filter(|(class, _)| class.is_in_service).map(|(_, count)| count).sum()
+    }
+
+    /// Whether the task's health lets DNS, the load balancers and the proxies send it new
+    /// connections.
+    #[must_use]
+    pub fn gets_connections(&self, task: &Task) -> bool {
+        match task.service_id {
+            Some(service) if task.is_fallback() => self.count_in_service(service) == 0,
+            _ => task.is_in_service(),
+        }
+    }
+
     /// Includes deleted services.
     pub fn services_with_tasks(&self) -> impl Iterator<Item = ServiceId> {
         self.tasks.services()

@@ -14,6 +14,8 @@ pub struct TaskClass {
     pub job_iteration: Option<Version>,
     pub observed: TaskState,
     pub desired: TaskState,
+    pub is_in_service: bool,
+    pub is_fallback: bool,
 }
 
 impl TaskClass {
@@ -23,6 +25,8 @@ impl TaskClass {
             job_iteration: task.job_iteration,
             observed: task.status.current_state(),
             desired: task.effective_desired_state(),
+            is_in_service: task.is_in_service(),
+            is_fallback: task.is_fallback(),
         }
     }
 }

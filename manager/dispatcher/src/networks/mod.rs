@@ -1,6 +1,7 @@
 //! Builds the network tables and updates that nodes receive.
 
 pub(crate) mod change_journal;
+mod fallback;
 mod host_table;
 pub(crate) mod proxy_table;
 mod task_aliases;
@@ -39,6 +40,11 @@ impl ChangedRows {
         let mut rows = Self::default();
         for event in &committed.events {
             rows.add_event(event, &committed.state);
+        }
+
+        for task in fallback::switched_fallbacks(&committed.state, &committed.events) {
+            let networks = task.attachments.iter().map(|attachment| attachment.network);
+            rows.endpoints.extend(networks.map(|network| (network, task.id)));
         }
         rows
     }
@@ -322,13 +328,14 @@ type VisibleFields<'a> = (
     Option<NodeId>,
     &'a [swarm_state::Attachment],
     &'a [PortConfig],
+    bool,
 );
 
 fn visible_fields(task: &std::sync::Arc<Task>) -> VisibleFields<'_> {
     // The container id is known earlier, but becomes a DNS name only when the task is in service.
     let named = if task.is_in_service() { Some(short_id(task).unwrap_or_default()) } else { None };
     let of_endpoint = if is_endpoint(task) { Some(lifecycle(task)) } else { None };
-    (of_endpoint, named, task.node_id, &task.attachments, task.open_ports())
+    (of_endpoint, named, task.node_id, &task.attachments, task.open_ports(), task.is_fallback())
 }
 
 fn lifecycle(task: &Task) -> TaskLifecycle {
@@ -387,12 +394,12 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
         name: task.full_name(spec),
         aliases: resolvable_names(guest, config_of(spec, network).iter().flat_map(|c| &c.aliases)),
         // Unrelated services share the ingress network, so it has no task aliases.
-        task_aliases: if !is_ingress && task.service_id.is_some() && task.is_in_service() {
+        task_aliases: if !is_ingress && task.service_id.is_some() && state.gets_connections(task) {
             task_aliases(state, task, spec, guest)
         } else {
             Vec::new()
         },
-        in_service: task.is_in_service(),
+        in_service: state.gets_connections(task),
         host_ports: ports.cloned().collect(),
         is_proxy_only: is_ingress
             && spec.service_labels.contains_key(ROUTE_LABEL)

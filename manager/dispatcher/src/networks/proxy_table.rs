@@ -79,6 +79,9 @@ impl ProxyTable {
                 table.update_task(state, id);
             }
         }
+        for task in super::fallback::switched_fallbacks(state, events) {
+            table.update_task(state, task.id);
+        }
 
         let changes_cluster = events.iter().any(|event| matches!(event.key, Key::Cluster));
         let hold_candidates: BTreeSet<ServiceId> = if changes_routes || changes_cluster {
@@ -189,7 +192,7 @@ impl ProxyTable {
             return None;
         }
 
-        let readiness = if task.is_in_service() {
+        let readiness = if state.gets_connections(task) {
             Readiness::InService
         } else if self.config.holds.get(&service).is_some_and(|limit| *limit >= HOLD_MAX) {
             Readiness::Expected

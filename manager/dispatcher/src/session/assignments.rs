@@ -22,7 +22,7 @@ use swarm_protocol::{
 use swarm_state::{State, Task};
 use swarm_types::{
     NetworkId, NodeId, PayloadObject, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager,
-    SpecId, TaskId, TaskState, restart::RestartPermit,
+    SpecId, TaskId, TaskState, members::UnhealthyPolicy, restart::RestartPermit,
 };
 
 /// Limits the worker addresses that an agent receives as a fallback. The agent tries them when no
@@ -61,6 +61,7 @@ struct SentTask {
     spec: SpecId,
     /// The planner, or a copy of the host, may end a task whose container runs.
     has_ended: bool,
+    keeps_unhealthy: bool,
     restriction: Option<Arc<Restriction>>,
     restart: Option<RestartPermit>,
 }
@@ -71,6 +72,7 @@ impl SentTask {
             desired_state: task.desired_state,
             spec: task.spec,
             has_ended: task.recorded_state.is_terminal(),
+            keeps_unhealthy: task.keeps_unhealthy,
             restriction: task.restriction.clone(),
             restart: task.restart.clone(),
         }
@@ -433,8 +435,14 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         start_priority: super::start_priority::choose_start_priority(state, task),
         is_job: task.job_iteration.is_some(),
         awaits_healthy_primary: swarm_deploy::awaits_healthy_primary(state, task),
+        keeps_unhealthy: keeps_unhealthy(state, task),
         restart: swarm_planner::orchestrator::restart_permit(state, task),
     }
+}
+
+/// Reads the service as it is now, so that a new label replaces no task.
+fn keeps_unhealthy(state: &State, task: &Task) -> bool {
+    state.task_owner_labels(task).map(UnhealthyPolicy::from_labels) == Some(UnhealthyPolicy::Keep)
 }
 
 /// A sidecar runs as long as its primary.

@@ -32,7 +32,6 @@ impl ApiSockets {
     ) -> Option<Container> {
         let mut container = container_state::container(inspected)?;
         if let Phase::Running(running) = &mut container.phase
-            && running.health != Health::Unhealthy
             && self.has_stale_mount(inspected)
         {
             running.health = Health::StaleSocket;

@@ -50,7 +50,7 @@ impl DockerExecutor {
                 "the container was started on dockerd's socket and lacks its secrets and configs; \
                  use the agent's socket"
             );
-            running.health = Health::Unhealthy;
+            running.health = Health::MissingFiles;
         }
         Ok(container)
     }

@@ -60,16 +60,27 @@ pub(in crate::port) async fn list(call: PortRequest) -> ApiResult {
     )
 }
 
+/// Returns `None` until the container has a result of its health check.
+fn health_of(container: &TaskContainer<'_>) -> Option<&'static str> {
+    let status = container.task.status.to_api();
+    if status.is_failing_check() {
+        Some("unhealthy")
+    } else if status.container_status?.healthy {
+        Some("healthy")
+    } else {
+        None
+    }
+}
+
 fn summary(view: &View, container: &TaskContainer<'_>, now: Timestamp) -> Value {
     let TaskContainer { task, spec, id, .. } = container;
     let status = task.status.to_api().container_status.unwrap_or_default();
     let age = |since: Timestamp| human::duration(now.as_nanos().saturating_sub(since.as_nanos()));
     let status_text = match state_of(container) {
-        "running" => format!(
-            "Up {}{}",
-            age(started_at(container)),
-            if status.healthy { " (healthy)" } else { "" }
-        ),
+        "running" => {
+            let health = health_of(container).map(|word| format!(" ({word})")).unwrap_or_default();
+            format!("Up {}{health}", age(started_at(container)))
+        }
         "exited" => format!("Exited ({}) {} ago", status.exit_code, age(task.status.timestamp)),
         "restarting" => {
             let exit_code = task.status.restarts.as_ref().map_or(0, |restarts| restarts.exit_code);
@@ -126,7 +137,7 @@ pub(in crate::port) async fn inspect(call: PortRequest) -> ApiResult {
     let state = state_of(&container);
     let start_time = if state == "created" { Timestamp::default() } else { started_at(&container) };
     let finish_time = if state == "exited" { task.status.timestamp } else { Timestamp::default() };
-    let health = if status.healthy { Some(json!({"Status": "healthy"})) } else { None };
+    let health = health_of(&container).map(|word| json!({"Status": word}));
 
     let container = json!({
         "Id": id,

@@ -6,7 +6,7 @@ use super::{
     observation::{Observation, may_execute},
     waiting::{DeploymentView, has_failed, is_open},
 };
-use std::{sync::Arc, time::Duration};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 use swarm_planner::{orchestrator::plan_job_cancellation, predicates::last_end};
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
 use swarm_types::{
@@ -53,10 +53,11 @@ impl Judge<'_> {
             step.message = observed
                 .describe_trouble(self.state)
                 .unwrap_or_else(|| "its tasks keep failing".to_owned());
-            step.failed_task = observed.last_failure.as_ref().map(|task| task.id);
+            let failed = observed.unhealthy_task().or(observed.last_failure.as_deref());
+            step.failed_task = failed.map(|task| task.id);
             return stop_job_retries(observed);
         } else if is_open(step.phase)
-            || !observed.is_ready()
+            || (!observed.is_ready() || self.is_on_probation(observed))
                 && !self.deployment.steps.iter().any(|other| is_open(other.phase))
         {
             // A service may have lost a task since its step, so the verdict checks each one again.
@@ -114,7 +115,12 @@ impl Judge<'_> {
             since = since.max(self.time.leader_since);
         }
 
-        self.time.now >= since.after(observed.monitor())
+        self.time.now >= since.after(observed.monitor()) && !self.is_on_probation(observed)
+    }
+
+    /// Whether a slot has failed during the deployment, and has not run for long enough since.
+    fn is_on_probation(&self, observed: &Observation<'_>) -> bool {
+        self.time.now < observed.probation_end
     }
 
     /// During an update, its policy decides how many failures are too many.
@@ -136,9 +142,16 @@ impl Judge<'_> {
             return true;
         }
 
-        let Some(crashed_at) = observed.crashed_at else { return false };
+        let now = self.time.now;
+        let not_before = step.started_at.max(self.time.leader_since);
+        let failed_at = match (observed.unhealthy_task(), observed.crashed_at) {
+            (Some(task), _) if task.stays_unhealthy(not_before, now) => now,
+            (_, Some(crashed_at)) => crashed_at,
+            _ => return false,
+        };
+
         let mut others = self.deployment.steps.iter().filter(|other| other.name != step.name);
-        !others.any(|other| self.may_end_crash_loop(other, crashed_at))
+        !others.any(|other| self.may_end_crash_loop(other, failed_at))
     }
 
     /// Whether the service of this step still starts, or was still warming up at the crash.
@@ -162,7 +175,9 @@ impl Judge<'_> {
             .state
             .tasks_of_service(service.id)
             .filter(|task| task.created_at >= step.started_at)
-            .filter_map(|task| last_end(task));
+            .filter_map(|task| {
+                if task.is_failing_check() { Some(Cow::Borrowed(&**task)) } else { last_end(task) }
+            });
 
         step.phase = phase;
         step.message = service.update.iter().map(|update| &*update.message).collect();
@@ -176,8 +191,9 @@ impl Judge<'_> {
     }
 
     /// The timeout rests while a canary waits or a migration runs, and during the delays that an
-    /// update policy asks for.
+    /// update policy asks for. A probation prolongs it once.
     pub(super) fn has_timed_out(&self) -> bool {
+        let mut probation = Duration::ZERO;
         let mut since = self.deployment.progressed_at.max(self.time.leader_since);
         for step in self.deployment.steps.iter().filter(|step| is_open(step.phase)) {
             let Some(observed) = self.view.observations.get(&*step.name) else { continue };
@@ -200,10 +216,12 @@ impl Judge<'_> {
                 .max();
             let monitored_until = observed.progressed_at.after(observed.monitor());
             since = since.max(monitored_until.after(Duration::from_nanos(delay.unwrap_or(0))));
+            probation = probation.max(observed.probation);
         }
 
         self.view.running_migrations.is_empty()
-            && self.time.now.since(since).as_secs() >= self.deployment.timeout_seconds
+            && self.time.now.since(since.after(probation)).as_secs()
+                >= self.deployment.timeout_seconds
     }
 }
 

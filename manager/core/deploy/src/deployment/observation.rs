@@ -1,7 +1,7 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
-use swarm_health::{CleanExit, Reason, awaited_conditions, is_stopped_by_client};
+use swarm_health::{CleanExit, Reason, awaited_conditions, is_stopped_by_client, probation};
 use swarm_planner::{
     predicates::{ended_by_itself, is_desired, is_unschedulable, last_end},
     service_status::{job_size, replicas},
@@ -49,6 +49,10 @@ pub(super) struct Observation<'a> {
     pub(super) crashed_at: Option<Timestamp>,
     /// The time since which all running tasks have run.
     pub(super) running_since: Timestamp,
+    /// The longest time that a ready slot must run because it has failed. Zero if none has.
+    pub(super) probation: Duration,
+    /// The time at which all those slots will have run for long enough.
+    pub(super) probation_end: Timestamp,
     /// The last time at which a slot became ready. A restart does not count.
     pub(super) progressed_at: Timestamp,
 }
@@ -93,6 +97,8 @@ impl<'a> Observation<'a> {
             last_failure: None,
             crashed_at: None,
             running_since: Timestamp::default(),
+            probation: Duration::ZERO,
+            probation_end: Timestamp::default(),
             progressed_at: Timestamp::default(),
         };
 
@@ -140,17 +146,31 @@ impl<'a> Observation<'a> {
             _ => task,
         };
 
+        let failed = || {
+            let ended = tasks.iter().copied().filter_map(last_end);
+            ended.filter(|task| !is_complete(task) && task.updated_at > since)
+        };
+        // The limit of the task history may have deleted the failed tasks.
+        let inherited = || task.failures.iter().map(|failure| failure.at).filter(|at| *at > since);
+
         if runs(task) || is_complete(task) {
-            let ready_at = match task.up_since() {
+            let ready_at = match task.available_since() {
                 Some(running_since) if runs(task) => running_since,
                 _ => task.updated_at,
             };
+            let is_recovery = runs(task) && task.available_since() > task.first_available_at();
 
             self.ready += 1;
             self.completed += u64::from(!runs(task));
             self.started += 1;
             if runs(task) {
                 self.running_since = self.running_since.max(ready_at);
+
+                let has_failed = failed().next().is_some() || inherited().next().is_some();
+                if has_failed || is_recovery && !is_periodic && ready_at > since {
+                    let longest_run = failed().map(|ended| run_time(&ended, since)).max();
+                    self.add_probation(ready_at, longest_run.unwrap_or_default());
+                }
             } else if !is_job && !is_periodic && !is_desired(task) && self.was_server(state, task) {
                 self.stopped.push(task);
             }
@@ -158,16 +178,13 @@ impl<'a> Observation<'a> {
             let is_complete_for_good = is_complete(task) && !is_periodic;
             let is_first_attempt =
                 task.failures.is_empty() && !task.has_restart_delay() && !task.has_crashed();
-            if is_complete_for_good || is_first_attempt {
+            // A check that flaps would otherwise postpone the timeout for ever.
+            if is_complete_for_good || is_first_attempt && !is_recovery {
                 self.progressed_at = self.progressed_at.max(ready_at);
             }
             return;
         }
 
-        let failed = || {
-            let ended = tasks.iter().copied().filter_map(last_end);
-            ended.filter(|task| !is_complete(task) && task.updated_at > since)
-        };
         self.last_failure =
             failed().chain(self.last_failure.take()).max_by_key(|task| task.updated_at);
         if !is_desired(task) {
@@ -178,8 +195,6 @@ impl<'a> Observation<'a> {
         self.unready.push(task);
         self.started += u64::from(has_started(task));
 
-        // The limit of the task history may have deleted the failed tasks.
-        let inherited = || task.failures.iter().map(|failure| failure.at).filter(|at| *at > since);
         let has_own_limit = is_job
             && policy.is_some_and(|policy| {
                 policy.max_attempts.unwrap_or(0) > 0 && policy.window.unwrap_or(0) == 0
@@ -196,6 +211,25 @@ impl<'a> Observation<'a> {
                 .chain(self.crashed_at)
                 .max();
         }
+    }
+
+    /// A database that exits after 7 s would pass a monitor period of 5 s at each attempt.
+    fn add_probation(&mut self, ready_at: Timestamp, failed_run: Duration) {
+        let period = probation(failed_run).max(self.monitor().saturating_mul(2));
+
+        self.probation = self.probation.max(period);
+        self.probation_end = self.probation_end.max(ready_at.after(period));
+    }
+
+    /// Returns the task that has failed its health check for the longest time. The exit code alone
+    /// decides about a job.
+    pub(super) fn unhealthy_task(&self) -> Option<&'a Task> {
+        if self.service.job.is_some() {
+            return None;
+        }
+
+        let failing = self.unready.iter().copied().filter(|task| task.is_failing_check());
+        failing.min_by_key(|task| task.unhealthy_deadline(task.created_at))
     }
 
     fn count_failures_in_place(&self, task: &Task, since: Timestamp) -> u64 {
@@ -245,6 +279,7 @@ impl<'a> Observation<'a> {
         self.ready < self.desired
             && self.last_failure.is_none()
             && self.exhausted.is_empty()
+            && self.unhealthy_task().is_none()
             && !has_trouble
     }
 
@@ -267,10 +302,16 @@ impl<'a> Observation<'a> {
     /// Says why the service is not ready. `None` if nothing has gone wrong.
     pub(super) fn describe_trouble(&self, state: &State) -> Option<String> {
         let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
-        let task = self.exhausted.first().or(blocked).copied().or(self.last_failure.as_deref());
+        let task = self.exhausted.first().or(blocked).copied();
+        let task = task.or(self.unhealthy_task()).or(self.last_failure.as_deref());
         task.map(|task| Reason::of_fault(state, task, task.updated_at).text)
             .filter(|text| !text.is_empty())
     }
+}
+
+/// Returns how long the last run of an ended task lasted after `since`.
+fn run_time(ended: &Task, since: Timestamp) -> Duration {
+    ended.up_since().map_or(Duration::ZERO, |start| ended.updated_at.since(start.max(since)))
 }
 
 /// Whether the agent may run the container of a job's task at this moment.

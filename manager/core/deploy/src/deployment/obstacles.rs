@@ -13,10 +13,11 @@ use swarm_planner::{
 };
 use swarm_state::{Service, StackRevision, State, Task};
 use swarm_types::{
-    Availability, NodeState, PayloadVersionId, TaskState, Timestamp,
+    Availability, NodeState, PayloadVersionId, TaskId, TaskState, Timestamp,
     access::stack_of,
     deploy::{
-        DeadSlot, DependencyCondition, Outcome, ServiceObstacles, ServicePhase, UnmetDependency,
+        DeadSlot, Dependency, DependencyCondition, Outcome, ServiceObstacles, ServicePhase,
+        UnmetDependency,
     },
 };
 
@@ -47,7 +48,21 @@ pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> Service
         dependencies: find_unmet_dependencies(view, service, now),
         rejected_payloads: payloads.filter(is_rejected).map(|id| id.payload.to_string()).collect(),
         may_exit: Some(!CleanExit::of_service(state, service).is_fault()),
+        unhealthy_tasks: find_unhealthy_tasks(state, service, now),
     }
+}
+
+/// The grace begins again with each change of the service, because that may be the cure.
+fn find_unhealthy_tasks(state: &State, service: &Service, now: Timestamp) -> Vec<TaskId> {
+    if service.job.is_some() {
+        return Vec::new();
+    }
+
+    state
+        .tasks_of_service(service.id)
+        .filter(|task| is_desired(task) && task.stays_unhealthy(service.updated_at, now))
+        .map(|task| task.id)
+        .collect()
 }
 
 /// Returns nothing while the planner has yet to update or to remove a slot.
@@ -126,7 +141,7 @@ fn find_unmet_dependencies(view: &View, service: &Service, now: Timestamp) -> Ve
                 && !is_stopped_by_file
                 && entry.condition != DependencyCondition::CompletedSuccessfully
             {
-                unmet.extend(judge_dependency(view, own_name, &entry.service, now));
+                unmet.extend(judge_dependency(view, own_name, entry, now));
             }
         }
     }
@@ -153,10 +168,11 @@ fn find_deployed_revision<'a>(state: &'a State, service: &Service) -> Option<&'a
 fn judge_dependency(
     view: &View,
     dependent: &str,
-    name: &str,
+    dependency: &Dependency,
     now: Timestamp,
 ) -> Option<UnmetDependency> {
     let state = &view.state;
+    let name = dependency.service.as_str();
     let unmet = |is_starting, text: &str| {
         Some(UnmetDependency {
             message: format!("{dependent} depends on {name}, which {text}"),
@@ -173,13 +189,18 @@ fn judge_dependency(
         task.failures.is_empty()
             || task.up_since().is_none_or(|since| now.since(since) >= RESTART_PROBATION)
     };
-    if state.tasks_of_service(service.id).any(|task| task.can_serve() && is_steady(task)) {
+    let needs_health = dependency.condition == DependencyCondition::Healthy;
+    let works = |task: &Task| task.can_serve() || task.is_fallback() && !needs_health;
+    if state.tasks_of_service(service.id).any(|task| works(task) && is_steady(task)) {
         return None;
     }
 
     let observed = Observation::of(state, service, Timestamp::default());
     // The task of an update may be the cure, or may wait for the place of its predecessor.
     let is_stuck = |task: &&Task| {
+        if task.is_failing_check() {
+            return task.stays_unhealthy(task.created_at, now);
+        }
         if task.status.is_restarting() {
             return observed.crashed_at.is_some();
         }
@@ -205,6 +226,8 @@ fn judge_dependency(
         let is_starting = observed.ready > 0
             || observed.unready.is_empty()
             || !observed.unready.iter().all(is_stuck);
-        unmet(is_starting, &format!("does not run. `swarm service ps {name}` shows why."))
+        let fault =
+            if observed.unhealthy_task().is_some() { "is unhealthy" } else { "does not run" };
+        unmet(is_starting, &format!("{fault}. `swarm service ps {name}` shows why."))
     }
 }

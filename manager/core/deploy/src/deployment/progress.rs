@@ -118,7 +118,7 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
 
     let troubled = canary_tasks(state, service)
         .map(|task| last_end(task).unwrap_or(Cow::Borrowed(task)))
-        .filter(|task| !task.status.err.is_empty());
+        .filter(|task| !task.status.err.is_empty() || task.is_failing_check());
     let message = match troubled.max_by_key(|task| task.updated_at) {
         Some(task) if running < desired => Reason::of(state, &task, task.updated_at).text,
         _ => progress.message,
@@ -129,6 +129,10 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
 
 fn describe_update(state: &State, observed: &Observation<'_>) -> String {
     match observed.describe_trouble(state) {
+        _ if observed.is_ready() && !observed.probation.is_zero() => {
+            let seconds = observed.probation.as_secs();
+            format!("a task has failed; verifying for {seconds} s that the tasks are stable")
+        }
         _ if observed.is_ready() => "verifying that the tasks are stable".to_owned(),
         None if observed.service.is_paused() => {
             "the paused update resumes when its new tasks run".to_owned()

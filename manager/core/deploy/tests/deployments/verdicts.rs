@@ -293,3 +293,50 @@ fn quick_crashes_in_place_get_the_time_of_three_tasks() {
 
     assert_eq!(world.finish(), "succeeded");
 }
+
+#[test]
+fn a_slot_that_has_failed_must_outlast_the_monitor_period() {
+    let mut world = World::new();
+    world.start("db=1", Service);
+
+    for run_seconds in [3, 14, 27] {
+        world.run_until(|world| !world.running("db").is_empty());
+        world.run_for(run_seconds);
+        assert!(!world.is_finished(), "after {run_seconds} s");
+        world.report("db", TaskState::Failed, "exit 1");
+    }
+
+    assert_eq!(world.finish(), "failed service db: exit 1");
+}
+
+#[test]
+fn a_healed_crash_reopens_a_finished_step() {
+    let mut world = World::deployed("db=1; web=1");
+    world.start("db=1; web=2 healthy:db", Service);
+    world.run_until(|world| world.running("web") == ["2"]);
+
+    world.report_with("db", swarm_fixtures::crashed);
+    world.report_with("db", swarm_fixtures::healed);
+    world.run_for(14);
+
+    assert!(!world.is_finished());
+    assert_eq!(world.finish(), "succeeded");
+}
+
+#[test]
+fn a_failing_check_gates_the_dependents_and_the_verdict_and_stops_nothing() {
+    let mut world = World::deployed("db=1");
+    world.report_with("db", swarm_fixtures::check_failing);
+
+    world.start("db=1; log=1 started:db; web=1 healthy:db", Service);
+    world.run_for(50);
+
+    assert_eq!(world.images(), "db=1 log=1");
+    let mut recovered = world.clone();
+    recovered.report_with("db", swarm_fixtures::check_passing);
+    assert_eq!(recovered.finish(), "succeeded");
+
+    assert_eq!(world.finish(), "failed service db: the container runs, but fails its health check");
+    assert_eq!(world.obstacles("db").unhealthy_tasks.len(), 1);
+    assert!(world.obstacles("log").dependencies.is_empty());
+}

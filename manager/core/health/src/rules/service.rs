@@ -58,6 +58,10 @@ fn describe_fault(
     let title = match (kind, service.job) {
         (FaultKind::NotRestarted, Some(_)) => format!("The job {name} has failed"),
         (FaultKind::Restarting, Some(_)) => format!("The job {name} fails and tries again"),
+        (FaultKind::Unhealthy, _) => match tally.unhealthy {
+            1 => format!("{name} has an unhealthy task"),
+            count => format!("{name} has {count} unhealthy tasks"),
+        },
         (_, None) if lacks_tasks => format!(
             "{name} runs {steady} of {desired} {}",
             if desired == 1 { "task" } else { "tasks" }
@@ -98,7 +102,10 @@ fn describe_fault(
     };
 
     let began_at = if *kind == FaultKind::Blocked { task.created_at } else { task.updated_at };
-    let since = task.failures.first().map_or(began_at, |failure| failure.at);
+    let since = match task.failures.first() {
+        Some(failure) if *kind != FaultKind::Unhealthy => failure.at,
+        _ => began_at,
+    };
     Problem {
         severity: if lacks_tasks && *kind != FaultKind::Slow {
             Severity::Error

@@ -35,6 +35,18 @@ fn the_health_of_a_service_follows_its_tasks() {
 }
 
 #[test]
+fn a_failing_check_degrades_a_service_at_once_and_is_a_problem_after_a_minute() {
+    let (world, web) = world_with_task(TaskState::Running, |task| {
+        task.record_status(swarm_fixtures::check_failing(task.status.clone()), START);
+    });
+
+    assert_eq!(Tally::new(&world.admin(), START).services[&web.id].health, Health::Degraded);
+    assert_eq!(world.report(59), "");
+    assert_eq!(world.report(60), "Error tasks: shop_web has an unhealthy task");
+    world.assert_cause(60, "fails its health check");
+}
+
+#[test]
 fn a_start_becomes_a_warning_after_a_minute() {
     let (world, _) = world_with_task(TaskState::Preparing, |_| {});
 

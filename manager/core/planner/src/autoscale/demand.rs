@@ -117,7 +117,7 @@ impl SlotUsage {
             }
             let Some(node) = task.node_id else { continue };
 
-            let since = task.up_since().unwrap_or(task.created_at);
+            let since = task.available_since().unwrap_or(task.created_at);
             // A start in the far future precedes a backward step of the clock.
             let uptime = now.since(since).max(since.since(now));
             match sample.tasks.get(&(task.id, node)) {

@@ -42,7 +42,7 @@ pub fn canary_status(
         };
 
     let healthy_since =
-        healthy_tasks(state, service).iter().filter_map(|task| task.up_since()).max();
+        healthy_tasks(state, service).iter().filter_map(|task| task.available_since()).max();
     let message = match (healthy_since, policy.auto_after) {
         _ if replicas(service) == 0 => "waits until the service has replicas".to_owned(),
         (None, _) => "waits for its tasks to run".to_owned(),

@@ -20,6 +20,7 @@ mod restart_permits;
 mod schedules;
 mod sidecars;
 mod status;
+mod unhealthy;
 mod updates;
 mod versions;
 mod volumes;

@@ -8,6 +8,7 @@ mod rehearsal;
 mod service;
 mod task;
 mod task_crashes;
+mod task_health;
 mod task_marks;
 
 pub use cluster::*;
@@ -16,3 +17,4 @@ pub use node::*;
 pub use rehearsal::*;
 pub use service::*;
 pub use task::*;
+pub use task_health::UNHEALTHY_GRACE;

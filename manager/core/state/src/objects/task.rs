@@ -1,6 +1,6 @@
 //! Defines a stored task, with the history of its slot.
 
-use super::task_crashes::CrashTimes;
+use super::{task_crashes::CrashTimes, task_health::HealthTimes};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use swarm_types::{
@@ -89,6 +89,9 @@ pub struct Task {
     /// Among the tasks that claim to be the primary of their service, the highest rank wins.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub(crate) claim_rank: i32,
+    /// `None` unless the task has been unhealthy. `task_health.rs` has its questions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) health_times: Option<Box<HealthTimes>>,
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub generic_resources: ThinVec<GenericResource>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -167,6 +170,7 @@ impl Task {
             running_since: None,
             crash_times: None,
             claim_rank: 0,
+            health_times: None,
             generic_resources: ThinVec::new(),
             job_iteration: None,
             attachments: ThinVec::new(),

@@ -26,20 +26,15 @@ pub(super) struct CrashTimes {
 }
 
 impl Task {
-    /// Whether the container runs now, and has passed its health check if it has one.
+    /// Whether the container runs now, and passes its health check if it has one.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.status.current_state() == TaskState::Running
     }
 
-    /// Whether the container runs, is kept, and does not pass its health check.
-    #[must_use]
-    pub fn is_unhealthy(&self) -> bool {
-        self.status.unhealthy && !self.status.state.is_terminal()
-    }
-
     /// Returns the time at which the task began to run after its last crash, or else for the first
-    /// time. `None` if it has not done so yet, and while it restarts.
+    /// time. `None` if it has not done so yet, and while it restarts. It ignores the health of a
+    /// kept task.
     #[must_use]
     pub fn up_since(&self) -> Option<Timestamp> {
         match &self.crash_times {
@@ -93,15 +88,16 @@ impl Task {
                 resumed_at: None,
             }));
         }
-        self.status = status;
+        let earlier = std::mem::replace(&mut self.status, status);
         self.updated_at = now;
+        self.record_health(earlier.check, now);
 
         // The report of the first run may have been replaced by that of its crash.
         if self.status.state == TaskState::Running {
             self.running_since.get_or_insert(now);
         }
 
-        if self.is_running()
+        if (self.is_running() || self.is_unhealthy())
             && let Some(times) = &mut self.crash_times
         {
             times.resumed_at.get_or_insert(now);

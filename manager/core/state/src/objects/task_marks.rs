@@ -302,7 +302,7 @@ impl Task {
 
 /// The connections that the task gets.
 impl Task {
-    /// Whether DNS, the load balancers and the proxies send new connections to the task.
+    /// Whether the task is healthy and ready for new connections.
     #[must_use]
     pub fn is_in_service(&self) -> bool {
         self.can_serve() && !self.awaits_sidecar
@@ -311,8 +311,17 @@ impl Task {
     /// Like [`Self::is_in_service`], regardless of the sidecars.
     #[must_use]
     pub fn can_serve(&self) -> bool {
-        self.is_running()
-            && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
+        self.is_running() && self.may_take_connections()
+    }
+
+    /// Whether only its health check keeps the task out of service.
+    #[must_use]
+    pub fn is_fallback(&self) -> bool {
+        self.is_unhealthy() && self.may_take_connections()
+    }
+
+    fn may_take_connections(&self) -> bool {
+        self.status.is_up()
             && (self.effective_desired_state().is_desired() || self.serves_after_return())
     }
 

@@ -4,7 +4,7 @@ use super::*;
 use std::sync::Arc;
 use swarm_protocol::{AgentView, Assignment, Generation, NetworkView, PayloadDelta};
 use swarm_state::{Attachment, Batch, Change, Event, Network, Object};
-use swarm_types::{Actor, ServiceId, SpecId, TaskId, TaskState};
+use swarm_types::{Actor, ServiceId, SpecId, TaskId, TaskState, TaskStatus};
 
 const NETWORKS: u8 = 2;
 
@@ -200,6 +200,52 @@ fn only_proxy_nodes_receive_the_routes_and_the_tasks_of_other_nodes() {
             assert_eq!(*proxy, expected_view(&world, n).proxy);
         }
     }
+}
+
+#[test]
+fn unhealthy_tasks_get_connections_only_while_no_sibling_is_healthy() {
+    use swarm_fixtures::{check_failing, check_passing, check_pending, crashed};
+    use swarm_protocol::proxy::Readiness;
+
+    let at = swarm_types::Timestamp::default();
+    let mut world = World::new();
+    let template = SpecId::from_random([1; 16]);
+    let mut service =
+        swarm_fixtures::service(ServiceId::from_random([1; 16]), "routed", template, at);
+    let labels = &mut Arc::make_mut(&mut service.current.spec).labels;
+    labels.insert(swarm_types::ROUTE_LABEL.into(), "shop.example.com".into());
+    let mut swarm = swarm_fixtures::swarm(swarm_types::ClusterId::from_random([1; 16]), at);
+    swarm.spec.proxy.get_or_insert_default().enabled = true;
+    let cluster = swarm_state::Cluster::new(swarm, String::new());
+    world.put(
+        Actor::Operator,
+        vec![Object::Service(Arc::new(service)), Object::Cluster(Arc::new(cluster))],
+    );
+    world.task(2, 0, TaskState::Starting);
+    world.task(4, 0, TaskState::Starting);
+    let ids = [2, 4].map(|number| TaskId::from_random([number; 16]));
+    let mut agent = FakeAgent::default();
+    agent.receive(&mut world, 0);
+
+    let mut report = |index: usize, change: fn(TaskStatus) -> TaskStatus| {
+        let mut task = Task::clone(world.state.task(ids[index]).expect("a task"));
+        task.status = change(task.status);
+        world.put(Actor::Agent, vec![Object::Task(Arc::new(task))]);
+        agent.receive(&mut world, 0);
+
+        let view = &agent.view.networks;
+        assert_eq!(*view, expected_view(&world, 0));
+        let balanced = ids.map(|id| view.tables[&network(0)].endpoints[&id].in_service);
+        assert_eq!(ids.map(|id| view.proxy.tasks[&id].readiness == Readiness::InService), balanced);
+        balanced
+    };
+
+    assert_eq!(report(0, check_pending), [true, false]);
+    assert_eq!(report(1, check_failing), [true, true]);
+    assert_eq!(report(0, check_passing), [true, false]);
+    assert_eq!(report(0, check_failing), [true, true]);
+    assert_eq!(report(1, check_passing), [false, true]);
+    assert_eq!(report(1, crashed), [true, false]);
 }
 
 #[test]

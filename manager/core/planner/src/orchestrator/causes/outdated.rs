@@ -45,7 +45,10 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
         let tasks = pass.tasks(key);
         let running =
             tasks.iter().find(|task| is_desired(task) && !task.is_draining() && task.is_running());
-        let urgency = if running.is_some_and(|task| may_outstay_drain(pass, task)) {
+        // An unhealthy task need not wait for the recovery of an updated sibling.
+        let is_failing = running.is_none()
+            && tasks.iter().any(|task| is_desired(task) && task.is_failing_check());
+        let urgency = if is_failing || running.is_some_and(|task| may_outstay_drain(pass, task)) {
             Urgency::Eviction
         } else {
             Urgency::Update

@@ -63,7 +63,8 @@ fn plan_deferral(
     }
 
     let tasks = pass.tasks(key);
-    let successor_runs = tasks.iter().any(|other| is_desired(other) && other.is_running());
+    let successor_runs =
+        tasks.iter().any(|other| is_desired(other) && other.can_take_over_from(task));
     if successor_runs {
         return None;
     }

@@ -73,7 +73,7 @@ fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, ne
         .unwrap_or_default()
         .max(pass.planning.leader_since.after(PROGRESS_DEADLINE));
     match new {
-        Some(new) if new.is_running() || is_unschedulable(new) => {
+        Some(new) if new.can_take_over_from(old) || is_unschedulable(new) => {
             pass.stop(key, old.id, StopCause::Drain)
         }
         _ if pass.planning.now < until => pass.recheck_at(until, key),
@@ -117,15 +117,15 @@ pub(crate) fn stop_superseded_tasks(
     // An old task that restarts in place keeps its files until the new one is ready.
     let runs =
         |t: &Arc<Task>| t.id != kept.id && is_desired(t) && t.status.state == TaskState::Running;
-    if is_starting && !kept.is_running() && (start_first || tasks.iter().any(runs)) {
+    let has_started = kept.is_running() || kept.is_failing_check();
+    let can_take_over = has_started && tasks.iter().all(|t| !runs(t) || kept.can_take_over_from(t));
+    if is_starting && !can_take_over && (start_first || tasks.iter().any(runs)) {
         return;
     }
 
     // A cancelled drain can leave a waiting successor beside a running task. A handover makes that
     // slot respect the parallelism.
-    if !kept.is_running()
-        && let Some(old) = tasks.iter().find(|t| runs(t))
-    {
+    if !can_take_over && let Some(old) = tasks.iter().find(|t| runs(t)) {
         return pass.edit(key, kept.id, |task| task.wait_for(Some(running_predecessor(old))));
     }
 
@@ -170,10 +170,10 @@ pub(crate) fn stop_duplicate_tasks(
         let Some(kept) = running().max_by_key(|t| (!pass.is_outdated(t), t.created_at)) else {
             continue;
         };
-        let Some(up_since) = kept.up_since() else { continue };
+        let Some(since) = kept.available_since() else { continue };
 
         // An agent cannot report a failure while there is no leader.
-        let monitor_end = up_since.max(pass.planning.leader_since).after(settings.monitor);
+        let monitor_end = since.max(pass.planning.leader_since).after(settings.monitor);
         if pass.planning.now < monitor_end {
             pass.recheck_at(monitor_end, key);
             continue;

@@ -14,8 +14,8 @@ use super::{
 use crate::{
     orchestrator::{eligibility::is_excluded, service_pass::ServicePass},
     predicates::{
-        awaits_first_run, ended_by_itself, is_created_by_update, is_desired, is_live, is_on_node,
-        is_unschedulable,
+        awaits_first_run, awaits_verdict, ended_by_itself, is_before_first_run,
+        is_created_by_update, is_desired, is_live, is_on_node, is_unschedulable,
     },
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
@@ -87,11 +87,11 @@ fn held_urgency(
     let mut held = None;
     for task in tasks.iter() {
         // A move is over once its task has run, so a later crash holds back no cure.
-        let is_starting = is_live(task) && task.status.state < TaskState::Running;
+        let is_starting = is_live(task) && is_before_first_run(task);
         let is_of_update =
             is_updating && task.is_part_of_update() && task.spec == service.current.template;
         let is_moved = task.relocation_state() == Some(Moved);
-        let done_at = match task.running_since {
+        let done_at = match task.first_available_at() {
             Some(since) => Some(since),
             None if task.status.state.is_terminal() => Some(task.updated_at),
             None => task.first_crash_at(),
@@ -99,14 +99,19 @@ fn held_urgency(
         let delay_end = done_at.map(|at| at.after(settings.delay));
 
         // The replacement is under way.
-        let move_end = task.moving_until(pass.planning.now);
+        let mut move_end = task.moving_until(pass.planning.now);
+        if task.is_failing_check() && !task.is_draining() {
+            move_end = move_end.min(task.unhealthy_deadline(pass.planning.leader_since));
+        }
         if has_node && (is_starting || task.is_draining()) && wait_until(pass, move_end) {
             held = Some(Urgency::Eviction);
         }
-        if is_of_update && awaits_first_run(task) {
+        if is_of_update && awaits_verdict(task) {
+            // The check may pass only once the unhealthy siblings have the new spec too.
+            let urgency = if task.is_failing_check() { Urgency::Update } else { Urgency::Eviction };
             let deadline = settings.progress_deadline(task, pass.planning);
             if wait_until(pass, Some(deadline)) {
-                held = Some(Urgency::Eviction);
+                held = held.max(Some(urgency));
             }
         }
 
@@ -114,12 +119,12 @@ fn held_urgency(
         if is_updating && is_created_by_update(task, service) && wait_until(pass, delay_end) {
             held = held.max(Some(Urgency::Update));
         }
-        if is_moved && task.running_since.is_some() && wait_until(pass, delay_end) {
+        if is_moved && task.first_available_at().is_some() && wait_until(pass, delay_end) {
             held = held.max(Some(Urgency::Optional));
         }
 
         if task.relocation_state() == Some(Moving)
-            || is_moved && awaits_first_run(task) && is_on_node(task)
+            || is_moved && awaits_first_run(task) && is_on_node(task) && !task.is_failing_check()
         {
             held = held.max(Some(Urgency::Optional));
         }
@@ -176,7 +181,10 @@ pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option
     });
     let is_deliberate = if new.has_crashed() {
         // The slot is down because of the crash. Only a move goes on until the slot has run.
-        new.is_part_of_move() && new.running_since.is_none()
+        new.is_part_of_move() && new.first_available_at().is_none()
+    } else if new.is_unhealthy() && !new.awaits_first_pass() {
+        // The replacement had succeeded before the check failed.
+        false
     } else {
         new.is_part_of_update() || (new.is_part_of_move() || was_stopped) && !is_unschedulable(new)
     };

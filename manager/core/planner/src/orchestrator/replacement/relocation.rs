@@ -131,8 +131,18 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
         };
     }
 
+    if let Some(deadline) = new.unhealthy_deadline(planning.leader_since) {
+        return if new.can_take_over_from(old) {
+            Complete
+        } else if planning.now < deadline {
+            Wait(Some(deadline))
+        } else {
+            End(Failed, "the new task fails its health check".to_owned())
+        };
+    }
+
     let service = pass.service();
-    let (since, period, step) = if let Some(running_since) = new.running_since {
+    let (since, period, step) = if let Some(running_since) = new.available_since() {
         let monitor =
             duration(service.current.spec.update_config.as_ref().and_then(|config| config.monitor));
         let monitor = monitor.filter(|monitor| !monitor.is_zero()).unwrap_or(UPDATE_MONITOR);

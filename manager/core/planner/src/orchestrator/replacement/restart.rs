@@ -97,8 +97,9 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
         || caused_by_node
             && same_template
             && task.is_part_of_update()
-            && task.running_since.is_none();
-    let move_deadline = if task.running_since.is_none() { task.moving_until(now) } else { None };
+            && task.first_available_at().is_none();
+    let move_deadline =
+        if task.first_available_at().is_none() { task.moving_until(now) } else { None };
 
     pass.create(key, |new| {
         new.wait_for(predecessor);

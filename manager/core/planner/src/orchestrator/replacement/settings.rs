@@ -3,7 +3,7 @@
 
 use crate::{
     planning_pass::PlanningPass,
-    predicates::awaits_first_run,
+    predicates::awaits_verdict,
     service_status::replicas,
     specs::defaults::{
         PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration,
@@ -93,14 +93,15 @@ impl UpdateSettings {
         Self { parallelism: usize::MAX, start_first: true, ..settings }
     }
 
-    /// Returns the time by which the task must run. It counts from the start of this leadership at
-    /// the earliest.
+    /// Returns the time by which the task must run and be healthy. It counts from the start of this
+    /// leadership at the earliest.
     pub(crate) fn progress_deadline(self, task: &Task, planning: &PlanningPass<'_>) -> Timestamp {
-        task.created_at.max(planning.leader_since).after(self.progress_timeout)
+        let of_start = task.created_at.max(planning.leader_since).after(self.progress_timeout);
+        task.unhealthy_deadline(planning.leader_since).unwrap_or(of_start)
     }
 
     pub(crate) fn is_overdue(self, task: &Task, planning: &PlanningPass<'_>) -> bool {
-        awaits_first_run(task) && planning.now >= self.progress_deadline(task, planning)
+        awaits_verdict(task) && planning.now >= self.progress_deadline(task, planning)
     }
 }
 

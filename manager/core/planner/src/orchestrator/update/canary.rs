@@ -12,13 +12,13 @@ use crate::{
         replacement::{settings::UpdateSettings, stop_cause::StopCause},
         service_pass::ServicePass,
     },
-    predicates::{ended_by_itself, is_desired, is_live},
+    predicates::{awaits_verdict, ended_by_itself, is_desired},
     slots::SlotKey,
 };
-use swarm_types::{FailureAction, TaskState, UpdateState};
+use swarm_types::{FailureAction, UpdateState};
 
-/// Rolls back if the slot's canary task has ended, has crashed or does not start. A manual canary
-/// does so only if its failure action says `rollback`.
+/// Rolls back if the slot's canary task has ended, has crashed, does not start or stays unhealthy.
+/// A manual canary does so only if its failure action says `rollback`.
 pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let service = pass.service();
     let Some(policy) = canary_policy(&service) else { return };
@@ -46,7 +46,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     } else if settings.is_overdue(&task, pass.planning) {
         overdue_reason(&task, settings)
     } else {
-        if is_live(&task) && task.status.state < TaskState::Running {
+        if awaits_verdict(&task) {
             pass.recheck_at(settings.progress_deadline(&task, pass.planning), key);
         }
         return;

@@ -15,7 +15,7 @@ use crate::{
         service_pass::ServicePass,
     },
     plan::Progress,
-    predicates::{awaits_first_run, is_created_by_update},
+    predicates::{awaits_verdict, is_created_by_update},
     slots::SlotKey,
 };
 use std::collections::BTreeSet;
@@ -130,13 +130,13 @@ fn inspect_slot(
     {
         if settings.is_overdue(task, pass.planning) {
             slot.stuck = Some(overdue_reason(task, settings));
-        } else if awaits_first_run(task) {
+        } else if awaits_verdict(task) {
             slot.is_unfinished = true;
             pass.recheck_at(settings.progress_deadline(task, pass.planning), key);
         }
         if is_created_by_update(task, service) {
             slot.progressed_at =
-                slot.progressed_at.max(task.running_since).max(Some(task.created_at));
+                slot.progressed_at.max(task.first_available_at()).max(Some(task.created_at));
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{
     slots::SlotKey,
     specs::admission::SpecAdmission,
 };
-use swarm_state::{Rollout, Service, State, StoredSpec, Task};
+use swarm_state::{Rollout, Service, State, StoredSpec, Task, UNHEALTHY_GRACE};
 use swarm_types::{
     FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version,
     status_text::is_canary_rollback,
@@ -57,7 +57,12 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 
 /// Whether the last run of the task ended within the monitor period.
 fn is_early(ended: &Task, settings: UpdateSettings) -> bool {
-    ended.up_since().is_none_or(|since| ended.updated_at.since(since) <= settings.monitor)
+    match (ended.up_since(), ended.first_available_at()) {
+        (Some(up), Some(available)) => {
+            ended.updated_at.since(up.max(available)) <= settings.monitor
+        }
+        _ => true,
+    }
 }
 
 /// The text up to the colon is Docker's.
@@ -71,12 +76,17 @@ pub(super) fn early_exit_reason(task: &Task) -> String {
 }
 
 pub(super) fn overdue_reason(task: &Task, settings: UpdateSettings) -> String {
+    if task.is_failing_check() {
+        let seconds = UNHEALTHY_GRACE.as_secs();
+        return format!("because task {} has failed its health check for {seconds} s", task.id);
+    }
+
     let detail = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
     format!(
         "because task {} did not run within {} s; it is {}: {detail}",
         task.id,
         settings.progress_timeout.as_secs(),
-        task.status.state
+        task.status.current_state()
     )
 }
 

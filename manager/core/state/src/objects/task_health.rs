@@ -1,0 +1,121 @@
+//! Decides whether a task is *available*, and what a failed health check means for a *kept* task:
+//! one with `swarm.unhealthy=keep`.
+//!
+//! For example, `etcd.1` passes its check only once it has reached `etcd.2`. Its stored state is
+//! `running` from its start, because it has a container with data and ports. Until the check passes
+//! it is *unhealthy*:
+//!
+//! - It is not available, and [`Task::is_running`] is false, as during a restart in place.
+//! - It is a *fallback*: it gets connections only while no task of its service is in service.
+//! - If its check fails for [`UNHEALTHY_GRACE`], that fails each verdict and becomes a problem.
+
+use super::task::Task;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use swarm_types::{CheckState, Timestamp};
+
+/// Covers an election, or a first start that outlasts the retries of the check.
+pub const UNHEALTHY_GRACE: Duration = Duration::from_secs(60);
+
+/// The times at which the leader learned of a kept task's health, by its own clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HealthTimes {
+    first_passed_at: Option<Timestamp>,
+    changed_at: Timestamp,
+}
+
+impl Task {
+    /// Whether the task counts as a working replica: it is desired and not absent, its process
+    /// runs, and it passes its health check if it has one.
+    #[must_use]
+    pub fn is_available(&self) -> bool {
+        self.is_running()
+            && !self.status.has_exited()
+            && self.effective_desired_state().is_desired()
+    }
+
+    /// Returns the time since which the task has been available without a crash or a failed check.
+    #[must_use]
+    pub fn available_since(&self) -> Option<Timestamp> {
+        if !self.is_available() {
+            return None;
+        }
+
+        let recovered_at = self.health_times.as_ref().map(|times| times.changed_at);
+        self.up_since().max(recovered_at)
+    }
+
+    /// Returns the time at which the start of the task succeeded, whatever has happened since.
+    #[must_use]
+    pub fn first_available_at(&self) -> Option<Timestamp> {
+        match &self.health_times {
+            Some(times) => times.first_passed_at,
+            None => self.running_since,
+        }
+    }
+
+    /// Whether the task is kept, and its health check fails or has not passed yet.
+    #[must_use]
+    pub fn is_unhealthy(&self) -> bool {
+        self.status.is_unhealthy()
+    }
+
+    /// Whether the task is kept, and its health check has used up its retries.
+    #[must_use]
+    pub fn is_failing_check(&self) -> bool {
+        self.status.is_failing_check()
+    }
+
+    /// Whether the task is kept, and has never been healthy.
+    #[must_use]
+    pub fn awaits_first_pass(&self) -> bool {
+        self.is_unhealthy() && self.first_available_at().is_none()
+    }
+
+    /// Returns the time from which the failing check counts as a failure of the task, or `None` if
+    /// the check does not fail. The grace begins at `not_before` at the earliest.
+    #[must_use]
+    pub fn unhealthy_deadline(&self, not_before: Timestamp) -> Option<Timestamp> {
+        if !self.is_failing_check() {
+            return None;
+        }
+
+        let failed_at = self.health_times.as_ref()?.changed_at;
+        Some(failed_at.max(not_before).after(UNHEALTHY_GRACE))
+    }
+
+    /// Whether [`Self::unhealthy_deadline`] has passed.
+    #[must_use]
+    pub fn stays_unhealthy(&self, not_before: Timestamp, now: Timestamp) -> bool {
+        self.unhealthy_deadline(not_before).is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Whether `old` need not wait any longer for this successor. A check that always fails, for
+    /// example because its program is missing, thus blocks no drain.
+    #[must_use]
+    pub fn can_take_over_from(&self, old: &Self) -> bool {
+        self.is_running() || self.is_failing_check() && old.is_failing_check()
+    }
+
+    /// Must follow the change of the status, and precede that of `running_since`.
+    pub(super) fn record_health(&mut self, earlier: Option<CheckState>, now: Timestamp) {
+        if self.status.check != earlier {
+            let first_passed_at = self.first_available_at();
+            self.health_times = Some(Box::new(HealthTimes { first_passed_at, changed_at: now }));
+        }
+
+        if self.is_running()
+            && let Some(times) = &mut self.health_times
+        {
+            times.first_passed_at.get_or_insert(now);
+        }
+    }
+
+    /// Corrects the times of the health, after a leader with a fast clock has written them.
+    pub fn correct_health_times(&mut self, correct: impl Fn(Timestamp) -> Timestamp) {
+        let Some(times) = &mut self.health_times else { return };
+
+        times.changed_at = correct(times.changed_at);
+        times.first_passed_at = times.first_passed_at.map(correct);
+    }
+}
