@@ -34,6 +34,7 @@ use swarm_types::{
     autoscale::AUTOSCALE_LABEL,
     claims::{DataClaim, Storage},
     deploy::{COMPOSE_LABEL, ComposeProject, StackSpec},
+    members::UNHEALTHY_LABEL,
     sidecar::primary_name,
     volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label},
 };
@@ -58,6 +59,7 @@ pub fn plan_project(
         return plan;
     }
 
+    keep_unhealthy_tasks(spec);
     make_sticky(spec);
     homes::choose_homes(&inventory, spec, &mut plan);
 
@@ -82,6 +84,20 @@ fn describe_restarts(project: &ComposeProject, stack: &StackSpec) -> Option<Stri
     Some(format!(
         "{names}: unlike in Compose, a failed task is replaced; `restart: \"no\"` prevents that"
     ))
+}
+
+/// Compose stops no container because of its health check. Any image may bring a check, but that
+/// of a job's image does not apply.
+fn keep_unhealthy_tasks(stack: &mut StackSpec) {
+    for service in &mut stack.services {
+        let spec = &mut service.spec;
+        let container = spec.task_template.container_spec.as_ref();
+        let has_own_check = container.is_some_and(|container| container.healthcheck.is_some());
+
+        if has_own_check || !spec.mode.is_job() {
+            spec.labels.entry(UNHEALTHY_LABEL.to_owned()).or_insert_with(|| "keep".to_owned());
+        }
+    }
 }
 
 /// Says how a mount still differs from that of Compose.

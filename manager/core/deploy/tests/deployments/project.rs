@@ -255,6 +255,18 @@ fn a_later_deployment_keeps_the_data_from_anywhere_and_without_its_node() {
 }
 
 #[test]
+fn a_health_check_stops_no_task_unless_the_file_says_so() {
+    let fixture = Fixture::with_data(&[]);
+    let mut stack = fixture.parse("n1", "data; logs");
+    stack.services[1].spec.labels.insert("swarm.unhealthy".into(), "replace".into());
+
+    plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+
+    let policies = [0, 1].map(|index| &*stack.services[index].spec.labels["swarm.unhealthy"]);
+    assert_eq!(policies, ["keep", "replace"]);
+}
+
+#[test]
 fn the_options_of_a_volume_count() {
     let fixture = Fixture::with_data(&[(3, "/disk")]);
     for (options, part, is_tied) in [
