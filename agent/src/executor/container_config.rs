@@ -23,6 +23,7 @@ use swarm_types::{
     NetworkId, NodeDevice, NodeId, Platform, PortConfig, PublishMode, RegistryAuth,
     ResourceRequirements, ServiceId, TaskDefaults, TaskId,
     access::{ServiceAccount, stack_of},
+    anonymous_volumes::SlotVolumes,
     bound_ports::BoundPort,
     host_access::{HostSettings, held_devices, split_cdi_name},
     sidecar::{SidecarSharing, VolumeAccess},
@@ -82,6 +83,8 @@ pub struct ContainerConfig {
     pub name: String,
     /// All templates are expanded.
     pub spec: ContainerSpec,
+    /// The executor adds these to the mounts, once it knows the image.
+    pub slot_volumes: Option<Box<SlotVolumes>>,
     pub resources: Option<ResourceRequirements>,
     /// The CDI devices are those that the scheduler has chosen, including the GPUs.
     pub host_settings: HostSettings,
@@ -183,6 +186,7 @@ impl ContainerConfig {
             restriction: task.restriction.clone(),
             name: container_name(task, shared, node_id),
             spec,
+            slot_volumes: task.slot_volumes.clone(),
             resources: shared.template.resources.clone(),
             host_settings: host_settings(task, shared),
             log_driver: shared

@@ -447,7 +447,11 @@ impl<H: Hooks> Executor for FakeEngine<H> {
 }
 
 fn container(task: TaskId, phase: &Phase) -> Container {
-    Container { id: ContainerId::new(task.as_str()), phase: phase.clone() }
+    Container {
+        id: ContainerId::new(task.as_str()),
+        phase: phase.clone(),
+        slot_volume_targets: Vec::new(),
+    }
 }
 
 fn task_of(id: &ContainerId) -> Result<TaskId, ExecutorError> {

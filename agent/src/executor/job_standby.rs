@@ -170,12 +170,12 @@ async fn observe_completion(executor: &DockerExecutor, task: TaskId) -> Option<C
     let mut deadline = Instant::now() + ENGINE_TIMEOUT;
     while Instant::now() < deadline {
         match executor.find(task).await.transpose()? {
-            Ok(Container { id, phase: Phase::Exited(exit) }) => {
+            Ok(Container { id, phase: Phase::Exited(exit), .. }) => {
                 let has_succeeded =
                     matches!(exit, ExitStatus { exit_code: 0, stopped_by: None, .. });
                 return has_succeeded.then_some(id);
             }
-            Ok(Container { id, phase: Phase::Running(running) }) => {
+            Ok(Container { id, phase: Phase::Running(running), .. }) => {
                 if let Ok(exit) = watch_process(id.as_str(), running.pid) {
                     exit.await;
                 }

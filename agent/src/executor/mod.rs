@@ -32,6 +32,7 @@ mod local_data;
 mod port_handover;
 mod process_exit;
 mod pull_failure;
+mod slot_volumes;
 mod throttle;
 
 pub use crate::engine_error::{ExecutorError, ExecutorFuture};
@@ -139,6 +140,7 @@ pub trait Executor: Send + Sync + 'static {
     fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration>;
 
     /// Kills and removes a container with its anonymous volumes, and keeps the end of its log.
+    /// The volumes stay if the cluster has recorded one of them.
     /// Succeeds if it does not exist.
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
 
@@ -269,6 +271,8 @@ impl fmt::Debug for ContainerId {
 pub struct Container {
     pub id: ContainerId,
     pub phase: Phase,
+    /// The targets of the anonymous volumes that are named after its slot.
+    pub slot_volume_targets: Vec<String>,
 }
 
 impl Container {

@@ -7,13 +7,14 @@ use super::backups::{command_output::CommandOutput, processes::FREEZER};
 use crate::{chain, task_labels::LABEL_TASK_ID, usage::UsageReader};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::{io::Read, path::PathBuf, process::Command};
+use std::{collections::BTreeMap, io::Read, path::PathBuf, process::Command};
 use swarm_engine::{
     ContainerListing, Engine, EngineError, Patience, Removal, models::VolumeCreateRequest,
 };
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
-    Labels,
+    Labels, TaskId,
+    anonymous_volumes::VolumesByTarget,
     claims::is_bind_path,
     deploy::{ComposeMount, SurveyRequest},
 };
@@ -107,6 +108,11 @@ impl swarm_volumes::Engine for VolumeHost {
         Ok(mounts)
     }
 
+    fn list_task_volumes(&self) -> Result<BTreeMap<TaskId, VolumesByTarget>, VolumeError> {
+        let labelled = self.list_containers(ContainerListing::All, &[("label", LABEL_TASK_ID)])?;
+        Ok(labelled.iter().filter_map(describe_task_volumes).collect())
+    }
+
     fn remove_container(&self, id: &str) -> Result<(), VolumeError> {
         wait_for(self.engine.remove_container(id, Removal::default()).if_present())
     }
@@ -192,6 +198,18 @@ fn describe_user(container: &Value) -> Container {
         is_task,
         is_running: is_running(container),
     }
+}
+
+fn describe_task_volumes(container: &Value) -> Option<(TaskId, VolumesByTarget)> {
+    if !describe_user(container).is_task {
+        return None;
+    }
+
+    let task = TaskId::parse(container["Labels"][LABEL_TASK_ID].as_str()?).ok()?;
+    let volumes = container["Mounts"].as_array()?.iter().filter_map(|mount| {
+        Some((mount["Destination"].as_str()?.to_owned(), mount["Name"].as_str()?.to_owned()))
+    });
+    Some((task, volumes.collect()))
 }
 
 fn describe_mounts(container: &Value) -> ContainerMounts {

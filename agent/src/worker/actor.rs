@@ -576,6 +576,7 @@ impl Actor {
         Ok(ContainerConfig {
             registry_auth: self.registry_auth(),
             restriction: current.restriction.clone(),
+            slot_volumes: current.slot_volumes.clone(),
             ..config
         })
     }

@@ -238,6 +238,10 @@ impl TaskRecord {
 
         let mut status =
             ContainerStatus { container_id: id.as_str().to_owned(), ..ContainerStatus::default() };
+        if let Some(container) = observed {
+            status.slot_volume_targets.clone_from(&container.slot_volume_targets);
+        }
+
         self.status.port_status = PortStatus::default();
         match observed.map(|container| &container.phase) {
             Some(Phase::Running(running)) => {

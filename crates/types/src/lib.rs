@@ -61,6 +61,7 @@ pub use api_version::{ApiVersion, InvalidVersion};
 pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
+pub use extensions::anonymous_volumes;
 pub use extensions::placement;
 pub use extensions::port_handover::PortHandover;
 pub use extensions::schedule;

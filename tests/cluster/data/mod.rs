@@ -1,5 +1,6 @@
 //! Local data has one home and one writer. Host 1 is the manager, and the data is on the workers.
 
+mod anonymous;
 mod homes;
 mod postgres;
 mod prunes;
@@ -32,6 +33,10 @@ const CHECKS: &[Check<Cluster>] = &[
         homes::a_move_brings_a_left_volume,
     ),
     ("a missing bind fails a move, and a left bind is forgotten", homes::a_bind_stays_on_its_host),
+    (
+        "a Compose project keeps the volume that its image declares",
+        anonymous::the_volume_of_an_image_stays_with_its_slot,
+    ),
     ("a prune spares the volume of an idle schedule", prunes::an_idle_schedule_keeps_its_volume),
     (
         "a prune on the socket of dockerd is a loss until it is forgotten",

@@ -275,3 +275,28 @@ fn the_templates_of_a_restricted_task_share_one_limit() {
     assert!(config(&restricted, &with_megabytes(4)).is_err());
     assert!(config(&task(1), &with_megabytes(4)).is_ok());
 }
+
+#[test]
+fn only_the_declared_anonymous_volumes_get_the_names_of_the_slot() {
+    use crate::executor::slot_volumes::find_slot_volume_targets;
+    let mounts = [("", "/file"), ("named", "/named")].map(|(source, target)| Mount {
+        kind: MountType::Volume,
+        source: source.into(),
+        target: target.into(),
+        ..Mount::default()
+    });
+    let spec = shared(ContainerSpec { mounts: mounts.into(), ..image() });
+    let mut config = config(&task(2), &spec).unwrap();
+    config.slot_volumes = Some(Box::new(SlotVolumes {
+        slot: 2,
+        recorded: [("/old".into(), "taken".into()), ("/dropped".into(), "unused".into())].into(),
+        disposable: ["/cache".into()].into(),
+    }));
+
+    config.name_anonymous_volumes(&["/new/", "/old", "/named/", "/cache"].map(String::from));
+
+    let mounts = Vec::from_iter(config.spec.mounts.iter().map(|own| (&*own.source, &*own.target)));
+    assert_eq!(find_slot_volume_targets(&config.name, mounts.iter().copied()), ["/file", "/new"]);
+    assert!(mounts.contains(&("taken", "/old")) && mounts.contains(&("named", "/named")));
+    assert_eq!(mounts.len(), 4);
+}

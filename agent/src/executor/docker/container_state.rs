@@ -2,7 +2,7 @@
 
 use super::super::{
     Container, ContainerId, ExitStatus, Health, ListedContainer, Phase, RunningStatus,
-    container_config::DEFAULT_STOP_GRACE,
+    container_config::DEFAULT_STOP_GRACE, slot_volumes::find_slot_volume_targets,
 };
 use crate::task_labels::{
     LABEL_CREATOR, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, creator_text,
@@ -101,7 +101,12 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
             stopped_by: None,
         }),
     };
-    Some(Container { id, phase })
+
+    let mounts = inspected.mounts.iter().flatten();
+    let volumes =
+        mounts.filter_map(|mount| Some((mount.name.as_deref()?, mount.destination.as_deref()?)));
+    let name = inspected.name.as_deref().unwrap_or_default();
+    Some(Container { id, phase, slot_volume_targets: find_slot_volume_targets(name, volumes) })
 }
 
 pub(super) fn parse_time(text: Option<&str>) -> Option<Timestamp> {

@@ -86,6 +86,7 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
             unresponsive: false,
             disk_full: false,
             outdated_agent: false,
+            ignores_slot_volumes: false,
             engine_version: info.server_version.unwrap_or_default(),
             labels: info
                 .labels

@@ -5,12 +5,14 @@
 //!   fails a task.
 //! - They drop unknown fields, so `create_body` is tested field by field.
 
+mod anonymous_volumes;
 mod container_state;
 mod create_body;
 mod create_request;
 mod describe;
 mod events;
 mod frozen_health;
+mod image_settings;
 mod images;
 mod local_data;
 mod logs;
@@ -28,6 +30,7 @@ use super::{
     Container, ContainerConfig, ContainerEvent, ContainerId, Executor, ExecutorError,
     ExecutorFuture, ListedContainer, LocalData, LogChunks, TaskFile,
     job_standby::JobJournal,
+    slot_volumes::find_slot_volume_targets,
     throttle::{LoadProbe, Throttle},
 };
 use crate::{
@@ -38,12 +41,14 @@ use crate::{
     task_labels::{LABEL_CREATOR, LABEL_NODE_ID, LABEL_TASK_ID, creator_text},
     task_sockets::TaskSockets,
 };
+use anonymous_volumes::{may_remove_volumes, observe_image_volumes};
 use create_request::{create_from_image, is_name_taken};
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use mounts::socket_mounts::ApiSockets;
 use networks::driver_check::EngineDriver;
 use restricted::images::{ConfirmedImages, ImageSources, RestrictedImage};
 use std::{
+    borrow::Cow,
     collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
@@ -265,7 +270,23 @@ impl DockerExecutor {
         Ok((connection, setup))
     }
 
+    async fn with_slot_volumes<'a>(
+        &self,
+        config: &'a ContainerConfig,
+    ) -> Result<Cow<'a, ContainerConfig>, ExecutorError> {
+        if config.slot_volumes.is_none() {
+            return Ok(Cow::Borrowed(config));
+        }
+
+        let of_image = Box::pin(observe_image_volumes(self.image_sources(), config)).await?;
+        let mut named = config.clone();
+        named.name_anonymous_volumes(&of_image);
+        Ok(Cow::Owned(named))
+    }
+
     async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
+        // This comes first, so that the checks of a restricted task cover these volumes.
+        let config = &*self.with_slot_volumes(config).await?;
         let (connection, setup) = self.prepare_host(config).await?;
         let names = &setup.names;
 
@@ -315,7 +336,11 @@ impl DockerExecutor {
                     let inspected = inspected.ok_or_else(vanished)?;
                     self.connect_remaining_networks(config, names, &inspected).await?;
                 }
-                Ok(Container { id, phase: super::Phase::Created })
+
+                let mounts =
+                    config.spec.mounts.iter().map(|mount| (&*mount.source, &*mount.target));
+                let slot_volume_targets = find_slot_volume_targets(&config.name, mounts);
+                Ok(Container { id, phase: super::Phase::Created, slot_volume_targets })
             }
             Err(error) if is_name_taken(&error) => self.adopt(config, names, error).await,
             Err(error) => Err(match ExecutorError::from(error) {
@@ -518,7 +543,8 @@ impl Executor for DockerExecutor {
                 logs::stored::keep(&self.engine, id, archive).await;
             }
 
-            let removal = Removal { force: true, anonymous_volumes: true };
+            let anonymous_volumes = may_remove_volumes(&self.engine, &self.local_data, id).await;
+            let removal = Removal { force: true, anonymous_volumes };
             let remove = || self.engine.remove_container(id.as_str(), removal).if_present();
             let mut removed = remove().await;
 

@@ -23,6 +23,7 @@ async fn slow_stops_do_not_block_removals() {
             requests_tx.send_modify(|count| *count += 1);
             (stub_dockerd::SILENT, String::new())
         }
+        text if text.contains("/containers/other/json") => (200, "{}".to_owned()),
         text if text.contains("/containers/") => (204, String::new()),
         _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
     });
@@ -98,8 +99,11 @@ async fn a_restored_socket_counts_for_the_stack_of_its_task() {
     let inspected =
         json!({"Config": {"Labels": labels}, "Mounts": [{"Source": sockets.path(task)}]});
     let inspected = serde_json::from_value(inspected).unwrap();
-    let mut container =
-        Container { id: ContainerId::new("c0ffee"), phase: crate::executor::Phase::Created };
+    let mut container = Container {
+        id: ContainerId::new("c0ffee"),
+        phase: crate::executor::Phase::Created,
+        slot_volume_targets: Vec::new(),
+    };
 
     mounts::service_account::restore_socket(&executor, &inspected, &mut container).await.unwrap();
 

@@ -199,9 +199,11 @@ fn claimed_data(
     let claims = DataClaim::of_template(&spec.template, &labels)
         .filter(|claim| claim.has_home() && selects(*claim));
 
+    let anonymous = task.slot_volumes.iter().flat_map(|volumes| volumes.recorded.values().cloned());
     claims
         .filter_map(|claim| {
             resolve_name(claim.source(), spec.service_id, &spec.service_name, task.slot)
         })
+        .chain(anonymous)
         .collect()
 }

@@ -33,7 +33,11 @@ fn record(state: TaskState) -> TaskRecord {
 }
 
 fn present(phase: Phase) -> Observation {
-    Observation::Present(Container { id: ContainerId::new("c0ffee"), phase })
+    Observation::Present(Container {
+        id: ContainerId::new("c0ffee"),
+        phase,
+        slot_volume_targets: Vec::new(),
+    })
 }
 
 fn running(health: Health) -> Observation {

@@ -155,6 +155,7 @@ mod tests {
             restriction: None,
             existing_volumes: [].into(),
             awaits_volumes: false,
+            slot_volumes: None,
             exclusive_data: [].into(),
             start_priority: Default::default(),
             is_job: false,

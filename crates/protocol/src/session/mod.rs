@@ -403,6 +403,9 @@ pub struct AssignedTask {
     /// no container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_volumes: bool,
+    /// Without it, the anonymous volumes of the task end with its container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot_volumes: Option<Box<swarm_types::anonymous_volumes::SlotVolumes>>,
     /// The task does not start while a stopping task writes one of these volumes or paths.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exclusive_data: BTreeSet<String>,

@@ -1,7 +1,7 @@
 //! Describes the data of a Compose project: what the client has in its folder, and what the leader
 //! asks the nodes about it.
 
-use crate::Payload;
+use crate::{Payload, TaskId, anonymous_volumes::VolumesByTarget};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -68,6 +68,9 @@ pub struct SurveyRequest {
     /// Otherwise a path through a symbolic link counts as filled, because a task of the client may
     /// have chosen its target.
     pub follows_links: bool,
+    /// The tasks whose containers may have anonymous volumes that their slots lack.
+    #[serde(default)]
+    pub tasks: BTreeSet<TaskId>,
 }
 
 /// What one node has of a project.
@@ -80,6 +83,9 @@ pub struct NodeSurvey {
     pub mounts: Vec<ComposeMount>,
     /// The volumes of any Compose project that no container mounts, each with its key in the file.
     pub unused_volumes: BTreeMap<String, String>,
+    /// The volumes of the requested tasks. `None` from a node of 0.2.0.
+    #[serde(default)]
+    pub task_volumes: Option<BTreeMap<TaskId, VolumesByTarget>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

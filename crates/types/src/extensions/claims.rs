@@ -26,7 +26,7 @@ pub enum Storage {
     Volume,
     /// A path of one node.
     Bind,
-    /// A volume that ends with its task.
+    /// A volume without a name. It ends with its task, unless its slot keeps it.
     Anonymous,
     /// A bind below `/dev`.
     Device,
@@ -78,7 +78,15 @@ pub struct DataClaim<'a> {
 impl<'a> DataClaim<'a> {
     /// `labels` are those of the service.
     pub fn of_template(template: &'a TaskSpec, labels: &'a Labels) -> impl Iterator<Item = Self> {
-        template.container_spec.iter().flat_map(|container| &container.mounts).filter_map(|mount| {
+        let mounts = template.container_spec.iter().flat_map(|container| &container.mounts);
+        Self::of_mounts(mounts, labels)
+    }
+
+    pub fn of_mounts(
+        mounts: impl Iterator<Item = &'a Mount>,
+        labels: &'a Labels,
+    ) -> impl Iterator<Item = Self> {
+        mounts.filter_map(move |mount| {
             let is_declared = |label| {
                 declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
             };

@@ -4,6 +4,7 @@
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example
 //! `swarm.cronjob.schedule`.
 
+pub mod anonymous_volumes;
 pub mod bound_ports;
 pub mod claims;
 mod devices;
@@ -242,6 +243,12 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "true or false",
         parse: |_, value| value.parse::<bool>().ok().map(drop),
+    },
+    Label {
+        name: anonymous_volumes::ANONYMOUS_LABEL,
+        since: Release::V0_3,
+        expected: "slot or task",
+        parse: |_, value| value.parse::<anonymous_volumes::AnonymousOwner>().ok().map(drop),
     },
     Label {
         name: volumes::WRITERS_LABEL,

@@ -306,6 +306,10 @@ pub struct EngineDescription {
     /// this. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outdated_agent: bool,
+    /// The agent is older than release 0.3, and gives each task new anonymous volumes. The manager
+    /// of its session sets this. Docker has no such field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignores_slot_volumes: bool,
 }
 
 impl EngineDescription {

@@ -236,6 +236,7 @@ impl TaskStatus {
         let mut status = self.clone();
         if let Some(container) = &mut status.container_status {
             container.has_anonymous_volume = false;
+            container.slot_volume_targets.clear();
             container.has_exited = false;
             container.healthy &= !self.is_restarting();
         }
@@ -374,6 +375,10 @@ pub struct ContainerStatus {
     /// image. The API omits this field.
     #[serde(rename = "AnonymousVolume", skip_serializing_if = "is_default")]
     pub has_anonymous_volume: bool,
+    /// The targets of the anonymous volumes that the node has named after the slot. The API omits
+    /// this field.
+    #[serde(rename = "SlotVolumes", skip_serializing_if = "Vec::is_empty")]
+    pub slot_volume_targets: Vec<String>,
     /// Whether the process is gone, and the agent has neither ended the task nor restarted its
     /// container yet. The API omits this field.
     #[serde(rename = "Exited", skip_serializing_if = "is_default")]

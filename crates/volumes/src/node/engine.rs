@@ -3,10 +3,11 @@
 use super::directories::open_data;
 use crate::error::{Result, refused};
 use serde::Deserialize;
-use std::{io::Read, path::PathBuf, process::Command};
+use std::{collections::BTreeMap, io::Read, path::PathBuf, process::Command};
 use swarm_files::ignore_not_found;
 use swarm_types::{
-    Labels,
+    Labels, TaskId,
+    anonymous_volumes::VolumesByTarget,
     deploy::{ComposeMount, SurveyRequest},
 };
 
@@ -21,6 +22,8 @@ pub trait Engine: Send + Sync {
     fn list_users(&self, volume: &str) -> Result<Vec<Container>>;
     /// Covers the containers with the name or the folder of the project, including stopped ones.
     fn list_compose_mounts(&self, request: &SurveyRequest) -> Result<Vec<ComposeMount>>;
+    /// Returns the volumes that the container of each task mounts, including stopped containers.
+    fn list_task_volumes(&self) -> Result<BTreeMap<TaskId, VolumesByTarget>>;
     /// Fails if the container runs.
     fn remove_container(&self, id: &str) -> Result;
     /// Covers all containers, including stopped ones.

@@ -16,11 +16,16 @@ use swarm_types::{
 };
 
 pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Result<NodeSurvey> {
+    let mut task_volumes =
+        if request.tasks.is_empty() { BTreeMap::new() } else { engine.list_task_volumes()? };
+    task_volumes.retain(|task, _| request.tasks.contains(task));
+
     let mut survey = NodeSurvey {
         folder_inode: find_inode(Path::new(&request.folder), LinkPolicy::All)?
             .map(|folder| folder.metadata.ino()),
         mounts: engine.list_compose_mounts(request)?,
         unused_volumes: list_unused_volumes(engine, request)?,
+        task_volumes: Some(task_volumes),
         ..NodeSurvey::default()
     };
 

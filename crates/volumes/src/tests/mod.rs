@@ -17,7 +17,7 @@ use std::{
 };
 use swarm_files::beneath::{Directory, LinkPolicy};
 use swarm_protocol::volumes::{Message, Pass, Request, VolumeError};
-use swarm_types::Labels;
+use swarm_types::{Labels, TaskId, anonymous_volumes::VolumesByTarget};
 
 pub(crate) const NAME: &str = "data";
 /// The ACL has a mask, so a new file in the directory would inherit it.
@@ -79,6 +79,10 @@ impl Engine for Arc<FakeEngine> {
         _: &swarm_types::deploy::SurveyRequest,
     ) -> Result<Vec<swarm_types::deploy::ComposeMount>> {
         Ok(Vec::new())
+    }
+
+    fn list_task_volumes(&self) -> Result<BTreeMap<TaskId, VolumesByTarget>> {
+        Ok([].into())
     }
 
     fn remove_container(&self, id: &str) -> Result {

@@ -24,7 +24,8 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_deploy::{
-    Surveys, as_added, deploy_order, describe_removal, describe_service, plan_project, takes_over,
+    Surveys, as_added, deploy_order, describe_removal, describe_service, plan_project,
+    replaces_task, takes_over,
 };
 use swarm_planner::{
     payloads::make_payload_current, scheduler::preview_placement, volumes::contested_sticky_data,
@@ -131,6 +132,14 @@ pub(crate) fn dry_run<'a>(
     // The services would only miss the refused objects.
     if run.refusal.is_none() {
         run.stage_services(view, request, &order);
+    }
+
+    for (task, message) in project.irreplaceable_tasks {
+        if replaces_task(&run.outcome, task) {
+            run.record::<()>(Err(ApiError::invalid_stack(message)));
+        } else {
+            run.plan.warnings.push(message);
+        }
     }
 
     if let Some(message) = project.running_writer {

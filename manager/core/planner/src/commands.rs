@@ -218,7 +218,7 @@ pub fn remove_service(service: &Service) -> Vec<Change> {
 
 /// This many tasks with the longest statuses fit into one batch. The planner orphans the rest in
 /// its next passes.
-const ORPHANS_PER_REMOVAL_MAX: usize = 1000;
+const ORPHANS_PER_REMOVAL_MAX: usize = 800;
 
 /// Deletes the node, orphans its tasks and lists it as removed, so that managers reject its
 /// certificate. Returns no changes for an unknown node. Propose as `Actor::Planner`, the only actor

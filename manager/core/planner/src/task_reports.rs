@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Change, Key, NodeFailure, Object, State, Task};
 use swarm_types::{
     Actor, NodeId, Resources, TaskCause, TaskId, TaskRestarts, TaskState, TaskStatus, Timestamp,
+    anonymous_volumes::{VOLUMES_PER_SLOT_MAX, is_keepable_target},
 };
 
 /// A higher count of restarts is stored as this one, so that sums of reported counts do not
@@ -147,6 +148,10 @@ fn record_failures(task: &mut Task, earlier: &TaskStatus, failure: NodeFailure) 
 #[must_use]
 pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> TaskStatus {
     status.truncate_texts();
+    if let Some(container) = &mut status.container_status {
+        container.slot_volume_targets.retain(|target| is_keepable_target(target));
+        container.slot_volume_targets.truncate(VOLUMES_PER_SLOT_MAX);
+    }
 
     // A primary that still waits for its sidecars is no fallback.
     if status.state != TaskState::Running {

@@ -82,6 +82,6 @@ pub use stacks::*;
 pub use tables::State;
 pub use task_table::TaskClass;
 pub use volumes::{
-    CopyRecovery, CopyState, Departure, MemberRestore, RestoreKind, RestorePart, RestoredSnapshot,
-    Volume, VolumeCopy, VolumeMove, VolumeRestore, VolumeTables,
+    AnonymousMount, CopyRecovery, CopyState, Departure, MemberRestore, RestoreKind, RestorePart,
+    RestoredSnapshot, Volume, VolumeCopy, VolumeMove, VolumeRestore, VolumeTables,
 };

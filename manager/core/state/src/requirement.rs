@@ -22,6 +22,8 @@ pub enum Feature {
     /// An older manager would drop the issuers, and the credential would then exceed them.
     CredentialIssuers,
     DnsZones,
+    /// An older manager would drop the slot from the record, and its next task would start empty.
+    AnonymousVolumes,
     /// An older manager would restore only the first member.
     MemberRestore,
 }
@@ -96,6 +98,9 @@ impl Requirement {
             {
                 Some(Self { release: Release::V0_2, feature: Feature::DnsZones })
             }
+            Change::Put { object: Object::Volume(volume), .. } if volume.anonymous.is_some() => {
+                Some(Self { release: Release::V0_3, feature: Feature::AnonymousVolumes })
+            }
             Change::Put { object: Object::VolumeMove(moving), .. }
                 if moving.members().is_some() =>
             {
@@ -133,6 +138,7 @@ impl fmt::Display for Feature {
             Self::Setting(flag) => write!(f, "the setting {flag}"),
             Self::CredentialIssuers => f.write_str("a credential that one user issues to another"),
             Self::DnsZones => f.write_str("a DNS zone"),
+            Self::AnonymousVolumes => f.write_str("an anonymous volume that belongs to a slot"),
             Self::MemberRestore => f.write_str("the restore of all members of a service"),
         }
     }

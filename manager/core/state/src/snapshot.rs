@@ -77,7 +77,7 @@ impl State {
             access:
                 AccessTables { users, sessions, policies, registry_logins, audit_log, stack_objects: _ },
             stacks: StackTables { stacks, revisions },
-            volumes: VolumeTables { volumes, moves },
+            volumes: VolumeTables { volumes, moves, anonymous: _ },
             backups: BackupTables { settings: backup_settings, sources, runs },
             specs,
             networks,

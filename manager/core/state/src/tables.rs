@@ -513,7 +513,7 @@ impl State {
             Object::StackRevision(new) => {
                 self.stacks.revisions.insert(new.id, new).map(Object::StackRevision)
             }
-            Object::Volume(new) => self.volumes.volumes.insert(new.id, new).map(Object::Volume),
+            Object::Volume(new) => self.volumes.insert_volume(new).map(Object::Volume),
             Object::VolumeMove(new) => {
                 self.volumes.moves.insert(new.id, new).map(Object::VolumeMove)
             }
@@ -604,7 +604,7 @@ impl State {
             Key::StackPolicy(id) => self.access.policies.remove(&id).map(Object::StackPolicy),
             Key::Stack(id) => self.stacks.stacks.remove(&id).map(Object::Stack),
             Key::StackRevision(id) => self.stacks.revisions.remove(&id).map(Object::StackRevision),
-            Key::Volume(id) => self.volumes.volumes.remove(&id).map(Object::Volume),
+            Key::Volume(id) => self.volumes.remove_volume(id).map(Object::Volume),
             Key::VolumeMove(id) => self.volumes.moves.remove(&id).map(Object::VolumeMove),
             Key::BackupSettings => self.backups.settings.take().map(Object::BackupSettings),
             Key::BackupSource(id) => self.backups.sources.remove(&id).map(Object::BackupSource),

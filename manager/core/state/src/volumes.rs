@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     sync::Arc,
 };
 use swarm_types::{
-    NodeId, Timestamp, Version, VolumeId, VolumeMoveId, claims::CopyCondition, volumes::MovePhase,
+    Mount, NodeId, ServiceId, Timestamp, Version, VolumeId, VolumeMoveId, claims::CopyCondition,
+    volumes::MovePhase,
 };
 
 /// The local volumes with one name, or the binds with one path.
@@ -34,6 +36,22 @@ pub struct Volume {
     pub sticky_service: Option<String>,
     /// Set until the move has ended.
     pub move_id: Option<VolumeMoveId>,
+    /// Set for an anonymous volume that belongs to a slot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anonymous: Option<AnonymousMount>,
+}
+
+/// The mount of an anonymous volume in its slot. No spec has it, because only the node knows the
+/// image, and because a new mount in a spec would replace the containers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AnonymousMount {
+    /// The name outlives `stack rm`. A sidecar has its own volumes.
+    pub service: String,
+    /// This service keeps the volume if it merely loses its label, as in a rollback.
+    pub service_id: ServiceId,
+    /// Zero for a global service.
+    pub slot: u64,
+    pub mount: Mount,
 }
 
 /// The volume on one node.
@@ -218,6 +236,7 @@ impl Volume {
             is_pinned: false,
             sticky_service: None,
             move_id: None,
+            anonymous: None,
         }
     }
 
@@ -298,6 +317,8 @@ impl VolumeCopy {
 pub struct VolumeTables {
     pub(crate) volumes: OrdMap<VolumeId, Arc<Volume>>,
     pub(crate) moves: OrdMap<VolumeMoveId, Arc<VolumeMove>>,
+    /// Indexes the anonymous volumes by the name of their service, and then by their slot.
+    pub(crate) anonymous: OrdMap<String, OrdMap<u64, BTreeSet<VolumeId>>>,
 }
 
 impl VolumeTables {
@@ -308,6 +329,20 @@ impl VolumeTables {
 
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Volume>> {
         self.volumes.values()
+    }
+
+    /// Returns the anonymous volumes of these slots of a service, in the order of the slots.
+    pub fn anonymous<'a>(
+        &'a self,
+        service: &str,
+        slots: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = (&'a Volume, &'a AnonymousMount)> + use<'a> {
+        let of_slots = self.anonymous.get(service).map(|by_slot| by_slot.range(slots));
+        let ids = of_slots.into_iter().flatten().flat_map(|(_, ids)| ids);
+        ids.filter_map(move |id| {
+            let volume = &**self.volumes.get(id)?;
+            Some((volume, volume.anonymous.as_ref()?))
+        })
     }
 
     #[must_use]
@@ -322,5 +357,34 @@ impl VolumeTables {
 
     pub fn active_moves(&self) -> impl Iterator<Item = &Arc<VolumeMove>> {
         self.moves().filter(|volume_move| !volume_move.phase.is_terminal())
+    }
+
+    pub(crate) fn insert_volume(&mut self, new: Arc<Volume>) -> Option<Arc<Volume>> {
+        let old = self.remove_volume(new.id);
+        if let Some(AnonymousMount { service, slot, .. }) = &new.anonymous {
+            let by_slot = self.anonymous.entry(service.clone()).or_default();
+            by_slot.entry(*slot).or_default().insert(new.id);
+        }
+
+        self.volumes.insert(new.id, new);
+        old
+    }
+
+    pub(crate) fn remove_volume(&mut self, id: VolumeId) -> Option<Arc<Volume>> {
+        let old = self.volumes.remove(&id)?;
+        if let Some(AnonymousMount { service, slot, .. }) = &old.anonymous
+            && let Some(by_slot) = self.anonymous.get_mut(service)
+            && let Some(ids) = by_slot.get_mut(slot)
+        {
+            ids.remove(&id);
+            if ids.is_empty() {
+                by_slot.remove(slot);
+            }
+            if by_slot.is_empty() {
+                self.anonymous.remove(service);
+            }
+        }
+
+        Some(old)
     }
 }

@@ -80,8 +80,10 @@ impl NodeUpdate {
             Self::Description(description) => {
                 // COMPAT_0_1: Only the hello of a session tells the release of the agent.
                 let is_outdated = node.api.description.engine.outdated_agent;
+                let ignores_slot_volumes = node.api.description.engine.ignores_slot_volumes;
                 set_description(node, description);
                 node.api.description.engine.outdated_agent = is_outdated;
+                node.api.description.engine.ignores_slot_volumes = ignores_slot_volumes;
             }
             // A node that is down keeps the reason as its status message.
             Self::Problems(problems) if node.api.status.state == NodeState::Ready => {

@@ -22,7 +22,8 @@ use swarm_protocol::{
 use swarm_state::{State, Task};
 use swarm_types::{
     NetworkId, NodeId, PayloadObject, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager,
-    SpecId, TaskId, TaskState, members::UnhealthyPolicy, restart::RestartPermit,
+    SpecId, TaskId, TaskState, anonymous_volumes::SlotVolumes, members::UnhealthyPolicy,
+    restart::RestartPermit,
 };
 
 /// Limits the worker addresses that an agent receives as a fallback. The agent tries them when no
@@ -61,6 +62,7 @@ struct SentTask {
     spec: SpecId,
     /// The planner, or a copy of the host, may end a task whose container runs.
     has_ended: bool,
+    slot_volumes: Option<Box<SlotVolumes>>,
     keeps_unhealthy: bool,
     restriction: Option<Arc<Restriction>>,
     restart: Option<RestartPermit>,
@@ -72,6 +74,7 @@ impl SentTask {
             desired_state: task.desired_state,
             spec: task.spec,
             has_ended: task.recorded_state.is_terminal(),
+            slot_volumes: task.slot_volumes.clone(),
             keeps_unhealthy: task.keeps_unhealthy,
             restriction: task.restriction.clone(),
             restart: task.restart.clone(),
@@ -431,6 +434,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         restriction: task_restriction(state, task),
         existing_volumes: swarm_planner::volumes::existing_volumes(state, task),
         awaits_volumes: swarm_planner::volumes::awaits_volumes(state, task),
+        slot_volumes: swarm_planner::volumes::slot_volumes(state, task).map(Box::new),
         exclusive_data: swarm_planner::volumes::exclusive_data(state, task),
         start_priority: super::start_priority::choose_start_priority(state, task),
         is_job: task.job_iteration.is_some(),

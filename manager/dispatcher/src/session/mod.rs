@@ -257,6 +257,8 @@ impl Session {
         // COMPAT_0_1: The scheduler gives an agent of 0.1 no port with an address.
         hello.description.engine.outdated_agent =
             hello.protocol < swarm_protocol::BOUND_PORTS_PROTOCOL_MIN;
+        // Each agent from release 0.3 on sends its standing.
+        hello.description.engine.ignores_slot_volumes = hello.standing.is_none();
 
         let redirect =
             |reason: &str| SessionEnd::Close(CloseReason::TryAnotherManager(reason.into()));

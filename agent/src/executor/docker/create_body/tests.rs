@@ -16,6 +16,7 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
     ContainerConfig {
         primary: None,
         stack: None,
+        slot_volumes: None,
         host_settings: Default::default(),
         restriction: None,
         start_priority: Default::default(),

@@ -6,12 +6,12 @@
 
 mod binds;
 mod grant_hint;
-mod image_settings;
 pub(super) mod images;
 mod mounts;
 pub(super) mod networks;
 mod settings;
 
+use super::image_settings;
 use crate::{
     executor::{ContainerConfig, ExecutorError},
     task_labels::LABEL_IMAGE,

@@ -6,6 +6,7 @@ use swarm_routing::{RouteAdmission, is_label_granted};
 use swarm_types::{
     CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, Release, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
+    anonymous_volumes::ANONYMOUS_LABEL,
     autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL, is_external_switch},
     backups::policy::{KEEP_LABEL, Retention},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
@@ -78,7 +79,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             | ("com.docker.stack.image", LabelOwner::Service)
             | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
             (
-                STICKY_LABEL | WRITERS_LABEL | SHARED_LABEL | DISPOSABLE_LABEL,
+                STICKY_LABEL | WRITERS_LABEL | ANONYMOUS_LABEL | SHARED_LABEL | DISPOSABLE_LABEL,
                 LabelOwner::Service,
             ) => {}
             (AUTOSCALE_LABEL, LabelOwner::Service) if !is_external_switch(value) => {}

@@ -137,7 +137,7 @@ impl PlainVolumes {
                 task.slot,
             ),
         };
-        let mounts = spec.template.container_spec.iter().flat_map(|container| &container.mounts);
+        let mounts = swarm_planner::volumes::task_mounts(state, spec, task.slot, Some(node));
 
         for mount in
             mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty())

@@ -29,6 +29,8 @@ struct DataGroup<'a> {
     sources: BTreeMap<&'a str, bool>,
     /// The names of the services that share a `tmpfs`.
     tmpfs_users: BTreeSet<String>,
+    /// The nodes on which the deployed slots have anonymous volumes.
+    slot_nodes: BTreeSet<NodeId>,
 }
 
 /// Where the services of a group start.
@@ -82,6 +84,8 @@ enum SourceNodes {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct NodeRank {
     has_no_tied_service: bool,
+    /// A slot would wait for the node of its anonymous volumes.
+    has_no_slot: bool,
     /// False only for the node with the client's folder, and only if the group has data.
     lacks_project_data: bool,
     is_inactive: bool,
@@ -223,6 +227,7 @@ fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGr
     for spec in file.services.iter().map(|service| &service.spec) {
         let group = by_owner.entry(owner_name(spec)).or_default();
         group.services.push(spec);
+        group.slot_nodes.extend(inventory.anonymous_homes(spec));
         for source in placed_sources(inventory, file, spec) {
             group.sources.insert(source, written.contains(source));
         }
@@ -242,6 +247,7 @@ fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGr
         for other in Vec::from_iter(groups.extract_if(.., |other| group.shares_data(other))) {
             group.services.extend(other.services);
             group.sources.extend(other.sources);
+            group.slot_nodes.extend(other.slot_nodes);
             group.tmpfs_users.extend(other.tmpfs_users);
         }
         groups.push(group);
@@ -373,6 +379,7 @@ impl DataGroup<'_> {
 
         NodeRank {
             has_no_tied_service: !has_tied_service,
+            has_no_slot: !self.slot_nodes.contains(&id),
             lacks_project_data: !has_project_data,
             is_inactive: !is_active,
             missing_sources,

@@ -8,11 +8,15 @@
 use super::mounts::{bound_path, mounts_of, object_name, source_of, stack_mounts};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{Admission, Denial, View};
-use swarm_planner::specs::Constraint;
-use swarm_state::{State, VolumeCopy};
+use swarm_planner::{
+    specs::Constraint,
+    volumes::{has_anonymous_data, slot_holders},
+};
+use swarm_state::{State, Task, VolumeCopy};
 use swarm_types::{
-    Labels, NodeId, STACK_LABEL, ServiceSpec,
+    Labels, NodeId, STACK_LABEL, ServiceSpec, TaskId,
     access::stack_of,
+    anonymous_volumes::{AnonymousOwner, VolumesByTarget, anonymous_label},
     claims::{Storage, is_bind_path},
     deploy::{ComposeMount, ComposeProject, NodeSurvey, SourceContent, StackSpec, SurveyRequest},
     sidecar::primary_name,
@@ -50,17 +54,32 @@ pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<Surv
     let candidates = mounted.chain(bound_folders).chain(compose_volumes).chain(bind_volumes);
     let sources = BTreeSet::from_iter(candidates.filter(|source| inventory.may_read(source)));
 
+    // The list of its primary tells which volumes a sidecar only shares.
+    let mut tasks = BTreeSet::new();
+    for service in &spec.services {
+        for task in inventory.tasks_to_take_over(&service.spec) {
+            tasks.insert(task.id);
+            tasks.extend(task.primary());
+        }
+    }
+
     // A new service may find an anonymous volume.
     let has_new_service =
         spec.services.iter().any(|service| !inventory.deployed.contains_key(&*service.spec.name));
-    if sources.is_empty() && !has_new_service {
+    if sources.is_empty() && tasks.is_empty() && !has_new_service {
         return None;
     }
 
     // The folder, or the target of a link, may lie outside the paths that a deployer may read.
     let is_admin = inventory.admission.is_none();
     let folder = if is_admin { project.folder.clone() } else { String::new() };
-    Some(SurveyRequest { project: project.name.clone(), folder, sources, follows_links: is_admin })
+    Some(SurveyRequest {
+        project: project.name.clone(),
+        folder,
+        sources,
+        follows_links: is_admin,
+        tasks,
+    })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -87,6 +106,10 @@ pub(super) struct Inventory<'a> {
     pub(super) project_node: Option<NodeId>,
     /// The nodes that have sent no survey, each with the reason.
     pub(super) silent: BTreeMap<NodeId, &'a str>,
+    /// Covers the nodes that have listed the volumes of the requested tasks.
+    pub(super) task_volumes: BTreeMap<NodeId, &'a BTreeMap<TaskId, VolumesByTarget>>,
+    /// The nodes of 0.2.0, whose surveys lack that list.
+    pub(super) outdated_nodes: BTreeSet<NodeId>,
     contents: BTreeMap<&'a str, BTreeMap<NodeId, SourceContent>>,
     /// By the name of a service of the file.
     pub(super) allowed_nodes: BTreeMap<String, BTreeSet<NodeId>>,
@@ -134,6 +157,8 @@ impl<'a> Inventory<'a> {
             unused_volumes: BTreeMap::new(),
             project_node: None,
             silent: BTreeMap::new(),
+            task_volumes: BTreeMap::new(),
+            outdated_nodes: BTreeSet::new(),
             contents: BTreeMap::new(),
             allowed_nodes: allowed_nodes.collect(),
             admission,
@@ -177,6 +202,55 @@ impl<'a> Inventory<'a> {
             survey.mounts.iter().filter(|mount| self.contents.contains_key(&*mount.source));
         self.compose_mounts.extend(mounts.take(ITEMS_MAX).map(|mount| (node, mount)));
         self.unused_volumes.extend(survey.unused_volumes.iter().take(ITEMS_MAX));
+
+        if let Some(volumes) = &survey.task_volumes {
+            self.task_volumes.insert(node, volumes);
+        } else {
+            self.outdated_nodes.insert(node);
+        }
+    }
+
+    /// Returns for each deployed slot of the service the task that has its files.
+    fn slot_holders(&self, spec: &ServiceSpec) -> Vec<&'a Task> {
+        match self.state.service_named(&spec.name) {
+            Some(service) if self.deployed.contains_key(&*spec.name) => {
+                slot_holders(self.state, service)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the tasks whose containers may have anonymous volumes that their slots should get.
+    pub(super) fn tasks_to_take_over(&self, spec: &ServiceSpec) -> Vec<&'a Task> {
+        if anonymous_label(&spec.labels) == Some(AnonymousOwner::Task) {
+            return Vec::new();
+        }
+
+        // A task that has ended no longer reports its volume. A node of 0.2.0 ignores the label.
+        let mut tasks = self.slot_holders(spec);
+        tasks.retain(|task| {
+            let template = self.state.spec(task.spec);
+            let owner = template.and_then(|template| anonymous_label(&template.service_labels));
+            owner != Some(AnonymousOwner::Slot) || has_anonymous_data(self.state, task)
+        });
+        tasks
+    }
+
+    /// Returns the nodes with the anonymous volumes of the service, also the unrecorded ones.
+    pub(super) fn anonymous_homes(&self, spec: &ServiceSpec) -> BTreeSet<NodeId> {
+        let mut nodes = BTreeSet::new();
+        for (volume, _) in self.state.volumes().anonymous(&spec.name, 1..=u64::MAX) {
+            if volume.stack == self.stack {
+                nodes.extend(volume.homes().map(|(node, _)| node));
+            }
+        }
+
+        for task in self.slot_holders(spec) {
+            if has_anonymous_data(self.state, task) {
+                nodes.extend(task.node_id);
+            }
+        }
+        nodes
     }
 
     /// A template has no single source.

@@ -6,6 +6,7 @@
 //!
 //! `inventory` joins the records and the surveys of the nodes. `sources` chooses the path or the
 //! volume of each mount, `files` turns project files into configs, and `homes` chooses the nodes.
+//! `containers` keeps the files and the anonymous volumes of the containers.
 //! The result is ordinary specs, which pass admission like all others.
 //!
 //! Invariants:
@@ -15,6 +16,7 @@
 //!   task from its path.
 //! - A deployer learns only of the paths and the volumes that its tasks may read.
 
+mod containers;
 mod files;
 mod homes;
 mod inventory;
@@ -23,7 +25,7 @@ mod plan;
 mod sources;
 
 pub use inventory::{Surveys, survey_request};
-pub use plan::ProjectPlan;
+pub use plan::{ProjectPlan, replaces_task};
 
 use inventory::Inventory;
 use mounts::{creates_source, mounts_of, source_of, stack_mounts};
@@ -62,11 +64,14 @@ pub fn plan_project(
     keep_unhealthy_tasks(spec);
     make_sticky(spec);
     homes::choose_homes(&inventory, spec, &mut plan);
+    containers::add_labels(spec);
+    containers::take_over_containers(&inventory, spec, &mut plan);
 
     for (service, mount) in stack_mounts(spec) {
         plan.notes.extend(describe_difference(service, mount));
     }
     plan.notes.extend(describe_restarts(&project, spec));
+    plan.notes.extend(containers::describe_losses(&inventory, spec));
     plan
 }
 
@@ -82,7 +87,7 @@ fn describe_restarts(project: &ComposeProject, stack: &StackSpec) -> Option<Stri
     }
 
     Some(format!(
-        "{names}: unlike in Compose, a failed task is replaced; `restart: \"no\"` prevents that"
+        "{names}: unlike in Compose, a failed task restarts; `restart: \"no\"` prevents that"
     ))
 }
 
@@ -107,7 +112,7 @@ fn describe_difference(service: &ServiceSpec, mount: &Mount) -> Option<String> {
         && !source.ends_with(".sock");
 
     let difference = match Storage::of(mount) {
-        Some(Storage::Anonymous) => format!(
+        Some(Storage::Anonymous) if containers::loses_anonymous_volumes(service) => format!(
             "the anonymous volume at {target} ends with its task; give it a name to keep its data"
         ),
         None if may_be_runtime_folder && creates_source(mount) => {

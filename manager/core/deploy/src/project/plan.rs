@@ -1,6 +1,9 @@
 //! Collects what the steps of the planning tell the operator and the state.
 
-use swarm_state::Change;
+use std::collections::BTreeMap;
+use swarm_planner::specs::has_current_spec;
+use swarm_state::{Change, State};
+use swarm_types::TaskId;
 
 #[derive(Debug, Default)]
 pub struct ProjectPlan {
@@ -13,4 +16,15 @@ pub struct ProjectPlan {
     /// An error that leaves the rest of the plan valid, so the operator can read that before the
     /// downtime.
     pub running_writer: Option<String>,
+    /// The tasks whose anonymous volumes no successor would get, each with a message. That is an
+    /// error if the deployment replaces the task, and otherwise a warning.
+    pub irreplaceable_tasks: BTreeMap<TaskId, String>,
+}
+
+/// Whether the specs in `outcome` replace the task, or the primary of a sidecar.
+#[must_use]
+pub fn replaces_task(outcome: &State, id: TaskId) -> bool {
+    let Some(task) = outcome.task(id) else { return false };
+    let primary = task.primary().and_then(|id| outcome.task(id)).unwrap_or(task);
+    !has_current_spec(outcome, task) || !has_current_spec(outcome, primary)
 }

@@ -38,7 +38,12 @@ impl Fixture {
                 .collect();
             fixture.surveys.insert(
                 node(number),
-                Ok(NodeSurvey { folder_inode: Some(0), sources, ..Default::default() }),
+                Ok(NodeSurvey {
+                    folder_inode: Some(0),
+                    sources,
+                    task_volumes: Some([].into()),
+                    ..Default::default()
+                }),
             );
         }
         fixture
@@ -303,12 +308,66 @@ fn the_plan_names_what_differs_from_compose() {
     stack.services[0].spec.task_template.container_spec.as_mut().unwrap().mounts =
         serde_json::from_value(mounts).unwrap();
     stack.project.as_mut().unwrap().without_restart.insert("shop_s0".into());
+    stack.services[0].spec.labels.insert(anonymous_volumes::ANONYMOUS_LABEL.into(), "task".into());
     let notes = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes.concat();
-    assert!(notes.contains("shop_s0: unlike in Compose, a failed task is replaced"), "{notes}");
+    assert!(notes.contains("shop_s0: unlike in Compose, a failed task restarts"), "{notes}");
+    assert!(notes.contains("loses the files outside its volumes"), "{notes}");
     assert!(
         notes.contains("/cache ends with its task") && notes.contains("/run/db chooses no node"),
         "{notes}"
     );
+}
+
+/// Stores `shop_s0` as release 0.2.0 did. Its task runs on n2, and has an anonymous volume.
+fn deployed_without_labels() -> (Fixture, TaskId) {
+    let mut fixture = Fixture::with_data(&[]);
+    let old = fixture.parse(LAPTOP, "");
+    fixture.store(&old);
+
+    let service = fixture.view.state.service_named("shop_s0").expect("it is stored");
+    let id = TaskId::from_random([7; 16]);
+    let mut task = swarm_fixtures::task(id, service.current.template, Timestamp::default());
+    task.service_id = Some(service.id);
+    task.node_id = Some(node(2));
+    task.desired_state = TaskState::Running;
+    task.status.state = TaskState::Running;
+    task.status.container_status.get_or_insert_default().has_anonymous_volume = true;
+    fixture.apply(vec![Change::create(Object::Task(Arc::new(task)))]);
+    (fixture, id)
+}
+
+#[test]
+fn an_older_stack_keeps_its_containers_and_their_anonymous_volumes() {
+    let (mut fixture, task) = deployed_without_labels();
+    let name = "a".repeat(64);
+    let volumes = [("/data".to_owned(), name.clone())].into();
+    fixture.survey(2).task_volumes = Some([(task, volumes)].into());
+    let old = fixture.parse(LAPTOP, "");
+
+    let mut new = old.clone();
+    let plan = plan_project(&fixture.view, "shop", &mut new, &fixture.surveys);
+    fixture.apply(plan.changes);
+
+    assert!(survey_request(&fixture.view, "shop", &old).unwrap().tasks.contains(&task));
+    assert_eq!(new.services[0].spec.task_template, old.services[0].spec.task_template);
+    assert_eq!(new.services[0].spec.labels[restart::RESTART_LABEL], "in-place");
+    let record = fixture.view.state.volumes().named(&name).unwrap();
+    assert!(record.copies[&node(2)].has_slot("shop_s0", 1));
+    fixture.expect("n1", "/new", "is created as an empty folder on node n2");
+}
+
+#[test]
+fn a_task_is_irreplaceable_while_its_node_cannot_list_its_anonymous_volume() {
+    for survey in [Err("down".to_owned()), Ok(NodeSurvey::default())] {
+        let (mut fixture, task) = deployed_without_labels();
+        fixture.surveys.insert(node(2), survey);
+
+        let mut stack = fixture.parse(LAPTOP, "");
+        let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+
+        assert!(plan.irreplaceable_tasks[&task].contains("node n2 cannot list"));
+        assert!(plan.errors.is_empty() && !replaces_task(&fixture.view.state, task));
+    }
 }
 
 #[test]

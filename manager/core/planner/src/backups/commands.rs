@@ -16,6 +16,7 @@ use swarm_state::{
 };
 use swarm_types::{
     IdSource, ServiceSpec, Timestamp,
+    anonymous_volumes::{AnonymousOwner, anonymous_label},
     backups::{
         BackupTarget,
         policy::{
@@ -316,6 +317,11 @@ pub fn check_backup_spec(
         .flat_map(|label| declared_targets(labels, label).map(move |target| (label, target)));
     let dumped = dump_label(labels).map(|(target, _)| (DUMP_LABEL, target));
     for (label, target) in listed.chain(dumped) {
+        // The target may be a `VOLUME` of the image, which only the node knows.
+        if label != INCLUDE_LABEL && anonymous_label(labels) == Some(AnonymousOwner::Slot) {
+            continue;
+        }
+
         let mut mounts =
             spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
         if new_value(label).is_some() && !mounts.any(|mount| Path::new(&mount.target) == target) {

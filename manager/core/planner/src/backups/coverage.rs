@@ -381,10 +381,8 @@ fn listed_uses<'a>(
 
 impl<'a> DataUser<'a> {
     fn uses(self, state: &'a State, template: SpecId) -> Vec<(String, DataUse<'a>)> {
-        let container = state.spec(template).and_then(|spec| spec.template.container_spec.as_ref());
-        container
-            .into_iter()
-            .flat_map(|container| &container.mounts)
+        let Some(spec) = state.spec(template) else { return Vec::new() };
+        crate::volumes::anonymous::task_mounts(state, spec, self.slot, Some(self.node))
             .filter_map(|mount| self.classify(state, mount))
             .collect()
     }

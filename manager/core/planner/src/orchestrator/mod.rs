@@ -27,14 +27,21 @@ pub use replacement::{
 };
 
 use crate::{
-    dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass,
-    rollbacks::missing_rotations, slots::SlotKey,
+    dirty_set::DirtySlots,
+    plan::Progress,
+    planning_pass::PlanningPass,
+    rollbacks::missing_rotations,
+    slots::SlotKey,
+    volumes::anonymous::{first_kept_mount, keeps_anonymous_volumes},
 };
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
 use swarm_types::ServiceId;
 use swarm_types::claims::DataClaim;
 use update::canary;
+
+/// Bounds the size of a batch. The next pass records the anonymous volumes of the further slots.
+const RECORDED_SLOTS_PER_PASS_MAX: usize = 64;
 
 /// After [`Progress::Partial`], `dirty` holds the slots that the next pass must reconcile.
 pub(crate) fn reconcile_service(
@@ -48,6 +55,10 @@ pub(crate) fn reconcile_service(
 
     let is_global = service.current.spec.mode.is_global();
     let mut pass = ServicePass::new(planning, id, is_global);
+    if record_anonymous_volumes(&mut pass, dirty) {
+        // The mounts of a slot come from the stored records, so no successor may precede them.
+        return Progress::Partial;
+    }
     record_volumes(&mut pass, dirty);
     affinity::hold_pending_tasks(&mut pass);
 
@@ -98,6 +109,28 @@ pub(crate) fn reconcile_service(
     scaled.max(updated).max(begun).max(reaped.unwrap_or(Progress::Complete))
 }
 
+/// Returns whether a record changed.
+fn record_anonymous_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> bool {
+    let service = pass.service();
+    if !keeps_anonymous_volumes(pass.planning.state, &service) {
+        return false;
+    }
+
+    let now = pass.planning.now;
+    let mut changed_slots = 0;
+    for key in pass.dirty_keys(dirty) {
+        let tasks = pass.tasks(key);
+        if pass.planning.volumes.record_anonymous_volumes(&service, &tasks, now) {
+            changed_slots += 1;
+        }
+        if changed_slots == RECORDED_SLOTS_PER_PASS_MAX {
+            break;
+        }
+    }
+
+    changed_slots > 0
+}
+
 /// Runs before the pass stops a task, so that its successor finds the record.
 fn record_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) {
     let has_data_with_home = pass
@@ -105,7 +138,7 @@ fn record_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) {
         .active_specs()
         .flat_map(|stored| DataClaim::of_spec(&stored.spec))
         .any(DataClaim::has_home);
-    if !has_data_with_home {
+    if !has_data_with_home && first_kept_mount(pass.planning.state, &pass.service()).is_none() {
         return;
     }
 

@@ -4,7 +4,7 @@ use crate::{
     accounting::affinities::Affinities,
     predicates::{is_live, is_on_node, restarts_in_place},
     service_status::replicas,
-    volumes::mounts::has_anonymous_data,
+    volumes::{anonymous::first_kept_mount, mounts::has_anonymous_data},
 };
 use swarm_state::{Service, State};
 use swarm_types::{
@@ -91,8 +91,9 @@ fn describe_claim(state: &State, service: &Service, replicas: u64) -> Option<Str
         return Some(description);
     }
 
-    let has_data = state
-        .tasks_of_service(service.id)
-        .any(|task| is_live(task) && has_anonymous_data(state, task));
+    let has_data = first_kept_mount(state, service).is_some()
+        || state
+            .tasks_of_service(service.id)
+            .any(|task| is_live(task) && has_anonymous_data(state, task));
     if has_data { Some("has a local volume that its image declares".to_owned()) } else { None }
 }

@@ -8,7 +8,10 @@ use crate::{
     accounting::loads::Loads,
     predicates::{group_restarts_in_place, is_live, is_unplaced},
     specs::template::Templates,
-    volumes::{binding::Binding, mounts::has_anonymous_data, records::VolumeRecords},
+    volumes::{
+        anonymous::has_slot_volumes, binding::Binding, mounts::has_anonymous_data,
+        records::VolumeRecords,
+    },
 };
 use std::collections::BTreeSet;
 use swarm_state::{State, Task};
@@ -77,7 +80,9 @@ pub(super) fn node_to_claim(
         let request = PlacementRequest::of(state, *id, &rival.template);
         // The rival could take a partner of the service along, and the next claim would chase both.
         let may_move = rival.is_stateless
-            && !state.service(*id).is_some_and(|rival| group_restarts_in_place(state, rival))
+            && !state.service(*id).is_some_and(|rival| {
+                group_restarts_in_place(state, rival) || has_slot_volumes(state, rival)
+            })
             && !state
                 .tasks_of_service(*id)
                 .any(|task| is_live(task) && has_anonymous_data(state, task))

@@ -30,7 +30,7 @@ use crate::{
     sidecars::{attach, is_sidecar_service, sidecars_of},
     slots::SlotKey,
     specs::{defaults::FAILURE_WINDOW, template::Template},
-    volumes::{missing_data::may_await_restore, mounts::slot_data},
+    volumes::{anonymous::has_slot_volumes, missing_data::may_await_restore, mounts::slot_data},
 };
 use filters::{FilterFailures, PlacementRequest};
 use rank::{NodeChoice, NodeQueue};
@@ -194,6 +194,7 @@ fn place_tasks(
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
 
     let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty()
+        || pass.state.service(service).is_some_and(|stored| has_slot_volumes(pass.state, stored))
         || may_await_restore(pass.state, template.spec.id);
     let tasks = if has_volumes {
         volumes::place_bound_tasks(pass, &request, tasks, &mut reasons)

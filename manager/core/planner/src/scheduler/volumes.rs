@@ -14,7 +14,8 @@ use crate::{
     slots::SlotKey,
     specs::template::Templates,
     volumes::{
-        binding::Binding, commands::VolumeError, mounts::group_claims, records::VolumeRecords,
+        anonymous::has_slot_volumes, binding::Binding, commands::VolumeError, mounts::group_claims,
+        records::VolumeRecords,
     },
 };
 use std::{
@@ -286,6 +287,16 @@ impl<'a> TargetCheck<'a> {
     fn place(&mut self, task: &Task, node: &Node) -> Result<(), VolumeError> {
         let Some(service) = task.service_id else { return Ok(()) };
         let Some(template) = self.templates.get(task.spec) else { return Ok(()) };
+
+        if node.api.description.engine.ignores_slot_volumes
+            && self.state.service(service).is_some_and(|own| has_slot_volumes(self.state, own))
+        {
+            return Err(VolumeError::Unfit {
+                node: node.api.description.hostname.clone(),
+                service: template.spec.service_name.clone(),
+                reason: "an anonymous volume needs release 0.3",
+            });
+        }
 
         let request = PlacementRequest::of(self.state, service, template);
         let generic = request.check(node.id(), &self.loads).map_err(|filter| {

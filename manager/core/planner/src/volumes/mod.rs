@@ -11,12 +11,17 @@
 //! until its data is back from a backup. `obstacle` lists why a task waits. `members` relates the
 //! copies of a service that replicates itself.
 //!
+//! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
+//! nodes.
+//!
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
 //!   batch says so.
 //! - A sticky slot never chooses one of several copies while another would stay unused.
 //! - Between the stop on the source and the switch, no task may start on either node.
 
+pub(crate) mod anonymous;
+mod anonymous_records;
 pub(crate) mod binding;
 pub(crate) mod commands;
 pub(crate) mod conditions;
@@ -32,6 +37,8 @@ mod users;
 pub(crate) mod warnings;
 pub(crate) mod writers;
 
+pub use anonymous::{keeps_anonymous_volumes, slot_volumes, task_mounts};
+pub use anonymous_records::{slot_holders, take_over_volumes};
 pub use commands::{VolumeError, adopt_slot_volume, adopt_volume, forget_volume};
 pub use conditions::{
     UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies,

@@ -1,20 +1,27 @@
 //! Lists the claims of tasks and services, and resolves them to the names of their records.
 
+use super::anonymous::{first_kept_mount, has_slot_volumes, keeps_anonymous_volumes, task_mounts};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 use swarm_state::{Service, State, Task, VolumeMove};
 use swarm_types::{
     Labels, Mount, NodeId, ServiceId, ServiceSpec, SpecId, TaskState,
     claims::{DISPOSABLE_LABEL, DataClaim, Storage, declared_targets},
-    volumes::{expand_source, local_volume_sources, resolve_name, sticky_label},
+    volumes::{expand_source, is_generated_name, local_volume_sources, resolve_name, sticky_label},
 };
 
-/// Includes the stable spec during a canary, and the sidecars.
+/// Includes the stable spec during a canary, and the sidecars. One anonymous volume of each service
+/// stands for those of all its slots.
 pub fn group_claims<'a>(
     state: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = DataClaim<'a>> {
     let sidecars = state.sidecars_of(&service.current.spec).map(|sidecar| &sidecar.current);
-    service.active_specs().chain(sidecars).flat_map(|stored| DataClaim::of_spec(&stored.spec))
+    let declared =
+        service.active_specs().chain(sidecars).flat_map(|stored| DataClaim::of_spec(&stored.spec));
+
+    let group = state.sidecars_of(&service.current.spec).map(|sidecar| &**sidecar).chain([service]);
+    let kept = group.filter_map(move |member| first_kept_mount(state, member));
+    declared.chain(kept.map(|mount| DataClaim { storage: Storage::Volume, mount }))
 }
 
 /// Whether the task has a volume that ends with it. Only the agent sees a `VOLUME` of the image,
@@ -31,6 +38,15 @@ pub fn has_anonymous_data(state: &State, task: &Task) -> bool {
         return false;
     }
     let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+
+    // The agent judges by the name, which a volume keeps when its slot takes it over.
+    if keeps_anonymous_volumes(state, service) {
+        let primary = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
+        let kept = slot_mounts(state, primary.spec, task.slot, task.node_id);
+        if kept.iter().any(|mount| is_generated_name(&mount.name)) {
+            return false;
+        }
+    }
 
     let spec = &service.current.spec;
     let mounts =
@@ -66,8 +82,8 @@ pub(crate) fn own_claims(
             .and_then(|id| state.service(id))
             .map_or(&spec.service_labels, |service| &service.current.spec.labels);
 
-        let claims =
-            DataClaim::of_template(&spec.template, labels).filter(|claim| claim.has_home());
+        let mounts = task_mounts(state, spec, slot, None);
+        let claims = DataClaim::of_mounts(mounts, labels).filter(|claim| claim.has_home());
         claims.filter_map(move |claim| {
             Some((resolve_name(claim.source(), spec.service_id, &spec.service_name, slot)?, claim))
         })
@@ -128,7 +144,7 @@ pub(crate) fn slot_mounts(
         let labels = service_of(spec.id)
             .map_or(&spec.service_labels, |service| &service.current.spec.labels);
 
-        for mount in spec.template.container_spec.iter().flat_map(|container| &container.mounts) {
+        for mount in task_mounts(state, spec, slot, node) {
             let Some(storage @ (Storage::Volume | Storage::Bind)) = Storage::of(mount) else {
                 continue;
             };
@@ -196,9 +212,14 @@ pub(crate) fn owner_of(state: &State, service: ServiceId) -> Option<&Arc<Service
 }
 
 /// Whether the label of the service, that of a sidecar, or the default of the cluster keeps the
-/// slots with their data.
+/// slots with their data. The anonymous volume of a slot does so without a label.
 #[must_use]
 pub fn is_sticky(state: &State, spec: &ServiceSpec) -> bool {
+    let stored = state.service_named(&spec.name);
+    if !accepts_loss(spec) && stored.is_some_and(|service| has_slot_volumes(state, service)) {
+        return true;
+    }
+
     let default = state.cluster().and_then(|cluster| cluster.api.spec.sticky_volumes);
     sticky_label(&spec.labels).or(default) == Some(true)
         || state

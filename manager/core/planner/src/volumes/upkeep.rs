@@ -80,8 +80,13 @@ pub fn prune_volume_records(state: &State) -> Vec<Change> {
     let used: BTreeSet<String> =
         slots.flat_map(|(spec, slot)| slot_data(state, spec, slot)).collect();
 
-    let unused =
-        volumes.iter().filter(|volume| volume.move_id.is_none() && !used.contains(&volume.name));
+    // Only the record tells which slot an anonymous volume belongs to.
+    let has_slot = |volume: &Volume| {
+        volume.anonymous.as_ref().is_some_and(|own| state.service(own.service_id).is_some())
+    };
+    let unused = volumes.iter().filter(|volume| {
+        volume.move_id.is_none() && !used.contains(&volume.name) && !has_slot(volume)
+    });
     let (empty, mut unused): (Vec<&Arc<Volume>>, Vec<_>) =
         unused.partition(|volume| volume.copies.is_empty());
 

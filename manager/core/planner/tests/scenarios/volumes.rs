@@ -1,5 +1,6 @@
 //! Tests that tasks stay with their local volumes, and that a move takes both to another node.
 
+mod anonymous;
 mod backup_turns;
 mod backups;
 mod claims;

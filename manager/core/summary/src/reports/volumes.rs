@@ -8,8 +8,9 @@ use std::{
 };
 use swarm_access::View;
 use swarm_health::node_name;
+use swarm_planner::volumes::task_mounts;
 use swarm_protocol::usage::{NamedVolume, UsageRequest, VolumeList};
-use swarm_state::{CopyState, Node, Task};
+use swarm_state::{CopyState, Node, State, Task};
 use swarm_types::{
     MountType, NodeId, NodeState, SharedSpec, claims::is_bind_path, volumes::expand_source,
 };
@@ -177,7 +178,7 @@ fn describe_volume(
     let is_kept = record.is_some_and(|(_, copy)| copy == CopyState::Kept);
 
     let is_user = |task: &Task| match (state.spec(task.spec), node) {
-        (Some(spec), Some(node)) if !is_kept => mounts(task, spec, node, name),
+        (Some(spec), Some(node)) if !is_kept => mounts(state, task, spec, node, name),
         _ => false,
     };
     let services = state
@@ -204,7 +205,7 @@ fn describe_volume(
     }
 }
 
-fn mounts(task: &Task, spec: &SharedSpec, node: &Node, volume: &str) -> bool {
+fn mounts(state: &State, task: &Task, spec: &SharedSpec, node: &Node, volume: &str) -> bool {
     let value_of = |field: &str| match field {
         ".Service.ID" => Some(task.service_id?.to_string()),
         ".Service.Name" => Some(spec.service_name.clone()),
@@ -216,8 +217,7 @@ fn mounts(task: &Task, spec: &SharedSpec, node: &Node, volume: &str) -> bool {
         _ => None,
     };
 
-    let mut mounts = spec.template.container_spec.iter().flat_map(|container| &container.mounts);
-    mounts.any(|mount| {
+    task_mounts(state, spec, task.slot, Some(node.id())).any(|mount| {
         mount.kind == MountType::Volume
             && expand_source(&mount.source, value_of).is_some_and(|name| name == volume)
     })

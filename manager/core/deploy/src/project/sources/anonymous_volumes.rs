@@ -115,7 +115,7 @@ fn gives_up_target(spec: &ServiceSpec, target: &Path) -> bool {
 }
 
 /// Finds an anonymous volume that the service had before `stack rm`, and would not mount again.
-/// A record has no target, so the plan cannot restore the mount.
+/// Only the record of a slot's volume has a target, and that mount returns by itself.
 fn find_unmounted_record<'a>(
     inventory: &Inventory<'a>,
     spec: &ServiceSpec,
@@ -133,7 +133,7 @@ fn find_unmounted_record<'a>(
         let was_used = record.homes().any(|(_, copy)| copy.slots.contains_key(&spec.name));
         let is_mounted = mounts_of(spec).any(|mount| mount.source == record.name)
             || kept.iter().any(|volume| volume.source == record.name);
-        if was_used && !is_mounted {
+        if was_used && !is_mounted && record.anonymous.is_none() {
             return Some(record);
         }
     }

@@ -1,4 +1,4 @@
-//! Reads the variables and the labels that a container inherits from its image.
+//! Reads the variables, the labels and the volumes that a container inherits from its image.
 //!
 //! A pull into the containerd store skips the layers that a loaded image has unpacked. The image
 //! then runs, but its inspection has an empty config and an empty `RootFS`, which the model
@@ -41,7 +41,12 @@ pub(super) async fn read_image_settings(
     remove_probe(engine, probe).await?;
 
     let config = inspected?.config.unwrap_or_default();
-    Ok(ImageConfig { env: config.env, labels: config.labels, ..ImageConfig::default() })
+    Ok(ImageConfig {
+        env: config.env,
+        labels: config.labels,
+        volumes: config.volumes,
+        ..ImageConfig::default()
+    })
 }
 
 async fn remove_probe(engine: &Engine, probe: &str) -> Result<(), EngineError> {

@@ -1,0 +1,156 @@
+//! Tests that an anonymous volume belongs to its slot.
+
+use super::*;
+use swarm_planner::{
+    backups::Coverage,
+    volumes::{has_anonymous_data, slot_holders, slot_volumes, take_over_volumes},
+};
+use swarm_state::Cluster;
+use swarm_types::{
+    anonymous_volumes::{ANONYMOUS_LABEL, VolumesByTarget, slot_volume_name},
+    claims::DISPOSABLE_LABEL,
+};
+
+fn upgraded_world() -> World {
+    let mut world = World::with_nodes(3);
+    world.history_limit(5);
+
+    let mut cluster = Cluster::clone(world.state.cluster().expect("the limit has created it"));
+    cluster.min_release = Some(Release::V0_3);
+    world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
+    world
+}
+
+/// Runs `db.1` on n1, `db.2` on n2, and so on.
+fn labelled(replicas: u64) -> World {
+    upgraded_world().service_with("db", replicas, label(ANONYMOUS_LABEL, "slot")).settled()
+}
+
+fn report_volume(world: &mut World, slot: &str) {
+    let task = world.newest(slot);
+    world.report_change(&task, |mut status| {
+        status.container_status.get_or_insert_default().slot_volume_targets = vec!["/data".into()];
+        status
+    });
+}
+
+/// Returns the volume that the node of the slot is told to mount.
+fn assigned_volume(world: &World, slot: &str) -> Option<String> {
+    slot_volumes(&world.state, &world.newest(slot))?.recorded.get("/data").cloned()
+}
+
+fn take_over(world: &mut World, slot: &str, name: &str) {
+    let task = world.newest(slot);
+    let volumes = VolumesByTarget::from([("/data".to_owned(), name.to_owned())]);
+    let (changes, _) = take_over_volumes(&world.state, &[(&*task, volumes)]);
+    if !changes.is_empty() {
+        world.commit(Actor::Operator, changes);
+    }
+    world.settle();
+}
+
+#[test]
+fn a_volume_binds_its_slot_from_the_first_report() {
+    let mut world = labelled(2);
+    let home = location(&mut world, "db.2");
+
+    report_volume(&mut world, "db.2");
+    world.drain(&home);
+
+    assert_waits(&mut world, "db.2", "volume db.2.data-");
+    assert_eq!(assigned_volume(&world, "db.1"), None);
+}
+
+#[test]
+fn a_volume_has_backups_and_moves_only_to_a_node_that_mounts_it() {
+    let mut world = labelled(1);
+    let name = slot_volume_name("db", 1, "/data");
+    report_volume(&mut world, "db.1");
+    world.edit_node("n2", |node| node.api.description.engine.ignores_slot_volumes = true);
+    world.settle();
+
+    let refusal = start(&mut world, &name, "n2").unwrap_err();
+    start(&mut world, &name, "n3").unwrap();
+    advance_to(&mut world, MovePhase::Completed);
+
+    assert!(refusal.contains("needs release 0.3"), "{refusal}");
+    assert_eq!(location(&mut world, "db.1"), "n3");
+    let covered = Coverage::of(&world.state).covered;
+    assert_eq!(Vec::from_iter(covered.iter().map(|data| &data.location.name)), [&name]);
+}
+
+#[test]
+fn a_volume_outlives_its_service_and_its_label() {
+    let mut world = labelled(1);
+    report_volume(&mut world, "db.1");
+    world.settle();
+
+    world.remove("db");
+    let mut world = world.settled().service_with("db", 1, label(ANONYMOUS_LABEL, "slot")).settled();
+    assert!(assigned_volume(&world, "db.1").is_some());
+
+    report_volume(&mut world, "db.1");
+    world.settle();
+    world.update("db", |spec| spec.labels.clear());
+    assert!(assigned_volume(&world, "db.1").is_some());
+}
+
+#[test]
+fn a_label_or_another_mount_gives_the_volume_up_until_a_rollback() {
+    let edits: [fn(&mut ServiceSpec); 3] = [
+        |spec| label(ANONYMOUS_LABEL, "task")(spec),
+        |spec| label(DISPOSABLE_LABEL, "/data")(spec),
+        |spec| mount("data")(spec),
+    ];
+    for edit in edits {
+        let mut world = labelled(1);
+        report_volume(&mut world, "db.1");
+        world.settle();
+
+        world.update("db", edit);
+        world.settle_for(20);
+        assert_eq!(assigned_volume(&world, "db.1"), None);
+
+        world.rollback("db");
+        world.settle_for(20);
+        assert!(assigned_volume(&world, "db.1").is_some());
+    }
+}
+
+#[test]
+fn each_slot_takes_over_the_volume_of_its_running_container() {
+    let mut world = upgraded_world().service("db", 2).global("each").settled();
+    let slots = [("db.1", "a"), ("db.2", "b"), ("each.n1", "c"), ("each.n2", "d")];
+    let first = world.newest("db.1");
+    world.report_change(&first, |mut status| {
+        status.container_status.get_or_insert_default().has_anonymous_volume = true;
+        status
+    });
+
+    for (slot, digit) in slots {
+        take_over(&mut world, slot, &digit.repeat(64));
+    }
+    world.update("db", label(ANONYMOUS_LABEL, "slot"));
+    world.settle_for(20);
+    assert_eq!(slot_holders(&world.state, world.get("db"))[0].id, first.id);
+    assert!(!has_anonymous_data(&world.state, &world.newest("db.1")));
+
+    world.image("db", "db:2");
+    world.image("each", "each:2");
+    world.settle_for(30);
+    for (slot, digit) in slots {
+        assert_eq!(assigned_volume(&world, slot), Some(digit.repeat(64)), "{slot}");
+    }
+    assert_eq!(assigned_volume(&world, "each.n3"), None);
+}
+
+#[test]
+fn a_node_cannot_claim_the_volume_of_another_service() {
+    let mut world = upgraded_world().service("db", 1).service("thief", 1).settled();
+    take_over(&mut world, "db.1", &"a".repeat(64));
+
+    take_over(&mut world, "thief.1", &"a".repeat(64));
+    take_over(&mut world, "thief.1", "bank_data");
+
+    assert_eq!(assigned_volume(&world, "thief.1"), None);
+}
