@@ -89,7 +89,7 @@ pub(crate) fn has_slot_volumes(state: &State, service: &Service) -> bool {
             .any(|sidecar| first_kept_mount(state, sidecar).is_some())
 }
 
-fn kept_mounts<'a>(
+pub(super) fn kept_mounts<'a>(
     state: &'a State,
     spec: &SharedSpec,
     slot: u64,

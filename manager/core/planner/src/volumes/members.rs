@@ -4,7 +4,10 @@
 //! is *replicated*: the copies hold the same data, and share one backup. With only `swarm.quorum`
 //! each copy may be a shard, and keeps its own.
 
-use super::mounts::{resolve_on_node, spec_claims};
+use super::{
+    anonymous::kept_mounts,
+    mounts::{resolve_on_node, spec_claims},
+};
 use crate::{
     predicates::{is_live, is_node_gone},
     service_status::replicas,
@@ -22,9 +25,17 @@ use swarm_types::{
 pub(crate) struct MemberVolume<'a> {
     pub(crate) state: &'a State,
     pub(crate) service: &'a Service,
-    /// The source of the mount, which may have a template.
-    source: &'a str,
+    source: MemberSource<'a>,
     has_primary: bool,
+}
+
+/// What the mounts of all members have in common.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum MemberSource<'a> {
+    /// The source of the mount, which may have a template.
+    Named(&'a str),
+    /// The target of an anonymous volume, which has another name in each slot.
+    Anonymous(&'a str),
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -99,18 +110,21 @@ impl<'a> MemberVolume<'a> {
                 continue;
             };
 
-            let source = DataClaim { storage, mount }.source();
+            let source = MemberSource::Named(DataClaim { storage, mount }.source());
             let volume = Self { state, service, source, has_primary: settings.primary.is_some() };
             if volume.resolve(slot, node).as_deref() == Some(name) {
                 return Some(volume);
             }
         }
 
-        None
+        let kept = kept_mounts(state, state.spec(service.current.template)?, slot, Some(node));
+        let mount = kept.into_iter().find(|mount| mount.source == name)?;
+        let source = MemberSource::Anonymous(&mount.target);
+        Some(Self { state, service, source, has_primary: settings.primary.is_some() })
     }
 
     /// Equal for all copies.
-    pub(crate) fn key(self) -> (ServiceId, &'a str) {
+    pub(crate) fn key(self) -> (ServiceId, MemberSource<'a>) {
         (self.service.id, self.source)
     }
 
@@ -134,9 +148,13 @@ impl<'a> MemberVolume<'a> {
 
     /// Includes the copies of the slots that scaling has removed.
     pub(crate) fn copies(self) -> BTreeSet<MemberCopy> {
-        let records: Vec<&Arc<Volume>> = match self.state.volumes().named(self.source) {
+        let common = match self.source {
+            MemberSource::Named(source) => self.state.volumes().named(source),
+            MemberSource::Anonymous(_) => None,
+        };
+        let records: Vec<&Arc<Volume>> = match common {
             Some(record) => vec![record],
-            // The name has a template.
+            // Each slot has another name.
             None => self.state.volumes().iter().collect(),
         };
 
@@ -166,7 +184,17 @@ impl<'a> MemberVolume<'a> {
 
     fn resolve(self, slot: u64, node: NodeId) -> Option<String> {
         let service = (Some(self.service.id), self.service.current.spec.name.as_str());
-        resolve_on_node(self.state, self.source, service, slot, Some(node))
+        match self.source {
+            MemberSource::Named(source) => {
+                resolve_on_node(self.state, source, service, slot, Some(node))
+            }
+            MemberSource::Anonymous(target) => {
+                let template = self.state.spec(self.service.current.template)?;
+                let kept = kept_mounts(self.state, template, slot, Some(node));
+                let mount = kept.into_iter().find(|mount| mount.target == target)?;
+                Some(mount.source.clone())
+            }
+        }
     }
 
     /// Includes the tasks that wait for a node.
