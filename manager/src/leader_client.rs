@@ -5,14 +5,17 @@ use axum::body::Body;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::Request;
 use std::{
+    collections::BTreeMap,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 use swarm_dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture};
 use swarm_nodes::relay::{NO_TIME_LIMIT, OtherManagers};
 use swarm_protocol::{
-    EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, calls, history::ManagerHistory,
-    paths, questions::QuestionRelay,
+    EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, calls,
+    history::ManagerHistory,
+    paths,
+    questions::{EncodedValue, QuestionRelay},
 };
 use swarm_raft::{MembershipError, membership::Membership};
 use swarm_rpc::RpcError;
@@ -174,10 +177,13 @@ impl LeaderLink for LeaderClient {
         if self.membership.clock_fault().is_some() { None } else { Some(crate::now()) }
     }
 
-    fn has_remote_response<'a>(&'a self, relay: &'a QuestionRelay) -> LinkFuture<'a, bool> {
+    fn ask_remote_nodes<'a>(
+        &'a self,
+        relay: &'a QuestionRelay,
+    ) -> LinkFuture<'a, Vec<EncodedValue>> {
         let time_limit = relay.time_limit + self.peers.latency().margin();
         let responses = self.others.call_all::<calls::RelayQuestion>(relay, time_limit);
-        Box::pin(async { responses.await.iter().any(|by_node| !by_node.is_empty()) })
+        Box::pin(async { responses.await.into_iter().flat_map(BTreeMap::into_values).collect() })
     }
 
     fn wait_for_remote_drain<'a>(&'a self, removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {

@@ -111,6 +111,7 @@ pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};
 pub use reachability::{
     AvoidedPaths, DataPath, PeerMonitor, PeerStatus, ProbeTarget, Reachability, most_reachable,
+    probe_node,
 };
 pub use report::Report;
 pub use transit::{TRANSIT_VNI, Transit, count_transit_connections, transit_id};

@@ -19,7 +19,7 @@ use crate::{
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{Generation, NodeConfig, history::HistoryMarks};
+use swarm_protocol::{Generation, NodeConfig, history::HistoryMarks, questions::DataPathPresence};
 use swarm_types::{Backoff, NodeDescription, NodeId, RemoteManager};
 use tokio::{
     sync::{mpsc, watch},
@@ -129,6 +129,7 @@ impl SessionRunner {
         let sampler =
             UsageSampler::new(worker.clone(), self.host.networks.clone(), &self.host.engine);
         let allows_streams = self.host.config.remote_access;
+        let networks = self.host.networks.clone();
         let session = Session {
             tunnel,
             node_id: self.node_id,
@@ -139,7 +140,9 @@ impl SessionRunner {
             log_subscriptions_tx: Some(log_subscriptions_tx),
             stream_calls_tx: if allows_streams { Some(stream_calls_tx.clone()) } else { None },
             usage_source: Some(Arc::new(sampler)),
-            question_handlers: QuestionHandlers::default(),
+            question_handlers: QuestionHandlers::default().with::<DataPathPresence, _>(
+                move |(peer, address)| networks.clone().probe_peer(peer, address),
+            ),
             image_server: Some(Arc::new(self.host.images.clone())),
             dialer: Arc::new(TlsDialer {
                 identity: self.identity,

@@ -37,6 +37,7 @@ mod host_ports;
 mod isolation;
 mod link_repair;
 mod options;
+mod peer_presence;
 mod plan;
 mod port_connections;
 mod proxy;

@@ -5,11 +5,12 @@
 //! nodes.
 
 use std::time::Duration;
+use swarm_protocol::RECONNECT_DELAY_MAX;
 use swarm_types::{Backoff, NodeId, RemoteManager};
 
 /// Delays between connection attempts. The values are Docker's.
 pub const RECONNECT_BACKOFF: Backoff =
-    Backoff::new(Duration::from_millis(100), Duration::from_secs(8))
+    Backoff::new(Duration::from_millis(100), RECONNECT_DELAY_MAX)
         .with_increment(Duration::from_millis(100));
 
 const ROUNDS_BEFORE_FALLBACK: usize = 3;

@@ -23,7 +23,7 @@
 
 use crate::CodecError;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use swarm_types::{NodeId, msgpack};
 
 /// A node with a longer response counts as silent. With this limit, the responses of 4,000 nodes
@@ -48,6 +48,16 @@ impl Question for Presence {
     const NAME: &str = "presence";
     type Request = ();
     type Response = ();
+}
+
+/// Asks whether the kernel of another node replies at an address, which needs no agent there. The
+/// response is `None` if the asked node cannot tell.
+pub enum DataPathPresence {}
+
+impl Question for DataPathPresence {
+    const NAME: &str = "data-path-presence";
+    type Request = (NodeId, IpAddr);
+    type Response = Option<bool>;
 }
 
 /// The nodes that a question is for.

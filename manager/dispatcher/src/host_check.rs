@@ -8,8 +8,10 @@ use crate::{
 };
 use std::time::Duration;
 use swarm_protocol::{
-    CloseReason, LeaderMessage, LeaderResponse,
-    questions::{EncodedQuestion, Presence, QuestionRelay, Selection},
+    CloseReason, HostStanding, LeaderMessage, LeaderResponse, RECONNECT_DELAY_MAX,
+    questions::{
+        DataPathPresence, EncodedQuestion, EncodedValue, Presence, QuestionRelay, Selection,
+    },
 };
 use swarm_state::Node;
 use swarm_types::{NodeId, NodeState, hosts::HostAddress};
@@ -23,6 +25,8 @@ const STRONG_SUSPICION_WAIT: Duration = Duration::from_millis(1700);
 const LEAVE_WAIT: Duration = Duration::from_secs(1);
 /// After an outage of the managers, the original has this head start over a copy.
 const NEW_LEADER_WAIT: Duration = Duration::from_secs(2);
+/// The head start if only a session can show the original, whose agent may be in its longest delay.
+const NEW_LEADER_WAIT_MAX: Duration = RECONNECT_DELAY_MAX.saturating_add(Duration::from_secs(1));
 
 /// Passes the message to the leader's loop, unless it comes from a second host.
 pub(crate) async fn check_and_handle(
@@ -85,12 +89,7 @@ async fn register(
     let is_occupied = match candidate.assess(&node) {
         Suspicion::None => false,
         Suspicion::Weak => has_live_session(shared, node_id, WEAK_SUSPICION_WAIT).await,
-        Suspicion::Strong => {
-            wait_for_reconnects(shared, &node).await;
-            // The original may open a new session while its old one, or a dead manager, is silent.
-            has_live_session(shared, node_id, STRONG_SUSPICION_WAIT).await
-                || has_live_session(shared, node_id, WEAK_SUSPICION_WAIT).await
-        }
+        Suspicion::Strong => has_other_host(shared, &node, &candidate).await,
     };
     let moves_now = shared.store.state().node(node_id).map(|node| node.hosts.moves);
     if moves_now != Some(node.hosts.moves) {
@@ -122,12 +121,55 @@ async fn register(
     }
 }
 
-async fn wait_for_reconnects(shared: &DispatcherState, node: &Node) {
+/// Whether the agent or the kernel of the node's present host responds.
+async fn has_other_host(shared: &DispatcherState, node: &Node, candidate: &Candidate) -> bool {
+    wait_for_reconnects(shared, node, NEW_LEADER_WAIT).await;
+    let (has_session, has_data_path) = tokio::join!(
+        has_live_session(shared, node.id(), STRONG_SUSPICION_WAIT),
+        probe_data_path(shared, node, candidate)
+    );
+    if has_session || has_data_path == Some(true) {
+        return true;
+    }
+
+    if has_data_path.is_none() && candidate.standing == Some(HostStanding::Started) {
+        // The node of a host that has moved must not go down meanwhile.
+        let grace = shared.timing.grace(&shared.store.state());
+        wait_for_reconnects(shared, node, NEW_LEADER_WAIT_MAX.min(grace)).await;
+    }
+
+    // The original may open a new session while its old one, or a dead manager, is silent.
+    has_live_session(shared, node.id(), WEAK_SUSPICION_WAIT).await
+}
+
+/// Returns `None` if no node can tell. Only the hosts of managers probe, because a compromised
+/// worker could otherwise lock out a host that has moved.
+async fn probe_data_path(
+    shared: &DispatcherState,
+    node: &Node,
+    candidate: &Candidate,
+) -> Option<bool> {
+    let address = candidate.find_address_to_probe(node)?;
+    let state = shared.store.state();
+    let probers =
+        state.managers().map(|manager| manager.id()).filter(|id| *id != node.id()).collect();
+    let relay = QuestionRelay {
+        selection: Selection::Only(probers),
+        question: EncodedQuestion::new::<DataPathPresence>(&(node.id(), address)),
+        time_limit: STRONG_SUSPICION_WAIT,
+    };
+
+    // One reply outweighs the silence on other paths. An unreadable response tells nothing.
+    let responses = ask_all_sessions(shared, &relay).await;
+    responses.iter().filter_map(|response| response.decode::<Option<bool>>().ok().flatten()).max()
+}
+
+async fn wait_for_reconnects(shared: &DispatcherState, node: &Node, head_start: Duration) {
     // The leader's own host needs no head start, because its agent dials the leader first.
     let is_leader =
         shared.store.peers().iter().any(|peer| peer.leader && peer.node_id == node.id());
     if node.api.status.state == NodeState::Ready && !is_leader {
-        sleep_until(shared.leader.term_started_at() + NEW_LEADER_WAIT).await;
+        sleep_until(shared.leader.term_started_at() + head_start).await;
     }
 }
 
@@ -157,7 +199,11 @@ async fn has_live_session(shared: &DispatcherState, node_id: NodeId, time_limit:
         time_limit,
     };
 
-    let (own_responses, has_remote_response) =
-        tokio::join!(questions::ask(shared, &relay), shared.link.has_remote_response(&relay));
-    has_remote_response || !own_responses.is_empty()
+    !ask_all_sessions(shared, &relay).await.is_empty()
+}
+
+async fn ask_all_sessions(shared: &DispatcherState, relay: &QuestionRelay) -> Vec<EncodedValue> {
+    let (own, remote) =
+        tokio::join!(questions::ask(shared, relay), shared.link.ask_remote_nodes(relay));
+    own.into_values().chain(remote).collect()
 }

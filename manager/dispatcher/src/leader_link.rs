@@ -2,8 +2,9 @@
 
 use std::{future::Future, pin::Pin};
 use swarm_protocol::{
-    EndpointsRemoved, LeaderMessage, LeaderResponse, history::ManagerHistory,
-    questions::QuestionRelay,
+    EndpointsRemoved, LeaderMessage, LeaderResponse,
+    history::ManagerHistory,
+    questions::{EncodedValue, QuestionRelay},
 };
 use swarm_types::Timestamp;
 
@@ -29,9 +30,12 @@ pub trait LeaderLink: Send + Sync {
         None
     }
 
-    /// Whether a node with a session on another manager responds to the question in time.
-    fn has_remote_response<'a>(&'a self, _relay: &'a QuestionRelay) -> LinkFuture<'a, bool> {
-        Box::pin(std::future::ready(false))
+    /// Returns the responses that the nodes with sessions on other managers give in time.
+    fn ask_remote_nodes<'a>(
+        &'a self,
+        _relay: &'a QuestionRelay,
+    ) -> LinkFuture<'a, Vec<EncodedValue>> {
+        Box::pin(std::future::ready(Vec::new()))
     }
 
     /// Waits until the nodes with sessions on other managers have confirmed the removal.

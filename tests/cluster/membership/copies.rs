@@ -56,11 +56,14 @@ fn copy_of_manager_takes_no_part(cluster: &Cluster) -> Result<()> {
 
 fn copy_of_worker_is_refused(cluster: &Cluster) -> Result<()> {
     let containers = task_containers_on(cluster, [WORKER])?;
-    cluster.boot_copy(WORKER, COPY)?;
+    let snapshot = cluster.snapshot(WORKER)?;
+
+    // Only its data path shows that the original still runs.
+    cluster.agent(WORKER).stop()?;
+    cluster.boot_snapshot(&snapshot, COPY)?;
     wait_until_named(cluster, WORKER)?;
 
-    // The refusal outlasts both agents.
-    cluster.agent(WORKER).stop()?;
+    // The refusal outlasts the copy's agent.
     cluster.agent(COPY).restart()?;
     let on_copy = swarm_info(cluster.agent(COPY))?;
     cluster.agent(WORKER).start_again()?;

@@ -12,7 +12,10 @@ use nix::libc;
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, SockAddr, SockAddrStorage, SockFilter, Socket, Type};
 
-use crate::names::{VXLAN, node_mac};
+use super::detector::TICK;
+use crate::devices::netns::Netns;
+use crate::error::Error;
+use crate::names::{Prefix, VXLAN, node_mac};
 
 /// The Ethernet type of ARP, and the header of a request for an IPv4 address.
 const REQUEST_HEADER: [u8; 10] = [8, 6, 0, 1, 8, 0, 6, 4, 0, 1];
@@ -22,13 +25,42 @@ const OPERATION_OFFSET: u32 = 20;
 const BUFFER_BYTES: usize = 8 << 20;
 /// Further replies wait for the next call, so a flood cannot hold the caller.
 const REPLIES_MAX: usize = 1 << 14;
+/// A host that has moved waits one tick for each of these probes.
+const PROBES_MAX: usize = 8;
+
+/// Returns whether the node with the data path index `to` replies on a network. Another host at its
+/// address has another MAC address, and does not reply. Blocks for up to a second.
+pub fn probe_node(
+    prefix: Prefix,
+    network: &str,
+    gateway: Ipv4Addr,
+    from: u16,
+    to: u16,
+) -> Result<bool, Error> {
+    let socket = ArpSocket::on_network(prefix, network)?;
+
+    for _ in 0..PROBES_MAX {
+        socket.send_request(from, to, gateway).map_err(Error::Probe)?;
+        std::thread::sleep(TICK);
+        if socket.receive_replies().map_err(Error::Probe)?.contains(&to) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
 
 #[derive(Debug)]
 pub(super) struct ArpSocket(Socket);
 
 impl ArpSocket {
+    pub(super) fn on_network(prefix: Prefix, network: &str) -> Result<Self, Error> {
+        let namespace =
+            Netns::of_network(prefix, network)?.ok_or_else(|| Error::NoNetwork(network.into()))?;
+        namespace.enter(|| Self::open().map_err(Error::Probe))
+    }
+
     /// Opens the socket in the calling thread's namespace. It never blocks.
-    pub(super) fn open() -> io::Result<Self> {
+    fn open() -> io::Result<Self> {
         let index = nix::net::if_::if_nametoindex(VXLAN)?;
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
 

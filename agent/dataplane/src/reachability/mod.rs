@@ -17,5 +17,6 @@ mod avoidance;
 mod detector;
 mod monitor;
 
+pub use arp::probe_node;
 pub use avoidance::{AvoidedPaths, DataPath, Reachability, most_reachable};
 pub use monitor::{PeerMonitor, PeerStatus, ProbeTarget};

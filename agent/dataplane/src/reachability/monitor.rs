@@ -344,9 +344,7 @@ impl Prober {
             .get(network)
             .is_none_or(|(_, is_encrypted)| *is_encrypted != path.is_encrypted);
         if needs_socket {
-            let namespace = Netns::of_network(self.prefix, network)?
-                .ok_or_else(|| Error::NoNetwork(network.into()))?;
-            let socket = namespace.enter(|| ArpSocket::open().map_err(Error::Probe))?;
+            let socket = ArpSocket::on_network(self.prefix, network)?;
             self.sockets.insert(network.to_owned(), (socket, path.is_encrypted));
         }
 

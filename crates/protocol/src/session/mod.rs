@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 pub use swarm_types::SharedSpec;
 use swarm_types::{
@@ -31,6 +32,8 @@ pub const ENCRYPTION_PROTOCOL_MIN: u32 = 2;
 pub const BOUND_PORTS_PROTOCOL_MIN: u32 = 2;
 /// Keeps a [`FromAgent::Copies`] below 1 MiB. The other reports follow when these are stored.
 pub const COPY_REPORTS_MAX: usize = 1000;
+/// The longest pause of an agent between two attempts to reach a leader. The value is Docker's.
+pub const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(8);
 
 /// Whether a manager accepts a session of this version. Adjacent versions are compatible, because
 /// the newer side adapts to the older one.

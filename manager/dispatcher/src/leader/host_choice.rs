@@ -3,9 +3,10 @@
 //! For example, `n2` runs at 10.0.0.2, and an agent with its certificate connects from 10.0.0.9.
 //! The host has moved, or its disk was cloned. Nothing on the disk tells the two cases apart. But
 //! an agent has one session at a time, so a response on the session of `n2` proves a second host.
+//! So does a reply of the data path of `n2` at 10.0.0.2, which outlives a stopped agent.
 //!
 //! Invariants:
-//! - Only that proof refuses a host. A lost file, an old snapshot or a restored state never does.
+//! - Only a proof refuses a host. A lost file, an old snapshot or a restored state never does.
 //! - A host with unchanged addresses costs no question and no write.
 //! - The refused agent stores its refusal, so the original keeps the node through any absence.
 //! - A copy that boots while the original is silent looks like a move. The original gets the node
@@ -73,7 +74,22 @@ impl Candidate {
         }
     }
 
-    /// `is_occupied` says whether an agent has responded on a session of the node.
+    /// Returns the node's address if a reply of its data path there proves a second host.
+    pub(crate) fn find_address_to_probe(&self, node: &Node) -> Option<IpAddr> {
+        // A live move must stay fast, and the operator's choice outranks a host without an agent.
+        if self.standing != Some(HostStanding::Started) {
+            return None;
+        }
+
+        // The candidate itself would reply at an address that it has kept, or at that of its NAT.
+        let ip = node.host_address().ip()?;
+        let was_local = node.host_addresses.contains(&ip);
+        let may_be_kept =
+            self.interface_addresses.is_empty() || self.interface_addresses.contains(&ip);
+        if was_local && !may_be_kept { Some(ip) } else { None }
+    }
+
+    /// `is_occupied` says whether a session or the data path of the node has responded.
     pub(crate) fn decide(&self, node: &Node, is_occupied: bool, now: Timestamp) -> HostDecision {
         let is_chosen = self.standing == Some(HostStanding::Chosen);
 
@@ -227,6 +243,20 @@ mod tests {
             assert_eq!(candidate.assess(&node), suspicion);
             assert_eq!(candidate.decide(&node, true, at(0)), HostDecision::Refuse);
             assert_eq!(candidate.decide(&node, false, at(0)), HostDecision::Accept);
+        }
+    }
+
+    #[test]
+    fn only_an_address_that_cannot_lead_to_the_candidate_is_probed() {
+        let node = node_after(&[]);
+        let old_ip = IpAddr::from([10, 0, 0, 1]);
+        let with_old_ip = Candidate { interface_addresses: vec![old_ip], ..host(2, Started) };
+        let behind_nat = Node { data_path_addr: Some([192, 0, 2, 1].into()), ..node.clone() };
+
+        assert_eq!(host(2, Started).find_address_to_probe(&node), Some(old_ip));
+        assert_eq!(host(2, Started).find_address_to_probe(&behind_nat), None);
+        for candidate in [with_old_ip, host(2, Resumed), host(2, Chosen)] {
+            assert_eq!(candidate.find_address_to_probe(&node), None, "{candidate:?}");
         }
     }
 

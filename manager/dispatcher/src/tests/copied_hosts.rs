@@ -1,6 +1,7 @@
 //! Two hosts with the identity of one node.
 
-use super::world::{Agent, World, node, node_state, world};
+use super::world::{Agent, World, node, node_state, world, world_with};
+use crate::Timing;
 use std::time::Duration;
 use swarm_protocol::{
     CloseReason, FromAgent, FromManager, LeaderMessage, LeaderResponse, encode,
@@ -14,6 +15,7 @@ use tokio::{
 
 async fn connect_from(world: &mut World, host: u8) -> Agent {
     world.source = [10, 0, 0, host];
+    world.interface_addresses = vec![world.source.into()];
     Agent::connect(world, node(1), node(1), 0).await
 }
 
@@ -109,4 +111,33 @@ async fn a_copy_is_written_once_and_listed_while_it_sends_notices() {
 
     sleep(Duration::from_secs(20)).await;
     assert!(stored_node(&world).hosts.copies.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_without_an_agent_keeps_the_node_while_its_data_path_replies() {
+    for has_replied in [true, false] {
+        let mut world = world().await;
+        connect_from(&mut world, 1).await.receive_assignment().await;
+        let results = vec![None, Some(has_replied), Some(false)];
+        world.link.probe_results.set(results).expect("it is unset");
+
+        let response = connect_from(&mut world, 2).await.receive().await;
+
+        let is_refused = matches!(response, FromManager::Close(CloseReason::SecondHost(_)));
+        assert_eq!(is_refused, has_replied, "{response:?}");
+        assert_eq!(stored_node(&world).api.status.addr == "10.0.0.1", has_replied);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_waits_for_an_original_in_its_longest_delay() {
+    let mut world = world_with(Timing::default()).await;
+    connect_from(&mut world, 1).await.receive_assignment().await;
+    let mut copy = connect_from(&mut world, 2).await;
+
+    sleep(swarm_protocol::RECONNECT_DELAY_MAX).await;
+    let _original = run_host(&mut world, 1).await;
+
+    let response = copy.receive().await;
+    assert!(matches!(response, FromManager::Close(CloseReason::SecondHost(_))), "{response:?}");
 }

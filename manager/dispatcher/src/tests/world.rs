@@ -17,6 +17,7 @@ use swarm_protocol::{
     EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello,
     LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, encode,
     history::{HistoryMarks, RunLog},
+    questions::{DataPathPresence, EncodedValue, Question as _, QuestionRelay},
 };
 use swarm_state::{Batch, Change, Cluster, Object, State, Task};
 use swarm_store::{Leadership, Store, testing::LocalLog};
@@ -39,6 +40,8 @@ pub(crate) struct LoopbackLink {
     /// Status reports wait while a test holds the lock for writing.
     pub(crate) report_gate: tokio::sync::RwLock<()>,
     pub(crate) report_count: AtomicUsize,
+    /// What the hosts of other managers find when they probe a data path.
+    pub(crate) probe_results: OnceLock<Vec<Option<bool>>>,
 }
 
 impl LoopbackLink {
@@ -67,6 +70,19 @@ impl LeaderLink for LoopbackLink {
         Box::pin(async { self.is_leaderless.load(Ordering::Relaxed) })
     }
 
+    fn ask_remote_nodes<'a>(
+        &'a self,
+        relay: &'a QuestionRelay,
+    ) -> LinkFuture<'a, Vec<EncodedValue>> {
+        let responses = match self.probe_results.get() {
+            Some(results) if relay.question.name == DataPathPresence::NAME => {
+                results.iter().map(EncodedValue::new).collect()
+            }
+            _ => Vec::new(),
+        };
+        Box::pin(std::future::ready(responses))
+    }
+
     fn wait_for_remote_drain<'a>(&'a self, _removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         self.drain_requests.fetch_add(1, Ordering::Relaxed);
         Box::pin(std::future::ready(()))
@@ -83,6 +99,7 @@ pub(crate) struct World {
     pub(crate) certified_epoch: u64,
     /// The source address of the next session.
     pub(crate) source: [u8; 4],
+    pub(crate) interface_addresses: Vec<std::net::IpAddr>,
     pub(crate) accepts_large_frames: bool,
     /// The marks in the next Hello.
     pub(crate) history: HistoryMarks,
@@ -151,6 +168,7 @@ pub(crate) async fn world_with(timing: Timing) -> World {
         certificate_validity: Duration::from_secs(3600),
         certified_epoch: 0,
         source: [127, 0, 0, 1],
+        interface_addresses: Vec::new(),
         accepts_large_frames: true,
         history: HistoryMarks::default(),
         is_disk_full,
@@ -232,8 +250,11 @@ impl Agent {
             responses: response.into_body().into_data_stream(),
             decoder,
         };
-        let description =
-            NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
+        let description = NodeDescription {
+            hostname: hostname.into(),
+            addresses: world.interface_addresses.clone(),
+            ..NodeDescription::default()
+        };
         let hello = Hello {
             protocol: PROTOCOL_VERSION,
             node_id: hello,

@@ -212,6 +212,7 @@ fn boot_staging_manager(world: &mut World) -> Result<(), String> {
 
 /// The copy gets the node while the original's agent is stopped, and reports the end of tasks whose
 /// containers still run on the original. The original must get the node back, and stop them.
+/// Simulated hosts have no data path that could reply for the original.
 fn boot_copy_before_original(world: &mut World) -> Result<(), String> {
     let host_index = draw_host(world, Role::Worker);
     let container = list_containers(world, GLOBAL)[host_index];
