@@ -27,6 +27,9 @@ const TICK_PERIOD: Duration = Duration::from_secs(2);
 /// A session pauses this long for each node between two ticks that it sends. All sessions together
 /// thus send at most 50 per second.
 const PAUSE_PER_NODE: Duration = Duration::from_millis(20);
+/// False marks must not push the true runs out of the log. So each caller ends one run of this
+/// process, and further callers end none. A rollback of the memory also forgets its later callers.
+const RUN_ENDERS_MAX: usize = 16;
 
 /// Replaces the stored run log, and returns once that is durable.
 pub type SaveRunLog = Box<dyn Fn(RunLog) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
@@ -56,6 +59,8 @@ pub(crate) struct History {
     /// Has only the ticks that are on the disk. Only [`Self::run`] changes it.
     runs: Mutex<RunLog>,
     must_end_run: AtomicBool,
+    /// The node ids of the callers that have ended a run. `None` stands for all without one.
+    run_enders: Mutex<BTreeSet<Option<String>>>,
     /// The newest marks of the other members, by Raft id. Changes after each tick.
     other_marks: watch::Sender<BTreeMap<u64, HistoryMark>>,
 }
@@ -72,6 +77,7 @@ impl History {
             save,
             runs: Mutex::new(runs),
             must_end_run: AtomicBool::new(false),
+            run_enders: Mutex::default(),
             other_marks: watch::Sender::default(),
         }
     }
@@ -162,10 +168,10 @@ impl History {
     }
 
     /// May wait a second for the other managers.
-    pub(crate) async fn judge(&self, marks: &HistoryMarks) -> HistoryVerdict {
+    pub(crate) async fn judge(&self, caller: Option<&str>, marks: &HistoryMarks) -> HistoryVerdict {
         let own = self.lock_runs().clone();
         if own.is_current_run_behind(marks) {
-            self.must_end_run.store(true, Ordering::Relaxed);
+            self.request_end_of_run(caller);
         }
 
         let members = self.member_ids();
@@ -179,6 +185,18 @@ impl History {
 
         let others: Vec<RunLog> = histories.into_iter().map(|history| history.runs).collect();
         marks.judge(&own, &others, &members)
+    }
+
+    fn request_end_of_run(&self, caller: Option<&str>) {
+        // All nodes report one rollback, and only the first uses up its right.
+        if self.must_end_run.load(Ordering::Relaxed) {
+            return;
+        }
+
+        let mut enders = self.run_enders.lock().expect("the lock is not poisoned");
+        if enders.len() < RUN_ENDERS_MAX && enders.insert(caller.map(str::to_owned)) {
+            self.must_end_run.store(true, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn own_addr(&self) -> Option<String> {

@@ -18,7 +18,8 @@ impl DispatcherState {
         caller: Option<&NodeIdentity>,
         marks: &HistoryMarks,
     ) -> Result<(), HistoryError> {
-        match self.history.judge(marks).await {
+        let caller_id = caller.map(|caller| caller.node_id.as_str());
+        match self.history.judge(caller_id, marks).await {
             HistoryVerdict::Complete => return Ok(()),
             HistoryVerdict::Undecided => return Err(HistoryError::Undecided),
             HistoryVerdict::Incomplete => {}

@@ -103,3 +103,22 @@ async fn a_node_gets_the_mark_of_an_entry_before_its_task() {
     assert_eq!(assignment.tasks.len(), 1);
     assert!(marks.by_raft_id[&RAFT_ID].index >= assignment.generation.index);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_marks_of_one_node_end_only_one_run() {
+    let mut world = world_with_one_voter().await;
+
+    for (id, ends_run) in [(node(2), true), (node(2), false), (node(1), true)] {
+        world.history = receive_marks(&world).await;
+        let mark = world.history.by_raft_id.get_mut(&RAFT_ID).expect("the voter has a mark");
+        mark.tick = u64::MAX;
+        let run_id = mark.run_id;
+
+        Agent::connect(&world, id, id, 0).await.receive().await;
+        sleep(MANY_TICKS).await;
+
+        world.history = HistoryMarks::default();
+        let current = receive_marks(&world).await.by_raft_id[&RAFT_ID];
+        assert_eq!(current.run_id != run_id, ends_run);
+    }
+}
