@@ -52,7 +52,7 @@ pub fn restored_spec(
     }
 
     let revisions = service_revisions(state, service);
-    let is_settled = service.canary.is_none() && !service.is_paused();
+    let is_settled = service.is_rolling();
     let is_default = |ServiceRevision { api, stored, .. }: &ServiceRevision| {
         let undoes_rotation = is_settled
             && differs_only_in_rotations(state, service, &stored.spec, &stored.payload_versions);

@@ -24,6 +24,11 @@ pub(crate) fn is_live(task: &Task) -> bool {
     is_desired(task) && !task.status.state.is_terminal()
 }
 
+/// Whether the task belongs to a replicated service that is neither a job nor a sidecar.
+pub(crate) fn is_replica(task: &Task) -> bool {
+    task.slot > 0 && task.job_iteration.is_none() && task.primary().is_none()
+}
+
 /// Whether the task waits for a node.
 pub(crate) fn is_unplaced(task: &Task) -> bool {
     is_live(task) && task.status.state < TaskState::Assigned

@@ -16,7 +16,7 @@ const RESTORE_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// Whether an update replaces the container in any case.
 pub(crate) fn awaits_update(state: &State, service: &Service, task: &Task) -> bool {
-    !service.is_paused() && service.canary.is_none() && !has_current_spec(state, task)
+    service.is_rolling() && !has_current_spec(state, task)
 }
 
 /// Whether `task` belongs on the node of `waiting`. No stack delays the failover of another one.

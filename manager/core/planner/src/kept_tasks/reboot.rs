@@ -8,7 +8,9 @@
 use super::{awaits_update, is_bound_to, is_of_former_site};
 use crate::{
     accounting::affinities::Affinities,
-    predicates::{group_restarts_in_place, is_node_gone, is_on_node, is_stop_final, is_unplaced},
+    predicates::{
+        group_restarts_in_place, is_node_gone, is_on_node, is_replica, is_stop_final, is_unplaced,
+    },
     service_status::replicas,
     specs::template::Templates,
     volumes::mounts::{is_sticky, slot_data},
@@ -121,6 +123,5 @@ fn find_waiting_slots<'a>(
 }
 
 fn replica_slot(task: &Task) -> Option<(ServiceId, u64)> {
-    let is_replica = task.slot > 0 && task.job_iteration.is_none() && task.primary().is_none();
-    if is_replica { Some((task.service_id?, task.slot)) } else { None }
+    if is_replica(task) { Some((task.service_id?, task.slot)) } else { None }
 }

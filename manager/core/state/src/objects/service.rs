@@ -112,6 +112,12 @@ impl Service {
         })
     }
 
+    /// Whether an update would replace outdated tasks. It does not during a pause or a canary.
+    #[must_use]
+    pub fn is_rolling(&self) -> bool {
+        !self.is_paused() && self.canary.is_none()
+    }
+
     /// The rollback need not be complete.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {

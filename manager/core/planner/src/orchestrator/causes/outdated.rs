@@ -31,7 +31,7 @@ pub(crate) enum UpdateWork {
 /// Slots without a running task go first, and then those on a drained node.
 pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
     let service = pass.service();
-    if service.rollout.is_none() || !is_rolling(&service) {
+    if service.rollout.is_none() || !service.is_rolling() {
         return Vec::new();
     }
 
@@ -71,11 +71,6 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
         (*runs, Reverse((replacement.parallelism, replacement.urgency)))
     });
     ranked.into_iter().map(|(_, replacement)| replacement).collect()
-}
-
-/// Whether an update of the service replaces tasks. It does not during a pause or a canary.
-pub(crate) fn is_rolling(service: &Service) -> bool {
-    !service.is_paused() && service.canary.is_none()
 }
 
 /// Whether an update changes the slot and waits for it. It skips the slots that are free, excluded

@@ -9,7 +9,7 @@ use crate::{
     accounting::affinities::Affinities,
     kept_tasks::{awaits_update, is_bound_to, is_of_former_site},
     planning_pass::PlanningPass,
-    predicates::{is_on_node, is_stop_final, is_unplaced, restarts_in_place},
+    predicates::{is_on_node, is_replica, is_stop_final, is_unplaced, restarts_in_place},
     service_status::replicas,
     slots::SlotKey,
     volumes::binding::Binding,
@@ -74,10 +74,11 @@ fn find_node_waits(
     affinities: &Affinities,
     node: NodeId,
 ) -> BTreeMap<TaskId, Duration> {
-    let tasks = Vec::from_iter(state.tasks_of_node(node).filter(|task| {
-        let is_replica = task.slot > 0 && task.job_iteration.is_none() && task.primary().is_none();
-        is_replica && is_on_node(task) && !is_stop_final(task)
-    }));
+    let tasks = Vec::from_iter(
+        state
+            .tasks_of_node(node)
+            .filter(|task| is_replica(task) && is_on_node(task) && !is_stop_final(task)),
+    );
     let mut unvisited =
         Vec::from_iter(tasks.iter().filter_map(|task| Some((*task, own_wait(state, task)?))));
 

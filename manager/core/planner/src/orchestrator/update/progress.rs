@@ -6,7 +6,7 @@ use super::verdict::{
 };
 use crate::{
     orchestrator::{
-        causes::outdated::{UpdateWork, is_part_of_update, is_rolling, remaining_work},
+        causes::outdated::{UpdateWork, is_part_of_update, remaining_work},
         replacement::{
             handover::stop_first_if_blocked,
             overlap::{stop_duplicate_tasks, stop_superseded_tasks},
@@ -30,7 +30,7 @@ pub(crate) fn advance_update(
 ) -> Progress {
     let service = pass.service();
     let settings = UpdateSettings::of(&service);
-    if !is_rolling(&service) {
+    if !service.is_rolling() {
         return stop_duplicate_tasks(pass, reconciled, settings);
     }
 
@@ -74,7 +74,7 @@ pub(crate) fn advance_update(
 /// Completes the running update, or ends it if it cannot complete.
 pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
     let service = pass.service();
-    if service.rollout.is_none() || !is_rolling(&service) {
+    if service.rollout.is_none() || !service.is_rolling() {
         return;
     }
 
