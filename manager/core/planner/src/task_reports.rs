@@ -1,6 +1,9 @@
 //! Checks the task statuses that agents report, and turns them into changes.
 
-use crate::specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW};
+use crate::{
+    orchestrator::replacement::stop::write_rejection,
+    specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW},
+};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Change, Key, NodeFailure, Object, State, Task};
 use swarm_types::{
@@ -107,6 +110,10 @@ fn record(
             err: String::new(),
             ..task.status
         };
+    }
+
+    if to == TaskState::Shutdown && task.is_unfit() {
+        write_rejection(&mut task, now);
     }
 
     Ok(Some(task))

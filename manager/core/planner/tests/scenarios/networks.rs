@@ -4,6 +4,7 @@ mod dead_hosts;
 
 use crate::world::World;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use swarm_planner::service_gap::{ServiceGap, find_gap};
 use swarm_state::{Change, Network, Object, Table};
 use swarm_types::{
     Actor, EndpointSpec, FailureAction, NetworkAttachmentConfig, NetworkId, NetworkSpec,
@@ -477,4 +478,33 @@ fn a_subnet_that_a_node_routes_is_the_last_choice() {
             expected
         );
     }
+}
+
+#[test]
+fn a_task_that_serves_is_stopped_before_it_is_rejected() {
+    let mut world = World::with_nodes(2);
+    let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
+    let mut world = world.service_with("web", 1, |spec| {
+        on(blue)(spec);
+        crate::world::constrain(&["node.labels.ssd!=no"])(spec);
+    });
+    world.settle_for(1);
+    let old = world.newest("web.1").id;
+
+    world.label("n1", "ssd", "no");
+    for _ in 0..2 {
+        world.step();
+        world.advance(6);
+    }
+
+    let stopping = world.state.task(old).expect("the task is stored");
+    assert_eq!(stopping.status.state, TaskState::Running);
+    assert_eq!(stopping.desired_state, TaskState::Shutdown);
+    assert_eq!(world.newest("web.1").desired_state, TaskState::Ready);
+    assert_eq!(find_gap(&world.state, world.get("web").id), Some(ServiceGap::Planned));
+
+    world.settle_for(1);
+
+    assert!(world.state.task(old).is_some_and(|task| task.status.is_rejected_by_enforcer()));
+    assert_eq!(world.running("web"), 1);
 }

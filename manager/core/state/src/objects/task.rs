@@ -73,6 +73,9 @@ pub struct Task {
     /// Read it with [`Task::is_absent`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) absent: bool,
+    /// Read it with [`Task::is_unfit`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) unfit: bool,
     /// Read it with [`Task::deferred_stop`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) deferred_stop: Option<DeferredStop>,
@@ -165,6 +168,7 @@ impl Task {
             canary: false,
             awaits_sidecar: false,
             absent: false,
+            unfit: false,
             deferred_stop: None,
             lost_files_until: None,
             running_since: None,

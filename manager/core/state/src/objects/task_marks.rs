@@ -253,6 +253,19 @@ impl Task {
     }
 }
 
+/// The rejection of a task that serves.
+impl Task {
+    /// Whether the task was stopped because it no longer fits its node. It ends as `rejected`.
+    #[must_use]
+    pub fn is_unfit(&self) -> bool {
+        self.unfit
+    }
+
+    pub fn mark_unfit(&mut self) {
+        self.unfit = true;
+    }
+}
+
 /// The files of a container that should have restarted in place, and was replaced after all.
 impl Task {
     /// Returns the end of the report of their loss, if that lies after `now`.

@@ -8,12 +8,14 @@
 //! `tests/xtask/src/stops.rs` fails if another file of the manager ends a task.
 
 use super::{
-    absence::find_final_cause, lost_files::mark_lost_files, restart::should_restart,
+    absence::find_final_cause,
+    lost_files::mark_lost_files,
+    restart::{restart, should_restart},
     stop_cause::StopCause,
 };
 use crate::{
     orchestrator::service_pass::ServicePass,
-    predicates::{group_restarts_in_place, is_desired, is_on_node, is_stop_final},
+    predicates::{group_restarts_in_place, is_desired, is_on_node, is_replica, is_stop_final},
     scheduler::filters::PlacementRequest,
     sidecars::sidecar_tasks,
     slots::SlotKey,
@@ -107,6 +109,17 @@ fn gains_by_eviction(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     loads.nodes().any(|(node, _)| binding.allows(node) && request.check(node, loads).is_ok())
 }
 
+/// A task that has ended leaves the network tables at once, which breaks its open requests. A
+/// replica that serves therefore takes the way of a planned stop.
+fn must_drain_before_rejection(pass: &ServicePass<'_, '_>, key: SlotKey, task: &Task) -> bool {
+    let has_address = task.attachments.iter().any(|attachment| !attachment.addresses.is_empty());
+    let serves = has_address && task.is_running() && pass.is_node_alive(task.node_id);
+    // The verdict on a canary, or on a successor beside its predecessor, needs the end now.
+    let awaits_verdict = task.is_canary() || task.is_staying() && has_other_task(pass, key, task);
+
+    serves && is_replica(task) && !awaits_verdict
+}
+
 /// Each of these ends a task only if [`decide_stop`] agrees.
 impl ServicePass<'_, '_> {
     /// Stops a task, keeps it as history, and lets a successor take its slot.
@@ -171,14 +184,24 @@ impl ServicePass<'_, '_> {
         }
     }
 
-    /// Ends a task that no longer fits its node. Returns whether it did.
+    /// Ends or stops a task that no longer fits its node. Returns whether it did.
     pub(crate) fn reject(&mut self, key: SlotKey, task: &Task, cause: StopCause) -> bool {
         if decide_stop(self, key, task, cause) != StopDecision::Stop {
             return false;
         }
 
         let now = self.planning.now;
-        self.edit(key, task.id, |task| write_rejection(task, now));
+        if !must_drain_before_rejection(self, key, task) {
+            self.edit(key, task.id, |task| write_rejection(task, now));
+            return true;
+        }
+
+        // The restart policy judges the rejection that the agent's report will complete.
+        let rejected = task.clone().with(|task| write_rejection(task, now));
+        let frees_slot = should_restart(self, &rejected);
+        self.shut_down(key, task.id, cause, frees_slot);
+        self.edit(key, task.id, Task::mark_unfit);
+        restart(self, key, &rejected);
         true
     }
 
@@ -251,7 +274,7 @@ fn write_shutdown(task: &mut Task, now: Timestamp) {
     }
 }
 
-fn write_rejection(task: &mut Task, now: Timestamp) {
+pub(crate) fn write_rejection(task: &mut Task, now: Timestamp) {
     task.updated_at = now;
     task.status.state = TaskState::Rejected;
     task.status.timestamp = now;
