@@ -15,6 +15,7 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_planner::{
+    orchestrator::predict_file_losses,
     volume_moves::{RestoreRequest, StartedRestore, start_restore},
     volumes::{VolumeError, has_backup_name, move_status, volume_uses},
 };
@@ -203,6 +204,7 @@ fn describe_start(
     }
 
     warnings.extend(parts.iter().flat_map(|part| describe_replaced_files(state, part)));
+    warnings.extend(predict_file_losses(state, &uses));
     StartedVolumeMove { status, uses, warnings }
 }
 

@@ -13,6 +13,7 @@ use swarm_admission::{
 };
 use swarm_nodes::streams::volumes::{list_volumes, name_filters};
 use swarm_planner::{
+    orchestrator::predict_file_losses,
     volume_moves::{cancel_move, start_move},
     volumes::{
         VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, volume_uses,
@@ -109,6 +110,7 @@ fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
         }
     }
 
+    warnings.extend(predict_file_losses(state, &uses));
     StartedVolumeMove { status, uses, warnings }
 }
 

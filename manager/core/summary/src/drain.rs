@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{View, resolve};
 use swarm_health::node_name;
 use swarm_planner::{
-    orchestrator::has_container_files,
+    orchestrator::{describe_file_loss, has_container_files},
     scheduler::{DrainOutcome, preview_drain, preview_reboot},
     specs::is_up_to_date,
     volumes::{has_anonymous_data, volume_uses},
@@ -243,7 +243,7 @@ fn describe_lost_container(task: &str) -> DrainWarning {
         kind: DrainWarningKind::AnonymousVolume,
         name: String::new(),
         tasks: vec![task.to_owned()],
-        text: format!("{task} loses the files of its container, which restarts in place"),
+        text: describe_file_loss(task),
     }
 }
 

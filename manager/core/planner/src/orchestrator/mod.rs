@@ -23,7 +23,9 @@ pub use affinity::nodes_excluded_by_affinity;
 pub use reaper::tasks_per_slot;
 pub use replacement::in_place::{changes_restart_permits, confirmed_exit, restart_permit};
 pub use replacement::{
-    lost_files::has_container_files, settings::UpdateSettings, stop::plan_job_cancellation,
+    lost_files::{describe_file_loss, has_container_files, predict_file_losses},
+    settings::UpdateSettings,
+    stop::plan_job_cancellation,
 };
 
 use crate::{

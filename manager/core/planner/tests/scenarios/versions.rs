@@ -384,3 +384,14 @@ fn a_rotation_that_has_failed_does_not_break_a_later_rollback() {
     fail_first_new_task(&mut world);
     assert_eq!(settled_versions(&mut world), [1, 1]);
 }
+
+#[test]
+fn a_rotation_reports_the_files_of_containers_that_restart_in_place() {
+    let mut world = world_with(label("swarm.restart", "in-place"));
+
+    publish(&mut world, false);
+
+    assert_eq!(settled_versions(&mut world), [2, 2]);
+    let losses = world.state.tasks().filter(|task| task.lost_files_until(world.now).is_some());
+    assert_eq!(losses.count(), 2);
+}

@@ -7,7 +7,10 @@ use crate::{
     orchestrator::{
         causes::outdated::remaining_work,
         eligibility::is_excluded,
-        replacement::settings::{UpdateSettings, is_rolling_back},
+        replacement::{
+            lost_files::mark_losses_of_rollback,
+            settings::{UpdateSettings, is_rolling_back},
+        },
         service_pass::ServicePass,
     },
     predicates::{is_created_by_update, is_desired, last_end},
@@ -196,6 +199,10 @@ pub(super) fn count_outdated(pass: &ServicePass<'_, '_>) -> usize {
 }
 
 pub(super) fn start_update(pass: &mut ServicePass<'_, '_>, slots: usize) {
+    if is_rolling_back(&pass.service()) {
+        mark_losses_of_rollback(pass);
+    }
+
     let now = pass.planning.now;
     pass.edit_service(|service| {
         if !is_rolling_back(service) {

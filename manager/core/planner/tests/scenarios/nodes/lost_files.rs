@@ -2,7 +2,8 @@
 
 use super::reboots::{in_place, with_in_place_sidecar, with_spare_node};
 use crate::world::World;
-use swarm_types::{RestartCondition, TaskState, UpdateOrder};
+use swarm_planner::orchestrator::{describe_file_loss, predict_file_losses};
+use swarm_types::{FailureAction, RestartCondition, TaskState, UpdateOrder, volumes::VolumeUse};
 
 fn wiki() -> World {
     with_spare_node(World::with_nodes(1).service_with("wiki", 1, in_place))
@@ -100,4 +101,54 @@ fn a_paused_update_hides_no_loss() {
     world.settle();
 
     assert_eq!(count_losses(&world), 1);
+}
+
+#[test]
+fn a_failed_update_reports_the_container_that_its_rollback_cannot_restore() {
+    let mut world = with_spare_node(World::with_nodes(1).service_with("wiki", 1, |spec| {
+        in_place(spec);
+        spec.update_config.get_or_insert_default().failure_action = Some(FailureAction::Rollback);
+    }));
+    let original = world.newest("wiki.1").id;
+    world.image("wiki", "broken");
+    world.settle();
+    assert_eq!(count_losses(&world), 0);
+
+    world.report("wiki.1", TaskState::Failed);
+    world.settle();
+
+    let original = world.state.task(original).expect("the history has it");
+    assert!(original.lost_files_until(world.now).is_some());
+    assert_eq!(count_losses(&world), 1);
+}
+
+#[test]
+fn a_rollback_by_hand_reports_the_sidecar_unless_the_update_is_old() {
+    for (seconds, expected) in [(60, 1), (86_400, 0)] {
+        let mut world = with_in_place_sidecar();
+        world.image("web", "image:2");
+        world.settle_for(7);
+        world.advance(seconds);
+
+        world.rollback("web");
+        world.settle();
+
+        assert_eq!(count_losses(&world), expected);
+    }
+}
+
+#[test]
+fn a_move_warns_once_of_each_container_that_restarts_in_place() {
+    let world = with_in_place_sidecar();
+    let uses = ["data", "logs"].map(|volume| VolumeUse {
+        volume: volume.into(),
+        service: "web".into(),
+        slot: 1,
+        node: "n1".into(),
+        sticky: true,
+    });
+
+    let warnings = predict_file_losses(&world.state, &uses);
+
+    assert_eq!(Vec::from_iter(warnings), [describe_file_loss("cache.1")]);
 }
