@@ -37,6 +37,10 @@ pub(super) fn only_an_operator_enters_a_task(cluster: &Cluster) -> Result<()> {
         viewer.run("docker inspect --format '{{.Config.Env}}' kiosk_app.1")?,
         "[KEY=<redacted>]",
     )?;
+    let inspection = viewer.run("docker inspect kiosk_app.1")?.ok()?;
+    for field in [r#""Restarting": false"#, r#""RestartCount": 0"#] {
+        ensure!(inspection.contains(field), "{inspection}");
+    }
     ensure!(!viewer.run(&format!("docker inspect {task_id}"))?.ok()?.contains("hidden"));
     viewer.run("docker logs kiosk_app.1")?.fails_with("lacks the right 'logs'")?;
     viewer.run("docker exec kiosk_app.1 true")?.fails_with("lacks the right 'exec'")?;

@@ -144,9 +144,12 @@ pub(in crate::port) async fn inspect(call: PortRequest) -> ApiResult {
         "Name": format!("/{}", container.name()),
         "Created": task.created_at,
         "Image": spec.image,
+        "RestartCount": task.status.restart_count(),
         "State": {
             "Status": state,
-            "Running": state == "running",
+            // The engine counts a container that waits for its restart as running.
+            "Running": matches!(state, "running" | "restarting"),
+            "Restarting": state == "restarting",
             "ExitCode": status.exit_code,
             "Error": api_task.as_ref().map(|task| &task.status.err),
             "StartedAt": start_time,
