@@ -72,6 +72,8 @@ pub struct FakeState<H> {
     pub containers: BTreeMap<TaskId, Phase>,
     /// The tasks whose containers belong to a former node of the agent.
     pub former_tasks: BTreeSet<TaskId>,
+    /// Running containers that another client has created with the label of a task.
+    pub duplicates: BTreeMap<ContainerId, TaskId>,
     pub initial_health: Health,
     pub create_error: Option<String>,
     pub start_error: Option<String>,
@@ -192,11 +194,18 @@ impl<H: Hooks> FakeEngine<H> {
         };
 
         let state = self.connect()?;
+        let duplicates = state.duplicates.iter().map(|(id, task)| ListedContainer {
+            id: id.clone(),
+            task: *task,
+            running: true,
+            unhealthy: false,
+        });
         Ok(state
             .containers
             .iter()
-            .filter(|(task, _)| state.former_tasks.contains(*task) == is_former)
             .map(summary)
+            .chain(duplicates)
+            .filter(|container| state.former_tasks.contains(&container.task) == is_former)
             .collect())
     }
 
@@ -334,6 +343,10 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             while self.connect()?.stop_hangs {
                 // A busy loop would keep virtual time from advancing.
                 tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+
+            if self.connect()?.duplicates.remove(id).is_some() {
+                return Ok(());
             }
 
             let task = task_of(id)?;

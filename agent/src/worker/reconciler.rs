@@ -85,6 +85,9 @@ pub(super) struct Reconciler {
     /// The tasks whose container ran at the last list and has not ended since. `None` before the
     /// first list.
     listed_as_running: Option<BTreeSet<TaskId>>,
+    /// The second containers of tasks that ran at the last list, and were not stopped since. A tool
+    /// that recreates a container copies the label of its task.
+    running_duplicates: BTreeMap<ContainerId, TaskId>,
     /// Whether the containers of this agent's former nodes have stopped.
     former_stopped_rx: watch::Receiver<bool>,
     /// Each removal of an orphan or stop of a duplicate returns its container, and whether it
@@ -190,6 +193,7 @@ impl Reconciler {
             halting: false,
             has_sidecars: false,
             listed_as_running: None,
+            running_duplicates: BTreeMap::new(),
             former_stopped_rx,
             removals: JoinSet::new(),
             removing: BTreeSet::new(),
@@ -246,6 +250,7 @@ impl Reconciler {
                         self.removing.remove(&container.id);
                         if is_removed {
                             self.on_container_ended(container.task);
+                            self.on_duplicate_stopped(&container.id);
                         }
                     }
                 }
@@ -623,8 +628,8 @@ impl Reconciler {
                 let running = list.iter().filter(|container| container.running);
                 self.listed_as_running = Some(running.map(|container| container.task).collect());
 
-                self.update_start_permissions();
                 self.reconcile_containers(&list);
+                self.update_start_permissions();
                 self.remove_stale_files(&list);
             }
         }
@@ -633,6 +638,7 @@ impl Reconciler {
     /// Wakes the actors whose container contradicts their record, removes orphans, and replaces
     /// panicked actors.
     fn reconcile_containers(&mut self, list: &[ListedContainer]) {
+        self.running_duplicates.clear();
         let mut unlisted: BTreeSet<TaskId> = self.tasks.keys().copied().collect();
         for container in list {
             unlisted.remove(&container.task);
@@ -641,12 +647,14 @@ impl Reconciler {
                 continue;
             };
 
-            // A tool that recreates a container copies the label of its task.
             let is_duplicate =
                 entry.record.container.as_ref().is_some_and(|id| *id != container.id);
-            if is_duplicate && container.running && entry.must_stay_stopped() {
-                self.stop_unowned(container);
-                continue;
+            if is_duplicate && container.running {
+                self.running_duplicates.insert(container.id.clone(), container.task);
+                if entry.must_stay_stopped() {
+                    self.stop_unowned(container);
+                    continue;
+                }
             }
 
             let matches_record = match entry.record.status.state {

@@ -1,6 +1,7 @@
 //! Tells each actor whether it may start its container, and what its primary or its sidecars do.
 
 use super::{Reconciler, TaskEntry};
+use crate::executor::ContainerId;
 use crate::worker::{
     copies::{NodeClaims, mounted_data},
     sidecars::{GroupRole, PrimaryState, SidecarStates},
@@ -20,6 +21,11 @@ impl Reconciler {
     /// without a task, and each exit.
     pub(super) fn update_start_permissions(&self) {
         self.mark_tolerated_tasks();
+
+        // Only a list stops a duplicate, and its task may have ended since the last one.
+        if self.duplicates_to_stop().any(|(container, _)| !self.removing.contains(container)) {
+            self.list_now.notify_one();
+        }
 
         let is_due = |entry: &&TaskEntry| {
             let status = &entry.record.status;
@@ -93,7 +99,21 @@ impl Reconciler {
             }
             _ => entry.goal() >= TaskGoal::Stopped,
         });
-        Some(StartGate::new(stopping.map(|(_, entry)| &entry.record)))
+        let duplicated = self.duplicates_to_stop().map(|(_, entry)| &entry.record);
+        Some(StartGate::new(stopping.map(|(_, entry)| &entry.record).chain(duplicated)))
+    }
+
+    fn duplicates_to_stop(&self) -> impl Iterator<Item = (&ContainerId, &TaskEntry)> {
+        self.running_duplicates
+            .iter()
+            .filter_map(|(container, task)| Some((container, self.tasks.get(task)?)))
+            .filter(|(_, entry)| entry.must_stay_stopped())
+    }
+
+    pub(super) fn on_duplicate_stopped(&mut self, container: &ContainerId) {
+        if self.running_duplicates.remove(container).is_some() {
+            self.update_start_permissions();
+        }
     }
 
     /// Must follow each change of a goal, of a record, and of the set of tasks.

@@ -87,3 +87,25 @@ async fn a_task_waits_for_the_device_of_a_task_that_the_managers_gave_up() {
         .await;
     expect_start_after_stop(&fixture, old.id, next.id).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_waits_for_a_second_container_of_its_predecessor() {
+    let old = desired(TaskState::Shutdown, &task(1));
+    let next = AssignedTask { slot: 1, ..task(2) };
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(old.id, TaskState::Running).await;
+    fixture.assign(std::slice::from_ref(&old)).await;
+    fixture.reaches(old.id, TaskState::Shutdown).await;
+
+    fixture.engine.state().stop_hangs = true;
+    fixture.engine.state().duplicates.insert(crate::executor::ContainerId::new("second"), old.id);
+    fixture.settle().await;
+    fixture.assign(&[old, next.clone()]).await;
+    fixture.settle().await;
+    assert_eq!(fixture.engine.phase(next.id), Some(Phase::Created));
+
+    fixture.engine.state().stop_hangs = false;
+    fixture.reaches(next.id, TaskState::Running).await;
+    assert!(fixture.engine.state().duplicates.is_empty());
+}
