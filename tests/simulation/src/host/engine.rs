@@ -73,8 +73,11 @@ impl Engine {
         std::mem::take(&mut self.0.state().hooks.restarting)
     }
 
-    pub(crate) fn has_restarted(&self, task: TaskId) -> bool {
-        self.0.state().hooks.restarted.contains(&task)
+    /// Whether `primary` has restarted during the run of `sidecar` that the agent stopped last, or
+    /// since then.
+    pub(crate) fn has_left_behind(&self, primary: TaskId, sidecar: TaskId) -> bool {
+        let state = self.0.state();
+        state.hooks.start_numbers.get(&primary) > state.hooks.stopped_runs.get(&sidecar)
     }
 
     /// Returns the user whose login the agent had when it created the container.
@@ -123,7 +126,14 @@ pub(crate) struct EngineMonitor {
     stopped: Vec<TaskId>,
     stopping: Vec<TaskId>,
     restarting: Vec<TaskId>,
-    restarted: BTreeSet<TaskId>,
+    /// Counts the completed starts, and so orders the runs of the containers.
+    start_count: u64,
+    /// The count after the last start of each container.
+    start_numbers: BTreeMap<TaskId, u64>,
+    /// The count when that start was requested.
+    current_runs: BTreeMap<TaskId, u64>,
+    /// The entry of `current_runs` at the last stop. The container may have started again.
+    stopped_runs: BTreeMap<TaskId, u64>,
     addresses: Addresses,
     violation: Option<String>,
 }
@@ -142,7 +152,9 @@ impl Hooks for EngineMonitor {
         }
         if let (Operation::Start, Some(Phase::Exited(_))) = (operation, phase) {
             self.restarting.push(task);
-            self.restarted.insert(task);
+        }
+        if matches!(operation, Operation::Start) {
+            self.current_runs.insert(task, self.start_count);
         }
         let latency_ms_max: u64 = match operation {
             Operation::Create(_) => 200,
@@ -182,6 +194,7 @@ impl Hooks for EngineMonitor {
             Operation::Stop | Operation::Remove => {
                 let was_running = self.record_exit(task);
                 self.stopped.extend(was_running.then_some(task));
+                self.stopped_runs.extend(self.current_runs.get(&task).map(|count| (task, *count)));
             }
         }
     }
@@ -216,6 +229,8 @@ impl EngineMonitor {
             }
         }
         self.running.insert(task);
+        self.start_count += 1;
+        self.start_numbers.insert(task, self.start_count);
     }
 
     /// Returns whether the container was running.

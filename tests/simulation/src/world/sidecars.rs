@@ -49,10 +49,9 @@ pub(super) fn check_sidecars(world: &mut World) -> Result<(), String> {
 /// The world updates no sidecar, so only the end or a restart of its primary justifies a stop.
 pub(super) fn check_stop(world: &World, host_index: usize, sidecar: &Task) -> Result<(), String> {
     let engine = &world.hosts[host_index].agent_setup.engine;
-    match sidecar
-        .primary()
-        .filter(|primary| engine.running().contains(primary) && !engine.has_restarted(*primary))
-    {
+    match sidecar.primary().filter(|primary| {
+        engine.running().contains(primary) && !engine.has_left_behind(*primary, sidecar.id)
+    }) {
         Some(primary) => {
             Err(format!("sidecar {} was stopped while its primary {primary} ran", sidecar.id))
         }
