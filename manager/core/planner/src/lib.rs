@@ -37,6 +37,8 @@
 //!   rebalance, a move, or because their task has ended.
 //! - `orchestrator/replacement/`: when a replacement begins (`parallelism_budget.rs`), and how it
 //!   passes its phases (`phase.rs`). `stop.rs` decides whether a task stops, for all causes.
+//! - `orchestrator/quorum/`: whether a service can spare a member now. `quorum.rs` asks that for a
+//!   command.
 //! - `orchestrator/update/`: when an update starts, completes, pauses or rolls back.
 //! - `allocator/`: subnets, addresses, VIPs and ingress ports; `accounting/quarantine.rs` makes the
 //!   addresses of a removed node's tasks the last choice for a day. `lost_holders.rs` says which
@@ -89,6 +91,7 @@ pub mod canary;
 pub mod commands;
 pub mod cron;
 pub mod payloads;
+pub mod quorum;
 pub mod rebalance;
 pub mod revisions;
 pub mod rollbacks;

@@ -11,6 +11,7 @@ use crate::{
     orchestrator::{
         causes::volume_move::advance_moves,
         orphans::evictions,
+        quorum::holds::record_holds,
         reconcile_service,
         replacement::{
             absence::{end_absences, stop_replaced_tasks},
@@ -58,6 +59,8 @@ pub struct Planner {
     relocating: BTreeSet<ServiceId>,
     /// The services with absent tasks.
     absent: BTreeSet<ServiceId>,
+    /// The services with a task whose stop is held, or ignores the quorum.
+    with_quorum_marks: BTreeSet<ServiceId>,
     /// The unschedulable tasks that fit once all their predecessors stop together.
     swappable: BTreeSet<TaskId>,
     /// The tasks without a service.
@@ -93,6 +96,7 @@ impl Planner {
             waiting: BTreeSet::new(),
             relocating: BTreeSet::new(),
             absent: BTreeSet::new(),
+            with_quorum_marks: BTreeSet::new(),
             swappable: BTreeSet::new(),
             attachments: BTreeMap::new(),
             dirty_set: DirtySet::default(),
@@ -279,6 +283,7 @@ impl Planner {
         self.mark_blocked_handovers(state);
         self.dirty_set.mark_due(now);
         let evicted = self.find_evictions(state);
+        self.mark_held_slots();
         self.mark_related_services();
 
         let loads = &mut self.loads;
@@ -316,6 +321,7 @@ impl Planner {
             break;
         }
         mark_awaiting_primaries(&mut pass, &reconciled);
+        record_holds(&mut pass, &self.with_quorum_marks, progress);
 
         hold_successors(&mut pass);
         hold_for_reboots(&mut pass);
@@ -377,6 +383,30 @@ impl Planner {
 
         self.invalidate();
         Plan { changes, next_pass_in: Some(Duration::ZERO), placement_failures: Vec::new() }
+    }
+
+    /// Lets `ask` read the state as a pass does. It must make no decision, because the pass has
+    /// neither a time nor ids.
+    pub(crate) fn inspect(state: &State, ask: impl FnOnce(&mut PlanningPass<'_>)) {
+        let mut planner = Self::new(state);
+        planner.loads.affinities = Affinities::of(state);
+        let reboots = planner.find_reboot_exemptions(state);
+
+        let mut ids = || [0_u8; 16];
+        let mut pass = PlanningPass::new(
+            state,
+            Timestamp::default(),
+            &planner.drained,
+            &planner.templates,
+            &planner.views,
+            &mut planner.loads,
+            &mut planner.dirty_set,
+            &mut ids,
+            BTreeSet::new(),
+            &planner.swappable,
+        );
+        pass.reboots = reboots;
+        ask(&mut pass);
     }
 
     /// An absence also ends with a change of a volume. The wait for a node may depend on another
@@ -499,6 +529,7 @@ impl Planner {
         set_membership(&mut self.waiting, service, !view.unplaced().is_empty());
         set_membership(&mut self.relocating, service, !view.relocations().is_empty());
         set_membership(&mut self.absent, service, !view.absences().is_empty());
+        set_membership(&mut self.with_quorum_marks, service, !view.quorum_marks().is_empty());
         if view.is_empty() {
             self.views.remove(&service);
         }
@@ -668,6 +699,16 @@ impl Planner {
         if claim_nodes(state, waiting, templates, loads) {
             loads.affinities.groups().flatten().for_each(|id| dirty_set.mark_all_slots(*id));
             loads.set_changed();
+        }
+    }
+
+    /// A hold depends on the other members, their sidecars and the room on all nodes. Few stops are
+    /// held at a time, so each pass judges them again.
+    fn mark_held_slots(&mut self) {
+        for id in &self.with_quorum_marks {
+            for key in self.views.get(id).into_iter().flat_map(ServiceView::quorum_marks) {
+                self.dirty_set.mark_slot(*id, *key);
+            }
         }
     }
 

@@ -75,6 +75,8 @@ pub(crate) struct PlanningPass<'a> {
     /// The tasks that the scheduler must keep pending, with the reason.
     pub(crate) held_successors: BTreeMap<TaskId, String>,
     pub(crate) reboots: RebootExemptions,
+    /// The members whose stop this pass has held, with the reason.
+    pub(crate) holds: BTreeMap<(ServiceId, SlotKey), (TaskId, String)>,
     services: BTreeMap<ServiceId, Arc<Service>>,
     slots: BTreeMap<ServiceId, BTreeMap<SlotKey, SlotDrafts>>,
     /// The slots whose new tasks carry a failure history.
@@ -118,6 +120,7 @@ impl<'a> PlanningPass<'a> {
             absent_replicas: BTreeSet::new(),
             held_successors: BTreeMap::new(),
             reboots: RebootExemptions::default(),
+            holds: BTreeMap::new(),
             services: BTreeMap::new(),
             slots: BTreeMap::new(),
             failing: BTreeSet::new(),

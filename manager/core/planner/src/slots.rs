@@ -98,6 +98,7 @@ pub(crate) struct ServiceView {
     relocations: BTreeSet<SlotKey>,
     awaiting_sidecars: BTreeSet<SlotKey>,
     absences: BTreeSet<SlotKey>,
+    quorum_marks: BTreeSet<SlotKey>,
 }
 
 impl Default for ServiceView {
@@ -116,6 +117,7 @@ impl Default for ServiceView {
             relocations: BTreeSet::new(),
             awaiting_sidecars: BTreeSet::new(),
             absences: BTreeSet::new(),
+            quorum_marks: BTreeSet::new(),
         }
     }
 }
@@ -146,6 +148,7 @@ impl ServiceView {
         let tasks = slot.tasks();
         let has_handover = tasks.iter().any(|t| awaits_handover(t) || t.serves_after_return());
         let is_failing = tasks.last().is_some_and(|t| !t.failures.is_empty());
+        let has_quorum_mark = tasks.iter().any(|t| t.held_stop().is_some() || t.ignores_quorum());
         set_membership(&mut self.unplaced, key, tasks.iter().any(|t| is_unplaced(t)));
         set_membership(&mut self.failing, key, is_failing);
         set_membership(&mut self.handovers, key, has_handover);
@@ -153,6 +156,7 @@ impl ServiceView {
         set_membership(&mut self.relocations, key, tasks.iter().any(|t| t.has_open_relocation()));
         set_membership(&mut self.awaiting_sidecars, key, tasks.iter().any(|t| t.awaits_sidecar()));
         set_membership(&mut self.absences, key, tasks.iter().any(|t| t.is_absent()));
+        set_membership(&mut self.quorum_marks, key, has_quorum_mark);
 
         if slot.tasks.is_empty() {
             match key {
@@ -237,6 +241,11 @@ impl ServiceView {
     /// Returns the slots with an absent task.
     pub(crate) fn absences(&self) -> &BTreeSet<SlotKey> {
         &self.absences
+    }
+
+    /// Returns the slots with a task whose stop is held, or ignores the quorum.
+    pub(crate) fn quorum_marks(&self) -> &BTreeSet<SlotKey> {
+        &self.quorum_marks
     }
 
     pub(crate) fn is_empty(&self) -> bool {

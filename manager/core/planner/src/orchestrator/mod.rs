@@ -9,6 +9,7 @@ pub(crate) mod causes;
 mod eligibility;
 mod job;
 pub(crate) mod orphans;
+pub(crate) mod quorum;
 pub(crate) mod reaper;
 mod reload;
 pub(crate) mod replacement;

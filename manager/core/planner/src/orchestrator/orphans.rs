@@ -93,7 +93,11 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 
 fn reject_if_unfit(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     let Some(node) = pass.planning.node(task.node_id) else { return };
-    if violates_constraints(pass, task, node) || is_on_forbidden_manager(pass, task, node) {
+    if is_on_forbidden_manager(pass, task, node) {
+        pass.reject(key, task, StopCause::Policy);
+        return;
+    }
+    if violates_constraints(pass, task, node) {
         pass.reject(key, task, StopCause::Placement);
         return;
     }
@@ -110,7 +114,7 @@ fn reject_if_unfit(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
 /// It must if the node violates the constraints of both the task's template and the service's
 /// current template. The updater moves a task that violates only the current template. A global
 /// service checks its constraints per node instead.
-fn violates_constraints(pass: &ServicePass<'_, '_>, task: &Task, node: &Node) -> bool {
+pub(super) fn violates_constraints(pass: &ServicePass<'_, '_>, task: &Task, node: &Node) -> bool {
     if !is_ready(node) || !is_desired(task) {
         return false;
     }

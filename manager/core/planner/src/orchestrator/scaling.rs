@@ -11,7 +11,7 @@ use crate::{
     volumes::mounts::{accepts_loss, group_claims},
 };
 use std::{
-    cmp::Ordering,
+    cmp::{Ordering, Reverse},
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -110,9 +110,20 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) 
     Progress::Complete
 }
 
-/// Removes first the slots that have several tasks or no node, then slots on the nodes with the
-/// most replicas. Among equals, slots without a running task and slots with high numbers go first.
 fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
+    for key in find_surplus_slots(pass, desired) {
+        if pass.is_full() {
+            return Progress::SlotsOnly;
+        }
+        pass.remove_surplus_slot(key);
+    }
+
+    Progress::Complete
+}
+
+/// Returns first the slots that have several tasks or no node, then slots on the nodes with the
+/// most replicas. Among equals, slots without a running task and slots with high numbers go first.
+pub(super) fn find_surplus_slots(pass: &ServicePass<'_, '_>, desired: u64) -> Vec<SlotKey> {
     let mut slots: Vec<(bool, SlotKey, Option<NodeId>)> = Vec::new();
     for key in
         pass.all_slots().into_iter().filter(|key| pass.is_taken(*key) && !pass.is_canary(*key))
@@ -135,25 +146,24 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
     }
     ranked.sort_by_key(|(rank, _)| *rank); // The sort is stable, so the order above breaks ties.
 
+    // Removes from the end, so that the next pass finds the same order if this one becomes full.
+    let mut surplus = Vec::from_iter(ranked.into_iter().rev().map(|(_, key)| key));
+    pass.sort_by_stop_order(&mut surplus, |key| *key);
+
     let service = pass.service();
     let has_home = !accepts_loss(&service.current.spec)
         && group_claims(pass.planning.state, &service).any(DataClaim::has_home);
     if has_home || pass.planning.volumes.has_sticky_data(&service) {
         // A service that is created again has the slots from 1, and must find the data that was in
         // use last.
-        ranked.sort_by_key(|(_, key)| *key);
+        surplus.sort_by_key(|key| Reverse(*key));
     }
 
-    let kept = usize::try_from(desired).unwrap_or(usize::MAX).min(ranked.len());
-    // Removes from the end, so that the next pass finds the same order if this one becomes full.
-    for (_, key) in ranked.split_off(kept).into_iter().rev() {
-        if pass.is_full() {
-            return Progress::SlotsOnly;
-        }
-        pass.remove_all(key);
-    }
-
-    Progress::Complete
+    let kept = usize::try_from(desired).unwrap_or(usize::MAX);
+    surplus.truncate(surplus.len().saturating_sub(kept));
+    // The primary is the last to go, also if its number has chosen it.
+    pass.sort_by_stop_order(&mut surplus, |key| *key);
+    surplus
 }
 
 /// Returns the node of the slot's only desired task, or of its newest task if none is desired.

@@ -3,6 +3,7 @@
 
 use super::{
     affinity::{OccupiedNodes, awaits_displaced_task},
+    quorum::group::MemberGroup,
     replacement::settings::is_rolling_back,
 };
 use crate::{
@@ -47,6 +48,7 @@ pub(crate) struct ServicePass<'w, 'a> {
     /// The number of slots that are deliberately down. Computed on first use.
     pub(crate) down: Option<usize>,
     pub(super) occupied_nodes: OnceCell<OccupiedNodes>,
+    member_group: OnceCell<Option<MemberGroup>>,
 }
 
 impl<'w, 'a> ServicePass<'w, 'a> {
@@ -74,6 +76,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             spec_diffs: RefCell::default(),
             down: None,
             occupied_nodes: OnceCell::new(),
+            member_group: OnceCell::new(),
         }
     }
 
@@ -109,6 +112,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let before = self.service().current.template;
         self.planning.edit_service(self.id, edit);
         self.service = self.planning.service(self.id).cloned();
+        self.member_group = OnceCell::new();
 
         let after = self.service().current.template;
         if before != after {
@@ -116,6 +120,12 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             self.history_limit =
                 history_limit(self.planning.state, self.template().restart.max_attempts);
         }
+    }
+
+    /// Returns `None` if no stop of this service concerns a member, as after its removal.
+    pub(crate) fn member_group(&self) -> Option<&MemberGroup> {
+        let service = self.service.as_ref()?;
+        self.member_group.get_or_init(|| MemberGroup::of(self.planning.state, service)).as_ref()
     }
 
     pub(crate) fn template(&self) -> Arc<Template> {

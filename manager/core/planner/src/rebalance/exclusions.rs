@@ -11,6 +11,7 @@ use swarm_types::{
     RestartCondition, UpdateState,
     claims::{DataClaim, Storage},
     host_access::HostOption,
+    members::MemberSettings,
 };
 
 /// Returns why no task of the service may move.
@@ -34,6 +35,11 @@ pub(super) fn exclusion_reason(
         if let Some(storage) = describe_claim(state, sidecar, replicas(service)) {
             return Some(format!("its sidecar {} {storage}", sidecar.current.spec.name));
         }
+    }
+
+    let mut specs = state.sidecars_of(spec).map(|sidecar| &sidecar.current.spec).chain([spec]);
+    if specs.any(|spec| MemberSettings::from_labels(&spec.labels).has_members()) {
+        return Some("it has a primary or a quorum".to_owned());
     }
 
     let follower =

@@ -6,6 +6,7 @@ mod backups;
 mod claims;
 mod gaps;
 mod members;
+mod quorum;
 pub(crate) mod restores;
 
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};

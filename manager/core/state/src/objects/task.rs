@@ -82,6 +82,12 @@ pub struct Task {
     /// Read it with [`Task::lost_files_until`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) lost_files_until: Option<Timestamp>,
+    /// Read it with [`Task::held_stop`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) held_stop: Option<Box<HeldStop>>,
+    /// Read it with [`Task::ignores_quorum`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) ignores_quorum: bool,
     /// The leader's time of the first `running` report. After a restart in place, a monitor period
     /// counts from [`Task::up_since`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -132,6 +138,12 @@ pub enum DeferredStop {
     Serving,
 }
 
+/// A planned stop that waits for the other members of the service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HeldStop {
+    pub(super) reason: String,
+}
+
 /// The task of the same slot that must end before a new task starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
@@ -171,6 +183,8 @@ impl Task {
             unfit: false,
             deferred_stop: None,
             lost_files_until: None,
+            held_stop: None,
+            ignores_quorum: false,
             running_since: None,
             crash_times: None,
             claim_rank: 0,

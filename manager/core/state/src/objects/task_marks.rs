@@ -14,7 +14,7 @@
 //! To add a mark, add a `pub(super)` field to [`Task`], and its questions and transitions here. A
 //! mark that holds a time also needs a line in [`Task::correct_deadlines`].
 
-use super::task::{DeferredStop, Predecessor, Task};
+use super::task::{DeferredStop, HeldStop, Predecessor, Task};
 use crate::relocation::{RebalanceMove, Relocation};
 use swarm_types::{TaskId, TaskState, Timestamp, placement::TaskMoveState};
 
@@ -74,6 +74,8 @@ impl Task {
 
     pub fn begin_absence(&mut self) {
         self.absent = true;
+        // The task may return during a later operation.
+        self.ignores_quorum = false;
         self.deferred_stop = None;
         // A manager of 0.2.0 drops `absent`. This mark keeps the task out of its network tables.
         self.awaits_sidecar = self.primary.is_none();
@@ -276,6 +278,34 @@ impl Task {
 
     pub fn report_lost_files(&mut self, until: Timestamp) {
         self.lost_files_until = Some(until);
+    }
+}
+
+/// The planned stop of a member. Both marks end with the task, so no successor inherits them.
+impl Task {
+    /// Says why the task keeps running, although an update, a drain or a move would stop it.
+    #[must_use]
+    pub fn held_stop(&self) -> Option<&str> {
+        let held = self.held_stop.as_ref()?;
+        if self.is_stoppable() { Some(&held.reason) } else { None }
+    }
+
+    /// Whether the command that stops this task had `--ignore-quorum`.
+    #[must_use]
+    pub fn ignores_quorum(&self) -> bool {
+        self.ignores_quorum && self.is_stoppable()
+    }
+
+    pub fn set_held_stop(&mut self, reason: Option<&str>) {
+        self.held_stop = reason.map(|reason| Box::new(HeldStop { reason: reason.to_owned() }));
+    }
+
+    pub fn set_ignores_quorum(&mut self, ignores: bool) {
+        self.ignores_quorum = ignores;
+    }
+
+    fn is_stoppable(&self) -> bool {
+        self.effective_desired_state().is_desired() && !self.status.state.is_terminal()
     }
 }
 

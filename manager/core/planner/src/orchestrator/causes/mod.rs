@@ -15,7 +15,7 @@ use super::{
     replacement::{
         parallelism_budget::Budget,
         relocation::confirm_target,
-        request::{OnFailure, Replacement},
+        request::{OnFailure, Replacement, Urgency},
         step,
     },
     service_pass::ServicePass,
@@ -32,12 +32,23 @@ const CAUSES: &[Cause] = &[drain::find, outdated::find, misplaced::find, rebalan
 pub(super) fn begin_replacements(pass: &mut ServicePass<'_, '_>) -> Progress {
     let mut budget = Budget::default();
     for cause in CAUSES {
-        for replacement in cause(pass) {
+        let mut replacements = cause(pass);
+        pass.sort_by_stop_order(&mut replacements, |replacement| replacement.key);
+
+        for replacement in replacements {
             if pass.is_held_by_volume_move(replacement.key) || !budget.admits(pass, &replacement) {
                 continue;
             }
             if pass.is_full() {
                 return Progress::SlotsOnly;
+            }
+            if pass.hold_replacement(&replacement) {
+                // The later members of an update wait for the same reason. A drain gives the reason
+                // to each of its tasks.
+                if replacement.urgency == Urgency::Update {
+                    break;
+                }
+                continue;
             }
             if let OnFailure::KeepOld(Some(planned)) = replacement.on_failure
                 && !confirm_target(pass, replacement.key, planned)

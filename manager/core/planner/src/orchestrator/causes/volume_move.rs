@@ -150,6 +150,12 @@ impl<'a> MovePass<'_, 'a> {
             return Ok(*phase);
         }
 
+        if let Some((task, reason)) = self.hold_members(&old_tasks) {
+            return self
+                .wait_for(task, "could not stop")
+                .map_err(|error| format!("{error}: {reason}"));
+        }
+
         for (service, task) in old_tasks {
             if self.planning.moving_slots.contains(&(service, SlotKey::of(task))) {
                 self.service_pass(service).stop(
@@ -160,6 +166,25 @@ impl<'a> MovePass<'_, 'a> {
             }
         }
         Ok(MovePhase::Stopping)
+    }
+
+    /// The tasks of a move stop together, so one held member holds them all.
+    fn hold_members(
+        &mut self,
+        tasks: &[(ServiceId, &'a Arc<Task>)],
+    ) -> Option<(&'a Arc<Task>, String)> {
+        for &(service, task) in tasks {
+            let siblings = tasks.iter().filter(|(other, _)| *other == service);
+            let slots = Vec::from_iter(siblings.map(|(_, sibling)| SlotKey::of(sibling)));
+
+            let mut pass = self.service_pass(service);
+            if let Some(reason) = pass.find_hold(task, &slots) {
+                pass.hold(task, reason.clone());
+                return Some((task, reason));
+            }
+        }
+
+        None
     }
 
     /// A restore has no successors. The next tasks of its slots stay pending until it has ended.

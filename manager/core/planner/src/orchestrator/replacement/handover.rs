@@ -48,6 +48,9 @@ fn try_stop_old_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, n
     if !is_live(new) || is_delayed || !is_ready_for_handover(pass, new, old) {
         return;
     }
+    if pass.hold_stop(old, StopCause::Superseded) {
+        return;
+    }
 
     if try_reserve_downtime(pass, old) {
         pass.stop(key, old.id, StopCause::Superseded);

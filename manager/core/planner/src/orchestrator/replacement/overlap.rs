@@ -185,7 +185,9 @@ pub(crate) fn stop_duplicate_tasks(
         running()
             .filter(|t| t.id != kept.id)
             .for_each(|task| pass.stop(key, task.id, StopCause::Superseded));
-        pass.edit(key, kept.id, Task::reclaim_slot);
+        if pass.hold_reason(key).is_none() {
+            pass.edit(key, kept.id, Task::reclaim_slot);
+        }
     }
 
     Progress::Complete

@@ -75,6 +75,10 @@ fn held_urgency(
     service: &Service,
     settings: UpdateSettings,
 ) -> Option<Urgency> {
+    // The member may wait for the replacement of another one.
+    if pass.hold_reason(key).is_some() {
+        return None;
+    }
     if pass.is_held_by_volume_move(key) {
         return Some(Urgency::Eviction);
     }

@@ -65,6 +65,7 @@ pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     match step {
         RelocationStep::Wait(None) => {}
         RelocationStep::Wait(Some(until)) => pass.recheck_at(until, key),
+        RelocationStep::Complete if pass.hold_stop(old, StopCause::Superseded) => {}
         RelocationStep::Complete | RelocationStep::HandOver => {
             if matches!(step, RelocationStep::Complete) {
                 pass.stop(key, old.id, StopCause::Superseded);

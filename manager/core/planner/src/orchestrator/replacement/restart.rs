@@ -69,6 +69,10 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     let rolled_back = pass.is_rolled_back(task);
 
     let cause = if is_live(task) { StopCause::NodeUnavailable } else { StopCause::NoContainer };
+    if pass.hold_stop(task, cause) {
+        return;
+    }
+
     pass.shut_down(key, task.id, cause, allowed || has_successor);
     if !allowed || has_successor {
         return;

@@ -4,7 +4,10 @@
 //! reports 20 MiB less memory after a new kernel, and the reservation of `db.1` no longer fits. The
 //! task stops only if a successor has a node to run on.
 //!
-//! To add a cause, add a variant to [`StopCause`] and its condition to [`decide_stop`].
+//! The stop of a healthy member also waits until its service can spare it (`../quorum/`). Each pass
+//! then asks for that stop again.
+//!
+//! To add a cause, add a variant to [`StopCause`] and its condition to [`judge_cause`].
 //! `tests/xtask/src/stops.rs` fails if another file of the manager ends a task.
 
 use super::{
@@ -36,6 +39,18 @@ enum StopDecision {
 }
 
 fn decide_stop(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    task: &Task,
+    cause: StopCause,
+) -> StopDecision {
+    match judge_cause(pass, key, task, cause) {
+        StopDecision::Stop if pass.hold_stop(task, cause) => StopDecision::Keep,
+        decision => decision,
+    }
+}
+
+fn judge_cause(
     pass: &ServicePass<'_, '_>,
     key: SlotKey,
     task: &Task,
@@ -50,12 +65,14 @@ fn decide_stop(
 
     match cause {
         StopCause::SlotRemoved
+        | StopCause::ScaledDown
         | StopCause::Outdated
         | StopCause::RunEnded
         | StopCause::Concurrency
         | StopCause::Drain
         | StopCause::NodeRemoved
         | StopCause::Placement
+        | StopCause::Policy
         | StopCause::DataReplaced => Stop,
 
         StopCause::NodeUnavailable | StopCause::PrimaryStopped => {
@@ -182,6 +199,29 @@ impl ServicePass<'_, '_> {
         for task in self.tasks(key).iter() {
             self.remove(key, task, StopCause::SlotRemoved);
         }
+    }
+
+    /// Like [`Self::remove_all`]. A slot whose member is held keeps all its tasks.
+    pub(crate) fn remove_surplus_slot(&mut self, key: SlotKey) {
+        for task in self.tasks(key).iter().filter(|task| task.is_available()) {
+            self.remove(key, task, StopCause::ScaledDown);
+        }
+
+        if !self.tasks(key).iter().any(|task| task.is_available()) {
+            self.remove_all(key);
+        }
+    }
+
+    /// Holds the stop of a member that its service cannot spare now. Returns whether it did. A
+    /// caller asks first if it does more than stop the task.
+    pub(crate) fn hold_stop(&mut self, task: &Task, cause: StopCause) -> bool {
+        if !cause.keeps_quorum() {
+            return false;
+        }
+        let Some(reason) = self.find_hold(task, &[]) else { return false };
+
+        self.hold(task, reason);
+        true
     }
 
     /// Ends or stops a task that no longer fits its node. Returns whether it did.

@@ -170,6 +170,10 @@ fn stall_reason(
         return None;
     }
 
+    if let Some(reason) = slots.iter().find_map(|slot| pass.hold_reason(slot.key)) {
+        return Some(format!("after a wait of {} s, because {reason}", timeout.as_secs()));
+    }
+
     let tasks = pass.tasks(first.key);
     let status = &tasks.iter().rev().find(|t| !t.status.err.is_empty()).or(tasks.last())?.status;
     let crash = status.unhealed_crash();
