@@ -45,6 +45,7 @@ mod payload;
 mod prompt;
 mod prune;
 mod query;
+mod quorum;
 mod registry;
 mod render;
 mod revisions;

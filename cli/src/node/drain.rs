@@ -7,9 +7,10 @@ use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::query::Filters;
+use crate::quorum::QuorumFlag;
 use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen, Slots, wait_for_slots};
 use crate::volume::moves::{follow_move, start_move};
-use crate::wait::outlast_outage;
+use crate::wait::{outlast_outage, require};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use swarm_client::paths;
@@ -26,6 +27,8 @@ pub(crate) struct DrainArgs {
     /// First move the local volumes of the node's tasks to other nodes
     #[arg(long, boolean_flag())]
     move_volumes: Option<bool>,
+    #[command(flatten)]
+    quorum: QuorumFlag,
     #[arg(hide = true)]
     nodes: Vec<String>,
 }
@@ -37,7 +40,10 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
     let id = read_node(name, cli).await?.id;
 
     if args.move_volumes.unwrap_or_default() {
-        move_volumes(id, cli)
+        if !args.quorum.is_set() {
+            require_spare_members(id, cli).await?;
+        }
+        move_volumes(id, args.quorum, cli)
             .await
             .inspect_err(|_| warn(&format!("The availability of node {name} is unchanged.")))?;
     }
@@ -47,9 +53,18 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
     node.spec.insert("Availability".to_owned(), Availability::Drain.as_str().into());
     make_drain_last(&mut node.spec);
     let slots = read_slots(id, cli).await?;
-    write_node(&node, cli).await?;
+    write_node(&node, Some(args.quorum), cli).await?;
 
     wait_until_moved(id, name, &slots, cli).await
+}
+
+/// Asks for all services at once, because each move only checks its own tasks.
+async fn require_spare_members(node: NodeId, cli: &Cli) -> CliResult {
+    let path = format!("{}?node={node}&limit=0&moves=1", paths::read_summary("drain"));
+    let text = cli.api.find_permitted_text(&path).await?;
+
+    let preview: DrainPreview = crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
+    require(preview.quorum_refusal.is_empty(), preview.quorum_refusal)
 }
 
 /// Returns the slots that run on the node, and those that an earlier attempt has stopped or moved.
@@ -81,7 +96,7 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
 
     let path = format!("{}?node={node}&limit=0", paths::read_summary("drain"));
     let text = outlast_outage(async || cli.api.find_permitted_text(&path).await).await?;
-    let DrainPreview { moved_slots } =
+    let DrainPreview { moved_slots, .. } =
         crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
     for (service, numbers) in moved_slots {
         slots.entry(service).or_default().extend(numbers);
@@ -95,6 +110,7 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
 #[serde(rename_all = "PascalCase", default)]
 struct DrainPreview {
     moved_slots: Slots,
+    quorum_refusal: String,
 }
 
 /// Succeeds only when the node is empty and its slots run again.
@@ -114,14 +130,14 @@ pub(super) async fn wait_until_moved(
 }
 
 /// Skips the binds. The moves and the preview of the drain name them.
-pub(crate) async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
+pub(crate) async fn move_volumes(node: NodeId, quorum: QuorumFlag, cli: &Cli) -> CliResult {
     let mut moved = BTreeSet::new();
     while let Some(next) = read_volume_uses(node, cli)
         .await?
         .into_iter()
         .find(|used| !is_bind_path(&used.volume) && !moved.contains(&used.volume))
     {
-        let started = start_move(&next.volume, node.as_str(), "", cli).await?;
+        let started = start_move(&next.volume, node.as_str(), "", quorum, cli).await?;
         moved.extend(started.status.volumes.iter().cloned());
         follow_move(started, cli).await?;
     }
@@ -182,8 +198,12 @@ pub(crate) async fn wait_until_empty(
             remaining.partition(|task| task.desired_state.is_desired());
         waiting.retain(|task| !staying.contains(&task.id));
 
-        let text =
+        let mut text =
             format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());
+        // A member whose stop is held has the reason as its error.
+        if let Some(held) = waiting.iter().find(|task| !task.status.err.is_empty()) {
+            text = format!("{text}: {}", held.status.err);
+        }
         let line = ProgressMessage::Line { id: "tasks".to_owned(), text, bar: None };
         print_raw(&screen.draw(&line))?;
 

@@ -16,7 +16,7 @@ pub(super) async fn set_role(nodes: &[String], role: Role, cli: &Cli) -> CliResu
         }
 
         node.spec.insert("Role".to_owned(), role.as_str().into());
-        write_node(&node, cli).await?;
+        write_node(&node, None, cli).await?;
 
         print_line(&match role {
             Role::Manager => format!("Node {name} promoted to a manager in the swarm."),

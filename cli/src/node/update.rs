@@ -5,6 +5,7 @@ use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::query::escape;
+use crate::quorum::QuorumFlag;
 use crate::service::flags::parse;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -27,6 +28,8 @@ pub(crate) struct UpdateArgs {
     /// Wait until the tasks of a drained node run elsewhere
     #[arg(long, boolean_flag())]
     wait: Option<bool>,
+    #[command(flatten)]
+    quorum: QuorumFlag,
     #[arg(hide = true)]
     nodes: Vec<String>,
 }
@@ -50,8 +53,20 @@ pub(crate) async fn read_node(node: &str, cli: &Cli) -> CliResult<StoredNode> {
 }
 
 /// Writes the spec back. Fails if the node changed after it was read.
-pub(crate) async fn write_node(node: &StoredNode, cli: &Cli) -> CliResult {
-    let path = format!("/nodes/{}/update?version={}", node.id, node.version.index);
+///
+/// A write that may stop tasks passes `quorum`. The managers then refuse it, and do not wait.
+pub(crate) async fn write_node(
+    node: &StoredNode,
+    quorum: Option<QuorumFlag>,
+    cli: &Cli,
+) -> CliResult {
+    let choice = match quorum {
+        None => "",
+        Some(flag) if flag.is_set() => "&quorum=ignore",
+        Some(_) => "&quorum=keep",
+    };
+
+    let path = format!("/nodes/{}/update?version={}{choice}", node.id, node.version.index);
     cli.api.post_empty(&path, Some(&node.spec)).await
 }
 
@@ -75,7 +90,10 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     }
 
     let slots = if wait { Some(super::drain::read_slots(node.id, cli).await?) } else { None };
-    write_node(&node, cli).await?;
+    // An earlier drain that waits must not prevent the change of a label.
+    let may_stop_tasks = drains || !is_drained || args.quorum.is_set();
+    let quorum = if may_stop_tasks { Some(args.quorum) } else { None };
+    write_node(&node, quorum, cli).await?;
     print_line(name)?;
 
     let Some(slots) = slots else { return Ok(()) };
@@ -129,6 +147,7 @@ mod tests {
             label_add: Vec::new(),
             label_rm: Vec::new(),
             wait: None,
+            quorum: QuorumFlag::default(),
             nodes: Vec::new(),
         }
     }

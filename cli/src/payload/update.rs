@@ -6,6 +6,7 @@ use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::query::escape;
+use crate::quorum::QuorumFlag;
 use crate::render::canary::read_canary;
 use crate::service::flags::WaitFlags;
 use crate::service::progress::{WaitGoal, is_updating, read_obstacles, wait_for_all};
@@ -20,6 +21,8 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) struct UpdateArgs {
     #[command(flatten)]
     wait: WaitFlags,
+    #[command(flatten)]
+    quorum: QuorumFlag,
     #[arg(hide = true)]
     args: Vec<String>,
 }
@@ -41,7 +44,7 @@ pub(super) async fn run(
     let before = VersionList::fetch(kind, cli).await?.current(&id);
     let spec = PayloadSpec { data, ..spec };
     let path = format!("{}/{id}/update?version={}&follow=true", kind.path(), version.index);
-    cli.api.post_empty(&path, Some(&spec)).await?;
+    cli.api.post_empty(&args.quorum.add_to(&path), Some(&spec)).await?;
 
     let after = VersionList::fetch(kind, cli).await?.current(&id);
     let change = if after == before { "unchanged" } else { "now" };

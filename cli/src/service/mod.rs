@@ -28,6 +28,7 @@ use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};
 use crate::error::CliResult;
 use crate::query::escape;
+use crate::quorum::QuorumFlag;
 use crate::render::inspect::InspectArgs;
 use crate::render::list::{ListArgs, ListFormatArgs};
 use crate::render::task_table::PsArgs;
@@ -158,6 +159,8 @@ pub(crate) struct UpdateArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct ScaleArgs {
     #[command(flatten)]
+    quorum: QuorumFlag,
+    #[command(flatten)]
     detach: DetachFlag,
     #[arg(hide = true)]
     services: Vec<String>,
@@ -165,6 +168,8 @@ pub(crate) struct ScaleArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RollbackArgs {
+    #[command(flatten)]
+    quorum: QuorumFlag,
     /// Return to this revision of the history, and keep the number of replicas
     #[arg(long, value_name = "uint")]
     to: Option<u64>,
@@ -176,6 +181,8 @@ pub(crate) struct RollbackArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    quorum: QuorumFlag,
     #[command(flatten)]
     wait: WaitFlags,
     #[arg(hide = true)]
@@ -228,8 +235,8 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
         }
         ServiceCommand::Scale(args) => {
             invocation.at_least_one_arg(&args.services)?;
-            scale::scale(args.detach.detach.unwrap_or_default(), &args.services, invocation, cli)
-                .await
+            let detach = args.detach.detach.unwrap_or_default();
+            scale::scale(detach, args.quorum, &args.services, invocation, cli).await
         }
         ServiceCommand::Run(args) => runs::run(&args, invocation, cli).await,
         ServiceCommand::Runs(args) => runs::runs(&args, invocation, cli).await,
@@ -240,15 +247,15 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
             runs::switch(paths::resume_job, &args, invocation, cli).await
         }
         ServiceCommand::Promote(args) => {
-            update::promote(args.wait, invocation.one_arg(&args.services)?, cli).await
+            update::promote(args.wait, args.quorum, invocation.one_arg(&args.services)?, cli).await
         }
         ServiceCommand::Rollback(args) => {
             let service = invocation.one_arg(&args.services)?;
             match args.to {
                 Some(revision) => {
-                    rollback::restore_revision(args.wait, service, revision, cli).await
+                    rollback::restore_revision(args.wait, args.quorum, service, revision, cli).await
                 }
-                None => rollback::rollback(args.wait, service, cli).await,
+                None => rollback::rollback(args.wait, args.quorum, service, cli).await,
             }
         }
         ServiceCommand::History(args) => {

@@ -6,11 +6,13 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
+use crate::quorum::QuorumFlag;
 use swarm_types::autoscale::{AutoscalePolicy, explain_ignored_count};
 
 /// Scales every service even if some fail, then waits for each unless `detach`.
 pub(super) async fn scale(
     detach: bool,
+    quorum: QuorumFlag,
     args: &[String],
     invocation: &Invocation,
     cli: &Cli,
@@ -20,7 +22,7 @@ pub(super) async fn scale(
     let mut failures = Vec::new();
     let mut scaled = Vec::new();
     for (service, replicas) in pairs {
-        match scale_one(service, replicas, cli).await {
+        match scale_one(service, replicas, quorum, cli).await {
             Ok(replicas) => {
                 print_line(&format!("{service} scaled to {replicas}"))?;
                 scaled.push(service);
@@ -52,7 +54,7 @@ fn specifier<'a>(arg: &'a str, invocation: &Invocation) -> CliResult<(&'a str, &
     )))
 }
 
-async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
+async fn scale_one(service: &str, replicas: &str, quorum: QuorumFlag, cli: &Cli) -> CliResult<u64> {
     let mut replicas = values::decimal(replicas)
         .map_err(|reason| CliError::new(format!("invalid replicas value {replicas}: {reason}")))?;
 
@@ -86,7 +88,7 @@ async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
         return Err("scale can only be used with replicated or replicated-job mode".into());
     }
 
-    for warning in stored.store(&before, &after, None, cli).await? {
+    for warning in stored.store(&before, &after, quorum, None, cli).await? {
         warn(&warning);
     }
     Ok(replicas)

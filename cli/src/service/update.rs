@@ -11,6 +11,7 @@ use crate::error::{CliError, CliResult};
 use crate::json_patch;
 use crate::output::{print_line, warn};
 use crate::query::escape;
+use crate::quorum::QuorumFlag;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_client::paths;
@@ -55,17 +56,19 @@ impl StoredService {
         self,
         before: &ServiceSpec,
         after: &ServiceSpec,
+        quorum: QuorumFlag,
         auth: Option<&RegistryAuth>,
         cli: &Cli,
     ) -> CliResult<Vec<String>> {
         let patched = json_patch::apply_changes(self.raw.clone(), before, after)?;
-        self.replace(&patched, auth, cli).await
+        self.replace(&patched, quorum, auth, cli).await
     }
 
     /// Replaces the whole spec. Returns the daemon's warnings.
     pub(crate) async fn replace(
         &self,
         spec: &impl Serialize,
+        quorum: QuorumFlag,
         auth: Option<&RegistryAuth>,
         cli: &Cli,
     ) -> CliResult<Vec<String>> {
@@ -73,17 +76,18 @@ impl StoredService {
             "/services/{}/update?registryAuthFrom=spec&version={}",
             self.id, self.version.index
         );
-        let updated: UpdateResponse = cli.api.post_with_auth(&path, spec, auth).await?;
+        let updated: UpdateResponse =
+            cli.api.post_with_auth(&quorum.add_to(&path), spec, auth).await?;
         Ok(updated.warnings.unwrap_or_default())
     }
 
     /// Restores the previous spec. Returns the daemon's warnings.
-    pub(super) async fn roll_back(self, cli: &Cli) -> CliResult<Vec<String>> {
+    pub(super) async fn roll_back(self, quorum: QuorumFlag, cli: &Cli) -> CliResult<Vec<String>> {
         let path = format!(
             "/services/{}/update?rollback=previous&version={}",
             self.id, self.version.index
         );
-        let updated: UpdateResponse = cli.api.post(&path, &self.raw).await?;
+        let updated: UpdateResponse = cli.api.post(&quorum.add_to(&path), &self.raw).await?;
         Ok(updated.warnings.unwrap_or_default())
     }
 }
@@ -93,7 +97,7 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
         if flags.conflicts_with_rollback() {
             return Err("other flags may not be combined with --rollback".into());
         }
-        return rollback::rollback(flags.service.wait, service, cli).await;
+        return rollback::rollback(flags.service.wait, flags.quorum, service, cli).await;
     }
 
     let stored = StoredService::read(service, cli).await?;
@@ -124,7 +128,7 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
         None
     };
 
-    let daemon_warnings = stored.store(&before, &after, auth.as_ref(), cli).await?;
+    let daemon_warnings = stored.store(&before, &after, flags.quorum, auth.as_ref(), cli).await?;
     for warning in daemon_warnings.into_iter().chain(warning) {
         warn(&warning);
     }
@@ -133,8 +137,13 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
     progress::wait_for(WaitGoal::Verdict, service, flags.service.wait, cli).await
 }
 
-pub(super) async fn promote(wait: WaitFlags, service: &str, cli: &Cli) -> CliResult {
-    cli.api.post_empty(&paths::promote_canary(service), None::<&()>).await?;
+pub(super) async fn promote(
+    wait: WaitFlags,
+    quorum: QuorumFlag,
+    service: &str,
+    cli: &Cli,
+) -> CliResult {
+    cli.api.post_empty(&quorum.add_to(&paths::promote_canary(service)), None::<&()>).await?;
     print_line(service)?;
     progress::wait_for(WaitGoal::Verdict, service, wait, cli).await
 }

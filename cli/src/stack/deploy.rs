@@ -7,6 +7,7 @@ use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
+use crate::quorum::QuorumFlag;
 use crate::service::flags::parse;
 use swarm_client::paths;
 use swarm_types::deploy::{
@@ -28,6 +29,8 @@ pub(crate) struct DeployArgs {
     /// Fail the deployment after this time without progress (default 10m)
     #[arg(long, value_name = "duration", value_parser = parse::seconds)]
     timeout: Option<u64>,
+    #[command(flatten)]
+    quorum: QuorumFlag,
     #[arg(hide = true)]
     pub(super) stacks: Vec<String>,
 }
@@ -39,6 +42,8 @@ pub(crate) struct RollbackArgs {
     /// Revision to return to (default: the previous successful one)
     #[arg(long, value_name = "uint", value_parser = values::decimal)]
     to: Option<u64>,
+    #[command(flatten)]
+    quorum: QuorumFlag,
     #[arg(hide = true)]
     pub(super) stacks: Vec<String>,
 }
@@ -74,13 +79,15 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
         ..request
     };
 
-    let started = endpoint::post(&paths::deploy_stack(name), &request, cli).await?;
+    let path = args.quorum.add_to(&paths::deploy_stack(name));
+    let started = endpoint::post(&path, &request, cli).await?;
     report(started, &args.wait, name, cli).await
 }
 
 pub(super) async fn roll_back(args: &RollbackArgs, name: &str, cli: &Cli) -> CliResult {
     let query = args.to.map(|number| format!("?to={number}")).unwrap_or_default();
-    let started = endpoint::post(&(paths::roll_back_stack(name) + &query), &(), cli).await?;
+    let path = args.quorum.add_to(&(paths::roll_back_stack(name) + &query));
+    let started = endpoint::post(&path, &(), cli).await?;
     report(started, &args.wait, name, cli).await
 }
 

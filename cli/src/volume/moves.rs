@@ -5,6 +5,7 @@ use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::query::escape;
+use crate::quorum::QuorumFlag;
 use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen, Slots, wait_for_slots};
 use std::time::{Duration, Instant};
 use swarm_client::paths;
@@ -27,6 +28,8 @@ pub(crate) struct MoveArgs {
     /// Exit immediately instead of waiting for the move to end
     #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
+    #[command(flatten)]
+    quorum: QuorumFlag,
     #[arg(hide = true)]
     names: Vec<String>,
 }
@@ -45,7 +48,8 @@ pub(super) async fn run(args: &MoveArgs, invocation: &Invocation, cli: &Cli) -> 
     let [volume, node] = &args.names[..] else {
         return Err(invocation.wrong_args("requires 2 arguments"));
     };
-    let started = start_move(volume, args.from.as_deref().unwrap_or_default(), node, cli).await?;
+    let from = args.from.as_deref().unwrap_or_default();
+    let started = start_move(volume, from, node, args.quorum, cli).await?;
     if args.detach.unwrap_or_default() { Ok(()) } else { follow_move(started, cli).await }
 }
 
@@ -54,10 +58,11 @@ pub(crate) async fn start_move(
     volume: &str,
     from: &str,
     to: &str,
+    quorum: QuorumFlag,
     cli: &Cli,
 ) -> CliResult<StartedVolumeMove> {
     let path = format!("{}?from={}&to={}", paths::move_volume(volume), escape(from), escape(to));
-    let started: StartedVolumeMove = cli.api.post(&path, &()).await?;
+    let started: StartedVolumeMove = cli.api.post(&quorum.add_to(&path), &()).await?;
 
     let status = &started.status;
     print_line(&format!(

@@ -155,7 +155,7 @@ fn nodes_are_changed_and_removed() {
     assert_eq!(daemon.run("node rm --force host-2"), CliOutput::ok("host-2\n"));
     let writes = daemon.writes();
     assert_eq!(writes[0].route, format!("POST /nodes/{}/update", id('y')));
-    assert_eq!(writes[0].query, "version=5");
+    assert_eq!(writes[0].query, "version=5&quorum=keep");
     assert_eq!(
         writes[0].body,
         json!({"Labels": {"a": "b"}, "Role": "worker", "Availability": "drain"})

@@ -2,7 +2,8 @@
 //! are unchanged.
 
 use crate::{
-    ApiError, Committer, audit, request::ApiRequest, session_admission::guard_rights, stack_policy,
+    ApiError, Committer, audit, quorum, request::ApiRequest, session_admission::guard_rights,
+    stack_policy,
 };
 use std::sync::Arc;
 use swarm_access::{Denial, View};
@@ -64,6 +65,7 @@ pub async fn commit<T>(
         plan.guards.extend(guard_rights(&view.state, request.subject));
 
         audit::add_record(&view, request, &mut plan.changes, std::mem::take(&mut plan.detail));
+        plan.guards.extend(quorum::enforce(&view, request, &mut plan.changes)?);
         Ok::<_, ApiError>(plan)
     };
 

@@ -24,6 +24,7 @@ pub mod ineffective;
 mod json_chunks;
 pub mod node_request;
 pub mod pipeline;
+pub mod quorum;
 pub mod request;
 pub mod resolve;
 pub mod stack_policy;

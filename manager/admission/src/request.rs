@@ -72,9 +72,12 @@ impl ApiRequest {
     /// Returns the request on whose behalf the leader takes the steps of a deployment.
     pub(crate) fn of_deployment(stack: &Stack) -> Self {
         let author = &stack.deployment.author;
+        // A member that fails after the start of the deployment only delays it.
+        let query = if author.ignores_quorum { "quorum=ignore" } else { "quorum=wait" };
+
         Self {
             target: stack.name.clone(),
-            query: Query::parse(""),
+            query: Query::parse(query),
             version: UNVERSIONED,
             caller: Caller::from_header(&author.caller),
             subject: Subject::from_header(Some(author.subject.as_bytes())),

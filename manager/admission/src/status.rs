@@ -192,6 +192,9 @@ pub enum ApiError {
     /// A stack cannot be deployed. The message names the objects at fault.
     #[error("{message}")]
     Stack { status: StatusCode, message: String },
+    /// The write would stop a member that its service cannot spare.
+    #[error("{0}")]
+    MemberNeeded(String),
     #[error("the request has more than {limit} {items}")]
     TooManyItems { items: &'static str, limit: usize },
     #[error(transparent)]
@@ -384,6 +387,7 @@ impl ApiError {
         match self {
             Self::Response { format, .. } => *format,
             Self::Stack { status, .. } => Plain(*status),
+            Self::MemberNeeded(_) => Plain(StatusCode::CONFLICT),
             Self::PageNotFound
             | Self::Resolve(ResolveError::NotFound { .. })
             | Self::NoSuch { .. }

@@ -3,6 +3,7 @@
 
 mod autoscale;
 mod placement;
+mod quorum;
 mod schedules;
 mod sidecars;
 mod sticky;
@@ -47,6 +48,7 @@ const CHECKS: &[Check<Cluster>] = &[
         "a vanished volume starts no task until an archive restores it",
         volume_data::an_archive_restores_a_vanished_volume,
     ),
+    ("a second drain keeps the quorum of a service", quorum::a_second_drain_is_refused_or_waits),
     ("services follow and avoid each other", placement::services_follow_and_avoid_each_other),
     (
         "a rebalance fills new nodes, and leaves local data alone",

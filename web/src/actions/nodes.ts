@@ -30,8 +30,9 @@ export async function drain(row: NodeRow): Promise<Action> {
       changes: [{ name: "Availability", from: node.Spec.Availability, to: "drain" }, ...taskChanges],
       effect: `This takes ${count(moves.Total, "task")} off the node. The scheduler may still choose other nodes than these.`,
       warning: warnings.filter(Boolean).join("\n"),
+      refusal: moves.QuorumRefusal,
       command: command("node update --availability drain", row.Name),
-      apply: () => updateSpec("node", node, (spec) => (spec.Availability = "drain")),
+      apply: () => updateSpec("node", node, (spec) => (spec.Availability = "drain"), { quorum: "keep" }),
     }),
   };
 }
@@ -118,7 +119,7 @@ export async function changeLabels(row: NodeRow): Promise<Action> {
         changes: edit.changes,
         effect: "A task leaves the node if its constraints no longer match.",
         command: command("node update", edit.flags, row.Name),
-        apply: () => updateSpec("node", node, (spec) => (spec.Labels = Object.fromEntries(edit.pairs.map(splitPair)))),
+        apply: () => updateSpec("node", node, (spec) => (spec.Labels = Object.fromEntries(edit.pairs.map(splitPair))), { quorum: "keep" }),
       };
     },
   };

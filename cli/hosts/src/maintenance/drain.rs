@@ -33,6 +33,7 @@ pub struct DrainPolicy {
     pub move_volumes: bool,
     pub leave_data: bool,
     pub allow_downtime: bool,
+    pub ignore_quorum: bool,
 }
 
 #[derive(Debug, Default)]

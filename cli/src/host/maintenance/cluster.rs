@@ -4,6 +4,7 @@ use crate::cli::{Api, Cli};
 use crate::error::{CliError, CliResult};
 use crate::node::update::{read_node, write_node};
 use crate::output::print_line;
+use crate::quorum::QuorumFlag;
 use crate::wait::{require, wait_for};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -44,6 +45,17 @@ pub(super) async fn update_node(
     labels: &[(&str, Option<String>)],
     cli: &Cli,
 ) -> CliResult {
+    edit_node(id, fields, labels, None, cli).await
+}
+
+/// Like [`update_node`]. [`write_node`] explains `quorum`.
+pub(super) async fn edit_node(
+    id: NodeId,
+    fields: &[(&str, &str)],
+    labels: &[(&str, Option<String>)],
+    quorum: Option<QuorumFlag>,
+    cli: &Cli,
+) -> CliResult {
     wait_for("the update of the node", ELECTION_TIMEOUT, async || {
         let mut node = read_node(id.as_str(), cli).await?;
 
@@ -58,7 +70,7 @@ pub(super) async fn update_node(
         node.spec.insert("Labels".to_owned(), stored.into());
         node.spec.extend(fields.iter().map(|(key, value)| ((*key).to_owned(), json!(value))));
 
-        write_node(&node, cli).await
+        write_node(&node, quorum, cli).await
     })
     .await
 }

@@ -1,10 +1,11 @@
 //! Checks what a drain does to tasks and their data, drains, and waits until the tasks run again.
 
-use super::cluster::{print_step, update_node};
+use super::cluster::{edit_node, print_step};
 use crate::cli::{Api, Cli};
 use crate::error::CliResult;
 use crate::node::drain::{describe_volume_uses, move_volumes, wait_until_empty};
 use crate::query::Filters;
+use crate::quorum::QuorumFlag;
 use crate::wait::{outlast_outage, require, wait_for, within};
 use serde::Deserialize;
 use std::time::Duration;
@@ -67,7 +68,7 @@ pub(super) async fn prepare_drain(
 
     if policy.move_volumes {
         check_drain(member, policy, cli).await?;
-        move_volumes(member.id, cli).await?;
+        move_volumes(member.id, QuorumFlag::new(policy.ignore_quorum), cli).await?;
     }
 
     check_drain(member, DrainPolicy { move_volumes: false, ..policy }, cli).await?;
@@ -83,7 +84,8 @@ pub(super) async fn drain(
     timeout: Duration,
     cli: &Cli,
 ) -> CliResult {
-    update_node(member.id, &[("Availability", Availability::Drain.as_str())], labels, cli).await?;
+    let fields = [("Availability", Availability::Drain.as_str())];
+    edit_node(member.id, &fields, labels, Some(QuorumFlag::new(policy.ignore_quorum)), cli).await?;
     print_step(member, "draining")?;
     if member.state != NodeState::Ready {
         return Ok(());
@@ -234,7 +236,7 @@ async fn read_preview(member: &Member, policy: DrainPolicy, cli: &Cli) -> CliRes
     Ok(preview)
 }
 
-fn preview_path(member: &Member, policy: DrainPolicy) -> String {
+pub(super) fn preview_path(member: &Member, policy: DrainPolicy) -> String {
     let reboot = u8::from(policy.is_temporary);
     format!("{}?node={}&reboot={reboot}", paths::read_summary("drain"), member.id)
 }

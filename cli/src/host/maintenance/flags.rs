@@ -1,6 +1,7 @@
 //! The flags that several maintenance commands share.
 
 use crate::command_line::BooleanFlag as _;
+use crate::quorum::QuorumFlag;
 use crate::service::flags::parse;
 use std::time::Duration;
 use swarm_hosts::maintenance::DrainPolicy;
@@ -35,6 +36,8 @@ pub(super) struct DrainFlags {
     /// Accept the downtime that the checks report
     #[arg(long, boolean_flag())]
     allow_downtime: Option<bool>,
+    #[command(flatten)]
+    quorum: QuorumFlag,
 }
 
 impl DrainFlags {
@@ -43,6 +46,7 @@ impl DrainFlags {
             move_volumes: self.move_volumes == Some(true),
             leave_data: self.leave_data == Some(true),
             allow_downtime: self.allow_downtime == Some(true),
+            ignore_quorum: self.quorum.is_set(),
             ..DrainPolicy::default()
         }
     }

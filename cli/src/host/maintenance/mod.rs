@@ -7,6 +7,7 @@ mod flags;
 mod login;
 mod ls;
 mod programs;
+mod quorum;
 mod reboot;
 mod rm;
 mod upgrade;

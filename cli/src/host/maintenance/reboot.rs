@@ -12,6 +12,7 @@ use super::drain::{
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{log_in, log_in_all};
 use super::programs::{BOOT_ID_FILE, Programs};
+use super::quorum::{check_services, sort_primaries_last, take_next_host, wait_for_services};
 use crate::cli::Cli;
 use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
@@ -83,11 +84,12 @@ pub(super) async fn run(args: &RebootArgs, cli: &Cli) -> CliResult {
         let is_undrained = member.availability != Availability::Drain;
         (false, Some((member.supports_quorum(), is_undrained, member.id)))
     });
+    let mut pending = sort_primaries_last(pending, cli).await?;
     check_restarts(&members, &pending)?;
 
     let hosts = log_in_all(&pending).await;
     let checks = for_each_host(pending.iter().zip(&hosts), |(member, host)| {
-        check_host(member, host, &members, args, cli)
+        check_host(member, host, &members, is_resumed, args, cli)
     })
     .await;
     let notes = collect_checks(&pending, checks)?;
@@ -115,8 +117,8 @@ pub(super) async fn run(args: &RebootArgs, cli: &Cli) -> CliResult {
         pending.iter().filter(|member| RebootRecord::of(member) == Some(RebootRecord::Done));
     remove_records(stale, cli).await?;
 
-    for member in &pending {
-        reboot_host(member.id, args, cli).await.map_err(|error| explain_stop(member, &error))?;
+    while let Some(member) = take_next_host(&mut pending, cli).await? {
+        reboot_host(member.id, args, cli).await.map_err(|error| explain_stop(&member, &error))?;
     }
     remove_records(selected.iter(), cli).await
 }
@@ -138,6 +140,7 @@ async fn check_host(
     member: &Member,
     host: &CliResult<Host>,
     members: &[Member],
+    is_resumed: bool,
     args: &RebootArgs,
     cli: &Cli,
 ) -> CliResult<Vec<String>> {
@@ -165,6 +168,11 @@ async fn check_host(
     )?;
 
     let policy = args.policy(member);
+    // The unfinished reboot comes first, and brings its members back.
+    if !is_resumed {
+        check_services(member, &[], policy, cli).await?;
+    }
+
     let mut notes = check_drain(member, policy, cli).await?;
     let managers = members.iter().filter(|other| other.is_manager()).count();
     if member.is_manager() && managers < 3 {
@@ -194,6 +202,7 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
 
     let mut replicas = Vec::new();
     if !has_rebooted(member, &current_boot) {
+        wait_for_services(member, policy, timeout, cli).await?;
         replicas = prepare_drain(member, policy, cli).await?;
         let record = RebootRecord::Started {
             availability: final_availability(member),
@@ -206,6 +215,9 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
         }
         drain(member, &[(REBOOT_LABEL, Some(record.to_string()))], policy, timeout, cli).await?;
 
+        // A member that keeps its container stops only now, and the managers cannot hold that.
+        let unmoved = DrainPolicy { move_volumes: false, ..policy };
+        wait_for_services(member, unmoved, timeout, cli).await?;
         wait_for_quorum(id, check_restart, cli).await?;
         let requested = host.run(&format!("{ENGINE_TIMEOUT_SCRIPT}\n{REBOOT_SCRIPT}")).await;
         // The interrupted run may have requested the reboot, which then closes this connection.

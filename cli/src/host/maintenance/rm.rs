@@ -8,6 +8,7 @@ use super::cluster::{
 use super::drain::{check_drain, drain, prepare_drain, wait_for_replacements};
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{connect_all, is_member, log_in, read_info};
+use super::quorum::{check_services, sort_primaries_last, take_next_host, wait_for_services};
 use crate::cli::{Api, Cli};
 use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
@@ -15,6 +16,7 @@ use crate::host::context::repoint_context;
 use crate::output::{print_line, warn};
 use crate::wait::{require, wait_for, within};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use swarm_hosts::maintenance::{
     DrainPolicy, Member, RoleOrder, check_removal, select_members, sort_members,
@@ -59,6 +61,11 @@ pub(super) async fn run(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> Cl
     let ids = Vec::from_iter(selected.iter().map(|member| member.id));
     check_removal(&members, &ids)?;
 
+    let mut selected = sort_primaries_last(selected, cli).await?;
+    if let Some((last, others)) = selected.split_last() {
+        check_services(last, others, args.policy(), cli).await?;
+    }
+
     let hosts = selected.iter().zip(connect_all(&selected).await);
     let checks = for_each_host(hosts, |(member, host)| check_host(member, host, args, cli)).await;
     let removals = collect_checks(&selected, checks)?;
@@ -93,10 +100,11 @@ pub(super) async fn run(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> Cl
     let through_successor = successor.map(|host| cli.with_client(host.agent().clone()));
     let cli = through_successor.as_ref().unwrap_or(cli);
 
-    for (member, removal) in selected.iter().zip(&removals) {
-        remove_host(member.id, removal.host.as_ref(), args, cli)
+    let removals = BTreeMap::from_iter(selected.iter().map(|member| member.id).zip(removals));
+    while let Some(member) = take_next_host(&mut selected, cli).await? {
+        remove_host(member.id, removals[&member.id].host.as_ref(), args, cli)
             .await
-            .map_err(|error| explain_stop(member, &error))?;
+            .map_err(|error| explain_stop(&member, &error))?;
     }
     Ok(())
 }
@@ -194,6 +202,7 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
     wait_for_quorum(id, |members, id| check_removal(members, &[id]), cli).await?;
     let member = &read_member(id, cli).await?;
 
+    wait_for_services(member, args.policy(), timeout, cli).await?;
     let replicas = prepare_drain(member, args.policy(), cli).await?;
     // The record of an interrupted reboot would keep tasks on the node.
     drain(member, &[(REBOOT_LABEL, None)], args.policy(), timeout, cli).await?;

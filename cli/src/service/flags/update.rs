@@ -8,6 +8,7 @@ use crate::command_line::{
     BooleanFlag as _,
     values::{self, ShellWords},
 };
+use crate::quorum::QuorumFlag;
 use crate::service::flags::file::{self, FileFlag};
 use crate::service::flags::generic_resource;
 use crate::service::flags::parse;
@@ -29,6 +30,8 @@ pub(crate) struct UpdateFlags {
     /// Rollback to previous specification
     #[arg(long, boolean_flag())]
     pub(crate) rollback: Option<bool>,
+    #[command(flatten)]
+    pub(crate) quorum: QuorumFlag,
     /// Add or update a service label
     #[arg(long, value_name = "list", value_parser = parse::label)]
     pub(crate) label_add: Vec<String>,
@@ -167,6 +170,6 @@ impl UpdateFlags {
     /// Whether a flag other than `--rollback`, `--detach` and `--quiet` is set.
     pub(crate) fn conflicts_with_rollback(&self) -> bool {
         let service = ServiceFlags { wait: self.service.wait, ..ServiceFlags::default() };
-        *self != Self { rollback: self.rollback, service, ..Self::default() }
+        *self != Self { rollback: self.rollback, quorum: self.quorum, service, ..Self::default() }
     }
 }

@@ -22,6 +22,8 @@ use std::time::{Duration, Instant};
 use swarm_types::{
     Node, NodeState, Service, Task, TaskId, UpdateState,
     deploy::{CanaryStatus, ServiceObstacles},
+    members::MemberSettings,
+    sidecar::is_sidecar,
     status_text::{reword_update_message, task_in_update_message},
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -121,6 +123,8 @@ struct ServiceWait<'a> {
     /// The task that `failure_report` describes.
     reported_task: Option<TaskId>,
     failure_report: String,
+    /// Whether the last poll has shown the wait of a member.
+    was_held: bool,
 }
 
 impl<'a> ServiceWait<'a> {
@@ -135,6 +139,7 @@ impl<'a> ServiceWait<'a> {
             failures: FailureCounter::default(),
             reported_task: None,
             failure_report: String::new(),
+            was_held: false,
         }
     }
 
@@ -216,6 +221,7 @@ impl<'a> ServiceWait<'a> {
             outcome = self.poll_canary(&service, &canary, messages).await?;
         } else if outcome == PollOutcome::Pending {
             outcome = self.poll_tasks(&service, messages).await?;
+            self.report_held_stop(&service, messages).await?;
         }
 
         if let Some(task) = &self.failures.latest
@@ -225,6 +231,26 @@ impl<'a> ServiceWait<'a> {
             self.reported_task = Some(task.id);
         }
         Ok(outcome)
+    }
+
+    async fn report_held_stop(
+        &mut self,
+        service: &Service,
+        messages: &mut Vec<ProgressMessage>,
+    ) -> CliResult {
+        let labels = &service.spec.labels;
+        if !is_sidecar(labels) && !MemberSettings::from_labels(labels).has_members() {
+            return Ok(());
+        }
+
+        let obstacles = read_obstacles(service.id.as_str(), self.cli).await?.unwrap_or_default();
+        let was_held = std::mem::replace(&mut self.was_held, obstacles.held_stop.is_some());
+        match obstacles.held_stop {
+            Some(reason) => messages.push(ProgressMessage::line("members", reason)),
+            None if was_held => messages.push(ProgressMessage::line("members", "the wait is over")),
+            None => {}
+        }
+        Ok(())
     }
 
     async fn poll_canary(

@@ -16,6 +16,9 @@ pub struct ServiceObstacles {
     /// Whether a task of the current spec may exit with 0. A manager of 0.2.0 omits this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub may_exit: Option<bool>,
+    /// Why a member does not stop yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_stop: Option<String>,
     /// The kept tasks whose health check has failed for a minute since the service last changed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unhealthy_tasks: Vec<TaskId>,

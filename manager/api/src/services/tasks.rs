@@ -56,6 +56,14 @@ pub(crate) fn to_api(view: &View, task: &Task) -> Option<swarm_types::Task> {
     view.redact_status(&mut api_task.status);
 
     api_task.explanation = swarm_health::explain_cause(view, task);
+    if let Some(reason) = task.held_stop() {
+        api_task.explanation = format!("The task keeps running, because {reason}.");
+        // The docker CLI shows no other text of a task.
+        if api_task.status.err.is_empty() {
+            reason.clone_into(&mut api_task.status.err);
+        }
+    }
+
     if api_task.spec.network_attachment_spec.is_none() {
         api_task.spec.runtime.clear();
     }

@@ -9,6 +9,7 @@ use swarm_access::View;
 use swarm_admission::{
     ApiError, audit,
     commit::{WritePlan, commit, linearizable_state},
+    quorum::{QuorumChoice, check_deployment},
     request::{ApiRequest, parse_number},
     services::{bound_ports, host_access::describe_fallback_access},
     stack_policy,
@@ -53,6 +54,7 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
 
     let plan_write = |view: &View| {
         let run = dry_run(context, view, name, body.clone(), &surveys).accept()?;
+        check_deployment(&view.state, &run.outcome, request)?;
 
         let dependencies: BTreeMap<_, _> =
             services.iter().map(|service| (&service.spec.name, &service.depends_on)).collect();
@@ -134,6 +136,8 @@ fn admit_rollback(
         }
     }
 
+    check_deployment(state, staging.state(), request)?;
+
     let mut revision = capture_revision(staging.state(), name, &mut rand::random::<[u8; 16]>);
     let mut changes = diff_payloads(state, &revision, &restored);
     for id in changes.iter().filter_map(|change| PayloadId::parse(&change.id).ok()) {
@@ -194,6 +198,7 @@ fn authored_by(view: &View, request: &ApiRequest) -> DeploymentOptions {
         author: DeploymentAuthor {
             subject: request.subject.to_header(),
             caller: request.caller.name().to_owned(),
+            ignores_quorum: matches!(QuorumChoice::of(request), Ok(Some(QuorumChoice::Ignore))),
         },
         created_by: audit::author_name(&view.state, request.subject, &request.caller),
         ..DeploymentOptions::default()

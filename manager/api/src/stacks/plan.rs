@@ -28,7 +28,8 @@ use swarm_deploy::{
     replaces_task, takes_over,
 };
 use swarm_planner::{
-    payloads::make_payload_current, scheduler::preview_placement, volumes::contested_sticky_data,
+    payloads::make_payload_current, quorum::forecast_deployment, scheduler::preview_placement,
+    volumes::contested_sticky_data,
 };
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
@@ -56,7 +57,12 @@ pub(crate) async fn plan(context: &Context, request: &ApiRequest, view: &View) -
     let request = request.clone();
     let own_view = view.clone();
     run_in_turn(context, &view.principal, move |context, _| {
-        let mut plan = dry_run(context, &own_view, &request.target, body, &surveys).plan;
+        let DryRun { mut plan, outcome, .. } =
+            dry_run(context, &own_view, &request.target, body, &surveys);
+        // The members may be healthy again when the client deploys the plan.
+        let forecast = forecast_deployment(&own_view.state, &outcome, &request.target);
+        plan.warnings.extend(forecast.describe_refusal());
+
         let stack = own_view.state.stacks().named(&request.target);
         if stack.is_some_and(|stack| !stack.deployment.outcome.is_final()) {
             plan.warnings.push(

@@ -75,6 +75,8 @@ declare_summaries! {
     node: nodes::NodeDetail = nodes::detail(inputs, parameters)?;
     /// What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1`
     /// also names the standalone containers. `reboot=1` previews the drain of `swarm host reboot`.
+    /// For the quorum, `moves=1` assumes that the volumes move first, and `with=NODE,NODE` that
+    /// these nodes are drained too.
     drain: drain::DrainPreview = drain::preview(view, parameters)?;
     /// Sort keys: name, created. Filter: `stack`.
     networks: Page<lists::ObjectRow> = lists::objects(view, parameters, Kind::Network)?;

@@ -8,6 +8,7 @@ use swarm_access::{View, resolve};
 use swarm_health::node_name;
 use swarm_planner::{
     orchestrator::{describe_file_loss, has_container_files},
+    quorum::{PlannedDrain, forecast_drain},
     scheduler::{DrainOutcome, preview_drain, preview_reboot},
     specs::is_up_to_date,
     volumes::{has_anonymous_data, volume_uses},
@@ -35,6 +36,10 @@ pub struct DrainPreview {
     /// The tasks of all pages that keep their containers through a reboot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     staying_tasks: Vec<TaskId>,
+    /// Why a service cannot spare its member on the node. Empty if all can.
+    quorum_refusal: String,
+    /// Whether the node has the primary of a service.
+    stops_primary: bool,
 }
 
 impl DrainPreview {
@@ -118,7 +123,32 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
         DrainMove { task: name.clone(), outcome, detail: detail.to_owned() }
     });
 
-    Ok(DrainPreview { page, warnings, moved_slots: find_moved_slots(state, node), staying_tasks })
+    let forecast = forecast_drain(state, &read_planned_drain(view, node.id(), parameters)?);
+    Ok(DrainPreview {
+        page,
+        warnings,
+        moved_slots: find_moved_slots(state, node),
+        staying_tasks,
+        quorum_refusal: forecast.describe_refusal().unwrap_or_default(),
+        stops_primary: forecast.stops_primary,
+    })
+}
+
+fn read_planned_drain(
+    view: &View,
+    node: NodeId,
+    parameters: &Parameters,
+) -> Result<PlannedDrain, SummaryError> {
+    let mut nodes = BTreeSet::from([node]);
+    for name in parameters.get("with").into_iter().flat_map(|list| list.split(',')) {
+        nodes.insert(resolve::node(view, name)?.id());
+    }
+
+    Ok(PlannedDrain {
+        nodes,
+        is_reboot: parameters.flag("reboot"),
+        moves_volumes: parameters.flag("moves"),
+    })
 }
 
 fn find_moved_slots(state: &State, node: &Node) -> BTreeMap<String, BTreeSet<u64>> {

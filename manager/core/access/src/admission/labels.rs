@@ -13,7 +13,7 @@ use swarm_types::{
     claims::{DISPOSABLE_LABEL, SHARED_LABEL},
     deploy::{BUILT_LABEL, COMPOSE_LABEL, MIN_RELEASE_LABEL},
     host_access::HostOption,
-    members::UNHEALTHY_LABEL,
+    members::{QUORUM_LABEL, UNHEALTHY_LABEL},
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
     restart::{NODE_WAIT_LABEL, RESTART_LABEL},
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
@@ -86,7 +86,10 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             (AUTOSCALE_PAUSED_LABEL, LabelOwner::Service) => {}
             // Their names resolve only within the stack.
             (WITH_LABEL | NEVER_WITH_LABEL, LabelOwner::Service) => {}
-            (RESTART_LABEL | NODE_WAIT_LABEL | UNHEALTHY_LABEL, LabelOwner::Service) => {}
+            (
+                RESTART_LABEL | NODE_WAIT_LABEL | UNHEALTHY_LABEL | QUORUM_LABEL,
+                LabelOwner::Service,
+            ) => {}
             (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}
             (CANARY_LABEL | CANARY_AUTO_LABEL | CANARY_SHARE_LABEL, LabelOwner::Service) => {}
             // A sidecar joins only a service of its stack, and `check_sidecar_group` checks that

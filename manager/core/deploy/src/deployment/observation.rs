@@ -306,12 +306,18 @@ impl<'a> Observation<'a> {
         let task = task.or(self.unhealthy_task()).or(self.last_failure.as_deref());
         task.map(|task| Reason::of_fault(state, task, task.updated_at).text)
             .filter(|text| !text.is_empty())
+            .or_else(|| find_held_stop(state, self.service))
     }
 }
 
 /// Returns how long the last run of an ended task lasted after `since`.
 fn run_time(ended: &Task, since: Timestamp) -> Duration {
     ended.up_since().map_or(Duration::ZERO, |start| ended.updated_at.since(start.max(since)))
+}
+
+/// Says why a member of the service does not stop yet.
+pub(super) fn find_held_stop(state: &State, service: &Service) -> Option<String> {
+    state.tasks_of_service(service.id).filter_map(|task| task.held_stop()).min().map(str::to_owned)
 }
 
 /// Whether the agent may run the container of a job's task at this moment.

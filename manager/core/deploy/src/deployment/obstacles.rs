@@ -1,7 +1,10 @@
 //! Judges one service outside a deployment, for every command that waits: an update, a scaling, a
 //! rollback, a rotation, a move or a drain.
 
-use super::{observation::Observation, waiting::has_begun};
+use super::{
+    observation::{Observation, find_held_stop},
+    waiting::has_begun,
+};
 use crate::history::revision_of;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_access::View;
@@ -48,6 +51,7 @@ pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> Service
         dependencies: find_unmet_dependencies(view, service, now),
         rejected_payloads: payloads.filter(is_rejected).map(|id| id.payload.to_string()).collect(),
         may_exit: Some(!CleanExit::of_service(state, service).is_fault()),
+        held_stop: find_held_stop(state, service),
         unhealthy_tasks: find_unhealthy_tasks(state, service, now),
     }
 }

@@ -6,6 +6,7 @@ mod data;
 mod deployment;
 mod identity;
 pub(crate) mod nodes;
+mod quorum;
 mod registries;
 mod rehearsal;
 mod routes;
@@ -36,6 +37,7 @@ const RULES: &[(&str, Rule)] = &[
     ("data", Rule::Cluster(data::check_copies)),
     ("files", Rule::Service(data::check_container_files)),
     (Finding::TASKS, Rule::Service(service::check_tasks)),
+    ("members", Rule::Service(quorum::check_held_stops)),
     ("schedule", Rule::Service(workloads::check_last_run)),
     ("sidecar", Rule::Service(workloads::check_primary)),
     ("placement", Rule::Service(workloads::check_affinities)),

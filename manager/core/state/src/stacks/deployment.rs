@@ -38,6 +38,9 @@ pub struct StackDeployment {
 pub struct DeploymentAuthor {
     pub subject: String,
     pub caller: String,
+    /// Whether the client has started this deployment with `--ignore-quorum`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ignores_quorum: bool,
 }
 
 /// The deployment of one service.
