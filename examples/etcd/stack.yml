@@ -1,34 +1,19 @@
-# A static cluster of three members, named after their services. A service name resolves to a VIP, which stays the same when the
-# task is replaced.
+# The members find each other by their host names, which resolve before they are healthy.
 services:
-  etcd1:
-    extends: {file: base.yml, service: member}
-    environment:
-      ETCD_NAME: etcd1
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd1:2380
-      ETCD_ADVERTISE_CLIENT_URLS: http://etcd1:2379
-    volumes: ["data1:/data"]
+  etcd:
+    image: swarm-example/etcd:1
+    command: [etcd-member]
+    hostname: "etcd-{{.Task.Slot}}"
+    environment: {FIRST_MEMBERS: etcd-1 etcd-2 etcd-3}
+    volumes: ["etcd:/data"]
+    healthcheck: {test: [CMD, etcdctl, endpoint, health], interval: 5s, start_period: 2m}
     deploy:
-      placement:
-        constraints: ["node.hostname==h1"]
-  etcd2:
-    extends: {file: base.yml, service: member}
-    environment:
-      ETCD_NAME: etcd2
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd2:2380
-      ETCD_ADVERTISE_CLIENT_URLS: http://etcd2:2379
-    volumes: ["data2:/data"]
-    deploy:
-      placement:
-        constraints: ["node.hostname==h2"]
-  etcd3:
-    extends: {file: base.yml, service: member}
-    environment:
-      ETCD_NAME: etcd3
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd3:2380
-      ETCD_ADVERTISE_CLIENT_URLS: http://etcd3:2379
-    volumes: ["data3:/data"]
-    deploy:
-      placement:
-        constraints: ["node.hostname==h3"]
-volumes: {data1: {}, data2: {}, data3: {}}
+      replicas: 3
+      placement: {max_replicas_per_node: 1}
+      restart_policy: {delay: 1s}
+      labels:
+        swarm.volume.sticky: "true"
+        swarm.unhealthy: keep
+        swarm.quorum: majority
+
+volumes: {etcd: {}}

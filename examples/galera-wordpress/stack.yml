@@ -28,6 +28,13 @@ services:
       replicas: 3
       placement: {max_replicas_per_node: 1}
       update_config: {order: stop-first, parallelism: 1, delay: 5s}
+      # Every member takes writes, so there is no primary. An unhealthy member is still replaced,
+      # because only its entrypoint can form the cluster again.
+      labels:
+        swarm.volume.sticky: "true"
+        swarm.quorum: majority
+        # The others exclude a member that is silent for five seconds.
+        swarm.backup.max-freeze: 3s
 
   wordpress:
     image: swarm-example/wordpress:1
