@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds compose traefik chaos data backups upgrades acme containerd wireguard packages guests arm64"
+all_parts="test seeds compose traefik chaos data databases backups upgrades acme containerd wireguard packages guests arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 # Each commit gets other random operations. A second run repeats them, so it cannot hide a failure behind another seed.
 seed=$(git log --max-count 1 --format=%ct)
@@ -44,6 +44,12 @@ run_data() (
 	export SWARM_DATA_SEED="${SWARM_DATA_SEED:-$seed}"
 	run_checks "SWARM_DATA_STEPS=${SWARM_DATA_STEPS:-50}" "data: PostgreSQL"
 )
+
+# The timeouts of the databases are short, so one cluster runs at a time.
+run_databases() {
+	sh scripts/fetch.sh oldest-docker sshd moto && sh examples/images.sh --make etcd patroni redis galera wordpress || return
+	run_checks SWARM_DATABASES=yes "databases, ${SWARM_DATABASES:-}" --jobs 1
+}
 
 # Unlike the S3 server of `make test-all`, these check signatures. Garage ignores the conditions of a write.
 run_backups() {
@@ -102,9 +108,11 @@ ensure_packages() {
 	[ "${PACKAGES:-}" ] || SWARM_BIN_DIR=$packed_programs sh scripts/packages.sh
 }
 
-# usage: run_checks VARIABLE=VALUE FILTER
+# usage: run_checks VARIABLE=VALUE FILTER [FLAG]...
 run_checks() {
-	sh scripts/setup.sh demo test && build_optimized && env "$1" sh scripts/isolated.sh "$optimized/cluster-tests" "$2"
+	setting=$1
+	shift
+	sh scripts/setup.sh demo test && build_optimized && env "$setting" sh scripts/isolated.sh "$optimized/cluster-tests" "$@"
 }
 
 for part; do

@@ -4,6 +4,7 @@ mod access;
 mod backups;
 mod compatibility;
 mod data;
+mod databases;
 mod deployments;
 mod faults;
 mod hosts;
@@ -36,6 +37,7 @@ fn list_scenarios() -> Vec<Scenario> {
         operations::trouble::scenarios,
         backups::scenarios,
         data::scenarios,
+        databases::scenarios,
         hosts::adoption::scenarios,
         proxy::scenarios,
         access::scenarios,

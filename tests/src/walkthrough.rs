@@ -14,9 +14,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use swarm_testkit::{
-    Cluster, MissingPrerequisite, Output, repository_root, run_with_timeout, target_dir, until,
-};
+use swarm_testkit::{Cluster, Output, repository_root, run_with_timeout, target_dir, until};
+
+pub use swarm_testkit::{build_images, load_image};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(400);
 /// How long a command of a `console wait` block is retried. Beside the other tests the examples run
@@ -40,32 +40,6 @@ struct Step {
     expected_output: Vec<String>,
     /// Whether the command is retried until its output matches.
     wait: bool,
-}
-
-/// Builds the examples' images unless the target directory has current ones.
-pub fn build_images(names: &[&str]) -> Result<()> {
-    let mut command = Command::new("sh");
-    command
-        .arg(repository_root().join("examples/images.sh"))
-        .arg("--make")
-        .args(names)
-        .env("CARGO_TARGET_DIR", target_dir());
-    // The packages of the largest images are two hundred megabytes.
-    run_with_timeout(command, Duration::from_secs(240), None)?
-        .ok()
-        .map_err(|error| MissingPrerequisite(format!("{error:#}")))?;
-    Ok(())
-}
-
-/// Builds an image of the examples and loads it on every host.
-pub fn load_image(cluster: &Cluster, name: &str) -> Result<()> {
-    build_images(&[name])?;
-    let archive = target_dir().join(format!("examples/{name}.tar")).display().to_string();
-    cluster
-        .testbed()
-        .hosts()
-        .iter()
-        .try_for_each(|host| host.docker(&["load", "--input", &archive])?.ok().map(drop))
 }
 
 /// Runs all commands of a document of the repository on a cluster. The error lists every failed

@@ -50,7 +50,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-fn with_images(names: &[&str]) -> Result<Cluster> {
+pub(crate) fn with_images(names: &[&str]) -> Result<Cluster> {
     build_images(names)?;
     Cluster::with_options(Testbed::up(3)?, |_| AgentOptions::with_metrics())?.form(3, 0)
 }
