@@ -2,8 +2,8 @@
 # Builds release binaries and runs the benchmarks against Docker Swarm, Nomad, etcd and earlier builds.
 # usage: bench.sh [ROW]...
 #
-# SWARM_BASELINE_DIR (outage, failover), SWARM_RELEASE_BASELINE_DIR (idle), SWARM_CURVE_BASELINE_DIR and SWARM_PROXY_BASELINE_DIR
-# (distance, proxy) name the finished programs of an earlier build. An empty value leaves that build out.
+# SWARM_BASELINE_DIR (outage, failover), SWARM_RELEASE_BASELINE_DIR (idle), SWARM_CURVE_BASELINE_DIR, SWARM_PRIMARY_BASELINE_DIR and
+# SWARM_PROXY_BASELINE_DIR (distance, proxy) name the finished programs of an earlier build. An empty value leaves that build out.
 # MINUTES and BUSY_LOOPS set the duration and the load of the soak.
 set -eu
 
@@ -83,6 +83,15 @@ case " $* " in *" curve "*)
 	if [ -z "${SWARM_CURVE_BASELINE_DIR+set}" ]; then
 		build_baseline 24a10816b80410b7b09acc3fff8f4241ed0793f9 --package swarm-manager
 		export SWARM_CURVE_BASELINE_DIR="$programs"
+	fi
+	;;
+esac
+
+case " $* " in *" primary "*)
+	sh examples/images.sh --make etcd patroni haproxy
+	if [ -z "${SWARM_PRIMARY_BASELINE_DIR+set}" ]; then
+		build_baseline f7d56c45520af4ba77266e6733203d7807639411 --workspace --bin swarm-agent --bin swarm-manager
+		export SWARM_PRIMARY_BASELINE_DIR="$programs"
 	fi
 	;;
 esac

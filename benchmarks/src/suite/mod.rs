@@ -36,6 +36,7 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     services::deploy::BENCHMARK,
     services::autoscale::BENCHMARK,
     services::alerts::BENCHMARK,
+    services::primary::BENCHMARK,
     volume_backup::BENCHMARK,
     volume_backup::MEMORY,
     hosts::BENCHMARK,

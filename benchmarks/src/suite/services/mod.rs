@@ -7,5 +7,6 @@ pub(super) mod deploy;
 pub(super) mod drain;
 pub(super) mod logs;
 pub(super) mod ls;
+pub(super) mod primary;
 pub(super) mod stack;
 pub(super) mod update;
