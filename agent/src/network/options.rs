@@ -11,7 +11,7 @@ pub(crate) const LABEL_NODE_LOCAL: &str = "com.docker.swarm.network.node-local";
 /// Label of a standalone container: the gateway that the agent set as its DNS server. It outlives
 /// the container's endpoints.
 pub(crate) const LABEL_RESOLVER: &str = "com.docker.swarm.network.resolver";
-/// Endpoint option of a task: its IPv4 address in CIDR notation.
+/// Endpoint option of a task: its IPv4 address in CIDR notation. The assignment overrides it.
 pub(crate) const OPTION_ADDRESS: &str = "swarm.address";
 /// Endpoint option of a task: its IPv6 address in CIDR notation, if the network has IPv6.
 pub(crate) const OPTION_ADDRESS_IPV6: &str = "swarm.address.ipv6";

@@ -62,6 +62,7 @@ pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
 pub use extensions::anonymous_volumes;
+pub use extensions::fixed_addresses::{ADDRESS_LABEL, fixed_addresses};
 pub use extensions::placement;
 pub use extensions::port_handover::PortHandover;
 pub use extensions::schedule;

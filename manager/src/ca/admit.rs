@@ -133,6 +133,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         host_subnets: Vec::new(),
         epoch_claim: None,
         hosts: Default::default(),
+        accepts_address_changes: false,
         drained_slots: Vec::new(),
         devices: Vec::new(),
         tunnel: None,

@@ -13,6 +13,7 @@ use super::{
 use crate::chain;
 use crate::network::{
     OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
+    config::MemberConfig,
     dataplane_loop::Request,
     driver::state::{Attachment, Endpoint},
     routes::Route,
@@ -20,7 +21,7 @@ use crate::network::{
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::IpAddr, path::PathBuf, sync::Arc};
 use swarm_dataplane::task_mac;
-use swarm_types::{NetworkId, TaskId};
+use swarm_types::{NetworkId, TaskId, TaskState};
 use tokio::sync::oneshot;
 
 /// Docker's endpoint option for the name of the interface in the container.
@@ -43,8 +44,8 @@ impl Driver {
         Ok(self.state().remove_network(id)?)
     }
 
-    /// Records an endpoint. A task's addresses come from the endpoint options, a standalone
-    /// container's from the managers.
+    /// Records an endpoint. A task's addresses come from its assignment, a standalone container's
+    /// from the managers.
     pub(super) async fn create_endpoint(
         &self,
         call: &CreateEndpoint,
@@ -54,7 +55,8 @@ impl Driver {
             .network(&call.network_id)
             .ok_or_else(|| DriverError::NoNetwork(call.network_id.clone()))?;
 
-        if let Some(address) = self.reused_address(call, network) {
+        let of_task = self.task_addresses(call, network)?;
+        if let Some(address) = self.reused_address(call, network, &of_task) {
             return Err(DriverError::AddressReused(address));
         }
         let task: Option<TaskId> = call.option(OPTION_TASK).and_then(|task| task.parse().ok());
@@ -71,7 +73,7 @@ impl Driver {
         };
 
         let is_attached = attachment.is_some();
-        let created = self.record_endpoint(call, network, attachment);
+        let created = self.record_endpoint(call, network, &of_task, attachment);
         if created.is_err() && is_attached {
             // The managers have allocated an address that the container will not use.
             self.attachments.request_report();
@@ -87,18 +89,50 @@ impl Driver {
         is_restricted && !self.starts.contains(task)
     }
 
-    /// A client may start the container of an ended task. That container must not take the link of
-    /// the address's new holder.
-    fn reused_address(&self, call: &CreateEndpoint, network: NetworkId) -> Option<IpAddr> {
-        let task = call.option(OPTION_TASK)?;
+    /// The assignment precedes the options, because a task may get the addresses of its slot after
+    /// the creation of its container.
+    fn task_addresses(
+        &self,
+        call: &CreateEndpoint,
+        network: NetworkId,
+    ) -> Result<Vec<IpNet>, DriverError> {
         let config = self.attachments.config();
-        let endpoints = &config.member()?.view.tables.get(&network)?.endpoints;
-        let others = || endpoints.values().filter(|endpoint| endpoint.task.as_str() != task);
+        let id = call.option(OPTION_TASK).and_then(|id| id.parse::<TaskId>().ok());
+        if let Some(task) = id.and_then(|id| config.member()?.tasks.get(&id))
+            && let Some(assigned) = task.attachments.iter().find(|own| own.network == network)
+        {
+            return Ok(assigned.addresses.clone());
+        }
 
-        let addresses = [OPTION_ADDRESS, OPTION_ADDRESS_IPV6]
+        [OPTION_ADDRESS, OPTION_ADDRESS_IPV6]
             .into_iter()
-            .filter_map(|name| call.option(name)?.parse::<IpNet>().ok());
+            .filter_map(|name| call.option(name))
+            .filter(|text| !text.is_empty())
+            .map(|text| text.parse::<IpNet>().map_err(|_| DriverError::NoAddress))
+            .collect()
+    }
+
+    /// A client may start the container of an ended task. That container must not take the link of
+    /// the address's new holder. The successor in a sticky slot has no link during its restart
+    /// delay, and the worker stops that container before it starts the successor.
+    fn reused_address(
+        &self,
+        call: &CreateEndpoint,
+        network: NetworkId,
+        addresses: &[IpNet],
+    ) -> Option<IpAddr> {
+        let task: TaskId = call.option(OPTION_TASK)?.parse().ok()?;
+        let config = self.attachments.config();
+        let member = config.member()?;
+        let endpoints = &member.view.tables.get(&network)?.endpoints;
+        let others = || {
+            endpoints.values().filter(|endpoint| {
+                endpoint.task != task && !is_waiting_successor(member, endpoint.task, task)
+            })
+        };
+
         addresses
+            .iter()
             .map(|address| address.addr())
             .find(|address| others().any(|endpoint| endpoint.addresses.contains(address)))
     }
@@ -107,22 +141,22 @@ impl Driver {
         &self,
         call: &CreateEndpoint,
         network: NetworkId,
+        of_task: &[IpNet],
         attachment: Option<Attachment>,
     ) -> Result<CreateEndpointResponse, DriverError> {
         let from_engine = call.interface.as_ref();
         let allocated = |is_kind: fn(&IpAddr) -> bool| {
             let addresses = attachment.iter().flat_map(|attachment| &attachment.addresses);
             addresses
+                .chain(of_task)
                 .copied()
                 .find(|address| is_kind(&address.addr()))
                 .map(|address| address.to_string())
         };
 
         let ipv4 = allocated(IpAddr::is_ipv4);
-        let address = ipv4
-            .as_deref()
-            .or(call.option(OPTION_ADDRESS))
-            .or_else(|| from_engine.map(|interface| interface.address.as_str()));
+        let address =
+            ipv4.as_deref().or_else(|| from_engine.map(|interface| interface.address.as_str()));
         let address: Ipv4Net =
             address.and_then(|text| text.parse().ok()).ok_or(DriverError::NoAddress)?;
 
@@ -134,7 +168,6 @@ impl Driver {
         let allocated = allocated(IpAddr::is_ipv6);
         let ipv6 = allocated
             .as_deref()
-            .or(call.option(OPTION_ADDRESS_IPV6))
             .or_else(|| from_engine.map(|interface| interface.address_ipv6.as_str()));
         let ipv6: Option<Ipv6Net> = match ipv6.filter(|text| !text.is_empty()) {
             Some(text) => Some(text.parse().map_err(|_| DriverError::NoAddress)?),
@@ -268,6 +301,15 @@ impl Driver {
         }
         Ok(())
     }
+}
+
+fn is_waiting_successor(member: &MemberConfig, holder: TaskId, ended: TaskId) -> bool {
+    let (Some(holder), Some(ended)) = (member.tasks.get(&holder), member.tasks.get(&ended)) else {
+        return false;
+    };
+
+    let is_same_slot = holder.spec == ended.spec && holder.slot == ended.slot;
+    is_same_slot && holder.desired_state == TaskState::Ready
 }
 
 fn static_route(route: &Route) -> StaticRoute {

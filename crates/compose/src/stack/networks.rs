@@ -5,21 +5,17 @@ use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use swarm_types::validate::PREDEFINED_NETWORKS;
 use swarm_types::{DRIVER_OVERLAY, Ipam, IpamConfig, NetworkAttachmentConfig, NetworkCreate};
 
 /// The network of services that list no networks.
 const DEFAULT: &str = "default";
 /// Per-container settings, which do not apply to a service with many tasks.
-const IGNORED: [&str; 7] = [
-    "ipv4_address",
-    "ipv6_address",
-    "link_local_ips",
-    "mac_address",
-    "priority",
-    "gw_priority",
-    "interface_name",
-];
+const IGNORED: [&str; 5] =
+    ["link_local_ips", "mac_address", "priority", "gw_priority", "interface_name"];
+/// They have an effect only with `--compose`, and only on an overlay network.
+const ADDRESS_KEYS: [&str; 2] = ["ipv4_address", "ipv6_address"];
 /// Starts the options of the driver `bridge`.
 const BRIDGE_OPTION: &str = "com.docker.network.bridge.";
 
@@ -54,11 +50,45 @@ fn network_settings<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>
 }
 
 /// Returns the attachment options that have no effect.
-pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
-    Ok(network_settings(service)?
-        .values()
-        .flat_map(|node| node.present_keys("networks", &IGNORED))
-        .collect())
+pub(super) fn ignored_keys(context: &StackContext<'_>, service: &Node<'_>) -> Result<Vec<String>> {
+    let mut ignored = Vec::new();
+    for (key, settings) in network_settings(service)? {
+        if !converts_addresses(context, &key) {
+            ignored.extend(settings.present_keys("networks", &ADDRESS_KEYS));
+        }
+        ignored.extend(settings.present_keys("networks", &IGNORED));
+    }
+    Ok(ignored)
+}
+
+/// Returns the addresses that the service asks for, in the order of its networks.
+pub(super) fn read_addresses(
+    context: &StackContext<'_>,
+    service: &Node<'_>,
+) -> Result<Vec<String>> {
+    let mut addresses = Vec::new();
+    for (key, settings) in network_settings(service)? {
+        if !converts_addresses(context, &key) {
+            continue;
+        }
+
+        for node in ADDRESS_KEYS.into_iter().filter_map(|name| settings.get(name)) {
+            let text = node.text()?;
+            match text.parse::<IpAddr>() {
+                Ok(address) => addresses.push(address.to_string()),
+                // An unset variable asks for no address.
+                Err(_) if text.is_empty() => {}
+                Err(_) => return Err(node.invalid("must be an IP address")),
+            }
+        }
+    }
+    Ok(addresses)
+}
+
+fn converts_addresses(context: &StackContext<'_>, network_key: &str) -> bool {
+    let network = context.object("networks", network_key);
+    let driver = network.and_then(|network| network.value["driver"].as_str());
+    context.is_compose() && matches!(driver, None | Some("bridge" | DRIVER_OVERLAY))
 }
 
 /// Returns the service's attachments, sorted by network name.
@@ -88,7 +118,8 @@ pub(super) fn for_service(
         }
 
         let target = context.network_name(&name)?;
-        settings.check_keys(&[&IGNORED[..], &["aliases", "driver_opts"]].concat())?;
+        settings
+            .check_keys(&[&IGNORED[..], &ADDRESS_KEYS[..], &["aliases", "driver_opts"]].concat())?;
         let aliases =
             settings.get("aliases").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
         let options = settings

@@ -189,7 +189,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
                 .filter(|key| has_unconverted(context, service, key))
                 .map(|key| (*key).to_owned()),
         );
-        ignored.extend(super::networks::ignored_keys(service)?);
+        ignored.extend(super::networks::ignored_keys(context, service)?);
         ignored.extend(super::deploy::ignored_keys(service)?);
         ignored.extend(super::mounts::ignored_keys(context, service)?);
         ignored.extend(super::ports::ignored_keys(service)?);

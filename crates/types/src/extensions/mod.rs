@@ -8,6 +8,7 @@ pub mod anonymous_volumes;
 pub mod bound_ports;
 pub mod claims;
 mod devices;
+pub(crate) mod fixed_addresses;
 pub mod host_access;
 pub mod members;
 pub mod placement;
@@ -331,6 +332,12 @@ const LABELS: &[Label] = &[
         since: Release::V0_2,
         expected: bound_ports::EXPECTED,
         parse: |_, value| bound_ports::BoundPort::parse_list(value).map(drop),
+    },
+    Label {
+        name: fixed_addresses::ADDRESS_LABEL,
+        since: Release::V0_3,
+        expected: fixed_addresses::EXPECTED,
+        parse: |_, value| fixed_addresses::parse_addresses(value).map(drop),
     },
     route_label(ROUTE_LABEL),
     Label { since: Release::V0_2, ..route_label("swarm.route.keep-path") },

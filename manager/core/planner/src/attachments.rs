@@ -150,14 +150,14 @@ fn plan_addresses(
     now: Timestamp,
 ) -> Result<(Vec<IpNet>, Vec<Change>), String> {
     let is_free = |address: IpAddr| state.address_holder(network.id, address).is_none();
-    if let Ok(addresses) = choose_for_container(network, requested, is_free, now) {
+    if let Ok(addresses) = choose_for_container(state, network, requested, is_free, now) {
         return Ok((addresses, Vec::new()));
     }
 
     let lost_holder =
         |address: IpAddr| find_reclaimable(state, state.address_holder(network.id, address)?, now);
     let is_available = |address: IpAddr| is_free(address) || lost_holder(address).is_some();
-    let addresses = choose_for_container(network, requested, is_available, now)?;
+    let addresses = choose_for_container(state, network, requested, is_available, now)?;
     let mut holders = Vec::from_iter(addresses.iter().filter_map(|net| lost_holder(net.addr())));
     holders.dedup_by_key(|task| task.id);
 

@@ -42,7 +42,8 @@
 //! - `orchestrator/update/`: when an update starts, completes, pauses or rolls back.
 //! - `allocator/`: subnets, addresses, VIPs and ingress ports; `accounting/quarantine.rs` makes the
 //!   addresses of a removed node's tasks the last choice for a day. `lost_holders.rs` says which
-//!   addresses of a node that is down may go to others.
+//!   addresses of a node that is down may go to others. `slot_addresses.rs` decides when a task
+//!   gets the address of its slot, which `reservations.rs` keeps for it.
 //! - `scheduler/`: the node of each task, and of a container of the cluster socket
 //!   (`standalone.rs`).
 //! - `canary/`: when an update starts with a canary, and the automatic verdict;

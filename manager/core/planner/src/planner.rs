@@ -1,7 +1,11 @@
 //! Maintains the planner's indexes from state events, and runs the stages of a pass in order.
 
 use crate::{
-    accounting::{affinities::Affinities, loads::Loads, quarantine::AddressQuarantine},
+    accounting::{
+        affinities::Affinities,
+        loads::Loads,
+        quarantine::{AddressQuarantine, end_contests},
+    },
     allocator::{addresses, lost_holders::is_reclaimable, networks},
     attachments::reap_attachments,
     clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
@@ -217,13 +221,14 @@ impl Planner {
                     | Key::User(_)
                     | Key::BrowserSession(_)
                     | Key::StackRevision(_)
-                    | Key::StackPolicy(_)
                     | Key::AuditRecord,
                     ..,
                 ) => {}
                 // A network change affects only tasks that wait for an address. The scheduler
                 // retries them when the loads change.
                 (Key::Network(_), ..) => self.loads.set_changed(),
+                // A restricted stack may not choose an address on every network.
+                (Key::StackPolicy(_), ..) => self.loads.set_changed(),
                 // The error of a pending task names a backup.
                 (Key::BackupSource(_), ..) => self.loads.set_changed(),
                 // The later services of a deployment may share the data of a pending task.
@@ -341,7 +346,9 @@ impl Planner {
 
         self.dirty_set.attachments_due =
             reap_attachments(state, &self.attachments, &reclaimed, now, &mut changes);
-        self.dirty_set.networks_due = networks::delete_removed(state, now, &mut changes);
+        let removal_due = networks::delete_removed(state, now, &mut changes);
+        let contest_due = end_contests(state, now, &mut changes);
+        self.dirty_set.networks_due = removal_due.into_iter().chain(contest_due).min();
         self.dirty_set.join_timeout_due =
             remove_overdue(state, &self.unregistered, now, &mut changes);
         addresses::allocate_data_path_indexes(state, &self.without_data_path_index, &mut changes);
@@ -488,7 +495,9 @@ impl Planner {
             task.is_some_and(|t| !t.attachments.is_empty() && !t.status.state.is_terminal())
         };
         let is_blocked = |task: Option<&Arc<Task>>| task.is_some_and(|t| is_handover_blocked(t));
-        let releases_addresses = holds(old) && !holds(new);
+        let keeps_addresses =
+            holds(new) && old.map(|t| &t.attachments) == new.map(|t| &t.attachments);
+        let releases_addresses = holds(old) && !keeps_addresses;
         if releases_addresses || is_blocked(old) != is_blocked(new) {
             // Another task may wait for the address or for a swap.
             self.loads.set_changed();
@@ -552,8 +561,11 @@ impl Planner {
             self.loads.set_changed();
         }
 
-        if old.is_some_and(|old| new.is_none_or(|new| old.endpoint != new.endpoint)) {
-            // Another service may wait for a released port or address.
+        let may_release = old.is_some_and(|old| {
+            new.is_none_or(|new| old.endpoint != new.endpoint || old.current != new.current)
+        });
+        if may_release {
+            // Another service may wait for a port or an address, also for a reserved one.
             self.loads.set_changed();
         }
 
@@ -619,6 +631,15 @@ impl Planner {
     /// operator has dropped.
     fn observe_volume(&mut self, old: Option<&Object>, new: Option<&Object>, state: &State) {
         self.loads.set_changed();
+
+        // Its first anonymous volume makes a service sticky, so its slots record their addresses.
+        if let Some(Object::Volume(volume)) = new
+            && let Some(anonymous) = &volume.anonymous
+            && let Some(service) = state.service(anonymous.service_id)
+        {
+            let owner = state.primary_of(&service.current.spec).unwrap_or(service);
+            self.dirty_set.mark_all_slots(owner.id);
+        }
 
         let Some(Object::Volume(old)) = old else { return };
         let is_dropped = |node: &&NodeId| match new {

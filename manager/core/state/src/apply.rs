@@ -124,7 +124,7 @@ impl State {
         }
     }
 
-    /// Stores a network whose cursors or quarantine alone changed, and returns whether that was the
+    /// Stores a network whose allocator hints alone changed, and returns whether that was the
     /// case. The version stays the same, so guards on the network and on its table still hold.
     fn store_allocator_hints(&mut self, object: &Object) -> bool {
         let Object::Network(new) = object else { return false };

@@ -71,6 +71,8 @@ impl NodeUpdate {
                 node.data_path_addr = *data_path_addr;
                 node.tunnel = *tunnel;
                 node.epoch_claim = None;
+                // Each agent after 0.2.0 reports a standing.
+                node.accepts_address_changes = standing.is_some();
                 set_description(node, description);
                 node.api.status.addr.clone_from(addr);
                 set_state(node, NodeState::Ready, "", at);

@@ -98,6 +98,7 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
     let usage_source = Arc::new(setup.clone());
     let hostname = format!("node-{}", setup.host_index);
     let (network_config, network_config_rx) = watch::channel(NetworkConfig::Unknown);
+    setup.engine.follow_assignments(network_config_rx.clone());
     let (applied_generation, applied_generation_rx) = watch::channel(Generation::default());
     let config = WorkerConfig {
         dir: None,

@@ -14,7 +14,9 @@ use swarm_agent::executor::{
     CopyObservation, LocalData as _, Phase,
     fake::{FakeEngine, Hooks, Operation},
 };
+use swarm_agent::network::NetworkConfig;
 use swarm_types::{NetworkId, PortProtocol, TaskId};
+use tokio::sync::watch;
 
 /// The running task that holds each address, across all hosts.
 pub(crate) type Addresses = Arc<Mutex<BTreeMap<(NetworkId, IpAddr), TaskId>>>;
@@ -52,6 +54,11 @@ impl Engine {
         copy.0.state().hooks.resources.clone_from(&self.0.state().hooks.resources);
         copy.lose_power();
         copy
+    }
+
+    /// Like the network driver, the engine reads the addresses of a task at its start.
+    pub(crate) fn follow_assignments(&self, network_config_rx: watch::Receiver<NetworkConfig>) {
+        self.0.state().hooks.network_config_rx = Some(network_config_rx);
     }
 
     pub(crate) fn executor(&self) -> Arc<FakeEngine<EngineMonitor>> {
@@ -135,6 +142,7 @@ pub(crate) struct EngineMonitor {
     /// The entry of `current_runs` at the last stop. The container may have started again.
     stopped_runs: BTreeMap<TaskId, u64>,
     addresses: Addresses,
+    network_config_rx: Option<watch::Receiver<NetworkConfig>>,
     violation: Option<String>,
 }
 
@@ -201,7 +209,22 @@ impl Hooks for EngineMonitor {
 }
 
 impl EngineMonitor {
+    fn read_assigned_addresses(&mut self, task: TaskId) {
+        let Some(config) = self.network_config_rx.as_ref().map(|rx| rx.borrow()) else { return };
+        let Some(assigned) = config.member().and_then(|member| member.tasks.get(&task)) else {
+            return;
+        };
+
+        let addresses = assigned
+            .attachments
+            .iter()
+            .filter_map(|own| Some((own.network, own.addresses.first()?.addr())));
+        self.resources.entry(task).and_modify(|own| own.addresses = addresses.collect());
+    }
+
     fn record_start(&mut self, task: TaskId) {
+        self.read_assigned_addresses(task);
+
         let ContainerResources { ports, devices, addresses } = &self.resources[&task];
         if let Some(other) = self
             .running

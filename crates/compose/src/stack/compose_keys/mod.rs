@@ -12,7 +12,7 @@ use super::networks;
 use crate::error::Result;
 use crate::node::Node;
 use swarm_types::host_access::HostOption;
-use swarm_types::{RestartCondition, RestartPolicy, ServiceSpec};
+use swarm_types::{ADDRESS_LABEL, RestartCondition, RestartPolicy, ServiceSpec};
 
 /// Whether the key has an effect because of `--compose`, also without host access.
 pub(super) fn converts(context: &StackContext<'_>, service: &Node<'_>, key: &str) -> bool {
@@ -67,6 +67,11 @@ pub(super) fn apply(
         spec.task_template
             .restart_policy
             .get_or_insert(RestartPolicy { condition, ..RestartPolicy::default() });
+    }
+
+    let addresses = networks::read_addresses(context, service)?;
+    if !addresses.is_empty() {
+        spec.labels.entry(ADDRESS_LABEL.to_owned()).or_insert_with(|| addresses.join(","));
     }
 
     let container = spec.task_template.container_spec.get_or_insert_default();

@@ -35,6 +35,11 @@ fn each_key_has_its_effect_and_no_warning() {
     const PORT: &str = "/Labels/traefik.http.services.s_a.loadbalancer.server.port";
     for (keys, pointer, expected) in [
         (
+            "networks: {default: {ipv4_address: 10.5.0.7, ipv6_address: 'fd00::7'}}",
+            "/Labels/swarm.address",
+            json!("10.5.0.7,fd00::7"),
+        ),
+        (
             "ports: ['127.0.0.1:1:2', '[::1]::3/udp']",
             "/Labels/swarm.publish",
             json!("127.0.0.1:1:2/tcp,[::1]:0:3/udp"),

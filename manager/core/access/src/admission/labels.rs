@@ -106,6 +106,8 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             (name, LabelOwner::Service)
                 if swarm_types::backups::policy::BACKUP_LABELS.contains(&name) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
+            // The planner grants such an address only on the stack's own networks.
+            (swarm_types::ADDRESS_LABEL, LabelOwner::Service) => {}
             // `check_port` has its rule.
             (swarm_types::bound_ports::PUBLISH_LABEL, LabelOwner::Service) => {}
             // `check_host_options` has their rule.

@@ -78,6 +78,7 @@ impl World {
             vni: self.id_count.try_into().unwrap(),
             cursors: Vec::new(),
             quarantined: [].into(),
+            slot_addresses: Default::default(),
             removed_at: None,
         };
 

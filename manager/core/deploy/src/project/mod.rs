@@ -16,6 +16,7 @@
 //!   task from its path.
 //! - A deployer learns only of the paths and the volumes that its tasks may read.
 
+mod addresses;
 mod containers;
 mod files;
 mod homes;
@@ -67,6 +68,9 @@ pub fn plan_project(
     containers::add_labels(spec);
     containers::take_over_containers(&inventory, spec, &mut plan);
 
+    for service in &spec.services {
+        plan.notes.extend(addresses::describe_addresses(&view.state, &service.spec));
+    }
     for (service, mount) in stack_mounts(spec) {
         plan.notes.extend(describe_difference(service, mount));
     }

@@ -4,15 +4,16 @@
 //! too long, or no longer fits the task. That releases the task's addresses, but its container runs
 //! until the managers reach the node. Each network therefore lists such addresses for a day. The
 //! allocator uses them only if no other address is free, so the quarantine never blocks a task.
-//! The nodes then accept such an address only from its new owner.
+//! The nodes then accept such an address only from its new owner, until the day is over.
 
 use crate::{predicates::is_end_unconfirmed, specs::defaults::ORPHANED_AFTER};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
     time::Duration,
 };
-use swarm_state::{State, Task};
+use swarm_state::{Change, Key, Object, State, Task};
 use swarm_types::{NetworkId, Timestamp};
 
 /// Equals the time for which the planner waits for a node that is down.
@@ -81,6 +82,33 @@ pub(crate) fn quarantine_addresses(
         list.extend(attachment.addresses.iter().map(|net| (net.addr(), until)));
         *list = newest(list.iter(), now);
     }
+}
+
+/// Stores each task again whose address has left the quarantine, so that the nodes end their check
+/// of its sender. Returns the next such time.
+pub(crate) fn end_contests(
+    state: &State,
+    now: Timestamp,
+    changes: &mut Vec<Change>,
+) -> Option<Timestamp> {
+    let mut later_ends = BTreeSet::new();
+    for network in state.networks() {
+        for (address, until) in &network.quarantined {
+            let Some(Key::Task(id)) = state.address_holder(network.id, *address) else { continue };
+            let Some(task) = state.task(id).filter(|task| task.updated_at < *until) else {
+                continue;
+            };
+
+            if now < *until {
+                later_ends.insert(*until);
+            } else if changes.iter().all(|change| change.key() != Key::Task(id)) {
+                let stored_again = (**task).clone().with(|task| task.updated_at = now);
+                changes.push(Change::update(Object::Task(Arc::new(stored_again))));
+            }
+        }
+    }
+
+    later_ends.first().copied()
 }
 
 /// Returns the newest unexpired entries, at most [`QUARANTINED_MAX`].

@@ -3,8 +3,12 @@
 //! A task gets its addresses before it gets its node, and holds them until it ends. The search for
 //! a free address starts after the network's cursor, so a released address is reused late.
 //! Quarantined addresses come last. Nodes use no addresses. `lost_holders.rs` has the exception for
-//! the successor of a task whose node is down.
+//! the successor of a task whose node is down, and `slot_addresses.rs` that for a slot which keeps
+//! its address.
 
+use super::reservations::{
+    Reservation, Reservations, cached_fixed_addresses, find_fixed_addresses, recorded_slots,
+};
 use crate::accounting::quarantine::is_quarantined;
 use crate::planning_pass::PlanningPass;
 use crate::predicates::template_needs_ingress;
@@ -164,6 +168,7 @@ pub(crate) fn allocate_addresses(
         pass.state.network(id).cloned().ok_or_else(|| format!("network {id} not found"))?;
     let mut cursors =
         pass.allocations.cursors.get(&id).cloned().unwrap_or_else(|| cursors_of(&network));
+    let fixed = cached_fixed_addresses(pass, &network);
 
     let mut addresses = Vec::new();
     for is_v4 in families.iter().copied() {
@@ -178,17 +183,18 @@ pub(crate) fn allocate_addresses(
         }
 
         let quarantined = pass.allocations.quarantined.get(&id).unwrap_or(&network.quarantined);
+        let slots = recorded_slots(pass, &network);
+        let reservations =
+            Reservations { state: pass.state, network: &network, fixed: &fixed, slots };
         let free = |address: IpAddr| {
             pass.state.address_holder(id, address).is_none()
                 && !pass.allocations.addresses.contains(&(id, address))
-        };
-        // A host cannot forward a published port to its own address.
-        let is_of_host = |address| {
-            network.spec.ingress
-                && pass.state.nodes().any(|node| node.host_addresses.contains(&address))
+                && reservations.of_address(address) != Reservation::Firm
         };
         let found = first_free(&of_family, &cursors, free, |address| {
-            is_quarantined(quarantined, address, pass.now) || is_of_host(address)
+            is_quarantined(quarantined, address, pass.now)
+                || is_host_address(pass.state, &network, address)
+                || reservations.of_address(address) == Reservation::Weak
         });
         let Some((index, address)) = found else {
             let reason = exhausted_message(&network, is_v4);
@@ -208,31 +214,50 @@ pub(crate) fn allocate_addresses(
     Ok(addresses)
 }
 
-/// Returns the next free address and the index of its subnet. Returns a quarantined address only if
+/// A host cannot forward a published port to its own address.
+pub(super) fn is_host_address(state: &State, network: &Network, address: IpAddr) -> bool {
+    network.spec.ingress && state.nodes().any(|node| node.host_addresses.contains(&address))
+}
+
+/// Adds the prefix length of its subnet. Returns `None` if no task on the network can have the
+/// address. It may lie outside the allocation range.
+pub(super) fn with_prefix(network: &Network, address: IpAddr) -> Option<IpNet> {
+    let mut subnets = network.subnets.iter();
+    let subnet = subnets.find(|own| is_usable(own, address) && !is_reserved(own, address))?;
+    IpNet::new(address, subnet.subnet.prefix_len()).ok()
+}
+
+/// Returns the next free address and the index of its subnet. Returns an avoided address only if
 /// no other is free.
 fn first_free(
     subnets: &[(usize, &Subnet)],
     cursors: &[IpAddr],
     free: impl Fn(IpAddr) -> bool,
-    in_quarantine: impl Fn(IpAddr) -> bool,
+    is_avoided: impl Fn(IpAddr) -> bool,
 ) -> Option<(usize, IpAddr)> {
     let search = |free: &dyn Fn(IpAddr) -> bool| {
         subnets.iter().find_map(|(index, subnet)| {
             next_free(subnet, cursors[*index], free).map(|address| (*index, address))
         })
     };
-    search(&|address| free(address) && !in_quarantine(address)).or_else(|| search(&free))
+    search(&|address| free(address) && !is_avoided(address)).or_else(|| search(&free))
 }
 
 /// Chooses one address per family for a standalone container: the requested address, or else the
 /// next free one.
 pub(crate) fn choose_for_container(
+    state: &State,
     network: &Network,
     requested: &[IpAddr],
     free: impl Fn(IpAddr) -> bool + Copy,
     now: Timestamp,
 ) -> Result<Vec<IpNet>, String> {
     let cursors = cursors_of(network);
+    let fixed = find_fixed_addresses(state, network);
+    let reservations =
+        Reservations { state, network, fixed: &fixed, slots: &network.slot_addresses };
+    let free =
+        |address: IpAddr| free(address) && reservations.of_address(address) != Reservation::Firm;
 
     let mut addresses = Vec::new();
     for is_v4 in FAMILIES {
@@ -260,6 +285,7 @@ pub(crate) fn choose_for_container(
             None => {
                 let found = first_free(&of_family, &cursors, free, |address| {
                     is_quarantined(&network.quarantined, address, now)
+                        || reservations.of_address(address) == Reservation::Weak
                 });
                 found.map(|(index, address)| (&network.subnets[index], address))
             }
@@ -435,6 +461,7 @@ mod tests {
             vni: 4096,
             cursors: vec![],
             quarantined: BTreeMap::new(),
+            slot_addresses: Default::default(),
             removed_at: None,
         };
         assert_eq!(

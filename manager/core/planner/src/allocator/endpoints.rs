@@ -112,6 +112,24 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
     result
 }
 
+/// Gives a service another VIP in place of `old`, which a label asks for.
+pub(super) fn replace_vip(
+    pass: &mut PlanningPass<'_>,
+    id: ServiceId,
+    network: NetworkId,
+    old: IpNet,
+) -> Result<(), String> {
+    let old_text = old.to_string();
+    let is_old = |vip: &VirtualIp| vip.network_id == network.as_str() && vip.addr == old_text;
+    let Some(service) = pass.service(id) else { return Ok(()) };
+    let Some(index) = service.endpoint.virtual_ips.iter().position(is_old) else { return Ok(()) };
+
+    for new in allocate_addresses(pass, network, &[old.addr().is_ipv4()])? {
+        pass.edit_service(id, |service| service.endpoint.virtual_ips[index].addr = new.to_string());
+    }
+    Ok(())
+}
+
 /// Removes the ingress ports that another service holds from the endpoint.
 pub(crate) fn drop_taken_ports(state: &State, id: ServiceId, endpoint: &mut Endpoint) {
     let is_taken = |p: &PortConfig| {

@@ -5,7 +5,7 @@
 //! successor has a node, and that successor needs an address. So the scheduler places it without
 //! one. `orchestrator/replacement/address_handover.rs` completes it in the same batch.
 
-use super::addresses::allocate_task_addresses;
+use super::{addresses::allocate_task_addresses, slot_addresses::claim_before_placement};
 use crate::{
     accounting::allocations::AddressHandover,
     planning_pass::PlanningPass,
@@ -57,12 +57,15 @@ pub(crate) fn allocate_before_placement(
     spec: &SharedSpec,
     task: &Task,
 ) -> Result<Vec<Attachment>, String> {
+    // An earlier attachment to a network takes precedence.
+    let mut held = claim_before_placement(pass, (service, key), task)?;
+    held.extend_from_slice(&task.attachments);
+
     let Some(predecessor) = find_lost_predecessor(pass, (service, key), task) else {
-        return allocate_task_addresses(pass, spec, &task.attachments);
+        return allocate_task_addresses(pass, spec, &held);
     };
 
-    // The task's own attachments come first, and so take precedence.
-    let held = [task.attachments.as_slice(), predecessor.attachments.as_slice()].concat();
+    held.extend_from_slice(&predecessor.attachments);
     let attachments = allocate_task_addresses(pass, spec, &held)?;
 
     let mut own = attachments.clone();

@@ -7,6 +7,8 @@ pub(crate) mod addresses;
 pub(crate) mod endpoints;
 pub(crate) mod lost_holders;
 pub(crate) mod networks;
+pub(crate) mod reservations;
+pub(crate) mod slot_addresses;
 
 pub use addresses::FreeAddresses;
 pub use networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};

@@ -83,6 +83,7 @@ pub fn new_network(
         vni,
         cursors: Vec::new(),
         quarantined: Default::default(),
+        slot_addresses: Default::default(),
         removed_at: None,
     };
 

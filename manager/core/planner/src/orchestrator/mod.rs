@@ -30,6 +30,7 @@ pub use replacement::{
 };
 
 use crate::{
+    allocator::reservations::{has_sticky_slots, record_slot_addresses},
     dirty_set::DirtySlots,
     plan::Progress,
     planning_pass::PlanningPass,
@@ -81,6 +82,12 @@ pub(crate) fn reconcile_service(
     keys.retain(|key| !steady_state::is_steady(&mut pass, *key));
 
     let Some(mut keys) = detect_failures(&mut pass, keys) else { return Progress::Partial };
+    if has_sticky_slots(pass.planning.state, service) {
+        for key in pass.dirty_keys(dirty) {
+            record_slot_addresses(pass.planning, id, key);
+        }
+    }
+
     if missing_rotations(pass.planning.state, &pass.service()).is_some() {
         // This pass stores the template of the rollback, and the next one creates its tasks.
         return Progress::Complete;

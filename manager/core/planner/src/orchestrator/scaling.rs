@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::Task;
-use swarm_types::{NodeId, claims::DataClaim};
+use swarm_types::{NodeId, claims::DataClaim, deploy::COMPOSE_LABEL};
 
 /// Adds or removes slots to reach the desired replica count.
 pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
@@ -153,7 +153,9 @@ pub(super) fn find_surplus_slots(pass: &ServicePass<'_, '_>, desired: u64) -> Ve
     let service = pass.service();
     let has_home = !accepts_loss(&service.current.spec)
         && group_claims(pass.planning.state, &service).any(DataClaim::has_home);
-    if has_home || pass.planning.volumes.has_sticky_data(&service) {
+    // Compose numbers its containers without a gap, and `PROJECT-db-1` must resolve.
+    let is_of_compose = service.current.spec.labels.contains_key(COMPOSE_LABEL);
+    if has_home || is_of_compose || pass.planning.volumes.has_sticky_data(&service) {
         // A service that is created again has the slots from 1, and must find the data that was in
         // use last.
         surplus.sort_by_key(|key| Reverse(*key));

@@ -10,5 +10,5 @@ pub(super) mod template;
 pub use admission::SpecAdmission;
 pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
 pub use defaults::insert_defaults;
-pub use spec_diff::{has_current_spec, is_up_to_date};
+pub use spec_diff::{has_current_spec, is_up_to_date, postpones_fixed_addresses};
 pub use template::PREFERENCES_MAX;

@@ -6,8 +6,9 @@ use crate::predicates::{is_desired, template_needs_ingress};
 use std::sync::Arc;
 use swarm_state::{State, Task};
 use swarm_types::{
-    EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount,
-    bound_ports::BoundPort, host_access::HostSettings, sidecar::SidecarSharing,
+    ADDRESS_LABEL, EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec,
+    access::ServiceAccount, bound_ports::BoundPort, deploy::COMPOSE_LABEL, fixed_addresses,
+    host_access::HostSettings, restart::RESTART_LABEL, sidecar::SidecarSharing,
 };
 
 /// Whether an update would keep the task. Canary tasks and the tasks of a deleted service are not
@@ -45,6 +46,15 @@ pub fn has_current_spec(state: &State, task: &Task) -> bool {
             node.is_some_and(|node| Template::new(Arc::clone(new)).fits(node))
         }
     }
+}
+
+/// Whether the tasks of this template stay although their service gains a fixed address. Release
+/// 0.2.0 ignored `ipv4_address`, and a deployment of the same file must not cost their files. That
+/// release gave a Compose project no label for its restarts.
+#[must_use]
+pub fn postpones_fixed_addresses(template: &SharedSpec) -> bool {
+    let has_label = |name: &str| template.service_labels.contains_key(name);
+    has_label(COMPOSE_LABEL) && !has_label(RESTART_LABEL) && !has_label(ADDRESS_LABEL)
 }
 
 /// A task that has ended cannot reload, so only a successor brings other versions of secrets and
@@ -99,6 +109,12 @@ impl SpecDiff {
             return Self::Different;
         }
         if HostSettings::of(&old.service_labels) != HostSettings::of(&new.service_labels) {
+            return Self::Different;
+        }
+
+        let has_other_addresses =
+            fixed_addresses(&old.service_labels) != fixed_addresses(&new.service_labels);
+        if has_other_addresses && !postpones_fixed_addresses(old) {
             return Self::Different;
         }
 

@@ -1,6 +1,7 @@
 //! Tests the allocation and release of addresses and ingress ports.
 
 mod dead_hosts;
+mod slot_addresses;
 
 use crate::world::World;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
@@ -11,7 +12,7 @@ use swarm_types::{
     PortConfig, ServiceSpec, Subnet, TaskState, UpdateConfig,
 };
 
-fn network(world: &mut World, cidr: &str, gateway: &str) -> NetworkId {
+pub(crate) fn network(world: &mut World, cidr: &str, gateway: &str) -> NetworkId {
     named(world, "blue", 7, cidr, gateway)
 }
 
@@ -32,13 +33,14 @@ fn named(world: &mut World, name: &str, number: u8, cidr: &str, gateway: &str) -
         vni: 4089 + u32::from(number),
         cursors: vec![],
         quarantined: Default::default(),
+        slot_addresses: Default::default(),
         removed_at: None,
     };
     world.commit(Actor::Operator, vec![Change::create(Object::Network(Arc::new(network)))]);
     id
 }
 
-fn on(network: NetworkId) -> impl FnOnce(&mut ServiceSpec) {
+pub(crate) fn on(network: NetworkId) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
         spec.task_template.networks = vec![NetworkAttachmentConfig {
             target: network.to_string(),

@@ -9,6 +9,7 @@ mod members;
 mod quorum;
 pub(crate) mod restores;
 
+use crate::networks;
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{
@@ -680,4 +681,18 @@ fn a_full_disk_separates_no_task_from_its_data() {
         world.edit_node("n1", |node| node.api.description.engine.disk_full = false);
         assert_eq!(location(&mut world, "db.1"), "n1");
     }
+}
+
+#[test]
+fn a_sticky_slot_keeps_its_address_through_a_move() {
+    let mut world = World::with_nodes(3);
+    let blue = networks::network(&mut world, "10.0.1.0/24", "10.0.1.1");
+    let mut world = world.service_with("db", 1, both(sticky("data"), networks::on(blue))).settled();
+    let before = world.newest("db.1");
+
+    start(&mut world, "data", "n3").unwrap();
+    advance_to(&mut world, MovePhase::Completed);
+
+    assert_eq!(location(&mut world, "db.1"), "n3");
+    assert_eq!(world.newest("db.1").attachments, before.attachments);
 }

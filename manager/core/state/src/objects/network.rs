@@ -1,11 +1,12 @@
 //! Defines a stored network.
 
+use super::task::Task;
 use crate::collections::named_table::Named;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use swarm_types::{NetworkId, NetworkSpec, Subnet, Timestamp, Version};
+use swarm_types::{NetworkId, NetworkSpec, NodeId, ServiceId, Subnet, Timestamp, Version};
 
-/// A cluster network. Only `cursors`, `quarantined` and `removed_at` ever change.
+/// A cluster network. Only `cursors`, `quarantined`, `slot_addresses` and `removed_at` ever change.
 ///
 /// A removed network is hidden from the API, and an operator may request its name and subnets
 /// again. It stays stored until no task has an address on it and a retention time has passed. The
@@ -28,11 +29,34 @@ pub struct Network {
     /// allocator uses them last.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub quarantined: BTreeMap<std::net::IpAddr, Timestamp>,
+    /// The address that each sticky slot has used last. It outlives the tasks of the slot.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub slot_addresses: BTreeMap<std::net::IpAddr, ServiceSlot>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removed_at: Option<Timestamp>,
 }
 
+/// One replica of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceSlot {
+    pub service: ServiceId,
+    /// Zero for a global service.
+    pub number: u64,
+    /// Set for a global service.
+    pub node: Option<NodeId>,
+}
+
 impl Network {
+    /// Whether a container on a lost node may still use an address of the task. The answer needs no
+    /// clock, because the planner stores the task again when the quarantine ends.
+    #[must_use]
+    pub fn contests_address_of(&self, task: &Task) -> bool {
+        let attachments = task.attachments.iter().filter(|own| own.network == self.id);
+        attachments.flat_map(|own| &own.addresses).any(|address| {
+            self.quarantined.get(&address.addr()).is_some_and(|until| task.updated_at < *until)
+        })
+    }
+
     /// Whether both versions have the same spec, subnets and VNI.
     #[must_use]
     pub fn has_same_config(&self, other: &Self) -> bool {
@@ -44,8 +68,8 @@ impl Network {
         self.removed_at.is_some()
     }
 
-    /// Whether at most the cursors and the quarantine differ. They are hints for the allocator and
-    /// do not raise the version.
+    /// Whether at most the cursors, the quarantine and the addresses of slots differ. They are
+    /// hints for the allocator and do not raise the version.
     pub(crate) fn differs_in_hints_only(&self, other: &Self) -> bool {
         self.has_same_config(other)
             && self.created_at == other.created_at

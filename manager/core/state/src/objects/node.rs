@@ -61,6 +61,10 @@ pub struct Node {
     pub epoch_claim: Option<swarm_types::EpochClaim>,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub hosts: NodeHosts,
+    /// Whether the agent is known to read the addresses of a task when it starts the container. An
+    /// agent of 0.2.0 keeps those of the first assignment.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub accepts_address_changes: bool,
     /// The replicas that the node had when its drain began. A crash loop soon removes their old
     /// tasks from the history.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -90,6 +90,7 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
             vni: 4096 + u32::from(which),
             cursors: vec![],
             quarantined: Default::default(),
+            slot_addresses: Default::default(),
             removed_at: (detail % 7 == 0).then(Timestamp::default),
         })),
         Key::Node(_) => {

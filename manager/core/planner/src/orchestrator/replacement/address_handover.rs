@@ -1,4 +1,5 @@
-//! Takes the addresses of replaced tasks on nodes that are down, if a network has no others.
+//! Passes addresses from one task to another: those of a slot that keeps them, and those of
+//! replaced tasks on nodes that are down, if a network has no others.
 //!
 //! For example, the successor of `web.1` has a node, and its network is full. One batch orphans the
 //! old task and gives its address to the successor, so no other pending task can take it between.
@@ -6,6 +7,7 @@
 //! Invariants:
 //! - A service's task that nothing has replaced keeps its addresses.
 //! - A taken address is quarantined, so the nodes drop the packets of its former owner.
+//! - The addresses of a task never change after the batch that lets it start.
 
 use super::stop_cause::StopCause;
 use crate::{
@@ -13,6 +15,7 @@ use crate::{
     allocator::{
         addresses::{FAMILIES, allocate_addresses},
         lost_holders::{container_deadline, find_reclaimable},
+        slot_addresses::{AddressClaim, ClaimState, find_claims, promise_address},
     },
     orchestrator::service_pass::ServicePass,
     planning_pass::PlanningPass,
@@ -37,12 +40,23 @@ pub(crate) fn hand_over_addresses(
     for ((service, key), handover) in std::mem::take(&mut planning.allocations.handovers) {
         complete_successor(&mut ServicePass::new(planning, service, false), key, handover);
     }
+    for (service, key, id) in std::mem::take(&mut planning.allocations.claimants) {
+        let mut pass = ServicePass::new(planning, service, false);
+        // The scheduler places no task whose claims have an error.
+        if let Some(placed) = find_on_node(&pass, key, id)
+            && let Ok(claims) = find_claims(pass.planning, (service, key), &placed)
+        {
+            take_addresses(&mut pass, key, id, &claims);
+        }
+    }
 
     let state = planning.state;
+    let blocking = std::mem::take(&mut planning.allocations.blocking_holders);
+    let on_full_networks = exhausted.into_iter().flat_map(|network| state.addresses_of(network));
     let changes_before = planning.change_count();
     let mut containers = BTreeSet::new();
     let mut deadlines = BTreeSet::new();
-    for (_, holder) in exhausted.into_iter().flat_map(|network| state.addresses_of(network)) {
+    for holder in on_full_networks.map(|(_, holder)| holder).chain(blocking) {
         let Some(task) = find_reclaimable(state, holder, planning.now) else {
             deadlines.extend(container_deadline(state, holder));
             continue;
@@ -69,6 +83,80 @@ pub(crate) fn hand_over_addresses(
         }
     }
     containers
+}
+
+/// Starts a task whose other waits are over, once it has the addresses of its slot. This wait has
+/// no timeout, because the predecessor may still run.
+pub(super) fn start_with_slot_addresses(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
+    let target_state = pass.target_state();
+    if !is_on_node(task) {
+        // The scheduler secures the addresses.
+        return pass.edit(key, task.id, |task| task.start(target_state));
+    }
+
+    let Ok(claims) = find_claims(pass.planning, (pass.id, key), task) else {
+        return replace_prepared_task(pass, key, task);
+    };
+    let has_claim = |state: ClaimState| claims.iter().any(|claim| claim.state == state);
+    if has_claim(ClaimState::Awaited) {
+        return;
+    }
+
+    let is_addressable = claims.is_empty()
+        || pass.planning.node(task.node_id).is_some_and(|node| node.accepts_address_changes);
+    if has_claim(ClaimState::Blocked) || !is_addressable {
+        return replace_prepared_task(pass, key, task);
+    }
+
+    take_addresses(pass, key, task.id, &claims);
+    pass.edit(key, task.id, |task| task.start(target_state));
+}
+
+/// The new task gets the addresses together with its node, or stays pending and says why.
+fn replace_prepared_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, prepared: &Task) {
+    let move_deadline = prepared.moving_until(pass.planning.now);
+    pass.create(key, |task| {
+        task.restarts = prepared.restarts.clone();
+        task.failures = prepared.failures.clone();
+
+        if prepared.is_part_of_update() {
+            task.join_update();
+        }
+        if let Some(deadline) = move_deadline {
+            task.join_move(deadline);
+        }
+    });
+
+    pass.remove(key, prepared, StopCause::Superseded);
+}
+
+/// Exchanges the provisional addresses of a task for the claimed ones that it can have now.
+fn take_addresses(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    id: TaskId,
+    claims: &[AddressClaim],
+) {
+    for claim in claims {
+        match claim.state {
+            ClaimState::Awaited | ClaimState::Blocked => continue,
+            ClaimState::Free => {}
+            ClaimState::Reclaimable(predecessor) => {
+                pass.stop(key, predecessor, StopCause::Superseded);
+                release_addresses(pass, key, predecessor);
+            }
+        }
+
+        promise_address(pass.planning, id, claim);
+        pass.edit(key, id, |task| {
+            let attached = task.attachments.iter_mut().filter(|own| own.network == claim.network);
+            for address in attached.flat_map(|own| &mut own.addresses) {
+                if address.addr().is_ipv4() == claim.address.addr().is_ipv4() {
+                    *address = claim.address;
+                }
+            }
+        });
+    }
 }
 
 /// Prefers free addresses, because the predecessor may still serve until the successor runs.

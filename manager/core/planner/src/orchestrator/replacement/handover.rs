@@ -5,12 +5,14 @@
 //! the old task has ended.
 
 use super::{
+    address_handover::start_with_slot_addresses,
     parallelism_budget::{down_until, try_reserve_downtime},
     phase::SlotPhase,
     predecessor::{running_predecessor, stopping_predecessor, waits_until},
     stop_cause::StopCause,
 };
 use crate::{
+    allocator::slot_addresses,
     orchestrator::{affinity::awaits_displaced_task, service_pass::ServicePass},
     predicates::{awaits_handover, is_live, is_unschedulable, task_to_replace},
     scheduler::filters::PlacementRequest,
@@ -62,7 +64,6 @@ fn try_stop_old_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, n
 }
 
 fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
-    let target_state = pass.target_state();
     for mut task in pass.tasks(key).iter().cloned() {
         if task.desired_state != TaskState::Ready || !is_live(&task) {
             continue;
@@ -90,7 +91,7 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             Some(at) => pass.recheck_at(at, key),
             None if awaits_displaced_task(pass, &task) => {}
             None if awaits_former_writer(pass, &task) => {}
-            None => pass.edit(key, task.id, |task| task.start(target_state)),
+            None => start_with_slot_addresses(pass, key, &task),
         }
     }
 }
@@ -151,6 +152,11 @@ pub(super) fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
 fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
     if task.status.state >= TaskState::Ready {
         return true;
+    }
+
+    // The stop of `old` would not free the fixed address that `task` waits for.
+    if slot_addresses::is_blocked(pass.planning, (pass.id, SlotKey::of(task)), task) {
+        return false;
     }
 
     let fits_after_swap = is_unschedulable(task)

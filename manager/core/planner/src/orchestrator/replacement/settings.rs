@@ -12,7 +12,9 @@ use crate::{
 };
 use std::time::Duration;
 use swarm_state::{Service, State, Task};
-use swarm_types::{FailureAction, HealthConfig, Timestamp, UpdateOrder, UpdateState};
+use swarm_types::{
+    FailureAction, HealthConfig, Timestamp, UpdateOrder, UpdateState, fixed_addresses,
+};
 
 /// The engine's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
@@ -70,7 +72,8 @@ impl UpdateSettings {
             monitor: if delay >= monitor { delay + Duration::from_secs(1) } else { monitor },
             failure_action: config.failure_action.unwrap_or_default(),
             max_failure_ratio: config.max_failure_ratio,
-            start_first: config.order == Some(UpdateOrder::StartFirst),
+            start_first: config.order == Some(UpdateOrder::StartFirst)
+                && !has_fixed_address(service),
             // The old task may take two periods: one for its open requests, and one after its stop
             // signal.
             progress_timeout: PROGRESS_DEADLINE
@@ -85,6 +88,7 @@ impl UpdateSettings {
     pub(crate) fn for_move(state: &State, service: &Service) -> Self {
         let settings = Self::of(service);
         if service.current.spec.update_config.is_some()
+            || has_fixed_address(service)
             || group_claims(state, service).any(|claim| claim.has_single_writer(replicas(service)))
         {
             return settings;
@@ -107,8 +111,12 @@ impl UpdateSettings {
 
 /// Whether the update policy says `stop-first`, and each task has an identity of its own: it is the
 /// only replica, the task of a node, or has a template such as `{{.Task.Slot}}` in its environment.
-/// Such a task never runs beside its successor.
+/// Such a task never runs beside its successor. Neither does one with a fixed address.
 pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
+    if has_fixed_address(service) {
+        return true;
+    }
+
     let spec = &service.current.spec;
     let mut identities = spec
         .task_template
@@ -120,6 +128,10 @@ pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
         || identities.any(|text| text.contains("{{"));
 
     is_singleton && spec.update_config.is_some() && !UpdateSettings::of(service).start_first
+}
+
+fn has_fixed_address(service: &Service) -> bool {
+    !fixed_addresses(&service.current.spec.labels).is_empty()
 }
 
 /// Returns the time that the spec's health check needs to declare a healthy container unhealthy.
