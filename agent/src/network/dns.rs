@@ -1,9 +1,10 @@
 //! Builds the DNS server's tables from the [`NetworkConfig`].
 //!
 //! The tables are updated before the kernel and do not wait for it. A task that goes out of service
-//! loses its names immediately. The server answers a task as soon as the config contains it, so a
-//! container can resolve names from its first instruction.
+//! leaves the names of its service immediately. The server answers a task as soon as the config
+//! contains it, so a container can resolve names from its first instruction.
 
+mod host_names;
 pub(super) mod redirects;
 pub(super) mod standby;
 
@@ -180,24 +181,12 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
     let mut guests = Zone::default();
     let mut in_service = HashMap::<ServiceId, Vec<&NetworkEndpoint>>::new();
 
-    // A task's hostname may equal the name of a service. The service takes precedence.
-    let of_services = table.services.values().flat_map(|service| {
-        std::iter::once(&service.name)
-            .chain(&service.aliases)
-            .map(|name| (service.is_guest, name.to_ascii_lowercase()))
-    });
-    let of_services: HashSet<_> = of_services.collect();
-
     for endpoint in table.endpoints.values() {
         match endpoint.service {
             Some(service) => {
                 let is_guest = table.services.get(&service).is_some_and(|service| service.is_guest);
                 let zone = if is_guest { &mut guests } else { &mut zone };
-                let own = endpoint
-                    .task_aliases
-                    .iter()
-                    .filter(|name| !of_services.contains(&(is_guest, name.to_ascii_lowercase())));
-                let names = std::iter::once(&endpoint.name).chain(own).map(String::as_str);
+                let names = [endpoint.name.as_str()];
                 zone.add_task(names, &endpoint.addresses, endpoint.in_service);
                 if endpoint.in_service {
                     in_service.entry(service).or_default().push(endpoint);
@@ -221,6 +210,7 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
         zone.add_service(names, &service.vips, &addresses);
     }
 
+    host_names::add_host_names(table, &mut zone, &mut guests);
     zone.add_guests(guests);
     zone
 }

@@ -3,6 +3,7 @@
 
 mod attachable;
 mod faults;
+mod identity;
 mod isolation;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,10 @@ const CHECKS: &[Check<Cluster>] = &[
     ("tasks of one network reach each other by address", tasks_reach_each_other),
     ("a VIP balances load, and backends see the client", a_vip_balances_load),
     ("names resolve to VIPs and tasks", names_resolve),
+    (
+        "members find each other before they are healthy, and keep their addresses",
+        identity::members_keep_their_identity,
+    ),
     ("a task is on two networks at once", two_networks),
     (
         "a published port preserves the client address on every node",

@@ -190,12 +190,12 @@ fn resolve_locally(
 
 /// Tries the full name in each zone, then the name without the zone's suffix.
 fn find<'a>(zones: impl Iterator<Item = &'a Zone> + Clone, name: &str) -> Option<&'a [IpAddr]> {
-    // The name of a guest yields to the same name in another zone.
-    let preferred = zones.clone().filter(|zone| !zone.is_guest_name(name));
-    preferred
-        .chain(zones.clone())
-        .find_map(|zone| zone.find(name))
-        .or_else(|| zones.clone().find_map(|zone| zone.find(zone.strip_zone(name)?)))
+    // Among equal ranks the first zone wins.
+    let having = zones.clone().filter(|zone| zone.find(name).is_some());
+    match having.min_by_key(|zone| zone.rank(name)) {
+        Some(zone) => zone.find(name),
+        None => zones.clone().find_map(|zone| zone.find(zone.strip_zone(name)?)),
+    }
 }
 
 fn decide_forward(

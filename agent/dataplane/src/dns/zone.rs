@@ -18,6 +18,17 @@ pub struct Zone {
     owners: HashMap<IpAddr, Box<str>>,
     /// The keys of `addresses` that yield to the same name in another zone.
     guest_names: HashSet<Box<str>>,
+    /// The keys of `addresses` that are host names of tasks from another stack than the network's.
+    #[serde(default)]
+    foreign_host_names: HashSet<Box<str>>,
+}
+
+/// Orders the zones of a client that have the same name. The least wins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum NameRank {
+    Regular,
+    ForeignHost,
+    Guest,
 }
 
 impl Zone {
@@ -60,6 +71,22 @@ impl Zone {
         }
     }
 
+    /// Adds a host name, unless the zone resolves it already, so it must follow the services. A
+    /// foreign one also yields to the regular names of other zones.
+    pub fn add_host_name(&mut self, name: &str, addresses: &[IpAddr], is_foreign: bool) {
+        let name = name.to_ascii_lowercase();
+        let is_taken = self.find(&name).is_some()
+            || self.strip_zone(&name).is_some_and(|short| self.find(short).is_some());
+        if is_taken {
+            return;
+        }
+
+        self.add(&name, addresses);
+        if is_foreign {
+            self.foreign_host_names.insert(name.into());
+        }
+    }
+
     /// Adds those names of `guests` that this zone lacks. They resolve only for a client that finds
     /// them in no other zone.
     pub fn add_guests(&mut self, guests: Self) {
@@ -72,8 +99,14 @@ impl Zone {
         }
     }
 
-    pub(crate) fn is_guest_name(&self, name: &str) -> bool {
-        self.guest_names.contains(name)
+    pub(crate) fn rank(&self, name: &str) -> NameRank {
+        if self.guest_names.contains(name) {
+            NameRank::Guest
+        } else if self.foreign_host_names.contains(name) {
+            NameRank::ForeignHost
+        } else {
+            NameRank::Regular
+        }
     }
 
     /// A shared name resolves to the addresses of all its owners.

@@ -277,3 +277,25 @@ fn a_guest_takes_no_name_of_another_service() {
     let entries = BTreeMap::from_iter(zone(&with_guest, &AvoidedPeers::default()).entries());
     assert_eq!((&entries["shop_web"], &entries["www"]), (&vips, &vec![address("10.0.1.11")]));
 }
+
+#[test]
+fn a_host_name_resolves_out_of_service_and_prefers_the_task_that_stays() {
+    let unhealthy = table(1, "net", 2, |table| {
+        let row = |(id, old): (&TaskId, &Arc<NetworkEndpoint>)| {
+            let mut endpoint = NetworkEndpoint { in_service: false, ..(**old).clone() };
+            endpoint.task_aliases = ["db-1", "tasks.web", "web.net"].map(str::to_owned).to_vec();
+            if *id == task(1) {
+                endpoint.lifecycle.fate = swarm_protocol::TaskFate::Stops;
+                endpoint.task_aliases.push("stopping".to_owned());
+            }
+            (*id, endpoint)
+        };
+        table.endpoints = table.endpoints.iter().map(row).collect();
+    });
+
+    let entries = BTreeMap::from_iter(zone(&unhealthy, &AvoidedPeers::default()).entries());
+
+    assert_eq!(entries["db-1"], [address("10.0.1.12")]);
+    assert_eq!(entries["stopping"], [address("10.0.1.11")]);
+    assert!(entries["tasks.web"].is_empty() && !entries.contains_key("web.net"));
+}

@@ -95,8 +95,8 @@ pub struct NetworkEndpoint {
     /// The aliases of the service on this network.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// The short container id and the host name. They resolve while the task is in service. A
-    /// service with the same name takes precedence.
+    /// The short container id and the host names. A task has them once it may start, whatever its
+    /// health. A service with the same name takes precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub task_aliases: Vec<String>,
     /// Whether DNS and VIPs route to the task: it is running, healthy and desired to run. Its own

@@ -21,9 +21,9 @@ use swarm_store::Committed;
 use swarm_types::{
     EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, NodeState, OPTION_ENCRYPTED,
     OPTION_MTU, PortConfig, PortHandover, PublishMode, ROUTE_LABEL, ServiceId, SharedSpec,
-    SwarmSpec, TaskId, TaskState,
+    SwarmSpec, TaskId, TaskState, deploy::COMPOSE_LABEL,
 };
-use task_aliases::{short_id, task_aliases};
+use task_aliases::{changes_aliases, task_aliases};
 
 /// The keys of the network table rows that one committed entry changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,7 +54,11 @@ impl ChangedRows {
             (Key::Task(id), old, new) => {
                 let old = old.as_ref().and_then(Object::as_task);
                 let new = new.as_ref().and_then(Object::as_task);
-                if old.map(visible_fields) != new.map(visible_fields) {
+                let is_visible = match (old, new) {
+                    (Some(old), Some(new)) => changes_endpoint(state, old, new),
+                    _ => true,
+                };
+                if is_visible {
                     let service = old.or(new).and_then(|t| t.service_id);
                     for network in
                         old.into_iter().chain(new).flat_map(|t| &t.attachments).map(|a| a.network)
@@ -77,7 +81,7 @@ impl ChangedRows {
             }
             (Key::Service(id), old, new) => {
                 if let Some(service) = state.service(*id)
-                    && changes_stack(event)
+                    && (changes_stack(event) || changes_compose_label(event))
                 {
                     self.add_names(service, state);
                 }
@@ -172,6 +176,16 @@ impl ChangedRows {
 fn changes_stack(event: &Event) -> bool {
     match (&event.old, &event.new) {
         (Some(old), Some(new)) => old.stack() != new.stack(),
+        _ => false,
+    }
+}
+
+fn changes_compose_label(event: &Event) -> bool {
+    let has_label = |service: &Service| service.current.spec.labels.contains_key(COMPOSE_LABEL);
+    match (&event.old, &event.new) {
+        (Some(Object::Service(old)), Some(Object::Service(new))) => {
+            has_label(old) != has_label(new)
+        }
         _ => false,
     }
 }
@@ -321,21 +335,33 @@ pub(crate) fn node_network(network: &Network) -> NodeNetwork {
     }
 }
 
+fn changes_endpoint(state: &State, old: &Task, new: &Task) -> bool {
+    let mut networks = new.attachments.iter().filter_map(|own| state.network(own.network));
+    visible_fields(old) != visible_fields(new)
+        || changes_aliases(state, old, new)
+        || networks.any(|own| own.contests_address_of(old) != own.contests_address_of(new))
+}
+
 /// The parts of a task that other nodes see.
 type VisibleFields<'a> = (
     Option<TaskLifecycle>,
-    Option<&'a str>,
+    bool,
     Option<NodeId>,
     &'a [swarm_state::Attachment],
     &'a [PortConfig],
     bool,
 );
 
-fn visible_fields(task: &std::sync::Arc<Task>) -> VisibleFields<'_> {
-    // The container id is known earlier, but becomes a DNS name only when the task is in service.
-    let named = if task.is_in_service() { Some(short_id(task).unwrap_or_default()) } else { None };
+fn visible_fields(task: &Task) -> VisibleFields<'_> {
     let of_endpoint = if is_endpoint(task) { Some(lifecycle(task)) } else { None };
-    (of_endpoint, named, task.node_id, &task.attachments, task.open_ports(), task.is_fallback())
+    (
+        of_endpoint,
+        task.is_in_service(),
+        task.node_id,
+        &task.attachments,
+        task.open_ports(),
+        task.is_fallback(),
+    )
 }
 
 fn lifecycle(task: &Task) -> TaskLifecycle {
@@ -379,9 +405,8 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
     let ports = if task.open_ports().is_empty() { configured } else { task.open_ports() };
     let ports = ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Host);
 
-    let has_contested_address = state.network(network).is_some_and(|network| {
-        attachment.addresses.iter().any(|net| network.quarantined.contains_key(&net.addr()))
-    });
+    let has_contested_address =
+        state.network(network).is_some_and(|network| network.contests_address_of(task));
 
     let guest = guest_stack(state, state.task_owner_labels(task), network);
     Some(NetworkEndpoint {
@@ -394,7 +419,7 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
         name: task.full_name(spec),
         aliases: resolvable_names(guest, config_of(spec, network).iter().flat_map(|c| &c.aliases)),
         // Unrelated services share the ingress network, so it has no task aliases.
-        task_aliases: if !is_ingress && task.service_id.is_some() && state.gets_connections(task) {
+        task_aliases: if !is_ingress && task.service_id.is_some() {
             task_aliases(state, task, spec, guest)
         } else {
             Vec::new()

@@ -33,7 +33,7 @@ fn endpoints(assign: &swarm_protocol::Assignment) -> Vec<&swarm_protocol::Networ
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_in_service_has_names_of_its_own() {
+async fn a_task_has_names_of_its_own_once_it_may_start() {
     let world = world().await;
     let network = two_tasks_on_a_network(&world).await;
     let mut agent = Agent::connect(&world, node(2), node(2), 0).await;
@@ -50,6 +50,9 @@ async fn a_task_in_service_has_names_of_its_own() {
     let mut spec = (**state.spec(first.spec).expect("is stored")).clone();
     spec.id = swarm_types::SpecId::from_random([6; 16]);
     spec.service_id = Some(service);
+    spec.service_name = "shop_web".to_owned();
+    spec.service_labels.insert(swarm_types::STACK_LABEL.to_owned(), "shop".to_owned());
+    swarm_types::deploy::add_compose_labels(&mut spec.service_labels);
     let hostname = "kafka-{{.Task.Slot}}.{{.Service.Name}}".to_owned();
     spec.template.container_spec =
         Some(swarm_types::ContainerSpec { hostname, ..Default::default() });
@@ -64,7 +67,8 @@ async fn a_task_in_service_has_names_of_its_own() {
     }]
     .into();
     third.version = Version::default();
-    third.status.state = TaskState::Starting;
+    third.status.state = TaskState::Ready;
+    third.desired_state = TaskState::Ready;
     third.status.container_status = Some(swarm_types::ContainerStatus {
         container_id: "0123456789abcdef".repeat(4),
         ..Default::default()
@@ -73,11 +77,18 @@ async fn a_task_in_service_has_names_of_its_own() {
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(third.clone()))]).await;
     assert_eq!(endpoints(&agent.receive_assignment().await)[0].task_aliases, Vec::<String>::new());
     third = (**world.store.state().task(third.id).expect("is stored")).clone();
-    third.status.state = TaskState::Running;
+    third.desired_state = TaskState::Running;
+    put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(third.clone()))]).await;
+    assert_eq!(
+        endpoints(&agent.receive_assignment().await)[0].task_aliases,
+        ["kafka-7.shop_web", "shop-web-7"]
+    );
+    third = (**world.store.state().task(third.id).expect("is stored")).clone();
+    third.status.state = TaskState::Starting;
     put(&world.store, Actor::Agent, vec![Object::Task(Arc::new(third))]).await;
     assert_eq!(
         endpoints(&agent.receive_assignment().await)[0].task_aliases,
-        ["0123456789ab", "kafka-7.web"]
+        ["0123456789ab", "kafka-7.shop_web", "shop-web-7"]
     );
     // Services that share nothing but the routing mesh do not see each other.
     let mut mesh = (**world.store.state().network(network).expect("is stored")).clone();
