@@ -82,7 +82,7 @@ mod tunnel;
 mod watch;
 
 pub use compare::{Comparison, EntryDiff};
-pub use connections::{ConnectionFilter, ConnectionResetter};
+pub use connections::{ConnectionFilter, ConnectionResetter, PrimaryClients};
 pub use dataplane::Dataplane;
 pub use desired::{
     DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, Subnet, TransitRole, TransitTarget,

@@ -8,7 +8,8 @@ mod volumes;
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor,
     ExecutorError, ExecutorFuture, ExitStatus, Health, ListedContainer, LocalData, Phase,
-    ProtectedVolumes, RunningStatus, StopOrigin, TaskFile, container_config::DEFAULT_STOP_GRACE,
+    ProbeOutcome, ProbedTask, ProtectedVolumes, RunningStatus, StopOrigin, TaskFile,
+    container_config::DEFAULT_STOP_GRACE,
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::{
@@ -86,6 +87,8 @@ pub struct FakeState<H> {
     /// The files and the signal of the last reload of each task.
     pub reloads: BTreeMap<TaskId, (Vec<TaskFile>, Option<String>)>,
     pub boot_id: Option<String>,
+    /// The probe of any other task fails.
+    pub probe_outcomes: BTreeMap<TaskId, ProbeOutcome>,
     volumes: volumes::FakeVolumes,
     /// The first process of each container has the pid 1.
     last_restart_pid: i64,
@@ -241,6 +244,13 @@ impl<H: Hooks> Executor for FakeEngine<H> {
 
             Ok(NodeDescription::default())
         })
+    }
+
+    fn probe<'a>(&'a self, task: &'a ProbedTask) -> BoxStream<'a, ProbeOutcome> {
+        let outcomes = futures_util::stream::repeat_with(move || {
+            self.state().probe_outcomes.get(&task.id).cloned().unwrap_or(ProbeOutcome::Failed)
+        });
+        outcomes.boxed()
     }
 
     fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()> {

@@ -49,9 +49,12 @@ use futures_util::{
     stream::BoxStream,
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, time::Duration};
+use std::{collections::BTreeSet, fmt, net::IpAddr, time::Duration};
 use swarm_protocol::{LogOptions, StartPriority, logs::KeptLog, proxy::RoutedTask};
-use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId, Timestamp};
+use swarm_types::{
+    NodeDescription, NodeId, PortConfig, TaskId, Timestamp, access::PlainVolumes,
+    members::PrimaryProbe,
+};
 
 pub trait Executor: Send + Sync + 'static {
     /// Leaves `tls_info` empty.
@@ -119,6 +122,9 @@ pub trait Executor: Send + Sync + 'static {
         id: &'a ContainerId,
         priority: StartPriority,
     ) -> ExecutorFuture<'a, ()>;
+
+    /// Returns an endless stream. Asking for its next item starts one attempt of the probe.
+    fn probe<'a>(&'a self, task: &'a ProbedTask) -> BoxStream<'a, ProbeOutcome>;
 
     /// Counts the open connections from the proxies of all nodes to a task of this node.
     fn count_proxy_connections<'a>(&'a self, _task: &'a RoutedTask) -> ExecutorFuture<'a, usize> {
@@ -355,4 +361,26 @@ pub enum ContainerEventKind {
     Died { exit_code: i64 },
     Health,
     Removed,
+}
+
+/// One run of a task's container, with the probe of its service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProbedTask {
+    pub id: TaskId,
+    pub container: ContainerId,
+    pub pid: i64,
+    /// The addresses of the task on the cluster networks.
+    pub addresses: Vec<IpAddr>,
+    pub probe: PrimaryProbe,
+    pub plain_volumes: PlainVolumes,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ProbeOutcome {
+    Passed,
+    Failed,
+    /// The attempt has timed out or could not run, for this reason.
+    Unanswered(String),
+    /// The engine is down, or a backup has frozen the container. That says nothing about the task.
+    Skipped,
 }

@@ -18,12 +18,18 @@ pub(super) fn watch_process(container: &str, pid: i64) -> io::Result<BoxFuture<'
     // SAFETY: the descriptor is new and has no other owner.
     let pidfd = unsafe { OwnedFd::from_raw_fd(RawFd::try_from(fd).map_err(io::Error::other)?) };
 
-    if !fs::read_to_string(format!("/proc/{pid}/cgroup"))?.contains(container) {
-        return Err(io::Error::other("the process does not belong to the container"));
-    }
+    confirm_process(container, pid)?;
 
     // SAFETY: an `OwnedFd` keeps the same open descriptor for its whole lifetime.
     let pidfd = unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) }?;
     // The wait fails only when the runtime shuts down.
     Ok(Box::pin(async move { drop(pidfd.readable().await) }))
+}
+
+/// Call it after opening a part of the process, because another process may have its id by then.
+pub(super) fn confirm_process(container: &str, pid: i64) -> io::Result<()> {
+    if !fs::read_to_string(format!("/proc/{pid}/cgroup"))?.contains(container) {
+        return Err(io::Error::other("the process does not belong to the container"));
+    }
+    Ok(())
 }

@@ -85,7 +85,7 @@ pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarge
     for (id, table) in &view.tables {
         for endpoint in table.endpoints.values() {
             let path = (endpoint.node, encrypts_all || table.network.encrypted);
-            add(path, id.as_str(), endpoint.in_service);
+            add(path, id.as_str(), endpoint.is_listed());
         }
     }
     for task in view.proxy.tasks.values() {

@@ -25,7 +25,7 @@ use swarm_dataplane::{
     dns::{Client, Forward, Server, Tables, Zone},
     most_reachable,
 };
-use swarm_protocol::{NetworkEndpoint, NetworkTable, NetworkView};
+use swarm_protocol::{MemberStanding, NetworkEndpoint, NetworkTable, NetworkView};
 use swarm_types::{NetworkId, NodeId, ServiceId, TaskId};
 use tokio::sync::watch;
 
@@ -180,6 +180,7 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
     let mut zone = Zone::new(&table.network.name, subnets);
     let mut guests = Zone::default();
     let mut in_service = HashMap::<ServiceId, Vec<&NetworkEndpoint>>::new();
+    let members = group_members(table);
 
     for endpoint in table.endpoints.values() {
         match endpoint.service {
@@ -187,7 +188,7 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
                 let is_guest = table.services.get(&service).is_some_and(|service| service.is_guest);
                 let zone = if is_guest { &mut guests } else { &mut zone };
                 let names = [endpoint.name.as_str()];
-                zone.add_task(names, &endpoint.addresses, endpoint.in_service);
+                zone.add_task(names, &endpoint.addresses, endpoint.is_listed());
                 if endpoint.in_service {
                     in_service.entry(service).or_default().push(endpoint);
                 }
@@ -195,7 +196,7 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
             None => {
                 let names =
                     std::iter::once(&endpoint.name).chain(&endpoint.aliases).map(String::as_str);
-                zone.add_task(names, &endpoint.addresses, endpoint.in_service);
+                zone.add_task(names, &endpoint.addresses, endpoint.is_listed());
             }
         }
     }
@@ -203,16 +204,47 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
     for service in table.services.values() {
         let names = std::iter::once(&service.name).chain(&service.aliases).map(String::as_str);
         let zone = if service.is_guest { &mut guests } else { &mut zone };
-        let tasks = in_service.get(&service.service).into_iter().flatten();
-        let tasks =
-            most_reachable(tasks, |task| avoided.reachability(task.node, table.network.encrypted));
-        let addresses = Vec::from_iter(tasks.flat_map(|task| &task.addresses).copied());
-        zone.add_service(names, &service.vips, &addresses);
+        let tasks = in_service.get(&service.service).into_iter().flatten().copied();
+        zone.add_service(names.clone(), &service.vips, &reachable_addresses(tasks, table, avoided));
+
+        if let Some(members) = members.get(&service.service) {
+            let listed = members.iter().copied().filter(|task| task.is_listed());
+            let replicas = listed
+                .clone()
+                .filter(|task| task.lifecycle.member == Some(MemberStanding::Replica));
+            zone.add_members(
+                names,
+                &reachable_addresses(listed, table, avoided),
+                &reachable_addresses(replicas, table, avoided),
+            );
+        }
     }
 
     host_names::add_host_names(table, &mut zone, &mut guests);
     zone.add_guests(guests);
     zone
+}
+
+/// Returns the tasks of each service that has `swarm.primary`.
+fn group_members(table: &NetworkTable) -> HashMap<ServiceId, Vec<&NetworkEndpoint>> {
+    let mut members = HashMap::<ServiceId, Vec<&NetworkEndpoint>>::new();
+    for endpoint in table.endpoints.values().filter(|task| task.lifecycle.member.is_some()) {
+        if let Some(service) = endpoint.service {
+            members.entry(service).or_default().push(endpoint);
+        }
+    }
+    members
+}
+
+fn reachable_addresses<'a>(
+    tasks: impl Iterator<Item = &'a NetworkEndpoint> + Clone,
+    table: &NetworkTable,
+    avoided: &AvoidedPeers,
+) -> Vec<IpAddr> {
+    most_reachable(tasks, |task| avoided.reachability(task.node, table.network.encrypted))
+        .flat_map(|task| &task.addresses)
+        .copied()
+        .collect()
 }
 
 fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<IpAddr>>) -> Tables {
@@ -257,7 +289,8 @@ fn own_names(
     served: &mut ServedNames,
 ) -> HashMap<String, Vec<IpAddr>> {
     let mut names = HashMap::new();
-    if endpoints.iter().all(|endpoint| endpoint.in_service) {
+    // A replica that looks for the primary of its service must not find itself.
+    if endpoints.iter().all(|endpoint| endpoint.in_service || endpoint.is_member) {
         return names;
     }
 
@@ -297,6 +330,7 @@ struct ClientEndpoint<'a> {
     addresses: &'a [IpAddr],
     service: Option<ServiceId>,
     in_service: bool,
+    is_member: bool,
 }
 
 /// A DNS client. A standalone container has one task id per network, so its name identifies it.
@@ -327,6 +361,7 @@ fn local_clients(
                 addresses: &endpoint.addresses,
                 service: endpoint.service,
                 in_service: endpoint.in_service,
+                is_member: endpoint.lifecycle.member.is_some(),
             });
         }
     }

@@ -322,7 +322,7 @@ fn ports(
 ) -> BTreeMap<(Protocol, u16), PublishedPort> {
     let mut published = BTreeMap::new();
     for endpoint in
-        table.endpoints.values().filter(|endpoint| endpoint.node == node && endpoint.in_service)
+        table.endpoints.values().filter(|endpoint| endpoint.node == node && endpoint.is_listed())
     {
         for port in endpoint.host_ports.iter().filter(|port| port.published_port != 0) {
             // If two tasks have the same port, one is about to stop. The other gets the port

@@ -1,4 +1,4 @@
-//! Decides when this node resets its connections with other nodes. Does no I/O.
+//! Decides when this node resets its connections. Does no I/O.
 //!
 //! For example, the host of `worker.1` loses power while that task holds a lock in PostgreSQL. The
 //! leader replaces the task. The node of PostgreSQL resets the connection, which frees the lock.
@@ -14,13 +14,17 @@
 //! | serves until its successor runs, and its node is silent | reset |
 //! | is on a silent node, and its service has another backend | reset if they are balanced |
 //! | is on a node that has been silent for [`SILENCE_MAX`] | reset |
+//! | is no longer the primary of its service | reset if they were meant for the primary |
 //! | has restarted in place, or its node has returned | verified |
 //! | is on any node, and this node has a new session | verified |
 //!
 //! A verification ends only the connections that the far end has lost. That is how a task learns of
 //! the resets during its absence.
 
+mod primaries;
+
 use super::plan::index;
+use primaries::KnownPrimaries;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -60,6 +64,7 @@ pub(super) struct ResetPlan {
 #[derive(Debug, Default)]
 pub(super) struct ResetPlanner {
     tasks: AddressHolders,
+    primaries: KnownPrimaries,
     /// The other nodes with their data path indexes.
     nodes: BTreeMap<NodeId, u16>,
     absences: BTreeMap<NodeId, Absence>,
@@ -139,6 +144,7 @@ impl ResetPlanner {
 
         self.plan_silent_nodes(targets, avoided, now, &mut plan);
         self.plan_replaced_tasks(&mut plan.lost);
+        self.primaries.update(view, &mut plan.lost);
         plan.doubtful = self.plan_verifications(returned, now);
         plan
     }

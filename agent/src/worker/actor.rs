@@ -72,6 +72,8 @@ pub(super) enum Report {
     Changed(TaskId, Box<TaskRecord>),
     /// The task's container and files are removed.
     Forgotten(TaskId),
+    /// Comes from the probe of the task, and not from its actor.
+    RoleChanged(TaskId),
 }
 
 #[derive(Clone)]

@@ -21,6 +21,8 @@
 //!   no connection from a proxy (`worker/request_drain.rs`).
 //! - A primary becomes ready, running and shut down only after its sidecars (`worker/sidecars.rs`),
 //!   so updates, drains and moves wait for all of them.
+//! - The probe of `swarm.primary` runs beside the actor (`worker/role_probe.rs`), so it continues
+//!   while the task hands over and stops.
 //! - A reload marks its signal as due before it writes the files (`worker/actor/reload.rs`), so a
 //!   crash loses no signal.
 
@@ -33,6 +35,8 @@ mod record;
 mod record_store;
 mod request_drain;
 mod restart;
+mod role_judge;
+mod role_probe;
 mod sidecars;
 mod start_gate;
 mod step;

@@ -425,6 +425,11 @@ impl Reconciler {
                     directive.restart.clone_from(&task.restart);
                 });
             }
+            if let Some(entry) = self.tasks.get_mut(&id)
+                && entry.update_probe(Some(task), &self.context)
+            {
+                self.report_again(id);
+            }
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
 
@@ -475,6 +480,7 @@ impl Reconciler {
 
         let mut entry = TaskEntry::new(record, template, goal, recorded);
         entry.watch_process(&*self.context.executor, &mut self.process_exits);
+        entry.update_probe(self.view.tasks.get(&id), &self.context);
         self.tasks.insert(id, entry);
     }
 
@@ -523,6 +529,7 @@ impl Reconciler {
                 entry.record = *record;
                 entry.runs_tx.send_replace(ContainerRuns::of(&entry.record));
                 entry.watch_process(&*self.context.executor, &mut self.process_exits);
+                entry.update_probe(self.view.tasks.get(&id), &self.context);
                 let is_interim = entry.has_interim_status();
                 entry.reporting = if is_interim { Reporting::Delayed } else { Reporting::Due };
                 let has_ended = entry.record.status.state.is_terminal();
@@ -544,6 +551,7 @@ impl Reconciler {
                     self.notify_reports_changed();
                 }
             }
+            Report::RoleChanged(id) => self.report_again(id),
             Report::Forgotten(id) => {
                 self.tasks.remove(&id);
                 self.schedule_flush(self.records.delete_record(id));
@@ -564,12 +572,20 @@ impl Reconciler {
         self.publish_restarted_tasks();
     }
 
+    fn report_again(&mut self, id: TaskId) {
+        if let Some(entry) = self.tasks.get_mut(&id) {
+            entry.reporting = Reporting::Due;
+            self.notify_reports_changed();
+        }
+    }
+
     /// Takes the task out of service. Its state waits for the engine, which knows the exit code.
     fn on_process_exit(&mut self, task: TaskId, pid: i64) {
         if let Some(entry) = self.tasks.get_mut(&task)
             && entry.goal() == TaskGoal::Running
         {
             entry.exited_pid = Some(pid);
+            entry.update_probe(self.view.tasks.get(&task), &self.context);
             entry.reporting = Reporting::Due;
             self.notify_reports_changed();
         }
@@ -777,6 +793,7 @@ impl Reconciler {
         let due = self.tasks.iter().filter(|(_, entry)| {
             entry.reporting == Reporting::Due
                 && entry.record.is_reportable()
+                && !entry.probe.withholds_report()
                 && entry.goal() != TaskGoal::Removed
         });
         due.map(|(id, entry)| StatusReport { task_id: *id, status: entry.status() }).collect()

@@ -5,7 +5,7 @@
 
 use crate::{executor::Executor, network::NetworkConfig};
 use std::time::Duration;
-use swarm_protocol::{NetworkView, proxy::Readiness};
+use swarm_protocol::{MemberStanding, NetworkView, proxy::Readiness};
 use swarm_types::{ServiceId, TaskId};
 use tokio::{
     sync::watch,
@@ -38,6 +38,10 @@ pub(super) async fn wait_for_requests(
         };
         let Some(routed) = view.proxy.tasks.get(&primary.unwrap_or(task)) else { return };
         if primary.is_some() && routed.readiness == Readiness::InService {
+            return;
+        }
+        // The primary of a service gets new requests until it has handed over or exited.
+        if routed.lifecycle.member == Some(MemberStanding::Primary) {
             return;
         }
 

@@ -1,14 +1,16 @@
 //! Holds what the reconciler knows about one task.
 
 use super::{
-    actor::{Directive, Template},
+    actor::{ActorContext, Directive, Template},
     record::TaskRecord,
+    role_probe::RoleProbe,
     sidecars::GroupRole,
     step::{TaskGoal, must_stay_stopped},
 };
 use crate::executor::{ContainerId, Executor, RunningStatus};
 use futures_util::FutureExt as _;
 use std::sync::Arc;
+use swarm_protocol::AssignedTask;
 use swarm_types::{SharedSpec, TaskId, TaskState, TaskStatus};
 use tokio::{
     sync::watch,
@@ -58,6 +60,7 @@ pub(super) struct TaskEntry {
     pub(super) template: Template,
     pub(super) reporting: Reporting,
     pub(super) actor: Option<LoopId>,
+    pub(super) probe: RoleProbe,
     watched_pid: Option<i64>,
     /// The process whose exit the kernel has reported.
     pub(super) exited_pid: Option<i64>,
@@ -94,6 +97,7 @@ impl TaskEntry {
             directives: watch::Sender::new(directive),
             running_tx: watch::Sender::default(),
             runs_tx: watch::Sender::new(ContainerRuns::of(&record)),
+            probe: RoleProbe::new(&record.status),
             record,
             template,
             reporting: Reporting::Due,
@@ -111,7 +115,25 @@ impl TaskEntry {
         {
             container.has_exited |= self.exited_pid == Some(container.pid);
         }
+        status.claimed_role = self.probe.claimed_role();
         status
+    }
+
+    /// Must follow each change of the task's assignment or status. Returns whether the managers
+    /// may have another role than the task has now.
+    pub(super) fn update_probe(
+        &mut self,
+        assigned: Option<&AssignedTask>,
+        context: &ActorContext,
+    ) -> bool {
+        let status = self.status();
+        let was_withheld = self.probe.withholds_report();
+        self.probe.update(assigned, &status, self.running_tx.subscribe(), context);
+
+        match assigned.and_then(|task| task.probe.as_ref()) {
+            Some(probe) => probe.recorded_role != self.probe.claimed_role(),
+            None => was_withheld || status.claimed_role.is_some(),
+        }
     }
 
     /// Adds the process of a running task to `exits`, once. Only a task with an address gets

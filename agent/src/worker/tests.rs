@@ -18,6 +18,7 @@ mod kept_health;
 mod losses;
 mod predecessors;
 mod restarts;
+mod roles;
 mod sidecars;
 
 /// Long enough for all pending work to finish.

@@ -208,6 +208,7 @@ fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -
         capitalized(task.status.state.as_str())
     };
     let age = ago(task.status.timestamp, now).to_lowercase();
+    let role = if task.is_primary { " (primary)" } else { "" };
     let restarts = match task.status.restart_count() {
         0 => String::new(),
         1 => " (1 restart)".to_owned(),
@@ -220,7 +221,7 @@ fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -
         .column("Image", if truncate { image::display_name(&image) } else { image })
         .column("Node", names.nodes.get(&node).cloned().unwrap_or(node))
         .column("DesiredState", capitalized(task.desired_state.as_str()))
-        .column("CurrentState", format!("{state} {age}{restarts}"))
+        .column("CurrentState", format!("{state} {age}{restarts}{role}"))
         .column("Error", if error.is_empty() { error } else { format!("\"{error}\"") })
         .column("Ports", ports.join(","))
 }

@@ -49,7 +49,7 @@ pub use error::*;
 pub use frame::{
     FRAME_BYTES_MAX, FrameDecoder, FrameError, LARGE_FRAME_BYTES_MAX, encode, encode_with_max,
 };
-pub use lifecycle::{TaskFate, TaskLifecycle};
+pub use lifecycle::{MemberStanding, TaskFate, TaskLifecycle};
 pub use logs::{
     LogCommand, LogMessage, LogOptions, LogSubscription, LogSubscriptionQuery, TaskLog,
 };

@@ -14,6 +14,33 @@ pub struct TaskLifecycle {
     /// no manager can announce that.
     #[serde(skip_serializing_if = "swarm_types::is_default")]
     pub is_between_runs: bool,
+    /// Set for each task of a service with `swarm.primary`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<MemberStanding>,
+}
+
+/// Which connections a task of the service `db` gets, if that has `swarm.primary`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberStanding {
+    /// The only task in service.
+    Primary,
+    /// `replicas.db` leads to the task.
+    Replica,
+    /// Another claim outranks that of the task. Only `tasks.db` leads to it.
+    Outranked,
+    /// The task has a claim, its node is down, and `db` has no primary. It keeps its connections,
+    /// because only its agent may be gone.
+    Unconfirmed,
+    /// The task starts, stops or is unhealthy.
+    Unavailable,
+}
+
+impl MemberStanding {
+    /// Whether the clients that reached the task as the primary may stay connected.
+    #[must_use]
+    pub fn keeps_clients(self) -> bool {
+        matches!(self, Self::Primary | Self::Unconfirmed)
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -10,10 +10,13 @@ use swarm_planner::{
 use swarm_state::State;
 use swarm_types::{
     ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkSpec,
-    OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, ServiceSpec,
-    SwarmSpec,
+    OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, PublishMode,
+    ServiceSpec, SwarmSpec,
     autoscale::{AUTOSCALE_LABEL, is_external_switch},
+    bound_ports::PUBLISH_LABEL,
     host_access::HostOption,
+    members::PRIMARY_LABEL,
+    sidecar::SIDECAR_LABEL,
     validate::complete_swarm,
 };
 
@@ -43,6 +46,15 @@ const SERVICE: &[Rule<ServiceSpec>] = &[
     }),
     ("placement preferences have no effect on a global service or job", |s| {
         s.mode.is_global() && spread_descriptors(s).next().is_some()
+    }),
+    ("the label swarm.primary has no effect on ports with mode=host or with an address", |s| {
+        let mut ports = s.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+        let has_own_ports = s.labels.contains_key(PUBLISH_LABEL)
+            || ports.any(|port| port.publish_mode == PublishMode::Host);
+        has_own_ports && s.labels.contains_key(PRIMARY_LABEL)
+    }),
+    ("the label swarm.primary of a sidecar has no effect on the service that it joins", |s| {
+        s.labels.contains_key(SIDECAR_LABEL) && s.labels.contains_key(PRIMARY_LABEL)
     }),
     ("the rollback settings have no effect on a job", |s| {
         s.mode.is_job() && s.rollback_config.is_some()

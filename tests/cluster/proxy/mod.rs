@@ -11,6 +11,7 @@ mod isolation;
 mod knot;
 mod one_address;
 mod pebble;
+mod primary;
 mod protocols;
 mod settings;
 mod traefik;
@@ -53,6 +54,7 @@ const CHECKS: &[Check<Cluster>] = &[
         "a route restarts no task, and keeps isolation and encryption",
         isolation::routes_keep_networks_intact,
     ),
+    ("the name, the port and the route follow the primary", primary::clients_follow_the_primary),
     ("the guide passes", guide_passes),
     ("a secret and ACME provide certificates", certificates::secrets_and_acme_provide_certificates),
     (

@@ -53,6 +53,10 @@
         <dl class="card padded">
           <dt>State</dt>
           <dd>{capitalize(task.Phase)} <Time time={task.Since} /></dd>
+          {#if task.IsPrimary}
+            <dt>Role</dt>
+            <dd>Primary</dd>
+          {/if}
           {#if task.Restarts}
             <dt>Restarts</dt>
             <dd>{task.Restarts} · {task.RestartReason}</dd>

@@ -27,6 +27,7 @@
         >{earlier} earlier</button
       >
     {/if}
+    {#if task.IsPrimary}<span class="tag">primary</span>{/if}
     {#if task.Restarts}<span class="tag">{count(task.Restarts, "restart")}</span>{/if}
     <small>{task.Image} · {task.ID.slice(0, 7)}</small>
   </td>

@@ -81,8 +81,8 @@ impl Injector {
             } else if answer.flags & ACK != 0 {
                 answers.insert(connection.near, EndState::Open);
                 self.send(connection.near, RST, answer.acknowledgement)?;
-                // The task may still run, on a host whose agent is stopped.
-                if connection.far_task.is_some() {
+                // The task may still run, as a replica or on a host whose agent is stopped.
+                if connection.far_task.is_some() || connection.has_local_server {
                     self.send(connection.far, RST, answer.sequence)?;
                 }
             }

@@ -40,6 +40,8 @@ pub(super) struct Connection {
     pub(super) far_nodes: Vec<u16>,
     /// One of the two containers has lost its address, so the packets have no route.
     pub(super) is_unrouted: bool,
+    /// The far end is a container of this node, and the near end is its client.
+    pub(super) has_local_server: bool,
     /// `None` if this namespace does not track the connection.
     pub(super) flow: Option<Flow>,
 }
@@ -53,8 +55,14 @@ impl Connection {
             far_task: None,
             far_nodes: Vec::new(),
             is_unrouted: false,
+            has_local_server: false,
             flow,
         }
+    }
+
+    /// Names neither a task nor a node, because two ends on one host fail together.
+    fn with_local_server(client: TcpEnd, server: TcpEnd, flow: Flow) -> Self {
+        Self { has_local_server: true, ..Self::new(client, server, Some(flow)) }
     }
 
     /// Records that the far end has an address of `network`.
@@ -73,6 +81,20 @@ impl Connection {
     pub(super) fn backend(&self) -> Option<IpAddr> {
         let flow = self.flow.as_ref()?;
         if flow.is_translated() && flow.reply.0 == self.far.local { self.far_task } else { None }
+    }
+
+    /// Without a flow, the near end is the proxy.
+    pub(super) fn client(&self) -> IpAddr {
+        self.flow.as_ref().map_or(self.near.local, |flow| flow.original.0).ip()
+    }
+
+    pub(super) fn server(&self) -> IpAddr {
+        self.flow.as_ref().map_or(self.far.local, |flow| flow.reply.0).ip()
+    }
+
+    /// Whether a load balancer of this namespace has chosen the server.
+    pub(super) fn is_balanced(&self) -> bool {
+        self.flow.as_ref().is_some_and(Flow::is_translated)
     }
 
     /// Any other connection, such as a balanced UDP flow, has no socket to reset.
@@ -115,8 +137,11 @@ pub(super) fn observe_network(
         let (near, far) = match (is_near(client), is_near(server)) {
             (true, false) => (client, server),
             (false, true) => (server, client),
-            // Two containers of one host fail together.
-            (true, true) | (false, false) => continue,
+            (true, true) => {
+                connections.push(Connection::with_local_server(client, server, flow));
+                continue;
+            }
+            (false, false) => continue,
         };
 
         let far_address = far.local.ip();
@@ -168,6 +193,8 @@ pub(super) fn observe_host(
             if ingress.remote.contains_key(&server.local.ip()) {
                 connections
                     .push(Connection::new(client, server, Some(flow)).with_far_task(ingress));
+            } else if ingress.local.contains(&server.local.ip()) {
+                connections.push(Connection::with_local_server(client, server, flow));
             }
         } else if mesh.ports.contains_key(&(Protocol::Tcp, server.local.port()))
             && let Some(node) = nodes.get(&server.local.ip())

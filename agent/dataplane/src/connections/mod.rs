@@ -1,4 +1,4 @@
-//! Resets the TCP connections whose far end is lost.
+//! Resets the TCP connections whose far end is lost, or is no longer the primary of its service.
 //!
 //! For example, a client holds an advisory lock in PostgreSQL, and its host loses power. The server
 //! sends nothing, so it keeps the lock for hours. Its node therefore sends it a RST in the name of
@@ -20,4 +20,4 @@ mod queue;
 mod resetter;
 mod segment;
 
-pub use resetter::{ConnectionFilter, ConnectionResetter};
+pub use resetter::{ConnectionFilter, ConnectionResetter, PrimaryClients};

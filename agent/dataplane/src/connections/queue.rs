@@ -46,7 +46,10 @@ impl ResetBatch {
 
         let answered = injector.reset(&self.lost_sockets()).map_err(Error::Reset)?;
         if !answered.is_empty() {
-            tracing::info!(count = answered.len(), "reset the connections of lost tasks");
+            tracing::info!(
+                count = answered.len(),
+                "reset the connections of lost tasks or former primaries"
+            );
         }
 
         // A client that no probe has reached gets its RST for its next packet.

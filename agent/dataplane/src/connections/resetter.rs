@@ -11,7 +11,8 @@ use crate::error::{Error, chain};
 use crate::names::Prefix;
 use crate::report::Report;
 
-/// Selects connections between this node and others by one of their ends.
+/// Selects connections between this node and others by one of their ends. Only
+/// `former_primaries` also selects those within this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnectionFilter {
     /// The addresses of tasks and containers, by the keys of [`DesiredState::networks`].
@@ -20,6 +21,26 @@ pub struct ConnectionFilter {
     pub backends: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Data path indexes. Each stands for the node's tasks, its proxy and its published ports.
     pub nodes: BTreeSet<u16>,
+    /// Like `tasks`, but selects only the connections of certain clients.
+    pub former_primaries: BTreeMap<String, BTreeMap<IpAddr, PrimaryClients>>,
+}
+
+/// The clients that have reached a task because it was the primary of its service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PrimaryClients {
+    /// Those of a VIP or a published port.
+    Balanced,
+    /// The clients connect to the task's own address. So do these members, which stay connected.
+    AllExcept(BTreeSet<IpAddr>),
+}
+
+impl PrimaryClients {
+    fn includes(&self, connection: &Connection) -> bool {
+        match self {
+            Self::Balanced => connection.is_balanced(),
+            Self::AllExcept(members) => !members.contains(&connection.client()),
+        }
+    }
 }
 
 impl ConnectionFilter {
@@ -31,6 +52,10 @@ impl ConnectionFilter {
         self.backends.entry(network.to_owned()).or_default().insert(address);
     }
 
+    pub fn add_former_primary(&mut self, network: &str, address: IpAddr, clients: PrimaryClients) {
+        self.former_primaries.entry(network.to_owned()).or_default().insert(address, clients);
+    }
+
     pub fn merge(&mut self, other: &Self) {
         for (network, addresses) in &other.tasks {
             self.tasks.entry(network.clone()).or_default().extend(addresses);
@@ -38,18 +63,25 @@ impl ConnectionFilter {
         for (network, addresses) in &other.backends {
             self.backends.entry(network.clone()).or_default().extend(addresses);
         }
+        for (network, primaries) in &other.former_primaries {
+            self.former_primaries.entry(network.clone()).or_default().extend(primaries.clone());
+        }
         self.nodes.extend(&other.nodes);
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.tasks.is_empty() && self.backends.is_empty() && self.nodes.is_empty()
+        self.tasks.is_empty()
+            && self.backends.is_empty()
+            && self.nodes.is_empty()
+            && self.former_primaries.is_empty()
     }
 
     fn concerns(&self, network: &str) -> bool {
         !self.nodes.is_empty()
             || self.tasks.contains_key(network)
             || self.backends.contains_key(network)
+            || self.former_primaries.contains_key(network)
     }
 
     fn selects(&self, network: &str, connection: &Connection) -> bool {
@@ -61,6 +93,12 @@ impl ConnectionFilter {
         }
         if let Some(backends) = self.backends.get(network)
             && connection.backend().is_some_and(|task| backends.contains(&task))
+        {
+            return true;
+        }
+        if let Some(primaries) = self.former_primaries.get(network)
+            && let Some(clients) = primaries.get(&connection.server())
+            && clients.includes(connection)
         {
             return true;
         }

@@ -102,7 +102,8 @@ impl Netns {
         Ok(names)
     }
 
-    pub(crate) fn open(path: &Path) -> Result<Self, Error> {
+    /// Opens a file such as `/proc/PID/ns/net`.
+    pub fn open(path: &Path) -> Result<Self, Error> {
         let file = File::open(path).map_err(|source| Error::Namespace {
             action: "open",
             path: path.into(),

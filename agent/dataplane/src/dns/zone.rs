@@ -55,6 +55,20 @@ impl Zone {
         }
     }
 
+    /// Completes a service whose only task in service is its primary. `tasks.NAME` also resolves to
+    /// `members`, and `replicas.NAME` to `replicas`.
+    pub fn add_members<'a>(
+        &mut self,
+        names: impl IntoIterator<Item = &'a str>,
+        members: &[IpAddr],
+        replicas: &[IpAddr],
+    ) {
+        for name in names {
+            self.add(&format!("tasks.{name}"), members);
+            self.add(&format!("replicas.{name}"), replicas);
+        }
+    }
+
     /// Adds a task or standalone container. Its names resolve only while it is in service. Reverse
     /// lookups always return the first name.
     pub fn add_task<'a>(

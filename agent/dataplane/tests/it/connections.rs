@@ -9,8 +9,8 @@ use crate::encrypted::encrypted;
 use crate::forged::reaches;
 use crate::testbed::{NET, Testbed, desired, ip};
 use swarm_dataplane::{
-    ConnectionFilter, DesiredState, Mesh, Netns, PrivateKey, Protocol, PublishedPort, Report,
-    Subnet, Transit, transit_id,
+    ConnectionFilter, DesiredState, Mesh, Netns, PrimaryClients, PrivateKey, Protocol,
+    PublishedPort, Report, Subnet, Transit, transit_id,
 };
 
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
@@ -241,5 +241,33 @@ fn only_the_new_owner_sends_from_a_contested_address() {
         assert_eq!(bed.planes[1].update(&state).errors, Vec::<String>::new());
 
         assert_eq!(reaches(&sender, CLIENT.into(), &receiver, (SERVER, 9).into()), owner == 1);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_former_primary_loses_the_clients_on_its_own_node_and_keeps_its_members() {
+    const MEMBER: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 5);
+    let tasks = [(2, CLIENT), (2, SERVER), (2, MEMBER)];
+    let states = [1, 2].map(|node| desired(node, &tasks, &[(VIP, &[SERVER])]));
+    let mut bed = set_up(&states);
+    let client = bed.container(2, CLIENT);
+    let member = bed.container(2, MEMBER);
+    let server = start_server(&mut bed);
+    let mut replication = connect(&member, SERVER.into(), &server);
+    let without_vip = PrimaryClients::AllExcept([IpAddr::V4(MEMBER)].into());
+
+    for (address, clients) in [(VIP, PrimaryClients::Balanced), (SERVER, without_vip)] {
+        let ends = connect(&client, address.into(), &server);
+        let mut demoted = ConnectionFilter::default();
+        demoted.add_former_primary(NET, SERVER.into(), clients);
+
+        let mut resetter = bed.planes[1].connection_resetter();
+        resetter.reset(&states[1], &demoted, &mut Report::default());
+        resetter.flush(&mut Report::default());
+
+        ends.iter().for_each(expect_reset);
+        replication[0].write_all(b"x").expect("a healthy member");
+        replication[1].read_exact(&mut [0]).expect("a healthy server");
     }
 }

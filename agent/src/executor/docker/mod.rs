@@ -18,17 +18,19 @@ mod local_data;
 mod logs;
 mod mounts;
 mod networks;
+mod probe;
 mod quick_health;
 mod restricted;
 mod standalone;
 mod stop_origin;
+mod task_command;
 
 pub(crate) use images::PullMetrics;
 pub(crate) use mounts::files::TaskFiles;
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerId, Executor, ExecutorError,
-    ExecutorFuture, ListedContainer, LocalData, LogChunks, TaskFile,
+    ExecutorFuture, ListedContainer, LocalData, LogChunks, ProbeOutcome, ProbedTask, TaskFile,
     job_standby::JobJournal,
     slot_volumes::find_slot_volume_targets,
     throttle::{LoadProbe, Throttle},
@@ -499,6 +501,10 @@ impl Executor for DockerExecutor {
             self.notify_log_readers(id);
             started.map_err(|error| self.driver.detect_fault(error.into()))
         }))
+    }
+
+    fn probe<'a>(&'a self, task: &'a ProbedTask) -> BoxStream<'a, ProbeOutcome> {
+        probe::attempts(&self.engine, self.freeze_journal.as_ref(), task)
     }
 
     fn count_proxy_connections<'a>(

@@ -83,7 +83,7 @@ pub(super) fn services(view: &NetworkView, table: &NetworkTable) -> BTreeMap<Str
     };
 
     let mut services = BTreeMap::<String, ServiceInfo>::new();
-    for endpoint in table.endpoints.values().filter(|endpoint| endpoint.in_service) {
+    for endpoint in table.endpoints.values().filter(|endpoint| endpoint.is_listed()) {
         let name =
             if endpoint.service.is_some() { endpoint.service_name.clone() } else { String::new() };
         let entry = services.entry(name).or_insert_with(|| {

@@ -299,3 +299,28 @@ fn a_host_name_resolves_out_of_service_and_prefers_the_task_that_stays() {
     assert_eq!(entries["stopping"], [address("10.0.1.11")]);
     assert!(entries["tasks.web"].is_empty() && !entries.contains_key("web.net"));
 }
+
+#[test]
+fn the_names_of_members_tell_the_primary_from_the_replicas() {
+    use MemberStanding::{Outranked, Primary, Replica, Unavailable};
+
+    for (standings, expected) in [
+        ([Replica, Primary, Outranked], [1, 1, 1, 1, 3, 1]),
+        ([Replica, Replica, Unavailable], [0, 0, 2, 2, 2, 1]),
+    ] {
+        let network = table(1, "net", 3, |table| {
+            for (n, standing) in (1..).zip(standings) {
+                let endpoint = Arc::make_mut(table.endpoints.get_mut(&task(n)).expect("a task"));
+                endpoint.lifecycle.member = Some(standing);
+                endpoint.in_service = standing == Primary;
+            }
+        });
+
+        let tables = tables_of(&member(vec![network], &[]));
+
+        let entries = BTreeMap::from_iter(tables.zones.values().flat_map(|zone| zone.entries()));
+        let names = ["web", "www", "replicas.web", "replicas.www", "tasks.web", "web.1.x"];
+        assert_eq!(names.map(|name| entries[name].len()), expected);
+        assert!(client(&tables, 1).own_names.is_empty());
+    }
+}

@@ -204,3 +204,28 @@ fn both_sides_verify_after_a_return() {
         assert_eq!(fixture.plan_after(3600), ResetPlan::default());
     }
 }
+
+#[test]
+fn a_primary_loses_its_clients_once_and_not_for_the_loss_of_its_agent() {
+    use swarm_protocol::MemberStanding::{Outranked, Primary, Replica, Unconfirmed};
+
+    for node in [1, 2] {
+        let mut fixture = Fixture::new(TaskFate::Stays, false, Reachable);
+        fixture.holder = Some((1, node));
+
+        for (standing, is_reset) in [
+            (Some(Replica), false),
+            (Some(Primary), false),
+            (Some(Unconfirmed), false),
+            (Some(Outranked), true),
+            (Some(Replica), false),
+            (Some(Primary), false),
+            (Some(Replica), true),
+            (Some(Primary), false),
+            (None, false),
+        ] {
+            fixture.lifecycle.member = standing;
+            assert_eq!(!fixture.plan_after(1).lost.is_empty(), is_reset, "{standing:?}");
+        }
+    }
+}

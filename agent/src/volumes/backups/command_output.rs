@@ -3,7 +3,7 @@
 //! The end of the engine's stream proves nothing, and the engine waits only briefly for a slow
 //! reader after a process has exited. So a shell prints a random marker and the exit code after the
 //! command, and then waits until the agent closes its input. The engine cannot kill a command, so
-//! that shell also ends one that still runs then (`run_dump.sh`).
+//! that shell also ends one that still runs then (`end_command.sh`).
 
 use crate::chain;
 use bytes::{Buf as _, BytesMut};
@@ -21,7 +21,7 @@ use swarm_types::framing::Framing;
 use tokio::{io::AsyncWriteExt as _, runtime::Handle, time::timeout};
 use tokio_util::codec::FramedRead;
 
-const SCRIPT: &str = include_str!("run_dump.sh");
+const SCRIPT: &str = concat!(include_str!("run_dump.sh"), include_str!("../../end_command.sh"));
 /// The marker and the exit code.
 const TRAILER_BYTES: usize = 32 + 3;
 /// The engine's frames are far smaller.

@@ -9,7 +9,7 @@ pub mod attach;
 pub(crate) mod shared_delta;
 
 use crate::{
-    SharedNetworkDelta, TaskLifecycle,
+    MemberStanding, SharedNetworkDelta, TaskLifecycle,
     proxy::{MapDelta, ProxyConfig, ProxyDelta, patch_map},
     restriction::{ClusterHost, HostTable},
 };
@@ -101,6 +101,8 @@ pub struct NetworkEndpoint {
     pub task_aliases: Vec<String>,
     /// Whether DNS and VIPs route to the task: it is running, healthy and desired to run. Its own
     /// address is reachable regardless.
+    ///
+    /// With `swarm.primary` this holds only for the primary, also while that is told to stop.
     pub in_service: bool,
     /// Host-mode ports, on the ingress network only. A dynamic port has no number until the task
     /// runs.
@@ -115,6 +117,16 @@ pub struct NetworkEndpoint {
     /// A container on a lost node may still use one of the addresses.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub has_contested_address: bool,
+}
+
+impl NetworkEndpoint {
+    /// Whether `tasks.SERVICE`, the task's name and its host-mode ports lead to the task.
+    #[must_use]
+    pub fn is_listed(&self) -> bool {
+        use MemberStanding::{Outranked, Replica};
+
+        self.in_service || matches!(self.lifecycle.member, Some(Replica | Outranked))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

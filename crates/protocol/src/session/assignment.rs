@@ -162,6 +162,7 @@ mod tests {
             awaits_healthy_primary: false,
             keeps_unhealthy: false,
             restart: None,
+            probe: None,
         }
     }
 

@@ -16,7 +16,9 @@ use swarm_types::{
     Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId,
     PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager, Role, Secret, SecretId, SessionId,
     SpecId, TaskId, TaskState, TaskStatus, Timestamp,
+    access::PlainVolumes,
     claims::{ClaimedCopy, CopyReport},
+    members::{MemberRole, PrimaryProbe},
     restart::RestartPermit,
 };
 
@@ -426,6 +428,19 @@ pub struct AssignedTask {
     /// Without a permit, each exit of the container ends the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<RestartPermit>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<Box<AssignedProbe>>,
+}
+
+/// The probe of `swarm.primary`. The manager has proved that its author may enter the task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignedProbe {
+    pub probe: PrimaryProbe,
+    /// The part of the proof that only the node can confirm.
+    pub plain_volumes: PlainVolumes,
+    /// The role in the stored status. A late report of an earlier session may have overwritten the
+    /// current one, which the agent then repeats.
+    pub recorded_role: Option<MemberRole>,
 }
 
 /// Orders the containers that wait for a busy engine.

@@ -8,5 +8,5 @@ mod user;
 
 pub use audit::{AuditRecord, Verdict};
 pub use policy::*;
-pub use scope::{LABEL_VOLUME_OWNER, MountScope, PauseScope};
+pub use scope::{LABEL_VOLUME_OWNER, MountScope, PauseScope, PlainVolumes};
 pub use user::*;

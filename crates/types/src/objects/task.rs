@@ -120,6 +120,10 @@ pub struct Task {
     /// A sentence on what the status knows beyond Docker's error. Docker does not have this field.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub explanation: String,
+    /// The name of a service with `swarm.primary` leads to this task. Docker does not have this
+    /// field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_primary: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -14,7 +14,7 @@
 use crate::{Service, State, Task};
 use std::{cmp::Reverse, sync::Arc};
 use swarm_types::{
-    NodeState, TaskStatus,
+    NodeState, TaskId, TaskStatus,
     members::{MemberRole, PrimaryProbe},
 };
 
@@ -34,8 +34,34 @@ pub fn find_claimants<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Ta
 
     let mut claimants: Vec<_> =
         state.tasks_of_service(service.id).filter(|task| has_valid_claim(state, task)).collect();
-    claimants.sort_by_key(|task| (Reverse(task.claim_rank), task.slot, task.id));
+    claimants.sort_by_key(|task| claim_order(task));
     claimants
+}
+
+/// Whether [`find_primary`] returns the task. It reads no sibling of a task without a claim.
+#[must_use]
+pub fn is_primary(state: &State, task: &Task) -> bool {
+    if !has_valid_claim(state, task) {
+        return false;
+    }
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+
+    let is_outranked = state
+        .tasks_of_service(service.id)
+        .any(|other| claim_order(other) < claim_order(task) && has_valid_claim(state, other));
+    !is_outranked && service.primary_probe().is_some()
+}
+
+/// Whether [`find_primary`] returns a task. It stops at the first claim.
+#[must_use]
+pub fn has_primary(state: &State, service: &Service) -> bool {
+    service.primary_probe().is_some()
+        && state.tasks_of_service(service.id).any(|task| has_valid_claim(state, task))
+}
+
+/// Claims that the leader records together may have the same rank.
+fn claim_order(task: &Task) -> (Reverse<i32>, u64, TaskId) {
+    (Reverse(task.claim_rank), task.slot, task.id)
 }
 
 fn has_valid_claim(state: &State, task: &Task) -> bool {

@@ -58,6 +58,7 @@ impl Task {
             generic_resources: self.generic_resources.to_vec(),
             job_iteration: self.job_iteration,
             explanation: String::new(),
+            is_primary: false,
         }
     }
 
@@ -215,6 +216,7 @@ impl State {
             })
         });
         api_task.networks_attachments = attached.collect();
+        api_task.is_primary = crate::primary::is_primary(self, task);
         Some(api_task)
     }
 }

@@ -24,6 +24,8 @@ struct TaskRow {
     node: Option<Reference>,
     image: String,
     phase: Phase,
+    /// Whether the name of a service with `swarm.primary` leads to this task.
+    is_primary: bool,
     /// Why the task waits or failed. Otherwise empty.
     reason: String,
     /// What its failed health check printed. Empty without the right to read logs.
@@ -188,6 +190,7 @@ impl TaskRow {
             node: task.node_id.and_then(|id| state.node(id)).map(|node| Reference::node(node)),
             image: state.spec(task.spec).map_or("", |spec| image_name(&spec.template)).to_owned(),
             phase,
+            is_primary: swarm_state::is_primary(state, task),
             reason: Reason::of(state, task, inputs.now).to_sentence(inputs.view),
             health_output: swarm_health::health_output(inputs.view, task),
             restarts: task.status.restart_count(),

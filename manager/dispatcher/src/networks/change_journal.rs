@@ -203,14 +203,16 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
 fn changes_permits(event: &Event) -> bool {
     match (&event.old, &event.new) {
         (Some(Object::Service(old)), Some(Object::Service(new))) => {
+            // That covers all labels. A probe also depends on the rights of their author.
             changes_restart_permits(old, new)
+                || old.current.limited_author != new.current.limited_author
         }
         _ => false,
     }
 }
 
 /// Whether a task change must reach the task's node. A status change counts only if it assigns or
-/// ends the task, or reports an exit.
+/// ends the task, or reports an exit or a role.
 fn affects_node(old: &Task, new: &Task) -> bool {
     let key = |t: &Task| {
         (
@@ -220,6 +222,7 @@ fn affects_node(old: &Task, new: &Task) -> bool {
             t.slot,
             t.status.state >= TaskState::Assigned,
             t.status.state.is_terminal(),
+            t.status.claimed_role,
         )
     };
     let confirms_exit = confirmed_exit(new).is_some_and(|exit| confirmed_exit(old) != Some(exit));

@@ -3,6 +3,7 @@
 pub(crate) mod change_journal;
 mod fallback;
 mod host_table;
+mod members;
 pub(crate) mod proxy_table;
 mod task_aliases;
 
@@ -42,7 +43,7 @@ impl ChangedRows {
             rows.add_event(event, &committed.state);
         }
 
-        for task in fallback::switched_fallbacks(&committed.state, &committed.events) {
+        for task in switched_tasks(&committed.state, &committed.events) {
             let networks = task.attachments.iter().map(|attachment| attachment.network);
             rows.endpoints.extend(networks.map(|network| (network, task.id)));
         }
@@ -171,6 +172,13 @@ impl ChangedRows {
             .chain(self.networks.iter().copied())
             .collect()
     }
+}
+
+/// Returns the tasks whose rows depend on more of the entry than their own [`VisibleFields`].
+fn switched_tasks<'a>(state: &'a State, events: &[Event]) -> Vec<&'a Task> {
+    let mut tasks = fallback::switched_fallbacks(state, events);
+    tasks.extend(members::switched_members(state, events));
+    tasks
 }
 
 fn changes_stack(event: &Event) -> bool {
@@ -353,7 +361,7 @@ type VisibleFields<'a> = (
 );
 
 fn visible_fields(task: &Task) -> VisibleFields<'_> {
-    let of_endpoint = if is_endpoint(task) { Some(lifecycle(task)) } else { None };
+    let of_endpoint = if is_endpoint(task) { Some(own_lifecycle(task)) } else { None };
     (
         of_endpoint,
         task.is_in_service(),
@@ -364,7 +372,15 @@ fn visible_fields(task: &Task) -> VisibleFields<'_> {
     )
 }
 
-fn lifecycle(task: &Task) -> TaskLifecycle {
+fn lifecycle(state: &State, task: &Task) -> TaskLifecycle {
+    match members::judge_standing(state, task) {
+        None => own_lifecycle(task),
+        // A node without a manager must not take a restarted member for the primary.
+        member => TaskLifecycle { member, is_between_runs: false, ..own_lifecycle(task) },
+    }
+}
+
+fn own_lifecycle(task: &Task) -> TaskLifecycle {
     // An absence does not change the stored desired state.
     let fate = if task.desired_state.is_desired() {
         TaskFate::Stays
@@ -377,7 +393,7 @@ fn lifecycle(task: &Task) -> TaskLifecycle {
     let restarts = task.status.restarts.as_ref().map_or(0, |restarts| restarts.count);
     let is_down = task.status.has_exited() || task.status.is_restarting();
     let is_between_runs = is_down && task.effective_desired_state().is_desired();
-    TaskLifecycle { fate, restarts, is_between_runs }
+    TaskLifecycle { fate, restarts, is_between_runs, member: None }
 }
 
 fn is_endpoint(task: &Task) -> bool {
@@ -424,12 +440,12 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
         } else {
             Vec::new()
         },
-        in_service: state.gets_connections(task),
+        in_service: members::is_backend(state, task),
         host_ports: ports.cloned().collect(),
         is_proxy_only: is_ingress
             && spec.service_labels.contains_key(ROUTE_LABEL)
             && configured.iter().all(|p| p.publish_mode == PublishMode::Host),
-        lifecycle: lifecycle(task),
+        lifecycle: lifecycle(state, task),
         has_contested_address,
     })
 }

@@ -79,7 +79,7 @@ impl ProxyTable {
                 table.update_task(state, id);
             }
         }
-        for task in super::fallback::switched_fallbacks(state, events) {
+        for task in super::switched_tasks(state, events) {
             table.update_task(state, task.id);
         }
 
@@ -192,7 +192,7 @@ impl ProxyTable {
             return None;
         }
 
-        let readiness = if state.gets_connections(task) {
+        let readiness = if super::members::is_backend(state, task) {
             Readiness::InService
         } else if self.config.holds.get(&service).is_some_and(|limit| *limit >= HOLD_MAX) {
             Readiness::Expected
@@ -216,7 +216,7 @@ impl ProxyTable {
                 is_encrypted,
                 ports: ports.clone(),
                 readiness,
-                lifecycle: super::lifecycle(task),
+                lifecycle: super::lifecycle(state, task),
             })
         };
 

@@ -15,14 +15,17 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use swarm_access::proofs::TaskProof;
 use swarm_protocol::{
-    AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig, PayloadDelta,
-    restriction::Restriction,
+    AssignedProbe, AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig,
+    PayloadDelta, restriction::Restriction,
 };
 use swarm_state::{State, Task};
 use swarm_types::{
     NetworkId, NodeId, PayloadObject, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager,
-    SpecId, TaskId, TaskState, anonymous_volumes::SlotVolumes, members::UnhealthyPolicy,
+    SpecId, TaskId, TaskState,
+    anonymous_volumes::SlotVolumes,
+    members::{PRIMARY_LABEL, UnhealthyPolicy},
     restart::RestartPermit,
 };
 
@@ -66,6 +69,7 @@ struct SentTask {
     keeps_unhealthy: bool,
     restriction: Option<Arc<Restriction>>,
     restart: Option<RestartPermit>,
+    probe: Option<Box<AssignedProbe>>,
 }
 
 impl SentTask {
@@ -78,6 +82,7 @@ impl SentTask {
             keeps_unhealthy: task.keeps_unhealthy,
             restriction: task.restriction.clone(),
             restart: task.restart.clone(),
+            probe: task.probe.clone(),
         }
     }
 }
@@ -441,12 +446,28 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         awaits_healthy_primary: swarm_deploy::awaits_healthy_primary(state, task),
         keeps_unhealthy: keeps_unhealthy(state, task),
         restart: swarm_planner::orchestrator::restart_permit(state, task),
+        probe: assigned_probe(state, task),
     }
 }
 
 /// Reads the service as it is now, so that a new label replaces no task.
 fn keeps_unhealthy(state: &State, task: &Task) -> bool {
     state.task_owner_labels(task).map(UnhealthyPolicy::from_labels) == Some(UnhealthyPolicy::Keep)
+}
+
+fn assigned_probe(state: &State, task: &Task) -> Option<Box<AssignedProbe>> {
+    if task.status.state.is_terminal() {
+        return None;
+    }
+
+    let probe = state.service(task.service_id?)?.primary_probe()?;
+    // The check `primary` shows a refusal to the operator.
+    let proof = TaskProof::for_service_label(state, task, PRIMARY_LABEL).ok()?;
+    Some(Box::new(AssignedProbe {
+        probe,
+        plain_volumes: proof.plain_volumes().clone(),
+        recorded_role: task.status.claimed_role,
+    }))
 }
 
 /// A sidecar runs as long as its primary.

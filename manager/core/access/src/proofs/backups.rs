@@ -8,7 +8,7 @@ use super::{
     mounts::{MountProof, Reading, scope_of_authors},
     refusal::ProofRefusal,
     requester::current_principal,
-    tasks::TaskProof,
+    tasks::{TaskProof, any_deployer},
 };
 use crate::Denial;
 use std::{collections::BTreeSet, time::Duration};
@@ -45,10 +45,7 @@ impl DumpProof {
             // An admin takes a deployer's labels over with a new image. That makes them the admin's
             // for the new tasks only.
             (SpecAuthor::Admin, Some(policy)) if !dump.is_meant_for_task(state) => {
-                SpecAuthor::Deployer {
-                    name: "(any deployer)".to_owned(),
-                    stack: policy.name.clone(),
-                }
+                any_deployer(&policy.name)
             }
             (author, _) => author.clone(),
         };

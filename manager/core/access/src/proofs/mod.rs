@@ -9,7 +9,7 @@
 //!
 //! | Proof | Allows |
 //! |---|---|
-//! | [`TaskProof`] | to run a process in a task, or to exchange files with it |
+//! | [`TaskProof`] | to run a process or a probe in a task, or to exchange files with it |
 //! | [`DumpProof`] | to run one command of a label in a task |
 //! | [`FreezeProof`] | to pause the writers of some data |
 //! | [`MountProof`] | to read or to write a volume or a bind |
@@ -35,4 +35,4 @@ pub use backups::{DumpProof, FreezeProof};
 pub use mounts::{MountProof, Reading, Undoing, Writing};
 pub use requester::requester_of;
 pub use restores::{MoveProof, RestoreProof, check_restored_name};
-pub use tasks::{PlainVolumes, TaskProof};
+pub use tasks::TaskProof;

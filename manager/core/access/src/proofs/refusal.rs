@@ -7,6 +7,8 @@ use swarm_types::TaskId;
 pub(super) enum ProofRefusal {
     #[error("task {0} has no node")]
     Unassigned(TaskId),
+    #[error("task {0} has no service")]
+    NoService(TaskId),
     #[error("{0} has asked for it, and has lost its rights since")]
     RightsLost(String),
 

@@ -9,12 +9,11 @@ use crate::{
     admission::{AccountLimit, check_task_entry, namespace_group},
     grants::Field,
 };
-use std::collections::BTreeSet;
-use swarm_planner::backups::SpecAuthor;
+use swarm_planner::{backups::SpecAuthor, specs::has_current_spec};
 use swarm_state::{State, Task};
 use swarm_types::{
     MountType, NodeId, TaskId,
-    access::{GrantKind, Right, stack_of},
+    access::{GrantKind, PlainVolumes, Right, stack_of},
     volumes::{expand_source, resolve_name},
 };
 
@@ -27,24 +26,35 @@ pub struct TaskProof {
     plain_volumes: PlainVolumes,
 }
 
-/// The volumes that must have neither a driver nor options on the node.
-///
-/// The spec shows neither. But the engine ignores a spec for an existing volume, and an admin may
-/// have created that with `o: bind`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PlainVolumes {
-    names: BTreeSet<String>,
-    /// Only the node expands a name such as `shop_{{index .Service.Labels "env"}}`, so each volume
-    /// that starts with `shop_` counts.
-    prefixes: BTreeSet<String>,
-    granted: BTreeSet<String>,
-}
-
 impl TaskProof {
     /// For an exec or a copy.
     pub fn for_client(view: &View, task: &Task) -> Result<Self, Denial> {
         view.principal.require(Right::Exec)?;
         Self::new(view, task, AccountLimit::OwnRights)
+    }
+
+    /// For a probe or a hook that the agent runs. `label` holds it in the service as it is now.
+    pub fn for_service_label(state: &State, task: &Task, label: &str) -> Result<Self, Denial> {
+        let service = task.service_id.and_then(|id| state.service(id));
+        let stored = &service.ok_or(ProofRefusal::NoService(task.id))?.current;
+        let labels = &stored.spec.labels;
+
+        let own_value = state.spec(task.spec).and_then(|spec| spec.service_labels.get(label));
+        // The run of a job counts as current whatever spec it has started with.
+        let is_meant_for_task = own_value == labels.get(label)
+            || (task.job_iteration.is_none() && has_current_spec(state, task));
+        let may_be_of_deployer =
+            stored.limited_author.is_some() || state.access().restriction(labels).is_some();
+
+        let author = match SpecAuthor::of(state, stored) {
+            // An admin has taken a deployer's labels over, or has ended the restriction. That makes
+            // them the admin's for the new tasks only.
+            SpecAuthor::Admin if may_be_of_deployer && !is_meant_for_task => {
+                any_deployer(stack_of(labels).unwrap_or_default())
+            }
+            author => author,
+        };
+        Self::for_author(state, &author, task)
     }
 
     /// For a label of a spec, which acts in a task that may have another spec.
@@ -67,7 +77,7 @@ impl TaskProof {
         let mut plain_volumes = PlainVolumes::default();
         if !view.principal.is_cluster_admin() {
             for member in namespace_group(&view.state, task) {
-                plain_volumes.add_task(&view.state, member, node);
+                add_plain_volumes(&mut plain_volumes, &view.state, member, node);
             }
         }
 
@@ -98,60 +108,47 @@ impl TaskProof {
     }
 }
 
-impl PlainVolumes {
-    /// Returns texts of which each of these volumes starts with one. The list is empty if the node
-    /// has nothing to confirm.
-    #[must_use]
-    pub fn name_starts(&self) -> Vec<&str> {
-        self.names.iter().chain(&self.prefixes).map(String::as_str).collect()
-    }
+pub(super) fn any_deployer(stack: &str) -> SpecAuthor {
+    SpecAuthor::Deployer { name: "(any deployer)".to_owned(), stack: stack.to_owned() }
+}
 
-    #[must_use]
-    pub fn contains(&self, name: &str) -> bool {
-        let is_mounted = self.names.contains(name)
-            || self.prefixes.iter().any(|prefix| name.starts_with(prefix));
-        is_mounted && !self.granted.contains(name)
-    }
+fn add_plain_volumes(volumes: &mut PlainVolumes, state: &State, task: &Task, node: NodeId) {
+    let Some(spec) = state.spec(task.spec) else { return };
 
-    fn add_task(&mut self, state: &State, task: &Task, node: NodeId) {
-        let Some(spec) = state.spec(task.spec) else { return };
-
-        let stack = state.task_owner_labels(task).and_then(stack_of);
-        if let Some(policy) = stack.and_then(|stack| state.access().policy(stack)) {
-            if policy.grants.has(GrantKind::Field, Field::VOLUME_DRIVER.name) {
-                return;
-            }
-            self.granted.extend(policy.grants.values(GrantKind::Volume).map(str::to_owned));
+    let stack = state.task_owner_labels(task).and_then(stack_of);
+    if let Some(policy) = stack.and_then(|stack| state.access().policy(stack)) {
+        if policy.grants.has(GrantKind::Field, Field::VOLUME_DRIVER.name) {
+            return;
         }
+        volumes.granted.extend(policy.grants.values(GrantKind::Volume).map(str::to_owned));
+    }
 
-        let expand_field = |field: &str| match field {
-            ".Node.ID" => Some(node.to_string()),
-            ".Node.Hostname" => Some(state.hostname(node)),
-            ".Task.ID" => Some(task.id.to_string()),
-            // A global task has the id of its node as its slot.
-            ".Task.Slot" if task.slot == 0 => Some(node.to_string()),
-            _ => resolve_name(
-                &format!("{{{{{field}}}}}"),
-                spec.service_id,
-                &spec.service_name,
-                task.slot,
-            ),
-        };
-        let mounts = swarm_planner::volumes::task_mounts(state, spec, task.slot, Some(node));
+    let expand_field = |field: &str| match field {
+        ".Node.ID" => Some(node.to_string()),
+        ".Node.Hostname" => Some(state.hostname(node)),
+        ".Task.ID" => Some(task.id.to_string()),
+        // A global task has the id of its node as its slot.
+        ".Task.Slot" if task.slot == 0 => Some(node.to_string()),
+        _ => resolve_name(
+            &format!("{{{{{field}}}}}"),
+            spec.service_id,
+            &spec.service_name,
+            task.slot,
+        ),
+    };
+    let mounts = swarm_planner::volumes::task_mounts(state, spec, task.slot, Some(node));
 
-        for mount in
-            mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty())
-        {
-            match expand_source(&mount.source, expand_field) {
-                Some(name) if self.granted.contains(&name) => {}
-                Some(name) => {
-                    self.names.insert(name);
-                }
-                None => {
-                    // `{{-` removes the spaces before it.
-                    let literal = mount.source.split("{{").next().unwrap_or_default();
-                    self.prefixes.insert(literal.trim_end().to_owned());
-                }
+    for mount in mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty())
+    {
+        match expand_source(&mount.source, expand_field) {
+            Some(name) if volumes.granted.contains(&name) => {}
+            Some(name) => {
+                volumes.names.insert(name);
+            }
+            None => {
+                // `{{-` removes the spaces before it.
+                let literal = mount.source.split("{{").next().unwrap_or_default();
+                volumes.prefixes.insert(literal.trim_end().to_owned());
             }
         }
     }

@@ -327,6 +327,22 @@ fn a_dump_runs_only_in_a_task_that_its_author_may_enter() {
 }
 
 #[test]
+fn a_probe_runs_only_in_a_task_that_its_author_may_enter() {
+    const PROBE: (&str, &str) = (swarm_types::members::PRIMARY_LABEL, "cmd:true");
+    let mut cluster = Cluster::new();
+    let task = cluster.run(ADMIN, privileged(spec("shop_db", &[], &[])));
+    let mut prove_after_update = |author: Option<&str>, spec: ServiceSpec| {
+        cluster.update(author, spec);
+        TaskProof::for_service_label(&cluster.state, cluster.state.task(task).unwrap(), PROBE.0)
+    };
+    let probed = || spec("shop_db", &[], &[PROBE]);
+
+    prove_after_update(ADMIN, privileged(probed())).unwrap();
+    assert_denied(prove_after_update(CI, probed()), "user ci may not enter this task");
+    assert_denied(prove_after_update(ADMIN, probed()), "SYS_ADMIN");
+}
+
+#[test]
 fn a_deployer_supplies_no_dump_for_data_that_another_stack_writes() {
     let mut cluster = Cluster::new();
     cluster.run(CI, spec("shop_db", &["/srv/ledger"], &[(INCLUDE_LABEL, "/0"), DUMP]));

@@ -6,6 +6,7 @@ mod data;
 mod deployment;
 mod identity;
 pub(crate) mod nodes;
+mod primary;
 mod quorum;
 mod registries;
 mod rehearsal;
@@ -40,6 +41,9 @@ const RULES: &[(&str, Rule)] = &[
     ("members", Rule::Service(quorum::check_held_stops)),
     ("schedule", Rule::Service(workloads::check_last_run)),
     ("sidecar", Rule::Service(workloads::check_primary)),
+    ("primary", Rule::Service(primary::check_claims)),
+    ("primary", Rule::Service(primary::check_vacancy)),
+    ("primary", Rule::Service(primary::check_probes)),
     ("placement", Rule::Service(workloads::check_affinities)),
     ("autoscale", Rule::Service(workloads::check_autoscaling)),
     ("secret", Rule::Service(workloads::check_rotations)),

@@ -6,6 +6,7 @@ mod alerts;
 mod backups;
 mod credentials;
 mod nodes;
+mod primary;
 mod services;
 mod stacks;
 mod tasks;

@@ -6,6 +6,8 @@ use swarm_protocol::{AgentView, Assignment, Generation, NetworkView, PayloadDelt
 use swarm_state::{Attachment, Batch, Change, Event, Network, Object};
 use swarm_types::{Actor, ServiceId, SpecId, TaskId, TaskState, TaskStatus};
 
+mod members;
+
 const NETWORKS: u8 = 2;
 
 fn node(n: u8) -> NodeId {

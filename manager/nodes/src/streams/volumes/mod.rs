@@ -211,17 +211,10 @@ pub(super) async fn confirm_volumes(
     let filters = serde_json::json!({"name": names}).to_string();
     let listed = list_volumes(streams, proof.node(), &filters, false).await?;
 
-    let with_driver = listed.iter().find(|volume| {
-        expected.contains(&volume.name) && (volume.driver != "local" || volume.has_options)
-    });
-    match with_driver {
-        Some(volume) => Err(VolumeError::Refused(format!(
-            "volume {} has a driver or driver options on its node, so entering its task needs \
-             the grant --volume {0}",
-            volume.name
-        ))),
-        None => Ok(()),
-    }
+    listed
+        .iter()
+        .try_for_each(|volume| expected.check(&volume.name, &volume.driver, volume.has_options))
+        .map_err(VolumeError::Refused)
 }
 
 pub async fn survey_project(

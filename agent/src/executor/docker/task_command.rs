@@ -1,0 +1,78 @@
+//! Runs a command that a label of a service names in the container of a task.
+//!
+//! The command is an exec of the engine, so it has the user, the limits and the namespaces of the
+//! container. The manager has checked the rights of the label's author, apart from the volumes.
+
+use crate::executor::{ContainerId, ExecutorError};
+use bytes::BytesMut;
+use futures_util::StreamExt as _;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use std::io;
+use swarm_engine::Engine;
+use swarm_rpc::EngineOutputDecoder;
+use swarm_types::{access::PlainVolumes, framing::Framing};
+use tokio::io::AsyncWriteExt as _;
+use tokio_util::codec::FramedRead;
+
+/// The engine's frames have at most 32 KiB. A larger one is an error.
+const FRAMING: Framing = Framing::with_max(1 << 20);
+const STDOUT: u8 = 1;
+
+/// Dropping it closes the input of the command, and does not kill it.
+pub(super) struct TaskCommand {
+    frames: FramedRead<TokioIo<Upgraded>, EngineOutputDecoder>,
+}
+
+impl TaskCommand {
+    pub(super) async fn start(
+        engine: &Engine,
+        container: &ContainerId,
+        plain_volumes: &PlainVolumes,
+        arguments: &[&str],
+    ) -> Result<Self, ExecutorError> {
+        confirm_volumes(engine, plain_volumes).await?;
+
+        let exec = engine.create_exec(container.as_str(), arguments).await?;
+        let stream = engine.start_exec(&exec.id).await?;
+        Ok(Self { frames: FramedRead::new(TokioIo::new(stream), EngineOutputDecoder(FRAMING)) })
+    }
+
+    pub(super) async fn send(&mut self, input: &[u8]) -> io::Result<()> {
+        let stream = self.frames.get_mut();
+        stream.write_all(input).await?;
+        stream.flush().await
+    }
+
+    /// Returns the next part of the standard output, or `None` at its end. It is cancel-safe.
+    pub(super) async fn next_output(&mut self) -> io::Result<Option<BytesMut>> {
+        while let Some((output, body)) = self.frames.next().await.transpose()? {
+            if output == STDOUT {
+                return Ok(Some(body));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Checks that the volumes of a task are what the manager has taken them for. No volume changes
+/// while a container has it.
+pub(super) async fn confirm_volumes(
+    engine: &Engine,
+    expected: &PlainVolumes,
+) -> Result<(), ExecutorError> {
+    let names = expected.name_starts();
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    let filters = serde_json::json!({"name": names}).to_string();
+    let listed = engine.list_volumes(&filters).await?;
+    for volume in listed.volumes.unwrap_or_default() {
+        let has_options = !volume.options.is_empty();
+        expected
+            .check(&volume.name, &volume.driver, has_options)
+            .map_err(ExecutorError::Rejected)?;
+    }
+    Ok(())
+}
