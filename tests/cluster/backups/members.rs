@@ -19,8 +19,8 @@ pub(super) fn the_backup_of_a_replica_restores_all_members(cluster: &Cluster) ->
     let for_each_member = |command: &str| {
         admin(cluster, &format!("for slot in 1 2 3; do cd {volume}; {command}; done"))
     };
-    cluster.until("the second probe of each member", TIMEOUT, || {
-        for_each_member("test $(wc -l <probes) -ge 2").map(drop)
+    cluster.until("the fourth probe of each member", TIMEOUT, || {
+        for_each_member("test $(wc -l <probes) -ge 4").map(drop)
     })?;
 
     for_each_member("printf $slot >rows")?;
