@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds compose traefik chaos data databases backups upgrades acme containerd wireguard packages guests arm64"
+all_parts="test seeds endurance compose traefik chaos data databases backups upgrades acme containerd wireguard packages guests arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 # Each commit gets other random operations. A second run repeats them, so it cannot hide a failure behind another seed.
 seed=$(git log --max-count 1 --format=%ct)
@@ -18,8 +18,18 @@ run_test() {
 }
 
 run_seeds() {
-	build_optimized && "$optimized/swarm-simulation" --seeds 0..1000 && "$optimized/swarm-simulation" --seeds 6000000..6000100 &&
-		"$optimized/swarm-simulation" --seeds 10000000..10000036
+	build_optimized || return
+	for seeds in 0..1000 6000000..6000100 7000000..7000012 8000000..8000036 9000000..9000012 10000000..10000036; do
+		"$optimized/swarm-simulation" --seeds "$seeds" || return
+	done
+}
+
+# The power cuts need root.
+run_endurance() {
+	sh scripts/setup.sh unit test && build_optimized && program=$(build_test manager it) || return
+	for filter in big_state:: restarts::managers_have; do
+		SWARM_BIN_DIR=$optimized sh scripts/isolated.sh "$program" --ignored --nocapture "$filter" || return
+	done
 }
 
 run_compose() {

@@ -1,5 +1,5 @@
-//! Checks that 30 seeds pass, that a seed is deterministic, and that injected bugs are detected.
-//! `make test-long` runs 1,000 seeds, 100 with all features, and 36 with an incident.
+//! Checks that a few seeds of each kind pass, that a seed is deterministic, and that injected bugs
+//! are detected. `make test-long PART=seeds` runs many more seeds.
 
 use std::ops::Range;
 use std::process::{Command, Output};
@@ -42,7 +42,7 @@ fn worlds_heal_from_seed_0() {
 #[test]
 #[ignore = "needs an optimized build"]
 fn worlds_heal_from_seed_10() {
-    heal(10..30);
+    heal(10..13);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_seed_is_deterministic() {
 #[test]
 #[ignore = "needs an optimized build"]
 fn a_moving_volume_is_never_written_on_two_nodes() {
-    let output = simulate(&["--seeds", "7000000..7000012"]);
+    let output = simulate(&["--seeds", "7000000..7000004"]);
     assert!(output.status.success(), "{}", output_text(&output));
 }
 
@@ -74,14 +74,15 @@ fn all_features_work_together() {
 #[test]
 #[ignore = "needs an optimized build"]
 fn a_connected_majority_works_during_a_partition() {
-    let output = simulate(&["--seeds", "8000000..8000036"]);
+    // Each partition occurs once: with five idle managers, or with three that have clients.
+    let output = simulate(&["--seeds", "8000005..8000014"]);
     assert!(output.status.success(), "{}", output_text(&output));
 }
 
 #[test]
 #[ignore = "needs an optimized build"]
 fn distant_managers_keep_their_leader_and_replace_a_dead_one() {
-    heal(9_000_000..9_000_012);
+    heal(9_000_000..9_000_004);
 }
 
 #[test]

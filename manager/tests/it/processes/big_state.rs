@@ -70,7 +70,7 @@ fn has(manager: &Manager, name: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an optimized build"]
+#[ignore = "long: `make test-long PART=endurance` runs it"]
 async fn a_state_of_200_mb_reaches_new_and_slow_managers_during_writes() {
     let mut world = World::start(1, &[]).await;
     let mut big = ConfigData::new();

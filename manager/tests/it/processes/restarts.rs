@@ -119,7 +119,7 @@ async fn a_single_manager_has_every_acknowledged_write_after_any_restarts() {
 }
 
 #[tokio::test]
-#[ignore = "needs an optimized build"]
+#[ignore = "long: `make test-long PART=endurance` runs it"]
 async fn managers_have_every_acknowledged_write_after_any_restarts() {
     run_restarts(3, 2).await;
 }
