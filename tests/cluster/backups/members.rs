@@ -1,4 +1,4 @@
-//! Three members have a volume each, and the first is the primary once it has rows.
+//! Three members have a volume each, and the first is the primary.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster};
@@ -9,19 +9,16 @@ pub(super) fn the_backup_of_a_replica_restores_all_members(cluster: &Cluster) ->
     let flags = "--detach --no-resolve-image --name members --replicas 3 --stop-signal SIGKILL \
         --sticky-volumes --mount 'src=members-{{.Task.Slot}},dst=/data' \
         --hostname 'member-{{.Task.Slot}}' --label swarm.quorum=majority \
-        --label 'swarm.primary=cmd:echo >>/data/probes; \
-            test -e /data/rows && grep -q member-1 /etc/hostname'";
+        --label 'swarm.primary=cmd:grep -q member-1 /etc/hostname' \
+        --label swarm.backup.max-freeze=60s";
     admin(cluster, &format!("swarm service create {flags} {BUSYBOX} sleep infinity"))?;
-    cluster.wait_running("members", 3, TIMEOUT)?;
+    wait_for_roles(cluster)?;
 
     let data_root = cluster.host(1).docker_data();
     let volume = format!("{}/volumes/members-$slot/_data", data_root.display());
     let for_each_member = |command: &str| {
         admin(cluster, &format!("for slot in 1 2 3; do cd {volume}; {command}; done"))
     };
-    cluster.until("the fourth probe of each member", TIMEOUT, || {
-        for_each_member("test $(wc -l <probes) -ge 4").map(drop)
-    })?;
 
     for_each_member("printf $slot >rows")?;
     admin(cluster, "swarm backup run members-1 members-2 members-3")?;
@@ -33,4 +30,17 @@ pub(super) fn the_backup_of_a_replica_restores_all_members(cluster: &Cluster) ->
     let restored = for_each_member("cat rows")?;
     ensure!(restored == "222" || restored == "333", "the members have the rows {restored}");
     admin(cluster, "swarm service rm members").map(drop)
+}
+
+/// Until the manager knows a replica, a backup reads the primary, with a freeze too brief for a
+/// busy machine. A replica keeps its role however slow its probe is.
+fn wait_for_roles(cluster: &Cluster) -> Result<()> {
+    cluster.until("the roles of the members", TIMEOUT, || {
+        let mut tasks = cluster.running_tasks("members")?;
+        tasks.sort_by_key(|task| task["Slot"].as_u64());
+
+        let roles = Vec::from_iter(tasks.iter().map(|task| task["Status"]["ClaimedRole"].as_str()));
+        ensure!(roles == ["primary", "replica", "replica"].map(Some), "they are {roles:?}");
+        Ok(())
+    })
 }
