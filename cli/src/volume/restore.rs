@@ -90,8 +90,8 @@ pub(super) async fn run(args: &RestoreArgs, invocation: &Invocation, cli: &Cli) 
         return Err(CliError::new(format!("the restore failed: {error}")));
     }
 
-    // Only the restore of members has several nodes.
-    let has_members = uses.iter().any(|used| used.node != uses[0].node);
+    // The status lists a node for each member, also if they share one.
+    let has_members = target.contains(',');
     let hold = if has_members { MEMBER_HOLD_MAX } else { Duration::ZERO };
     if let Err(error) = wait_for_tasks(uses, hold, cli).await {
         return Err(CliError::new(format!(
