@@ -3,6 +3,7 @@
 use super::{
     coverage::CoveredData,
     expiry::{has_outdated_dates, update_dates},
+    members::CopyStanding,
     retention::{add_snapshot, expire_snapshots, has_leftover_snapshot, has_newest},
     runs::put_run,
     share::{PruneOutcome, record_cleanup, record_failed_measurement, record_measurement},
@@ -15,7 +16,7 @@ use swarm_state::{
     BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables,
     Change, Cluster, Object, Requester, SavedImage, State,
 };
-use swarm_types::{Timestamp, limits::printable};
+use swarm_types::{Timestamp, limits::printable, status_text::is_freeze_overrun};
 
 #[derive(Debug, Clone, Default)]
 pub struct StepOutput {
@@ -54,7 +55,7 @@ pub fn record_step(
     let mut saved = Vec::new();
     for (index, before) in step.sources.iter().enumerate() {
         let Some(source) = sources.edit(before.id) else { continue };
-        let outcome = outcome.as_ref().map_err(|error| printable(error));
+        let outcome = outcome.as_ref().map_err(|error| explain_failure(step, error));
 
         let result = match &step.action {
             StepAction::Verify(part) => record_verification(source, *part, outcome, now),
@@ -107,6 +108,18 @@ pub fn record_step(
 
     changes.extend(sources.changes());
     changes
+}
+
+/// The node advises a longer freeze, which no label gives to a primary.
+fn explain_failure(step: &BackupStep, error: &str) -> String {
+    let reads_primary = step.members().any(|member| member.standing == CopyStanding::Primary);
+    if reads_primary && step.has_brief_freeze() && is_freeze_overrun(error) {
+        return "no replica is current, and a longer pause of the primary could start an election; \
+                repair a replica, or name a dump command"
+            .to_owned();
+    }
+
+    printable(error)
 }
 
 fn data_of(step: &BackupStep, index: usize) -> Option<&CoveredData> {

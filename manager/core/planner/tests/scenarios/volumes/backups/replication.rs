@@ -3,6 +3,7 @@
 use super::*;
 use crate::volumes::members::{add_probe, claim, peers, replicas, resign};
 use swarm_types::backups::policy::{DEFAULT_FREEZE_LIMIT, FREEZE_LABEL, LEADER_FREEZE_LIMIT};
+use swarm_types::status_text::FREEZE_OVERRUN;
 
 fn freeze_limits(world: &World) -> Vec<Duration> {
     Coverage::of(&world.state).covered.iter().map(|data| data.freeze_limit).collect()
@@ -68,6 +69,23 @@ fn the_primary_is_frozen_only_without_a_current_replica_and_only_briefly() {
 
     assert_eq!(coverage(&world), "data@n1 wal@n1");
     assert_eq!(freeze_limits(&world), [LEADER_FREEZE_LIMIT; 2]);
+}
+
+#[test]
+fn an_overrun_on_the_primary_asks_for_a_replica() {
+    let mut world = replicas("data");
+    world.down("n2");
+    world.down("n3");
+    let mut leader = Leader::new(world, "last=3");
+    leader.request("data").unwrap();
+    let step = data_steps(&mut leader).remove(0);
+
+    let overrun = Err(FREEZE_OVERRUN.to_owned());
+    let changes = backups::record_step(&leader.world.state, &step, &overrun, leader.world.now);
+    leader.world.commit(Actor::Planner, changes);
+
+    let failure = leader.source("data").last_backup.clone().unwrap().failure.unwrap();
+    assert!(failure.error.starts_with("no replica is current"), "{failure:?}");
 }
 
 #[test]
