@@ -14,12 +14,15 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::{View, user_data::describe_takeover};
-use swarm_planner::{commands::update_service, revisions::canonical_spec};
-use swarm_state::{Change, Object, RevisionService, Service, StoredSpec};
+use swarm_deploy::needs_retry;
+use swarm_planner::{commands::update_service, cron::runs_on_update, revisions::canonical_spec};
+use swarm_state::{Change, Object, RevisionService, Service, State, StoredSpec};
 use swarm_types::{
-    ConfigId, ContainerSpec, PortConfig, RegistryAuth, SecretId, ServiceId, ServiceSpec,
+    ADDRESS_LABEL, ConfigId, ContainerSpec, PortConfig, RegistryAuth, SecretId, ServiceId,
+    ServiceSpec,
     bound_ports::BoundPort,
-    deploy::PayloadVersions,
+    deploy::{COMPOSE_LABEL, PayloadVersions},
+    members::UNHEALTHY_LABEL,
     validate::{ImageReference, PortHolder, check_ports_free},
 };
 
@@ -159,9 +162,21 @@ impl Staging<'_> {
             self.warnings.extend(takeover.map(|text| format!("service {}: {text}", spec.name)));
         }
 
+        let mut postponed = Vec::new();
+        if let (Some(stored), Some(planned)) = (&stored, planned) {
+            postponed = find_postponed_labels(self.state(), stored, &planned.current);
+        }
+        for label in &postponed {
+            self.warnings.push(format!(
+                "service {}: the job does not run again, and gets the label {label} with its next \
+                 change",
+                spec.name
+            ));
+        }
+
         match (stored, planned) {
             (Some(mut stored), Some(planned))
-                if is_equivalent(&stored.current, &planned.current) =>
+                if !postponed.is_empty() || is_equivalent(&stored.current, &planned.current) =>
             {
                 let id = stored.id;
                 // Many registries issue a new token at each login. It must neither run a job again
@@ -208,6 +223,28 @@ impl Staging<'_> {
 fn is_equivalent(old: &StoredSpec, new: &StoredSpec) -> bool {
     old.payload_versions == new.payload_versions
         && (old.spec == new.spec || canonical_spec(&old.spec) == canonical_spec(&new.spec))
+}
+
+/// Returns the new labels of a job, if they are its only change and must not run it again.
+///
+/// `--compose` derives these labels from keys for which release 0.2.0 wrote none, so the file may
+/// be unchanged. A job that has failed runs again anyway, and may need them.
+fn find_postponed_labels(state: &State, stored: &Service, new: &StoredSpec) -> Vec<&'static str> {
+    let old = &stored.current;
+    if !runs_on_update(stored) || !old.spec.labels.contains_key(COMPOSE_LABEL) {
+        return Vec::new();
+    }
+
+    let mut rest = new.clone();
+    let labels = &mut Arc::make_mut(&mut rest.spec).labels;
+    let mut added = Vec::new();
+    for label in [ADDRESS_LABEL, UNHEALTHY_LABEL] {
+        if !old.spec.labels.contains_key(label) && labels.remove(label).is_some() {
+            added.push(label);
+        }
+    }
+
+    if is_equivalent(old, &rest) && !needs_retry(state, stored) { added } else { Vec::new() }
 }
 
 /// Adds what the docker CLI adds to the service of a stack file before it sends it.

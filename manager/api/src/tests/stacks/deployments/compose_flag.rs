@@ -88,3 +88,20 @@ async fn the_editor_follows_the_mode_and_bypasses_no_grant() {
         denied(deployer.post(DEPLOY, &request).await, grant);
     }
 }
+
+#[tokio::test]
+async fn a_job_gets_the_labels_of_a_newer_release_only_with_another_change() {
+    let (world, deployer) = shop().await;
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    let old = with(job("shop_job", "job:1"), "/Spec/Labels/swarm.compose", json!("true"));
+    let new = with(old.clone(), "/Spec/Labels/swarm.unhealthy", json!("keep"));
+
+    for (secret, service, reruns) in [("AAAA", old, 0), ("AAAA", new.clone(), 0), ("BBBB", new, 1)]
+    {
+        succeed(&world, &deployer, DEPLOY, &file(secret, &[service])).await;
+
+        let live = stored(&world, "shop_job");
+        assert_eq!(live.job.unwrap().job_iteration.index, reruns);
+        assert_eq!(live.current.spec.labels.contains_key("swarm.unhealthy"), reruns > 0);
+    }
+}
