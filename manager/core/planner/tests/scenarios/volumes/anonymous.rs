@@ -69,10 +69,12 @@ fn a_volume_has_backups_and_moves_only_to_a_node_that_mounts_it() {
     world.edit_node("n2", |node| node.api.description.engine.ignores_slot_volumes = true);
     world.settle();
 
+    let adoption = adopt_volume(&world.state, &name, world.node("n2"), "", world.now);
     let refusal = start(&mut world, &name, "n2").unwrap_err();
     start(&mut world, &name, "n3").unwrap();
     advance_to(&mut world, MovePhase::Completed);
 
+    assert!(matches!(adoption, Err(VolumeError::Unfit { .. })));
     assert!(refusal.contains("needs release 0.3"), "{refusal}");
     assert_eq!(location(&mut world, "db.1"), "n3");
     let covered = Coverage::of(&world.state).covered;
