@@ -163,6 +163,7 @@ mod tests {
             keeps_unhealthy: false,
             restart: None,
             probe: None,
+            pre_stop: None,
         }
     }
 

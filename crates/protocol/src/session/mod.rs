@@ -18,6 +18,7 @@ use swarm_types::{
     SpecId, TaskId, TaskState, TaskStatus, Timestamp,
     access::PlainVolumes,
     claims::{ClaimedCopy, CopyReport},
+    hooks::StopHook,
     members::{MemberRole, PrimaryProbe},
     restart::RestartPermit,
 };
@@ -430,6 +431,17 @@ pub struct AssignedTask {
     pub restart: Option<RestartPermit>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<Box<AssignedProbe>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pre_stop: Option<Arc<AssignedHooks>>,
+}
+
+/// The hooks of `swarm.pre-stop`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AssignedHooks {
+    /// Their author may enter the task, if the node confirms the volumes.
+    Allowed { hooks: Vec<StopHook>, plain_volumes: PlainVolumes },
+    /// The agent reports this as their failure.
+    Refused,
 }
 
 /// The probe of `swarm.primary`. The manager has proved that its author may enter the task.

@@ -9,6 +9,7 @@ pub mod bound_ports;
 pub mod claims;
 mod devices;
 pub(crate) mod fixed_addresses;
+pub mod hooks;
 pub mod host_access;
 pub mod members;
 pub mod placement;
@@ -297,6 +298,12 @@ const LABELS: &[Label] = &[
         parse: |extensions, value| {
             members::Quorum::parse(value).map(|quorum| extensions.members.quorum = Some(quorum))
         },
+    },
+    Label {
+        name: hooks::PRE_STOP_LABEL,
+        since: Release::V0_3,
+        expected: hooks::EXPECTED,
+        parse: |_, value| hooks::parse_hooks(value).map(drop),
     },
     targets_label(claims::SHARED_LABEL),
     targets_label(claims::DISPOSABLE_LABEL),

@@ -17,14 +17,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use swarm_access::proofs::TaskProof;
 use swarm_protocol::{
-    AssignedProbe, AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig,
-    PayloadDelta, restriction::Restriction,
+    AssignedHooks, AssignedProbe, AssignedTask, Assignment, EndpointsRemoved, Generation,
+    NodeConfig, PayloadDelta, restriction::Restriction,
 };
 use swarm_state::{State, Task};
 use swarm_types::{
     NetworkId, NodeId, PayloadObject, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager,
     SpecId, TaskId, TaskState,
     anonymous_volumes::SlotVolumes,
+    hooks::{PRE_STOP_LABEL, read_stop_hooks},
     members::{PRIMARY_LABEL, UnhealthyPolicy},
     restart::RestartPermit,
 };
@@ -70,6 +71,7 @@ struct SentTask {
     restriction: Option<Arc<Restriction>>,
     restart: Option<RestartPermit>,
     probe: Option<Box<AssignedProbe>>,
+    pre_stop: Option<Arc<AssignedHooks>>,
 }
 
 impl SentTask {
@@ -83,6 +85,7 @@ impl SentTask {
             restriction: task.restriction.clone(),
             restart: task.restart.clone(),
             probe: task.probe.clone(),
+            pre_stop: task.pre_stop.clone(),
         }
     }
 }
@@ -166,7 +169,7 @@ impl SentAssignments {
         let mut desired: BTreeMap<TaskId, AssignedTask> = state
             .tasks_of_node(node_id)
             .filter(|t| t.status.state >= TaskState::Assigned && runs_container(state, t))
-            .map(|t| (t.id, assigned(state, t)))
+            .map(|t| (t.id, assigned(state, t, self.tasks.get(&t.id))))
             .collect();
         self.withhold_shutdowns(state, &update.cursor, &mut desired);
 
@@ -421,7 +424,7 @@ fn same_config(old: &NodeConfig, new: &NodeConfig) -> bool {
         && *task_defaults == new.task_defaults
 }
 
-fn assigned(state: &State, task: &Task) -> AssignedTask {
+fn assigned(state: &State, task: &Task, sent: Option<&SentTask>) -> AssignedTask {
     AssignedTask {
         id: task.id,
         spec: task.spec,
@@ -447,6 +450,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         keeps_unhealthy: keeps_unhealthy(state, task),
         restart: swarm_planner::orchestrator::restart_permit(state, task),
         probe: assigned_probe(state, task),
+        pre_stop: assigned_hooks(state, task, sent),
     }
 }
 
@@ -467,6 +471,25 @@ fn assigned_probe(state: &State, task: &Task) -> Option<Box<AssignedProbe>> {
         probe,
         plain_volumes: proof.plain_volumes().clone(),
         recorded_role: task.status.claimed_role,
+    }))
+}
+
+fn assigned_hooks(
+    state: &State,
+    task: &Task,
+    sent: Option<&SentTask>,
+) -> Option<Arc<AssignedHooks>> {
+    if task.status.state.is_terminal() {
+        return None;
+    }
+
+    // The tasks of a removed service stop with the hooks that were proved last.
+    let Some(service) = state.service(task.service_id?) else { return sent?.pre_stop.clone() };
+
+    let hooks = read_stop_hooks(&service.current.spec.labels)?;
+    Some(Arc::new(match TaskProof::for_service_label(state, task, PRE_STOP_LABEL) {
+        Ok(proof) => AssignedHooks::Allowed { hooks, plain_volumes: proof.plain_volumes().clone() },
+        Err(_) => AssignedHooks::Refused,
     }))
 }
 

@@ -100,8 +100,11 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             ) => {}
             (name, LabelOwner::Service)
                 if swarm_types::schedule::SCHEDULE_LABELS.contains(&name) => {}
-            // The agent gets the probe only with a `TaskProof`.
-            (swarm_types::members::PRIMARY_LABEL, LabelOwner::Service) => {}
+            // The agent gets the probe and the hooks only with a `TaskProof`.
+            (
+                swarm_types::members::PRIMARY_LABEL | swarm_types::hooks::PRE_STOP_LABEL,
+                LabelOwner::Service,
+            ) => {}
             (KEEP_LABEL, LabelOwner::Service) => check_retention(checker, value),
             // They concern only mounts that the service may have, and a dump command runs in its
             // own container.
