@@ -7,6 +7,7 @@
 //! The labels of the service as it is now apply to all its tasks, so a change replaces no task.
 
 use crate::Labels;
+pub use crate::objects::task::MemberRole;
 use serde::{Deserialize, Serialize};
 
 /// Chooses the [`UnhealthyPolicy`].
@@ -105,14 +106,6 @@ impl PrimaryProbe {
         }
         Some(Self::Http { port, path: format!("/{path}") })
     }
-}
-
-/// The role of a member in a service with a [`PrimaryProbe`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum MemberRole {
-    Primary,
-    Replica,
 }
 
 /// How many healthy members maintenance must leave.

@@ -3,7 +3,7 @@
 
 use crate::{
     GenericResource, Labels, NodeId, PortConfig, Resources, ServiceId, TaskId, TaskSpec, Timestamp,
-    Version, is_default, limits::truncate_status_text, members::MemberRole, text_enum::text_enum,
+    Version, is_default, limits::truncate_status_text, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -154,6 +154,14 @@ pub struct TaskStatus {
     /// the stored state `running` from its start. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckState>,
+}
+
+/// The role of a member in a service with `swarm.primary`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberRole {
+    Primary,
+    Replica,
 }
 
 /// Why a kept task is not healthy.
