@@ -752,6 +752,9 @@ fn apply_plan(
     if !reset_report.warnings.is_empty() {
         planner.record_failure();
     }
+    if !report.errors.is_empty() {
+        planner.record_failed_pass();
+    }
 
     report.warnings.extend(reset_report.warnings);
     PassOutcome { plan, report }

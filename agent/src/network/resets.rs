@@ -109,8 +109,15 @@ impl ResetPlanner {
         self.refresh_at = Some(now);
     }
 
-    /// Makes the next plan repeat the resets for the nodes that are down.
+    /// After a pass with errors, a VIP may still lead new clients to a former primary.
+    pub(super) fn record_failed_pass(&mut self) {
+        self.primaries.record_failure();
+    }
+
+    /// Makes the next plan repeat the resets for former primaries and for the nodes that are down.
     pub(super) fn record_failure(&mut self) {
+        self.primaries.record_failure();
+
         for absence in self.absences.values_mut() {
             absence.reset_tasks.clear();
             if absence.silence == Silence::Expired {

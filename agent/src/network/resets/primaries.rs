@@ -8,21 +8,38 @@ use swarm_dataplane::{ConnectionFilter, PrimaryClients, transit_id};
 use swarm_protocol::{NetworkEndpoint, NetworkTable, NetworkView, TaskLifecycle};
 use swarm_types::{EndpointMode, TaskId};
 
-/// The tasks that could keep the clients of their service in the previous view.
 #[derive(Debug, Default)]
-pub(super) struct KnownPrimaries(BTreeSet<TaskId>);
+pub(super) struct KnownPrimaries {
+    /// The tasks that could keep the clients of their service in the last view.
+    serving: BTreeSet<TaskId>,
+    /// The tasks whose clients the last plan has reset.
+    former: BTreeSet<TaskId>,
+    /// The last plan may have left some of those clients connected.
+    has_failed: bool,
+}
 
 impl KnownPrimaries {
-    /// Adds each former primary to `lost` once, because it gets new clients as a replica.
+    /// Makes the next update repeat the resets of the last one.
+    pub(super) fn record_failure(&mut self) {
+        self.has_failed = true;
+    }
+
+    /// Adds the former primaries to `lost`.
     pub(super) fn update(&mut self, view: &NetworkView, lost: &mut ConnectionFilter) {
-        let previous = std::mem::take(&mut self.0);
+        let previous = std::mem::take(self);
 
         for (network, table) in &view.tables {
             for endpoint in table.endpoints.values() {
-                if self.record(endpoint.task, endpoint.lifecycle, &previous) {
+                if !self.record(endpoint.task, endpoint.lifecycle, &previous) {
+                    continue;
+                }
+
+                // Without a VIP, a repetition would also hit the clients that it has as a replica.
+                let clients = find_clients(table, endpoint);
+                let is_first = previous.serving.contains(&endpoint.task);
+                if is_first || clients == PrimaryClients::Balanced {
                     for address in &endpoint.addresses {
-                        let clients = find_clients(table, endpoint);
-                        lost.add_former_primary(network.as_str(), *address, clients);
+                        lost.add_former_primary(network.as_str(), *address, clients.clone());
                     }
                 }
             }
@@ -37,21 +54,20 @@ impl KnownPrimaries {
         }
     }
 
-    /// Returns whether the task has just lost its clients.
-    fn record(
-        &mut self,
-        id: TaskId,
-        lifecycle: TaskLifecycle,
-        previous: &BTreeSet<TaskId>,
-    ) -> bool {
-        match lifecycle.member {
-            Some(standing) if standing.keeps_clients() => {
-                self.0.insert(id);
-                false
-            }
-            Some(_) => previous.contains(&id),
-            None => false,
+    /// Returns whether the task may have clients that it must lose.
+    fn record(&mut self, id: TaskId, lifecycle: TaskLifecycle, previous: &Self) -> bool {
+        let Some(standing) = lifecycle.member else { return false };
+        if standing.keeps_clients() {
+            self.serving.insert(id);
+            return false;
         }
+
+        let must_repeat = previous.has_failed && previous.former.contains(&id);
+        let has_clients = must_repeat || previous.serving.contains(&id);
+        if has_clients {
+            self.former.insert(id);
+        }
+        has_clients
     }
 }
 

@@ -229,3 +229,21 @@ fn a_primary_loses_its_clients_once_and_not_for_the_loss_of_its_agent() {
         }
     }
 }
+
+#[test]
+fn the_reset_of_a_former_primary_repeats_until_it_succeeds() {
+    use swarm_protocol::MemberStanding::{Primary, Replica};
+
+    let mut fixture = Fixture::new(TaskFate::Stays, false, Reachable);
+    fixture.lifecycle.member = Some(Primary);
+    fixture.plan_after(1);
+    fixture.lifecycle.member = Some(Replica);
+    fixture.plan_after(1);
+
+    fixture.planner.record_failed_pass();
+    assert!(!fixture.plan_after(1).lost.is_empty());
+    fixture.planner.record_failure();
+    assert!(!fixture.plan_after(1).lost.is_empty());
+
+    assert!(fixture.plan_after(1).lost.is_empty());
+}
