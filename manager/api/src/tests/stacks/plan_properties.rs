@@ -174,7 +174,12 @@ async fn the_plan_is_empty_after_each_example() {
             task.placement = None;
             task.resources.iter_mut().for_each(|resources| resources.reservations = None);
         }
+
+        // Each member of a database needs its own node, and its labels pass the version gate.
         let (world, _) = shop().await;
+        world.worker(3, "w2").await;
+        world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+
         let admin = Client::admin(&world);
         let request = json!({"Stack": stack.spec});
         check_deployment(&world, &admin, &request).await;
