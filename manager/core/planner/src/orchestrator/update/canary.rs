@@ -44,7 +44,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     } else if let Some(crash) = task.last_crash() {
         early_exit_reason(&crash)
     } else if settings.is_overdue(&task, pass.planning) {
-        overdue_reason(&task, settings)
+        overdue_reason(pass, &task, settings)
     } else {
         if awaits_verdict(&task) {
             pass.recheck_at(settings.progress_deadline(&task, pass.planning), key);

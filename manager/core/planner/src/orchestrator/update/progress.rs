@@ -129,7 +129,7 @@ fn inspect_slot(
         .filter(|task| task.is_part_of_update() && task.spec == service.current.template)
     {
         if settings.is_overdue(task, pass.planning) {
-            slot.stuck = Some(overdue_reason(task, settings));
+            slot.stuck = Some(overdue_reason(pass, task, settings));
         } else if awaits_verdict(task) {
             slot.is_unfinished = true;
             pass.recheck_at(settings.progress_deadline(task, pass.planning), key);

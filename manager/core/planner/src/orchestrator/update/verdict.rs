@@ -53,7 +53,8 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         {
             record_failure(pass, &service, task.id, &early_exit_reason(&ended), settings);
         } else if settings.is_overdue(task, pass.planning) && !is_excluded(pass, key) {
-            record_failure(pass, &service, task.id, &overdue_reason(task, settings), settings);
+            let reason = overdue_reason(pass, task, settings);
+            record_failure(pass, &service, task.id, &reason, settings);
         }
     }
 }
@@ -78,10 +79,20 @@ pub(super) fn early_exit_reason(task: &Task) -> String {
     format!("due to failure or early termination of task {}: {cause}", task.id)
 }
 
-pub(super) fn overdue_reason(task: &Task, settings: UpdateSettings) -> String {
+pub(super) fn overdue_reason(
+    pass: &ServicePass<'_, '_>,
+    task: &Task,
+    settings: UpdateSettings,
+) -> String {
     if task.is_failing_check() {
         let seconds = UNHEALTHY_GRACE.as_secs();
         return format!("because task {} has failed its health check for {seconds} s", task.id);
+    }
+
+    let tasks = pass.tasks(SlotKey::of(task));
+    if let Some(reason) = tasks.iter().find_map(|old| old.held_stop()) {
+        let seconds = settings.progress_timeout.as_secs();
+        return format!("after a wait of {seconds} s, because {reason}");
     }
 
     let detail = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };

@@ -161,6 +161,22 @@ fn a_member_that_is_promoted_during_its_handover_blocks_no_other() {
 }
 
 #[test]
+fn an_update_that_loses_a_member_during_a_pull_ends_with_the_reason() {
+    let mut world = peers("data");
+    world.update("db", force(1));
+    world.step();
+
+    world.down("n3");
+    world.settle();
+    world.advance(3600);
+    world.settle();
+
+    let status = world.update_status("db");
+    assert!(status.starts_with("paused") && status.contains("db.3 on n3"), "{status}");
+    assert_eq!(healthy(&world, "db"), 2);
+}
+
+#[test]
 fn an_update_begins_with_the_sick_member() {
     let mut world = replicas("data");
     world.report_change(&world.newest("db.3"), check_failing);
