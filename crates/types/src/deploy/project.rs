@@ -1,7 +1,7 @@
 //! Describes the data of a Compose project: what the client has in its folder, and what the leader
 //! asks the nodes about it.
 
-use crate::{Payload, TaskId, anonymous_volumes::VolumesByTarget};
+use crate::{Payload, TaskId};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -87,6 +87,9 @@ pub struct NodeSurvey {
     #[serde(default)]
     pub task_volumes: Option<BTreeMap<TaskId, VolumesByTarget>>,
 }
+
+/// The names of volumes, by their targets.
+pub type VolumesByTarget = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceContent {

@@ -4,10 +4,11 @@
 //! volume with a name like `shop_db.1.data-49f653fe` there. The node derives that name alone, so
 //! the next container finds the files even if no manager has heard of them yet.
 
+pub use crate::deploy::VolumesByTarget;
 use crate::{Labels, Mount, TaskSpec, claims::Storage, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     path::{Path, PathBuf},
 };
 
@@ -34,9 +35,6 @@ text_enum! {
 pub fn anonymous_label(labels: &Labels) -> Option<AnonymousOwner> {
     labels.get(ANONYMOUS_LABEL)?.parse().ok()
 }
-
-/// The names of volumes, by their targets.
-pub type VolumesByTarget = BTreeMap<String, String>;
 
 /// Tells a node what the anonymous volumes of a task become.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
