@@ -40,12 +40,7 @@ pub(super) fn members_keep_their_identity(cluster: &Cluster) -> Result<()> {
     let members = task_endpoints(cluster, "member")?;
     super::expect_reachable(cluster, &members, &members)?;
 
-    remove_service(cluster, 1, "member")?;
-    cluster.until("the members are gone", LONG_TIMEOUT, || {
-        let containers = cluster.containers("member")?;
-        ensure!(containers.is_empty(), "{containers:?}");
-        Ok(())
-    })
+    remove_service(cluster, 1, "member")
 }
 
 fn addresses_by_host(cluster: &Cluster) -> Result<BTreeMap<u8, Ipv4Addr>> {

@@ -81,6 +81,12 @@ pub(crate) fn has_sticky_slots(state: &State, service: &Service) -> bool {
         && group_claims(state, service).any(DataClaim::has_home)
 }
 
+/// Whether the successor of the task asks for the address of their slot.
+pub(crate) fn passes_address_on(state: &State, task: &Task) -> bool {
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+    has_sticky_slots(state, service) || !fixed_addresses(&service.current.spec.labels).is_empty()
+}
+
 /// Returns the addresses that labels ask for. A deployment creates its services one after another,
 /// so those that it has yet to create count too.
 pub(super) fn find_fixed_addresses(state: &State, network: &Network) -> BTreeSet<IpAddr> {

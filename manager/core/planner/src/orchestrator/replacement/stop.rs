@@ -17,6 +17,7 @@ use super::{
     stop_cause::StopCause,
 };
 use crate::{
+    allocator::reservations::passes_address_on,
     orchestrator::service_pass::ServicePass,
     predicates::{group_restarts_in_place, is_desired, is_on_node, is_replica, is_stop_final},
     scheduler::filters::PlacementRequest,
@@ -127,10 +128,14 @@ fn gains_by_eviction(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
 }
 
 /// A task that has ended leaves the network tables at once, which breaks its open requests. A
-/// replica that serves therefore takes the way of a planned stop.
+/// replica that serves therefore takes the way of a planned stop. So does one that starts, if its
+/// successor would otherwise get the address of a container that still runs.
 fn must_drain_before_rejection(pass: &ServicePass<'_, '_>, key: SlotKey, task: &Task) -> bool {
     let has_address = task.attachments.iter().any(|attachment| !attachment.addresses.is_empty());
-    let serves = has_address && task.is_running() && pass.is_node_alive(task.node_id);
+    let has_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
+    let is_in_use =
+        task.is_running() || has_started && passes_address_on(pass.planning.state, task);
+    let serves = has_address && is_in_use && pass.is_node_alive(task.node_id);
     // The verdict on a canary, or on a successor beside its predecessor, needs the end now.
     let awaits_verdict = task.is_canary() || task.is_staying() && has_other_task(pass, key, task);
 

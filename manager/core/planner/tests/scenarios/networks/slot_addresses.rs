@@ -1,7 +1,7 @@
 //! Tests the addresses of sticky slots, and fixed addresses.
 
 use super::{add_subnet, network, on};
-use crate::world::{World, label};
+use crate::world::{World, constrain, label};
 use std::sync::Arc;
 use swarm_planner::volumes::forget_volume;
 use swarm_state::{Change, Object};
@@ -229,6 +229,28 @@ fn a_fixed_address_leaves_a_dead_host_and_is_contested_for_a_day() {
     world.advance(24 * 60 * 60);
     world.settle();
     assert!(!is_contested(&world));
+}
+
+#[test]
+fn a_starting_task_that_no_longer_fits_keeps_its_address_until_it_has_stopped() {
+    let (world, blue) = world_with("10.0.1.0/24");
+    let mut world = world.service_with("dns", 1, |spec| {
+        fixed_on(blue, "10.0.1.53")(spec);
+        constrain(&["node.labels.ssd!=no"])(spec);
+    });
+    world.step();
+    world.report("dns.1", TaskState::Starting);
+    let old = world.newest("dns.1");
+
+    world.label("n1", "ssd", "no");
+    for _ in 0..2 {
+        world.step();
+        world.advance(6);
+    }
+
+    assert_eq!(world.state.task(old.id).map(|task| task.status.state), Some(TaskState::Starting));
+    assert_eq!(world.newest("dns.1").desired_state, TaskState::Ready);
+    assert_eq!(addresses(&mut world, "dns.1")[0], "10.0.1.53");
 }
 
 #[test]
