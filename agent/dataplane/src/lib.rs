@@ -116,6 +116,7 @@ pub use reachability::{
 pub use report::Report;
 pub use transit::{TRANSIT_VNI, Transit, count_transit_connections, transit_id};
 pub use tunnel::{
-    TUNNEL_BYTES, TunnelPinger, UserspaceTunnel, check_tunnel_support, run_userspace_tunnel,
+    TUNNEL_BYTES, TunnelPinger, UserspaceTunnel, check_tunnel_support, observe_tunnel_peer,
+    run_userspace_tunnel,
 };
 pub use watch::KernelWatch;

@@ -87,7 +87,9 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_dataplane::{Dataplane, HostForwarding, Netns, PeerStatus, Prefix, TaskFilter};
+use swarm_dataplane::{
+    Dataplane, HostForwarding, Netns, PeerStatus, Prefix, TaskFilter, UserspaceTunnel,
+};
 use swarm_protocol::Generation;
 use swarm_types::TunnelEndpoint;
 use tokio::sync::{Notify, mpsc, watch};
@@ -128,6 +130,7 @@ pub struct Networks {
     pub(crate) isolation: TaskIsolation,
     cleanup: watch::Receiver<CleanupState>,
     tunnel: TunnelSettings,
+    userspace_tunnel: Arc<UserspaceTunnel>,
     link: Arc<watch::Sender<ManagerLink>>,
     reservations: Reservations,
     engine: Arc<dyn EngineNetworks>,
@@ -334,6 +337,7 @@ impl Networks {
             isolation,
             cleanup: cleanup_rx,
             tunnel,
+            userspace_tunnel: Arc::new(userspace_tunnel(state_dir)),
             link: Arc::new(link),
             reservations,
             engine,

@@ -1,12 +1,13 @@
 //! Tells the leader whether the host of another node still runs at its address.
 //!
 //! For example, the agent of `n2` is stopped, and a clone asks for its node. The kernel of `n2`
-//! still replies on the ingress network, which every node has.
+//! still replies on the ingress network, which every node has. Without that network, any one that
+//! both nodes have will do.
 
 use super::{Networks, plan::data_path_identity};
 use crate::{blocking::run_blocking, chain};
-use std::net::IpAddr;
-use swarm_dataplane::probe_node;
+use std::{net::IpAddr, sync::Arc};
+use swarm_dataplane::{Error, observe_tunnel_peer, probe_node};
 use swarm_types::NodeId;
 
 impl Networks {
@@ -20,21 +21,33 @@ impl Networks {
             return None;
         }
 
-        // WireGuard follows a peer to its new address, so a host that has moved would reply too.
-        let ingress = &view.tables.values().find(|table| table.network.ingress)?.network;
-        if ingress.encrypted || view.encrypts_all() {
-            return None;
-        }
+        let ingress = view.tables.values().find(|table| table.network.ingress);
+        let table = ingress.or_else(|| {
+            view.tables
+                .values()
+                .find(|table| table.endpoints.values().any(|endpoint| endpoint.node == peer))
+        })?;
 
-        let prefix = self.prefix;
-        let network = ingress.id;
-        let gateway = ingress.subnets.iter().find_map(|subnet| match subnet.gateway {
+        let network = table.network.id;
+        let is_encrypted = table.network.encrypted || view.encrypts_all();
+        let gateway = table.network.subnets.iter().find_map(|subnet| match subnet.gateway {
             IpAddr::V4(gateway) => Some(gateway),
             IpAddr::V6(_) => None,
         })?;
 
-        match run_blocking(move || probe_node(prefix, network.as_str(), gateway, from, to)).await {
-            Ok(has_replied) => Some(has_replied),
+        let prefix = self.prefix;
+        let userspace_tunnel = Arc::clone(&self.userspace_tunnel);
+        let probe = move || -> Result<Option<bool>, Error> {
+            let has_replied = probe_node(prefix, network.as_str(), gateway, from, to)?;
+
+            // WireGuard follows a peer, so the reply may come from the new address of a moved host.
+            let has_probed_address = !is_encrypted
+                || observe_tunnel_peer(prefix, &userspace_tunnel, to)? == Some(address);
+            Ok(if has_probed_address { Some(has_replied) } else { None })
+        };
+
+        match run_blocking(probe).await {
+            Ok(presence) => presence,
             Err(error) => {
                 tracing::warn!(%peer, error = %chain(&error), "could not probe the host of a node");
                 None

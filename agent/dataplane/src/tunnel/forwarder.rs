@@ -134,6 +134,11 @@ impl Forwarder {
             && self.threads.iter().all(|thread| !thread.is_finished())
     }
 
+    pub(super) fn find_endpoint(&self, node: u16) -> Option<SocketAddr> {
+        let peers = self.shared.peers.read().unwrap_or_else(PoisonError::into_inner);
+        peers.by_address.get(&tunnel_address(node)).map(|peer| *peer.endpoint())
+    }
+
     /// Replaces the peers. Unchanged peers keep their sessions. Returns the numbers of added and of
     /// removed peers.
     pub(super) fn set_peers(&self, desired: &BTreeMap<u16, TunnelPeer>) -> (usize, usize) {

@@ -101,6 +101,17 @@ impl KernelTunnel {
             && observed.port == Some(identity.port))
     }
 
+    /// Runs in the tunnel's namespace.
+    pub(super) fn find_endpoint(node: u16) -> Result<Option<SocketAddr>, Error> {
+        let observed = Wireguard::open()
+            .and_then(|kernel| kernel.get())
+            .map_err(Error::tunnel("inspect the tunnel"))?;
+
+        let range = (IpAddr::V4(tunnel_address(node)), 32);
+        let peer = observed.peers.values().find(|peer| peer.allowed.contains(&range));
+        Ok(peer.and_then(|peer| peer.endpoint))
+    }
+
     /// Replaces the peers and starts a handshake with the new ones. Returns the numbers of added or
     /// changed and of removed peers. Runs in the tunnel's namespace, with the device up.
     pub(super) fn set_peers(

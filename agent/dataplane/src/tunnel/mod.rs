@@ -185,6 +185,23 @@ impl Backend {
     }
 }
 
+/// Returns the source of the latest authenticated packet of a peer, or else its configured address.
+/// `node` is a data path index. Blocks.
+pub fn observe_tunnel_peer(
+    prefix: Prefix,
+    userspace_tunnel: &UserspaceTunnel,
+    node: u16,
+) -> Result<Option<IpAddr>, Error> {
+    let Some(namespace) = Netns::find(&prefix.tunnel())? else { return Ok(None) };
+
+    let endpoint = if userspace_tunnel.may_run() {
+        userspace_tunnel.find_endpoint(node)?
+    } else {
+        namespace.enter(|| KernelTunnel::find_endpoint(node))?
+    };
+    Ok(endpoint.map(|endpoint| endpoint.ip()))
+}
+
 /// Removes the VXLAN devices whose sockets are in a previous tunnel namespace.
 fn remove_stale_devices(prefix: Prefix, host: &Netns) -> Result<(), Error> {
     let remove = |namespace: &Netns, device: &str| {

@@ -63,6 +63,8 @@ enum Request {
     Status,
     SetPeers(BTreeMap<u16, TunnelPeer>),
     Stop,
+    /// Asks where the peer with this data path index is now.
+    Endpoint(u16),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,6 +94,7 @@ enum Response {
     /// The numbers of added and of removed peers.
     Changed(usize, usize),
     Failed(String),
+    Endpoint(Option<SocketAddr>),
 }
 
 impl UserspaceTunnel {
@@ -184,9 +187,16 @@ impl UserspaceTunnel {
         match self.call(&request).map_err(Error::tunnel("set the tunnel's peers"))? {
             Response::Changed(added, removed) => Ok((added, removed)),
             Response::Failed(reason) => Err(Error::UserspaceTunnel(reason)),
-            response @ (Response::Running(_) | Response::Idle) => {
+            response @ (Response::Running(_) | Response::Idle | Response::Endpoint(_)) => {
                 Err(Error::UserspaceTunnel(format!("{response:?}")))
             }
+        }
+    }
+
+    pub(super) fn find_endpoint(&self, node: u16) -> Result<Option<SocketAddr>, Error> {
+        match self.call(&Request::Endpoint(node)).map_err(Error::tunnel("inspect the tunnel"))? {
+            Response::Endpoint(endpoint) => Ok(endpoint),
+            response => Err(Error::UserspaceTunnel(format!("{response:?}"))),
         }
     }
 
@@ -323,6 +333,10 @@ fn handle(tunnel: &mut Option<(TunnelStatus, Forwarder)>, request: Request) -> R
                 let (added, removed) = forwarder.set_peers(&peers);
                 Response::Changed(added, removed)
             }
+            None => Response::Idle,
+        },
+        Request::Endpoint(node) => match tunnel {
+            Some((_, forwarder)) => Response::Endpoint(forwarder.find_endpoint(node)),
             None => Response::Idle,
         },
         Request::Stop => {

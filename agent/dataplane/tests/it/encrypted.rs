@@ -16,6 +16,7 @@ use nix::sys::socket::{
 use nix::unistd::Pid;
 use swarm_dataplane::{
     Dataplane, DesiredState, Netns, Prefix, PrivateKey, Report, TunnelConfig, TunnelPeer,
+    observe_tunnel_peer, probe_node,
 };
 
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
@@ -207,6 +208,31 @@ fn an_encrypted_network_never_sends_plaintext() {
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
     server.join().expect("a server that does not panic");
     assert!(wire.count_encrypted() > 0);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_tunnel_shows_from_which_address_a_peer_replies() {
+    let mut bed = Testbed::new();
+    let key_one = PrivateKey::random();
+    let key_two = PrivateKey::random();
+    let keys = [&key_one, &key_two];
+
+    let prefix = bed.prefix(1);
+    let tunnel = bed.userspace_tunnel(1);
+    let observe = || observe_tunnel_peer(prefix, &tunnel, 2).expect("the tunnel runs");
+    let gateway = Ipv4Addr::new(10, 0, 1, 1);
+
+    let mut outdated = encrypted(1, keys);
+    let peers = &mut outdated.tunnel.as_mut().expect("the state has a tunnel").peers;
+    peers.get_mut(&2).expect("host 2 is a peer").endpoint = (vtep(9), PORT).into();
+    ensure(&mut bed.planes[0], &outdated);
+    assert_eq!(observe(), Some(std::net::IpAddr::V4(vtep(9))));
+
+    ensure(&mut bed.planes[1], &encrypted(2, keys));
+
+    until("host 2 replies", || probe_node(prefix, NET, gateway, 1, 2).expect("the network exists"));
+    assert_eq!(observe(), Some(std::net::IpAddr::V4(vtep(2))));
 }
 
 #[test]

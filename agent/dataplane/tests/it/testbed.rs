@@ -71,15 +71,18 @@ impl Testbed {
 
     /// Creates the dataplane of a newly started agent on host 1 or 2.
     pub(crate) fn plane(&self, host: u8, namespace: Netns) -> Dataplane {
+        Dataplane::new(self.prefix(host), namespace, self.userspace_tunnel(host))
+            .with_port_record(self.dir.path().join(format!("{host}.json")))
+    }
+
+    pub(crate) fn userspace_tunnel(&self, host: u8) -> UserspaceTunnel {
         let prefix = self.prefix(host);
-        let userspace_tunnel = UserspaceTunnel {
+        UserspaceTunnel {
             program: std::env::current_exe().expect("this program"),
             build_command: Arc::new(move |program| build_tunnel_command(program, prefix)),
             socket: self.dir.path().join(format!("{host}.sock")),
             log: self.dir.path().join(format!("{host}.log")),
-        };
-        Dataplane::new(prefix, namespace, userspace_tunnel)
-            .with_port_record(self.dir.path().join(format!("{host}.json")))
+        }
     }
 
     pub(crate) fn prefix(&self, host: u8) -> Prefix {
