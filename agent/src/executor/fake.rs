@@ -17,7 +17,7 @@ use std::{
     sync::{Mutex, MutexGuard},
     time::Duration,
 };
-use swarm_types::{NodeDescription, NodeId, TaskId};
+use swarm_types::{NodeDescription, NodeId, TaskId, access::PlainVolumes, hooks::StopHook};
 use tokio::sync::{broadcast, watch};
 use tokio_stream::wrappers::BroadcastStream;
 
@@ -89,6 +89,8 @@ pub struct FakeState<H> {
     pub boot_id: Option<String>,
     /// The probe of any other task fails.
     pub probe_outcomes: BTreeMap<TaskId, ProbeOutcome>,
+    /// The commands of the stop hooks so far. `false` fails, and `sleep` never ends.
+    pub hook_commands: Vec<String>,
     volumes: volumes::FakeVolumes,
     /// The first process of each container has the pid 1.
     last_restart_pid: i64,
@@ -243,6 +245,24 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             }
 
             Ok(NodeDescription::default())
+        })
+    }
+
+    fn run_hook<'a>(
+        &'a self,
+        _id: &'a ContainerId,
+        _plain_volumes: &'a PlainVolumes,
+        hook: &'a StopHook,
+    ) -> ExecutorFuture<'a, i64> {
+        let command = hook.command.join(" ");
+        self.state().hook_commands.push(command.clone());
+
+        Box::pin(async move {
+            match command.as_str() {
+                "sleep" => std::future::pending().await,
+                "false" => Ok(1),
+                _ => Ok(0),
+            }
         })
     }
 

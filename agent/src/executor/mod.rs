@@ -52,7 +52,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, net::IpAddr, time::Duration};
 use swarm_protocol::{LogOptions, StartPriority, logs::KeptLog, proxy::RoutedTask};
 use swarm_types::{
-    NodeDescription, NodeId, PortConfig, TaskId, Timestamp, access::PlainVolumes,
+    NodeDescription, NodeId, PortConfig, TaskId, Timestamp, access::PlainVolumes, hooks::StopHook,
     members::PrimaryProbe,
 };
 
@@ -125,6 +125,15 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Returns an endless stream. Asking for its next item starts one attempt of the probe.
     fn probe<'a>(&'a self, task: &'a ProbedTask) -> BoxStream<'a, ProbeOutcome>;
+
+    /// Returns the exit code of the hook. After the future is dropped, the hook runs until its
+    /// container stops at most.
+    fn run_hook<'a>(
+        &'a self,
+        id: &'a ContainerId,
+        plain_volumes: &'a PlainVolumes,
+        hook: &'a StopHook,
+    ) -> ExecutorFuture<'a, i64>;
 
     /// Counts the open connections from the proxies of all nodes to a task of this node.
     fn count_proxy_connections<'a>(&'a self, _task: &'a RoutedTask) -> ExecutorFuture<'a, usize> {

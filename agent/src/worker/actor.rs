@@ -4,6 +4,7 @@
 //! An actor exits when its task is removed or the reconciler halts it. A halt never interrupts a
 //! create or a start, so the reconciler knows which containers exist.
 
+mod pre_stop;
 mod reload;
 mod restart;
 
@@ -23,9 +24,10 @@ use crate::{
     },
     network::NetworkConfig,
 };
+use pre_stop::HookProgress;
 use restart::RestartTimers;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
+use swarm_protocol::{AssignedHooks, AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{
     Backoff, CheckState, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp,
     limits::truncate_status_text,
@@ -55,6 +57,7 @@ pub(super) struct Directive {
     pub(super) may_start: bool,
     pub(super) keeps_unhealthy: bool,
     pub(super) restart: Option<RestartPermit>,
+    pub(super) pre_stop: Option<Arc<AssignedHooks>>,
     /// The task has ended, and its successor waits on this node for the restart delay.
     pub(super) is_tolerated: bool,
     /// Makes the actor exit after its current action.
@@ -116,8 +119,9 @@ struct LoopState {
     /// Whether this actor has written or removed the files of its exited container. `None` before
     /// either.
     has_restart_files: Option<bool>,
-    /// A repeated stop does not extend the wait for open requests.
+    /// A repeated stop does not extend the time for the hooks and the open requests.
     first_stop_at: Option<Instant>,
+    hooks: HookProgress,
     /// The template whose reload this actor has finished.
     reloaded: Option<SpecId>,
     restart: RestartTimers,
@@ -148,6 +152,7 @@ impl Actor {
             pull_failure: None,
             has_restart_files: None,
             first_stop_at: None,
+            hooks: HookProgress::Pending,
             reloaded: None,
             restart: RestartTimers::default(),
             recovery: RecoveryDelay::default(),
@@ -216,7 +221,11 @@ impl Actor {
                     self.report(Report::Forgotten(self.id)).await;
                     return;
                 }
-                Action::Transition(step) => {
+                Action::Stop if self.are_hooks_due(&progress) => {
+                    Box::pin(self.run_pre_stop(&mut progress)).await;
+                }
+                Action::Transition(mut step) => {
+                    progress.hooks.add_failure(&mut step);
                     progress.backoff.reset();
                     self.record.apply(step, self.observed.container(), now());
                     self.log_state();

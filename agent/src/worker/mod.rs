@@ -23,6 +23,7 @@
 //!   so updates, drains and moves wait for all of them.
 //! - The probe of `swarm.primary` runs beside the actor (`worker/role_probe.rs`), so it continues
 //!   while the task hands over and stops.
+//! - Hooks delay a stop by one grace period at most (`worker/actor/pre_stop.rs`).
 //! - A reload marks its signal as due before it writes the files (`worker/actor/reload.rs`), so a
 //!   crash loses no signal.
 

@@ -423,6 +423,7 @@ impl Reconciler {
                     directive.volumes = Some((task.awaits_volumes, task.existing_volumes.clone()));
                     directive.keeps_unhealthy = task.keeps_unhealthy;
                     directive.restart.clone_from(&task.restart);
+                    directive.pre_stop.clone_from(&task.pre_stop);
                 });
             }
             if let Some(entry) = self.tasks.get_mut(&id)

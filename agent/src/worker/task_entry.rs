@@ -87,6 +87,7 @@ impl TaskEntry {
             may_start: false,
             keeps_unhealthy: template.as_ref().is_some_and(|(task, _)| task.keeps_unhealthy),
             restart: template.as_ref().and_then(|(task, _)| task.restart.clone()),
+            pre_stop: template.as_ref().and_then(|(task, _)| task.pre_stop.clone()),
             is_tolerated: false,
             halt: false,
             spec: None,

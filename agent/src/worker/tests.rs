@@ -16,6 +16,7 @@ use tempfile::TempDir;
 mod copies;
 mod kept_health;
 mod losses;
+mod pre_stop;
 mod predecessors;
 mod restarts;
 mod roles;

@@ -690,3 +690,14 @@ fn aliases_have_limits_without_a_budget() {
             .contains("repetition limit")
     );
 }
+
+#[test]
+fn pre_stop_becomes_a_label_without_the_compose_flag() {
+    let text = "services: {db: {image: x, pre_stop: [{command: a 'b c', environment: [TAG]}]}}";
+
+    let converted = stack(text).expect("the file is valid");
+
+    let label = r#"[{"command":["a","b c"],"environment":["TAG=2"]}]"#;
+    assert_eq!(converted.spec.services[0].spec.labels["swarm.pre-stop"], label);
+    assert!(error("services: {db: {image: x, pre_stop: [{user: a}]}}").contains("a command"));
+}

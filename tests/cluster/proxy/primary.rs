@@ -45,10 +45,26 @@ pub(super) fn clients_follow_the_primary(cluster: &Cluster) -> Result<()> {
     let marked = Vec::from_iter(tasks.lines().filter(|line| line.contains("(primary)")));
     ensure!(matches!(marked[..], [line] if line.contains(" h3 ")), "{tasks}");
 
+    hook_runs_while_the_primary_has_its_name(cluster)?;
+
     swarm_stdout(cluster, "service rm db")?;
     cluster
         .until("the removal of the network", TIMEOUT, || swarm_stdout(cluster, "network rm data"))
         .map(drop)
+}
+
+/// Stops the primary on h3. Its hook fails with 7 only if it reaches the task by both names.
+fn hook_runs_while_the_primary_has_its_name(cluster: &Cluster) -> Result<()> {
+    let script = "wget -qO- db.:8080/name && wget -qO- db-h3.:8080/name && exit 7";
+    let label = format!(r#"swarm.pre-stop=[{{"command":["sh","-c","{script}"]}}]"#);
+
+    update(cluster, "db", &format!("--label-add '{label}' --constraint-add node.hostname!=h3"))?;
+
+    cluster.until("the report of the hook", TIMEOUT, || {
+        let tasks = swarm_stdout(cluster, "service ps --no-trunc db")?;
+        ensure!(tasks.contains("pre_stop failed: command 1 exited with 7"), "{tasks}");
+        Ok(())
+    })
 }
 
 struct Members<'a> {
@@ -60,7 +76,7 @@ struct Members<'a> {
 impl<'a> Members<'a> {
     fn create(cluster: &'a Cluster) -> Result<Self> {
         let flags = "--name db --mode global --network data --hostname db-{{.Node.Hostname}} \
-                     --label swarm.primary=http:8080/primary --stop-grace-period 1ms";
+                     --label swarm.primary=http:8080/primary --stop-grace-period 5s --stop-signal KILL";
         let ports = format!("--publish {PUBLISHED_PORT}:8080 --route db.example.com:8080");
         swarm_stdout(cluster, "network create --driver overlay data")?;
         create(cluster, &format!("{flags} {ports} {BUSYBOX} sh -c '{SERVER}'"))?;

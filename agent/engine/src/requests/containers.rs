@@ -8,11 +8,12 @@ use crate::{
 };
 use bollard::models::{
     ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerSummary,
-    ContainerWaitResponse, IdResponse,
+    ContainerWaitResponse, ExecInspectResponse, IdResponse,
 };
 use hyper::upgrade::Upgraded;
 use serde_json::json;
 use std::time::Duration;
+use swarm_types::hooks::StopHook;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ContainerListing {
@@ -118,6 +119,24 @@ impl Engine {
         });
 
         self.post(&format!("/containers/{id}/exec")).body(JsonBody::of(&config)).returns(read_json)
+    }
+
+    /// Prepares a command without an input.
+    pub fn create_hook_exec(&self, id: &str, hook: &StopHook) -> EngineRequest<IdResponse> {
+        let config = json!({
+            "Cmd": hook.command,
+            "User": hook.user,
+            "WorkingDir": hook.working_dir,
+            "Env": hook.environment,
+            "AttachStdout": true,
+            "AttachStderr": true,
+        });
+
+        self.post(&format!("/containers/{id}/exec")).body(JsonBody::of(&config)).returns(read_json)
+    }
+
+    pub fn inspect_exec(&self, exec_id: &str) -> EngineRequest<ExecInspectResponse> {
+        self.get(&format!("/exec/{exec_id}/json")).returns(read_json)
     }
 
     /// Returns the connection to the command's input and its multiplexed output.

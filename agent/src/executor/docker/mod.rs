@@ -62,7 +62,9 @@ use swarm_engine::{
     models::{ContainerSummary, Mount},
 };
 use swarm_protocol::{LogOptions, StartPriority, images::ImageName, proxy::RoutedTask};
-use swarm_types::{MountType, NodeDescription, NodeId, TaskId};
+use swarm_types::{
+    MountType, NodeDescription, NodeId, TaskId, access::PlainVolumes, hooks::StopHook,
+};
 use tokio::{
     sync::{broadcast, watch},
     time::timeout,
@@ -501,6 +503,15 @@ impl Executor for DockerExecutor {
             self.notify_log_readers(id);
             started.map_err(|error| self.driver.detect_fault(error.into()))
         }))
+    }
+
+    fn run_hook<'a>(
+        &'a self,
+        id: &'a ContainerId,
+        plain_volumes: &'a PlainVolumes,
+        hook: &'a StopHook,
+    ) -> ExecutorFuture<'a, i64> {
+        Box::pin(task_command::run_hook(&self.engine, id, plain_volumes, hook))
     }
 
     fn probe<'a>(&'a self, task: &'a ProbedTask) -> BoxStream<'a, ProbeOutcome> {

@@ -1,23 +1,25 @@
 //! Runs a command that a label of a service names in the container of a task.
 //!
-//! The command is an exec of the engine, so it has the user, the limits and the namespaces of the
-//! container. The manager has checked the rights of the label's author, apart from the volumes.
+//! The command is an exec of the engine, so it has the limits and the namespaces of the container.
+//! The manager has checked the rights of the label's author, apart from the volumes.
 
 use crate::executor::{ContainerId, ExecutorError};
 use bytes::BytesMut;
 use futures_util::StreamExt as _;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use std::io;
+use std::{io, time::Duration};
 use swarm_engine::Engine;
 use swarm_rpc::EngineOutputDecoder;
-use swarm_types::{access::PlainVolumes, framing::Framing};
+use swarm_types::{access::PlainVolumes, framing::Framing, hooks::StopHook};
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::codec::FramedRead;
 
 /// The engine's frames have at most 32 KiB. A larger one is an error.
 const FRAMING: Framing = Framing::with_max(1 << 20);
 const STDOUT: u8 = 1;
+/// The engine has no request that waits for an exec.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Dropping it closes the input of the command, and does not kill it.
 pub(super) struct TaskCommand {
@@ -34,7 +36,11 @@ impl TaskCommand {
         confirm_volumes(engine, plain_volumes).await?;
 
         let exec = engine.create_exec(container.as_str(), arguments).await?;
-        let stream = engine.start_exec(&exec.id).await?;
+        Self::attach(engine, &exec.id).await
+    }
+
+    async fn attach(engine: &Engine, exec_id: &str) -> Result<Self, ExecutorError> {
+        let stream = engine.start_exec(exec_id).await?;
         Ok(Self { frames: FramedRead::new(TokioIo::new(stream), EngineOutputDecoder(FRAMING)) })
     }
 
@@ -52,6 +58,33 @@ impl TaskCommand {
             }
         }
         Ok(None)
+    }
+}
+
+/// Returns the exit code. The output is discarded, because it may hold secrets.
+pub(super) async fn run_hook(
+    engine: &Engine,
+    container: &ContainerId,
+    plain_volumes: &PlainVolumes,
+    hook: &StopHook,
+) -> Result<i64, ExecutorError> {
+    confirm_volumes(engine, plain_volumes).await?;
+
+    let exec = engine.create_hook_exec(container.as_str(), hook).await?;
+    let mut command = TaskCommand::attach(engine, &exec.id).await?;
+    let lost_output = |error: io::Error| ExecutorError::Transient {
+        what: "lost the connection to the command".into(),
+        source: Some(error.into()),
+    };
+    while command.next_output().await.map_err(lost_output)?.is_some() {}
+
+    // A command may close its output before it exits.
+    loop {
+        let inspected = engine.inspect_exec(&exec.id).await?;
+        if let (Some(false), Some(code)) = (inspected.running, inspected.exit_code) {
+            return Ok(code);
+        }
+        tokio::time::sleep(EXIT_POLL_INTERVAL).await;
     }
 }
 

@@ -48,6 +48,8 @@ impl Reconciler {
     pub(super) fn stand_down(&mut self) {
         let tasks = self.view.tasks.values().map(|task| AssignedTask {
             desired_state: task.desired_state.max(TaskState::Shutdown),
+            // A copy must not hand over in the name of the original.
+            pre_stop: None,
             ..task.clone()
         });
         let stopped = Assignment {

@@ -7,6 +7,7 @@ pub(crate) mod context;
 mod dependencies;
 mod deploy;
 pub(crate) mod environment;
+mod hooks;
 mod host_access;
 mod mounts;
 mod networks;

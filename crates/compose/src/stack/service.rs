@@ -37,6 +37,7 @@ pub(super) fn spec(
         .transpose()?
         .unwrap_or_default();
     labels.extend(super::sidecar::labels(context, node)?);
+    labels.extend(super::hooks::labels(context, node)?);
     labels.insert(IMAGE_LABEL.to_owned(), image);
     let (ports, bound_ports) = super::ports::for_service(context, node)?;
     super::ports::add_bound_ports(node, bound_ports, &mut labels)?;

@@ -43,6 +43,7 @@ const SUPPORTED: &[&str] = &[
     "logging",
     "networks",
     "ports",
+    "pre_stop",
     "deploy",
     "depends_on",
     "profiles",
@@ -86,7 +87,6 @@ const IGNORED: &[&str] = &[
     "pid",
     "post_start",
     "pre_start",
-    "pre_stop",
     "privileged",
     "provider",
     "pull_policy",
@@ -193,6 +193,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
         ignored.extend(super::deploy::ignored_keys(service)?);
         ignored.extend(super::mounts::ignored_keys(context, service)?);
         ignored.extend(super::ports::ignored_keys(service)?);
+        ignored.extend(super::hooks::ignored_keys(service)?);
         ignored.extend(super::sidecar::ignored_keys(service));
         ignored.extend(super::compose_keys::ignored_keys(context, service)?);
     }

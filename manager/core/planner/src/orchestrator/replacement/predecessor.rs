@@ -43,13 +43,19 @@ fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
     let grace_of =
         |task: &Task| pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
     // The sidecars stop after the task.
-    let sidecar_grace =
-        sidecar_tasks(pass.planning, task).iter().map(|t| grace_of(t)).max().unwrap_or_default();
+    let sidecars = sidecar_tasks(pass.planning, task);
+    let sidecar_grace = sidecars.iter().map(|t| grace_of(t)).max().unwrap_or_default();
     let grace = grace_of(task).saturating_add(sidecar_grace);
 
-    // The open requests of a routed task get one more period, before the stop signal.
-    let periods = if pass.planning.state.proxy().is_some() { 2 } else { 1 };
+    // Hooks and the open requests of a routed task share one more period, before the stop signal.
+    let has_hooks = has_stop_hooks(pass, task) || sidecars.iter().any(|t| has_stop_hooks(pass, t));
+    let periods = if has_hooks || pass.planning.state.proxy().is_some() { 2 } else { 1 };
     PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_mul(periods).saturating_add(KILL_MARGIN))
+}
+
+fn has_stop_hooks(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    let labels = pass.planning.state.task_owner_labels(task);
+    labels.is_some_and(|labels| labels.contains_key(swarm_types::hooks::PRE_STOP_LABEL))
 }
 
 /// Whether the task is being stopped on a node that can report its end.
