@@ -12,6 +12,10 @@ info:
 
     `x-served-by` names the daemon that answers. The agent forwards an operation of the `manager` to the manager on its own host, so that
     operation fails on a worker with status 503. Without a leader the status is 500. `x-right` names the right that a user needs.
+
+    Each write, also one of Docker's API, takes the parameter `quorum`. It applies if the write would stop a member that its service cannot
+    spare: `keep` refuses with status 409, `wait` stores the write and holds that stop, and `ignore` stops the member. The default is `wait` for
+    the update of a node, and otherwise `keep`.
   license:
     identifier: Apache-2.0
     name: Apache-2.0
@@ -3901,6 +3905,9 @@ components:
             uniqueItems: true
           description: The slots that the current drain or the move of a volume has taken from the node, by the name of their service.
           type: object
+        QuorumRefusal:
+          description: Why a service cannot spare its member on the node. Empty if all can.
+          type: string
         Rows:
           items:
             $ref: '#/components/schemas/DrainMove'
@@ -3910,6 +3917,9 @@ components:
           items:
             type: string
           type: array
+        StopsPrimary:
+          description: Whether the node has the primary of a service.
+          type: boolean
         Total:
           description: The number of matching rows on all pages.
           minimum: 0
@@ -3924,6 +3934,8 @@ components:
       - Rows
       - Warnings
       - MovedSlots
+      - QuorumRefusal
+      - StopsPrimary
       type: object
     DrainWarning:
       description: Something that a drain leaves on its node or deletes.
@@ -4764,6 +4776,7 @@ components:
       enum:
       - failed
       - lost
+      - unhealthy
       - waiting
       - starting
       - stopping
@@ -5562,6 +5575,11 @@ components:
           items:
             $ref: '#/components/schemas/UnmetDependency'
           type: array
+        HeldStop:
+          description: Why a member does not stop yet.
+          type:
+          - string
+          - 'null'
         MayExit:
           description: Whether a task of the current spec may exit with 0. A manager of 0.2.0 omits this.
           type:
@@ -5569,6 +5587,11 @@ components:
           - 'null'
         RejectedPayloads:
           description: The ids of the secrets and configs whose current version a rollback has rejected.
+          items:
+            type: string
+          type: array
+        UnhealthyTasks:
+          description: The kept tasks whose health check has failed for a minute since the service last changed.
           items:
             type: string
           type: array
@@ -5791,6 +5814,9 @@ components:
           type: string
         Image:
           type: string
+        IsPrimary:
+          description: Whether the name of a service with `swarm.primary` leads to this task.
+          type: boolean
         Name:
           description: '`web.3`, or `web.HOSTNAME` in a global service.'
           type: string
@@ -5827,6 +5853,7 @@ components:
       - Node
       - Image
       - Phase
+      - IsPrimary
       - Reason
       - HealthOutput
       - Restarts
@@ -6355,7 +6382,7 @@ components:
           type: object
         drain:
           $ref: '#/components/schemas/DrainPreview'
-          description: What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1` also names the standalone containers. `reboot=1` previews the drain of `swarm host reboot`.
+          description: What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1` also names the standalone containers. `reboot=1` previews the drain of `swarm host reboot`. For the quorum, `moves=1` assumes that the volumes move first, and `with=NODE,NODE` that these nodes are drained too.
         events:
           description: Newest first.
           properties:
@@ -6595,6 +6622,9 @@ components:
           type: string
         Image:
           type: string
+        IsPrimary:
+          description: Whether the name of a service with `swarm.primary` leads to this task.
+          type: boolean
         Name:
           description: '`web.3`, or `web.HOSTNAME` in a global service.'
           type: string
@@ -6631,6 +6661,7 @@ components:
       - Node
       - Image
       - Phase
+      - IsPrimary
       - Reason
       - HealthOutput
       - Restarts
@@ -6688,6 +6719,9 @@ components:
           type: string
         Image:
           type: string
+        IsPrimary:
+          description: Whether the name of a service with `swarm.primary` leads to this task.
+          type: boolean
         Name:
           description: '`web.3`, or `web.HOSTNAME` in a global service.'
           type: string
@@ -6724,6 +6758,7 @@ components:
       - Node
       - Image
       - Phase
+      - IsPrimary
       - Reason
       - HealthOutput
       - Restarts
