@@ -188,7 +188,9 @@ fn help_version_and_completion_need_no_daemon() {
         daemon.run("service scale -h"),
         CliOutput::ok(
             "Usage:  swarm service scale SERVICE=REPLICAS [SERVICE=REPLICAS...]\n\nScale one or multiple replicated services\n\n\
-             Options:\n  -d, --detach   Exit immediately instead of waiting for the service to\n                 converge\n"
+             Options:\n  -d, --detach          Exit immediately instead of waiting for the\n                        \
+             service to converge\n      \
+             --ignore-quorum   Stop healthy members even if their service loses\n                        its quorum\n"
         )
     );
     assert_eq!(daemon.run("help service rm"), daemon.run("service rm --help"));
