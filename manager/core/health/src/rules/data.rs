@@ -66,9 +66,10 @@ pub(super) fn check_container_files(
         "the service restarts in place, but a new task starts without the old files: {}",
         locations.join("; ")
     );
+    // `docker cp` fails once a bind has lost its source, as the secrets of an ended task have.
     let advice = format!(
-        "if the host still has the container, save the files there with `docker cp \
-         CONTAINER:PATH .`. This warning ends at {}",
+        "if the host still has the container, save the files there with `docker export \
+         -o files.tar CONTAINER`. This warning ends at {}",
         Timestamp::from_nanos(end.as_nanos() / NANOS_PER_SECOND * NANOS_PER_SECOND)
     );
 
