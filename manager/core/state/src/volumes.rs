@@ -90,6 +90,10 @@ pub struct CopyRecovery {
     /// Why the data is not back, and what the operator can do. It follows the name of the volume in
     /// a sentence.
     pub obstacle: String,
+    /// The service whose common backup replaces this copy. The record of a global service has no
+    /// slot that would say so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replica_of: Option<ServiceId>,
 }
 
 /// The start of a slot on another node than that of its data.

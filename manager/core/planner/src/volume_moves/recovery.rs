@@ -51,6 +51,7 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
         is_manual: false,
         failed_on: BTreeSet::new(),
         obstacle: RecoveryObstacle::Queued.to_string(),
+        replica_of: None,
     };
     let manual = CopyRecovery { is_manual: true, ..automatic.clone() };
     for volume in state.volumes().iter() {
@@ -72,15 +73,14 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
         .filter(|source| !source.is_retired && !source.snapshots.is_empty());
     for location in restorable.filter_map(|source| source.location()) {
         // One backup serves all replicas.
+        let mut automatic = automatic.clone();
         if let Some(members) = MemberVolume::of_location(state, location)
             && members.is_replicated()
         {
-            for member in members.copies().iter().filter(|copy| copy.record(state).is_some()) {
-                let copies = &mut records.edit(&member.name).copies;
-                copies
-                    .entry(member.node)
-                    .and_modify(|copy| copy.recovery = Some(automatic.clone()));
+            if members.service.current.spec.mode.is_global() {
+                automatic.replica_of = Some(members.service.id);
             }
+            mark_replicas(&mut records, members, &location.stack, &automatic, now);
         }
 
         let volume = records.edit(&location.name);
@@ -113,6 +113,31 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
             Change::update(Object::Node(Arc::new(node)))
         });
     records.changes().into_iter().chain(unconfirmed).collect()
+}
+
+/// Each task of a global service gets a record. Its successor would otherwise start empty, and
+/// could win the election.
+fn mark_replicas(
+    records: &mut VolumeRecords<'_>,
+    members: MemberVolume<'_>,
+    stack: &str,
+    recovery: &CopyRecovery,
+    now: Timestamp,
+) {
+    for member in members.copies() {
+        let mut copy = match (member.record(members.state), members.state.node(member.node)) {
+            (Some(copy), _) if copy.state != CopyState::Kept => copy.clone(),
+            (None, Some(node)) if member.slot == 0 => VolumeCopy::new(node, CopyState::InUse, now),
+            _ => continue,
+        };
+        copy.recovery = Some(recovery.clone());
+
+        let volume = records.edit(&member.name);
+        if volume.copies.is_empty() {
+            stack.clone_into(&mut volume.stack);
+        }
+        volume.copies.insert(member.node, copy);
+    }
 }
 
 enum RecoveryStep<'a> {

@@ -148,6 +148,7 @@ fn mark_missing_data(
                 is_manual: true,
                 failed_on: BTreeSet::new(),
                 obstacle,
+                replica_of: None,
             });
         }
     }

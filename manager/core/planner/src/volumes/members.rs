@@ -68,6 +68,11 @@ impl<'a> MemberVolume<'a> {
             return Some(volume);
         }
 
+        // The task of a global service was lost with its cluster.
+        if let Some(service) = record.and_then(|copy| copy.recovery.as_ref()?.replica_of) {
+            return Self::of_slot(state, state.service(service)?, 0, name, node);
+        }
+
         // No record lists the tasks of a global service.
         state.tasks_of_node(node).filter(|task| is_live(task)).find_map(|task| {
             Self::of_slot(state, state.service(task.service_id?)?, task.slot, name, node)

@@ -1,7 +1,7 @@
 //! Tests that the members of a service return together.
 
 use super::*;
-use crate::volumes::members::{locations, peers, replicas};
+use crate::volumes::members::{claim, locations, peers, replicas, resign};
 
 const HELD: &str = "volume data is restored, and the members with newer backups start first";
 
@@ -169,4 +169,41 @@ fn no_backup_competes_with_a_replica_that_returns() {
 
     assert_eq!(recover(&mut world), "");
     assert_waits(&mut world, "db.1", "volume data was on node n1, and the replica on node n3 is");
+}
+
+/// Only n2 has a backup.
+fn restored_global_replicas() -> World {
+    let edit = both(mount("data"), label("swarm.primary", "http:8008/primary"));
+    let mut world = World::with_nodes(3).global_with("db", edit).settled();
+    claim(&mut world, "db.n1");
+    resign(&mut world, "db.n2");
+    restored(saved(world))
+}
+
+#[test]
+fn no_global_replica_of_a_restored_swarm_starts_empty() {
+    let mut world = restored_global_replicas();
+    replace_hosts(&mut world, &["n1", "n2", "n3"]);
+
+    for restored_count in 0..3 {
+        let started = recover(&mut world);
+        assert!(started.starts_with("data@n2#1 to"), "{started}");
+        assert_eq!(world.running("db"), restored_count);
+        complete(&mut world);
+    }
+
+    assert_eq!(recover(&mut world), "");
+    assert_eq!(world.running("db"), 3);
+}
+
+#[test]
+fn no_backup_competes_with_a_global_replica_that_returns() {
+    let mut world = restored_global_replicas();
+    replace_hosts(&mut world, &["n1", "n2"]);
+    assert_eq!(recover(&mut world), "");
+
+    world.node_state("n3", NodeState::Ready);
+
+    assert_eq!(recover(&mut world), "");
+    assert!(location(&mut world, "db.n4").contains("the replica on node n3 is newer"));
 }
