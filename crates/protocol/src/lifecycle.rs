@@ -29,7 +29,7 @@ pub enum MemberStanding {
     /// Another claim outranks that of the task. Only `tasks.db` leads to it.
     Outranked,
     /// The task has a claim, its node is down, and `db` has no primary. It keeps its connections,
-    /// because only its agent may be gone.
+    /// because only its agent may be gone. It stays in service if it was the last primary.
     Unconfirmed,
     /// The task starts, stops or is unhealthy.
     Unavailable,

@@ -73,7 +73,10 @@ pub use change::{Batch, Change, Conflict, Entry, Guard, Key, Object, Table};
 pub use collections::id_map::{IdHasher, IdMap};
 pub use objects::*;
 pub use payloads::{CurrentVersion, PayloadVersion, VersionContent};
-pub use primary::{find_claimants, find_primary, has_primary, is_primary};
+pub use primary::{
+    find_claimants, find_primary, find_unconfirmed_primary, has_primary, is_primary,
+    plan_stale_claims,
+};
 pub use relocation::RebalanceMove;
 pub use requirement::{Feature, NewerState, Requirement};
 pub use schedule::{RunLimits, ScheduleState};

@@ -8,6 +8,8 @@
 //!   replica, like `db.2`.
 //! - Any other claim ranks below all earlier ones. A former primary that restarts, or that responds
 //!   again after a long silence, may not know of its successor yet.
+//! - While no claim counts, the last primary keeps the name although its node is down. Only its
+//!   agent may be gone, and the database then promotes no other task.
 //!
 //! The leader ranks the claims as it records them, so no clock takes part.
 
@@ -59,6 +61,38 @@ pub fn has_primary(state: &State, service: &Service) -> bool {
         && state.tasks_of_service(service.id).any(|task| has_valid_claim(state, task))
 }
 
+/// Returns the task on a node that is down which keeps the name of a service without a primary.
+#[must_use]
+pub fn find_unconfirmed_primary<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Task>> {
+    if service.primary_probe().is_none() || has_primary(state, service) {
+        return None;
+    }
+
+    // A restore may have replaced the data of a task that is stopped for good.
+    state
+        .tasks_of_service(service.id)
+        .filter(|task| task.claims_primary() && !task.has_stale_claim)
+        .filter(|task| task.desired_state.is_desired())
+        .min_by_key(|task| claim_order(task))
+}
+
+/// Returns the arguments for [`Task::set_stale_claim`] that change a task. The mark keeps the name
+/// from returning to a dead host in each later switchover.
+#[must_use]
+pub fn plan_stale_claims<'a>(state: &'a State, service: &Service) -> Vec<(&'a Arc<Task>, bool)> {
+    if !has_primary(state, service) {
+        return Vec::new();
+    }
+
+    state
+        .tasks_of_service(service.id)
+        .map(|task| (task, task.claims_primary() && !has_valid_claim(state, task)))
+        .filter(|(task, is_stale)| {
+            !task.status.state.is_terminal() && task.has_stale_claim != *is_stale
+        })
+        .collect()
+}
+
 /// Claims that the leader records together may have the same rank.
 fn claim_order(task: &Task) -> (Reverse<i32>, u64, TaskId) {
     (Reverse(task.claim_rank), task.slot, task.id)
@@ -86,6 +120,10 @@ impl Task {
     #[must_use]
     pub fn claims_primary(&self) -> bool {
         self.status.claimed_role == Some(MemberRole::Primary) && self.status.is_up()
+    }
+
+    pub fn set_stale_claim(&mut self, is_stale: bool) {
+        self.has_stale_claim = is_stale;
     }
 
     /// Ranks the claim in the task's status, unless the `earlier` status had the same claim.

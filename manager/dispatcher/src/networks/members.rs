@@ -6,13 +6,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_protocol::MemberStanding;
 use swarm_state::{
-    Event, Key, Object, Service, State, Task, find_claimants, has_primary, is_primary,
+    Event, Key, Object, Service, State, Task, find_claimants, find_unconfirmed_primary,
+    has_primary, is_primary,
 };
 use swarm_types::{NodeState, ServiceId, TaskId};
 
 /// Whether the name, the VIPs, the published ports and the routes of its service lead to the task.
 pub(super) fn is_backend(state: &State, task: &Task) -> bool {
     match judge_standing(state, task) {
+        Some(MemberStanding::Unconfirmed) => {
+            let service = task.service_id.and_then(|id| state.service(id));
+            let last = service.and_then(|service| find_unconfirmed_primary(state, service));
+            last.is_some_and(|last| last.id == task.id)
+        }
         Some(standing) => standing == MemberStanding::Primary,
         None => state.gets_connections(task),
     }

@@ -44,7 +44,10 @@ pub(super) fn check_vacancy(inputs: &Observations<'_>, service: &Service) -> Opt
 
     let name = &service.current.spec.name;
     let title = format!("{name} has no primary");
-    let cause = "no task passes the probe, so the name of the service leads to none";
+    let cause = match swarm_state::find_unconfirmed_primary(&inputs.view.state, service) {
+        Some(_) => "the name still leads to the last primary, whose node is down",
+        None => "no task passes the probe, so the name of the service leads to none",
+    };
     let advice = format!("Check the label {PRIMARY_LABEL}, and read `swarm service logs {name}`.");
     let problem = Problem::of_service(service, since, title, cause, &advice);
     Some(Problem { severity: Severity::Error, ..problem })

@@ -40,6 +40,7 @@ use crate::{
 };
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
+use swarm_state::plan_stale_claims;
 use swarm_types::ServiceId;
 use swarm_types::claims::DataClaim;
 use update::canary;
@@ -71,6 +72,10 @@ pub(crate) fn reconcile_service(
     }
     if pass.is_job {
         return job::reconcile_job(&mut pass, dirty);
+    }
+
+    for (task, is_stale) in plan_stale_claims(pass.planning.state, service) {
+        pass.edit(SlotKey::of(task), task.id, |task| task.set_stale_claim(is_stale));
     }
 
     let mut keys = pass.dirty_keys(dirty);

@@ -98,6 +98,9 @@ pub struct Task {
     /// Among the tasks that claim to be the primary of their service, the highest rank wins.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub(crate) claim_rank: i32,
+    /// Another task has been the primary since the node of this one went down.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub(crate) has_stale_claim: bool,
     /// `None` unless the task has been unhealthy. `task_health.rs` has its questions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) health_times: Option<Box<HealthTimes>>,
@@ -188,6 +191,7 @@ impl Task {
             running_since: None,
             crash_times: None,
             claim_rank: 0,
+            has_stale_claim: false,
             health_times: None,
             generic_resources: ThinVec::new(),
             job_iteration: None,

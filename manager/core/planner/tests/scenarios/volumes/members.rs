@@ -95,3 +95,27 @@ fn an_autoscaled_sticky_service_gets_a_warning() {
     assert!(warnings.iter().any(|(_, text)| text.ends_with("an empty copy of data")));
     assert_eq!(autoscale_warning(&world.state, world.get("web")), None);
 }
+
+#[test]
+fn a_primary_without_its_agent_keeps_the_name_until_another_one_has_had_it() {
+    let mut world = replicas("data");
+    let first = world.newest("db.1").id;
+    let unconfirmed = |world: &mut World| {
+        world.settle();
+        swarm_state::find_unconfirmed_primary(&world.state, world.get("db")).map(|task| task.id)
+    };
+
+    // The return of the node makes the claim current again.
+    for _ in 0..2 {
+        world.down("n1");
+        assert_eq!(unconfirmed(&mut world), Some(first));
+
+        claim(&mut world, "db.2");
+        assert_eq!(unconfirmed(&mut world), None);
+        resign(&mut world, "db.2");
+        assert_eq!(unconfirmed(&mut world), None);
+
+        world.node_state("n1", NodeState::Ready);
+        world.settle_for(2);
+    }
+}

@@ -84,7 +84,8 @@ impl Members {
         [0, 1, 2].map(member).map(|id| {
             let endpoint = &view.tables[&network(0)].endpoints[&id];
             let is_routed = view.proxy.tasks[&id].readiness == Readiness::InService;
-            assert_eq!([endpoint.in_service, is_routed], [primary == Some(id); 2]);
+            let has_name = primary == Some(id) || endpoint.lifecycle.member == Some(Unconfirmed);
+            assert_eq!([endpoint.in_service, is_routed], [has_name; 2]);
             assert!(!endpoint.lifecycle.is_between_runs);
             endpoint.lifecycle.member.expect("a member")
         })
