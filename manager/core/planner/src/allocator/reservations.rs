@@ -11,7 +11,7 @@ use crate::{
     accounting::allocations::SlotAddresses,
     kept_tasks::is_of_former_site,
     planning_pass::PlanningPass,
-    predicates::{is_stop_final, needs_ingress},
+    predicates::{is_end_unconfirmed, is_stop_final, needs_ingress},
     service_status::replicas,
     slots::SlotKey,
     volumes::mounts::{group_claims, is_sticky},
@@ -160,9 +160,9 @@ pub(crate) fn record_slot_addresses(pass: &mut PlanningPass<'_>, service: Servic
     let tasks = pass.tasks(service, key);
     let mut is_changed = false;
 
-    // The container of an orphan may still run, so the slot gives up its addresses.
+    // The slot gives up the addresses of a container that may still run.
     for (index, task) in tasks.iter().enumerate() {
-        if task.status.state != TaskState::Orphaned || is_at_former_site(state, task) {
+        if !may_outlive_its_end(task) || is_at_former_site(state, task) {
             continue;
         }
 
@@ -192,10 +192,14 @@ pub(crate) fn record_slot_addresses(pass: &mut PlanningPass<'_>, service: Servic
 fn defines_addresses(task: &Task) -> bool {
     let has_started =
         task.status.state >= TaskState::Assigned && task.desired_state > TaskState::Ready;
-    has_started
-        && !is_stop_final(task)
-        && !task.is_canary()
-        && task.status.state != TaskState::Orphaned
+    has_started && !is_stop_final(task) && !task.is_canary() && !may_outlive_its_end(task)
+}
+
+/// Whether the planner has orphaned or rejected the task without its agent. An unfit task is
+/// rejected only after its agent has reported the stop.
+fn may_outlive_its_end(task: &Task) -> bool {
+    let has_stopped = task.is_unfit() && task.status.state == TaskState::Rejected;
+    is_end_unconfirmed(task) && !has_stopped
 }
 
 pub(super) fn addresses_of(task: &Task) -> impl Iterator<Item = (NetworkId, IpAddr)> {

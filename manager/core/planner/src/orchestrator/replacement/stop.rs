@@ -132,9 +132,10 @@ fn gains_by_eviction(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
 /// successor would otherwise get the address of a container that still runs.
 fn must_drain_before_rejection(pass: &ServicePass<'_, '_>, key: SlotKey, task: &Task) -> bool {
     let has_address = task.attachments.iter().any(|attachment| !attachment.addresses.is_empty());
-    let has_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
+    // The report of a start may still be on its way.
+    let may_have_started = task.desired_state > TaskState::Ready;
     let is_in_use =
-        task.is_running() || has_started && passes_address_on(pass.planning.state, task);
+        task.is_running() || may_have_started && passes_address_on(pass.planning.state, task);
     let serves = has_address && is_in_use && pass.is_node_alive(task.node_id);
     // The verdict on a canary, or on a successor beside its predecessor, needs the end now.
     let awaits_verdict = task.is_canary() || task.is_staying() && has_other_task(pass, key, task);

@@ -286,3 +286,21 @@ fn a_fixed_address_replaces_no_container_of_an_older_compose_project() {
     world.image("dns", "image:2");
     assert_eq!(addresses(&mut world, "dns.1")[0], "10.0.1.53");
 }
+
+#[test]
+fn a_sticky_task_whose_start_is_not_reported_yet_keeps_its_address_until_it_has_stopped() {
+    let (mut world, _) = database();
+    world.scale("db", 0);
+    world.settle();
+    world.update("db", constrain(&["node.labels.ssd!=no"]));
+    world.settle_for(10);
+    world.scale("db", 1);
+    world.step();
+    let old = world.newest("db.1").id;
+
+    world.label("n1", "ssd", "no");
+    world.step();
+
+    let old = world.state.task(old).expect("the task has not ended");
+    assert_eq!((old.status.state, old.desired_state), (TaskState::Assigned, TaskState::Shutdown));
+}
