@@ -111,7 +111,7 @@ impl ResetPlanner {
 
     /// After a pass with errors, a VIP may still lead new clients to a former primary.
     pub(super) fn record_failed_pass(&mut self) {
-        self.primaries.record_failure();
+        self.primaries.record_failed_pass();
     }
 
     /// Makes the next plan repeat the resets for former primaries and for the nodes that are down.

@@ -1,9 +1,10 @@
 //! Exchanges the packets on a thread of its own, so that a silent client delays no pass.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
-use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use super::injector::Injector;
 use super::listing::{Connection, TcpEnd};
@@ -13,6 +14,10 @@ use crate::netfilter::conntrack;
 
 /// The caller waits while this many batches are queued.
 const QUEUED_MAX: usize = 1024;
+/// A failed batch is then dropped, because new connections may come to use its ports.
+const ATTEMPTS_MAX: usize = 10;
+/// Lets a shortage of memory or of file descriptors pass.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The selected connections of one namespace.
 #[derive(Debug, Default)]
@@ -78,15 +83,14 @@ impl ResetQueue {
 
         let run = move || {
             let mut half_reset = HalfResetConnections::default();
-            for (namespace, batch) in batches_rx {
-                let result = namespace.enter(|| {
-                    batch.apply()?;
-                    half_reset.update(&batch)
-                });
-                if results_tx.send(result).is_err() {
-                    return;
-                }
-            }
+            run_batches(&batches_rx, &results_tx, RETRY_DELAY, |(namespace, batch)| {
+                // The snapshot would be outdated in a later attempt.
+                let mesh = batch.mesh.take();
+                namespace.enter(|| {
+                    let applied = batch.apply();
+                    applied.and(half_reset.update(batch, mesh.as_ref()))
+                })
+            });
         };
         thread::Builder::new().name("resets".into()).spawn(run).map_err(Error::Reset)?;
         Ok(Self { batches_tx, results_rx, pending: 0 })
@@ -111,6 +115,48 @@ impl ResetQueue {
     }
 }
 
+/// Sends the result of each batch's first attempt. Repeats a failed batch between the new ones,
+/// because the caller learns of the failure too late to select the same connections.
+fn run_batches<B>(
+    batches_rx: &Receiver<B>,
+    results_tx: &Sender<Result<(), Error>>,
+    retry_delay: Duration,
+    mut apply: impl FnMut(&mut B) -> Result<(), Error>,
+) {
+    let mut retries = VecDeque::<(Instant, usize, B)>::new();
+    loop {
+        let received = match retries.front() {
+            Some((due_at, ..)) => {
+                batches_rx.recv_timeout(due_at.saturating_duration_since(Instant::now()))
+            }
+            None => batches_rx.recv().map_err(RecvTimeoutError::from),
+        };
+        let (attempt, mut batch) = match received {
+            Ok(batch) => (1, batch),
+            Err(RecvTimeoutError::Timeout) => {
+                let (_, attempt, batch) = retries.pop_front().expect("only a retry has a timeout");
+                (attempt, batch)
+            }
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
+
+        let result = apply(&mut batch);
+        match &result {
+            Ok(()) => {}
+            Err(_) if attempt < ATTEMPTS_MAX && retries.len() < QUEUED_MAX => {
+                retries.push_back((Instant::now() + retry_delay, attempt + 1, batch));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "gave up a reset, so its clients may stay connected")
+            }
+        }
+
+        if attempt == 1 && results_tx.send(result).is_err() {
+            return;
+        }
+    }
+}
+
 /// The reset connections of the routing mesh whose task may return, by their far ends. That task
 /// cannot verify them, because the mesh device drops the packets of unknown connections.
 #[derive(Debug, Default)]
@@ -118,8 +164,8 @@ struct HalfResetConnections(BTreeMap<TcpEnd, Connection>);
 
 impl HalfResetConnections {
     /// Adds those of `batch`, and resets the ends on the nodes that have returned.
-    fn update(&mut self, batch: &ResetBatch) -> Result<(), Error> {
-        let Some(mesh) = &batch.mesh else { return Ok(()) };
+    fn update(&mut self, batch: &ResetBatch, mesh: Option<&MeshSnapshot>) -> Result<(), Error> {
+        let Some(mesh) = mesh else { return Ok(()) };
 
         self.0.extend(batch.lost_sockets().into_iter().map(|lost| (lost.far, lost)));
         self.0.retain(|_, connection| {
@@ -140,5 +186,34 @@ impl HalfResetConnections {
         let answered = Injector::default().reset(&of_tasks).map_err(Error::Reset)?;
         self.0.retain(|far, _| !answered.contains(far));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_batch_is_repeated_and_reported_once() {
+        let (batches_tx, batches_rx) = mpsc::channel::<usize>();
+        let (results_tx, results_rx) = mpsc::channel();
+        let (done_tx, done_rx) = mpsc::channel();
+        let worker = thread::spawn(move || {
+            run_batches(&batches_rx, &results_tx, Duration::ZERO, |failures_left| {
+                if *failures_left == 0 {
+                    done_tx.send(()).expect("the test waits");
+                    return Ok(());
+                }
+                *failures_left -= 1;
+                Err(Error::Reset(std::io::ErrorKind::OutOfMemory.into()))
+            });
+        });
+
+        batches_tx.send(2).expect("the thread runs");
+        done_rx.recv_timeout(Duration::from_secs(30)).expect("the third attempt succeeds");
+        drop(batches_tx);
+        worker.join().expect("the thread ends");
+
+        assert_eq!(Vec::from_iter(results_rx.iter().map(|result| result.is_ok())), [false]);
     }
 }

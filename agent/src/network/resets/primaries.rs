@@ -15,13 +15,20 @@ pub(super) struct KnownPrimaries {
     /// The tasks whose clients the last plan has reset.
     former: BTreeSet<TaskId>,
     /// The last plan may have left some of those clients connected.
-    has_failed: bool,
+    has_failed_reset: bool,
+    /// A VIP may have led new clients to those tasks since the last plan.
+    has_failed_pass: bool,
 }
 
 impl KnownPrimaries {
     /// Makes the next update repeat the resets of the last one.
     pub(super) fn record_failure(&mut self) {
-        self.has_failed = true;
+        self.has_failed_reset = true;
+    }
+
+    /// Like [`Self::record_failure`], but spares the services without a VIP.
+    pub(super) fn record_failed_pass(&mut self) {
+        self.has_failed_pass = true;
     }
 
     /// Adds the former primaries to `lost`.
@@ -34,10 +41,10 @@ impl KnownPrimaries {
                     continue;
                 }
 
-                // Without a VIP, a repetition would also hit the clients that it has as a replica.
+                // Without a VIP, a repetition also hits the clients that it has as a replica.
                 let clients = find_clients(table, endpoint);
                 let is_first = previous.serving.contains(&endpoint.task);
-                if is_first || clients == PrimaryClients::Balanced {
+                if is_first || previous.has_failed_reset || clients == PrimaryClients::Balanced {
                     for address in &endpoint.addresses {
                         lost.add_former_primary(network.as_str(), *address, clients.clone());
                     }
@@ -62,7 +69,8 @@ impl KnownPrimaries {
             return false;
         }
 
-        let must_repeat = previous.has_failed && previous.former.contains(&id);
+        let has_failed = previous.has_failed_reset || previous.has_failed_pass;
+        let must_repeat = has_failed && previous.former.contains(&id);
         let has_clients = must_repeat || previous.serving.contains(&id);
         if has_clients {
             self.former.insert(id);
