@@ -345,9 +345,26 @@ pub enum Health {
     Healthy,
     Unhealthy,
     /// The container mounts the socket of a previous agent process, which refuses all connections.
-    StaleSocket,
+    StaleSocket {
+        fails_check: bool,
+    },
     /// Another client has started the container without its secrets and configs.
     MissingFiles,
+}
+
+impl Health {
+    pub(crate) fn fails_check(self) -> bool {
+        matches!(self, Self::Unhealthy | Self::StaleSocket { fails_check: true })
+    }
+
+    pub(crate) fn has_stale_socket(self) -> bool {
+        matches!(self, Self::StaleSocket { .. })
+    }
+
+    /// Keeps a failed check, because a node acts on that also without a manager.
+    fn with_stale_socket(self) -> Self {
+        Self::StaleSocket { fails_check: self.fails_check() }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -25,10 +25,12 @@ pub(super) fn judge_check(
 ) -> Option<CheckState> {
     match health {
         Health::Unchecked | Health::Healthy => None,
-        Health::Unhealthy => Some(CheckState::Failing),
+        Health::Unhealthy | Health::StaleSocket { fails_check: true } => Some(CheckState::Failing),
         Health::Starting if is_new_process => Some(CheckState::Pending),
         // After a pause or the freeze of a backup, the engine has no valid result.
-        Health::Starting | Health::StaleSocket | Health::MissingFiles => reported,
+        Health::Starting | Health::StaleSocket { fails_check: false } | Health::MissingFiles => {
+            reported
+        }
     }
 }
 

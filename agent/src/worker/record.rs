@@ -139,7 +139,7 @@ impl TaskRecord {
     pub(crate) fn mark_unhealthy(&mut self, observed: Option<&Container>) {
         self.unhealthy = true;
         if let Some(Container { phase: Phase::Running(running), .. }) = observed {
-            self.stale_socket = running.health == Health::StaleSocket;
+            self.stale_socket = running.health.has_stale_socket();
             running.health_output.trim().clone_into(&mut self.health_output);
         }
     }

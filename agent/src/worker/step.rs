@@ -262,7 +262,7 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
                 stop_unhealthy(record)
             }
             Phase::Running(running)
-                if running.health == Health::StaleSocket && input.has_assignment =>
+                if running.health.has_stale_socket() && input.has_assignment =>
             {
                 Action::MarkUnhealthy
             }
@@ -283,7 +283,7 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
 }
 
 fn is_fatal(health: Health, input: &StepInput<'_>) -> bool {
-    health == Health::MissingFiles || health == Health::Unhealthy && !input.keeps_unhealthy
+    health == Health::MissingFiles || health.fails_check() && !input.keeps_unhealthy
 }
 
 fn stop_unhealthy(record: &TaskRecord) -> Action {

@@ -156,7 +156,7 @@ fn a_health_check_has_to_pass_before_a_task_runs() {
 #[test]
 fn a_stale_socket_fails_the_task_once_a_manager_can_replace_it() {
     let mut record = record(TaskState::Running);
-    let stale = running(Health::StaleSocket);
+    let stale = running(Health::StaleSocket { fails_check: false });
     assert_eq!(
         step(&record, &StepInput { has_assignment: false, ..input(TaskGoal::Running, &stale) }),
         Action::Wait
@@ -166,6 +166,14 @@ fn a_stale_socket_fails_the_task_once_a_manager_can_replace_it() {
     assert_eq!(step(&record, &input(TaskGoal::Running, &stale)), Action::Stop);
     let text = "the agent restarted and replaced the socket that the container mounts";
     assert_eq!(step(&record, &input(TaskGoal::Running, &ended(0))), fails_after_start(text));
+}
+
+#[test]
+fn a_stale_socket_hides_no_failed_check_without_a_manager() {
+    let sick = running(Health::StaleSocket { fails_check: true });
+    let without_manager = StepInput { has_assignment: false, ..input(TaskGoal::Running, &sick) };
+
+    assert_eq!(step(&record(TaskState::Running), &without_manager), Action::MarkUnhealthy);
 }
 
 #[test]

@@ -61,7 +61,7 @@ async fn an_unhealthy_task_ends_when_it_loses_the_label() {
 
 #[tokio::test(start_paused = true)]
 async fn a_container_with_broken_mounts_is_not_kept() {
-    for health in [Health::MissingFiles, Health::StaleSocket] {
+    for health in [Health::MissingFiles, Health::StaleSocket { fails_check: false }] {
         let fixture = start_kept_task().await;
 
         fixture.engine.set_health(task(1).id, health);

@@ -81,7 +81,7 @@ pub(crate) async fn restore_socket(
             "could not give a running task the socket of its service account; the task will be \
              replaced"
         );
-        running.health = Health::StaleSocket;
+        running.health = running.health.with_stale_socket();
     }
     Ok(())
 }

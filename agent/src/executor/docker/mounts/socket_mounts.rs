@@ -34,7 +34,7 @@ impl ApiSockets {
         if let Phase::Running(running) = &mut container.phase
             && self.has_stale_mount(inspected)
         {
-            running.health = Health::StaleSocket;
+            running.health = running.health.with_stale_socket();
         }
         Some(container)
     }
