@@ -198,7 +198,10 @@ fn step_sidecar(record: &TaskRecord, input: &StepInput<'_>, primary: &PrimarySta
         _ => {}
     }
 
-    let start_blocked = input.start_blocked || primary.pid.is_none() || primary.awaits_health;
+    // The restart after a crash does not wait, because the primary's check may need the sidecar.
+    let joins_primary = record.status.state < TaskState::Running || has_lost_namespace;
+    let awaits_health = joins_primary && primary.awaits_health;
+    let start_blocked = input.start_blocked || primary.pid.is_none() || awaits_health;
     let restart = input.restart.map(|restart| RestartInput { must_rejoin, ..restart });
     match step(record, &StepInput { goal, start_blocked, restart, ..input.clone() }) {
         Action::Create if primary.template.is_none() => Action::Wait,
