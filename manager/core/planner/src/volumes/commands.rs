@@ -129,6 +129,11 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
     Ok([records.changes(), absent_users].concat())
 }
 
+/// Whether one slot has left a shared copy. Forgetting it then only acknowledges that departure.
+fn stays_for_other_slots(copy: &VolumeCopy) -> bool {
+    copy.left_by.is_some() && !copy.slots.is_empty() && copy.condition != CopyCondition::Lost
+}
+
 /// Omits the copies that another slot needs too.
 fn list_other_member_data(state: &State, forgotten: &Volume, node: NodeId) -> BTreeSet<String> {
     let copy = &forgotten.copies[&node];
@@ -136,7 +141,7 @@ fn list_other_member_data(state: &State, forgotten: &Volume, node: NodeId) -> BT
     // After `swarm restore` the operator gives up a volume without a backup, and keeps the others.
     let is_only_unsaved =
         copy.recovery.is_some() && backup_of(state, &forgotten.name, node).is_none();
-    if is_only_unsaved || !is_node_gone(state, node) {
+    if is_only_unsaved || stays_for_other_slots(copy) || !is_node_gone(state, node) {
         return BTreeSet::new();
     }
 
@@ -171,8 +176,7 @@ fn forget_copy(
     let state = records.state;
     let name = &stored.name;
     let copy = &stored.copies[&node];
-    if copy.left_by.is_some() && !copy.slots.is_empty() && copy.condition != CopyCondition::Lost {
-        // One slot has left a shared copy. The other slots keep their data.
+    if stays_for_other_slots(copy) {
         records.edit(name).copies.entry(node).and_modify(|copy| copy.left_by = None);
         return Ok(Vec::new());
     }
