@@ -7,6 +7,7 @@ use super::{
     restore_group::RestoreGroup,
     restores::{RestoreDraft, RestoreRequest, StartedRestore},
 };
+use crate::predicates::is_node_gone;
 use crate::volumes::{commands::VolumeError, members::MemberVolume};
 use std::collections::BTreeSet;
 use swarm_state::{DataLocation, MemberRestore, RestoreKind};
@@ -51,10 +52,13 @@ pub(super) fn plan_member_restore(
 ) -> Result<StartedRestore, VolumeError> {
     let state = volume.state;
     let service = volume.service.current.spec.name.clone();
-    let copies = volume.copies();
+    let mut copies = Vec::from_iter(volume.copies());
     if request.target.is_some() && copies.len() > 1 {
         return Err(VolumeError::OneNodeForMembers(service));
     }
+
+    // A part avoids only the targets of earlier parts, so the members that keep their node go first.
+    copies.sort_by_key(|copy| is_node_gone(state, copy.node));
 
     let mut draft = RestoreDraft::new(state, RestoreKind::Replace);
     let mut slots = BTreeSet::new();

@@ -82,6 +82,14 @@ fn the_members_of_dead_hosts_need_a_node_each() {
 }
 
 #[test]
+fn the_first_member_does_not_take_the_node_of_a_later_one() {
+    let mut world = saved(replicas("d{{.Task.Slot}}"));
+    world.down("n1");
+
+    assert!(restore(&mut world, of("d2"), "").contains("swarm volume forget --node n1 d1"));
+}
+
+#[test]
 fn a_new_member_does_not_copy_the_data_that_a_restore_replaces() {
     let mut world = saved(replicas("data"));
     restore(&mut world, of("data"), "");
