@@ -70,6 +70,8 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
     let deployment = &mut stack.deployment;
     deployment.target = fallback;
     deployment.is_rollback = true;
+    // The override covers only the stops that its command has asked for.
+    deployment.author.ignores_quorum = false;
     let pruned = std::mem::take(&mut deployment.prune);
     deployment.payload_baseline.clear();
 
