@@ -53,7 +53,9 @@ impl Judge<'_> {
             step.message = observed
                 .describe_trouble(self.state)
                 .unwrap_or_else(|| "its tasks keep failing".to_owned());
-            let failed = observed.unhealthy_task().or(observed.last_failure.as_deref());
+            let exhausted = observed.exhausted.first().copied();
+            let failed =
+                exhausted.or(observed.unhealthy_task()).or(observed.last_failure.as_deref());
             step.failed_task = failed.map(|task| task.id);
             return stop_job_retries(observed);
         } else if is_open(step.phase)
