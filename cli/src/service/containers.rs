@@ -19,8 +19,8 @@ pub(super) struct TaskContainer {
 }
 
 /// Returns the running tasks of a service or of one `SERVICE.SLOT` in the order of their slots, or
-/// the task with this id or full name. A task counts as running only while it is healthy. The list
-/// is never empty.
+/// the task with this id or full name. With `swarm.unhealthy=keep` a task counts whatever its
+/// health. The list is never empty.
 pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskContainer>> {
     let (service_name, slot) = match target.split_once('.') {
         Some((service, slot)) => (service, Some(slot)),
