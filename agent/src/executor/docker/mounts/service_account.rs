@@ -4,7 +4,7 @@
 
 use crate::{
     executor::{
-        Container, ContainerConfig, ExecutorError, Health, Phase,
+        Container, ContainerConfig, ExecutorError, Phase,
         docker::{DockerExecutor, container_state::task_of},
     },
     task_labels::{LABEL_STACK, parse_stack},

@@ -7,7 +7,7 @@
 
 use crate::{
     Endpoint,
-    executor::{Container, Health, Phase, docker::container_state},
+    executor::{Container, Phase, docker::container_state},
     socket_file::is_same_file,
 };
 use std::path::{Path, PathBuf};
