@@ -5,13 +5,19 @@
 //! backup, and each may be the leader.
 
 use super::{coverage::CoveredData, pauses::SpecAuthor};
-use crate::volumes::members::MemberVolume;
+use crate::{
+    predicates::{is_live, is_on_node},
+    volumes::{
+        members::MemberVolume,
+        mounts::{own_claims, written},
+    },
+};
 use std::{collections::BTreeMap, time::Duration};
-use swarm_state::{DataLocation, State, find_primary};
+use swarm_state::{DataLocation, Service, State, find_primary};
 use swarm_types::{
     NodeId, ServiceId, TaskId, Timestamp,
     backups::policy::{LEADER_FREEZE_LIMIT, freeze_label},
-    members::MemberRole,
+    members::{MemberRole, MemberSettings},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,20 +47,22 @@ pub(super) enum CopyStanding {
 
 /// Leaves one copy of each replicated volume, and limits the freezes. Keeps the order.
 pub(super) fn choose_members(state: &State, all: Vec<CoveredData>) -> Vec<CoveredData> {
+    let writers = find_writing_members(state);
+
     let mut covered = Vec::new();
     let mut replicated = BTreeMap::<_, Vec<_>>::new();
     for mut data in all {
         let Some(volume) = MemberVolume::of_location(state, &data.location) else {
+            // The member is a sidecar, or runs an earlier spec. The freeze pauses it all the same.
+            if let Some(service) = writers.get(&(data.location.name.clone(), data.location.node)) {
+                assign_member(state, &mut data, service, CopyStanding::Peer);
+            }
             covered.push(data);
             continue;
         };
 
         let standing = judge_standing(volume, &data.location);
-        let service = volume.service.id;
-        data.member = Some(MemberBackup { service, standing, other_replicas: Vec::new() });
-        if needs_brief_freeze(volume, standing, &data) {
-            data.freeze_limit = data.freeze_limit.min(LEADER_FREEZE_LIMIT);
-        }
+        assign_member(state, &mut data, volume.service, standing);
 
         if standing == CopyStanding::Peer {
             covered.push(data);
@@ -69,6 +77,33 @@ pub(super) fn choose_members(state: &State, all: Vec<CoveredData>) -> Vec<Covere
     });
     share_freeze_limits(&mut covered);
     covered
+}
+
+/// Maps the name and the node of each copy that a member writes to the service of that member.
+fn find_writing_members(state: &State) -> BTreeMap<(String, NodeId), &Service> {
+    let mut writers = BTreeMap::new();
+    for service in state.services() {
+        let spec = &service.current.spec;
+        if spec.mode.is_job() || !MemberSettings::from_labels(&spec.labels).has_members() {
+            continue;
+        }
+
+        for task in state.tasks_of_service(service.id).filter(|task| is_on_node(task)) {
+            let Some(node) = task.node_id else { continue };
+            for name in written(own_claims(state, task.spec, task.slot)) {
+                writers.insert((name, node), &**service);
+            }
+        }
+    }
+    writers
+}
+
+fn assign_member(state: &State, data: &mut CoveredData, service: &Service, standing: CopyStanding) {
+    data.member = Some(MemberBackup { service: service.id, standing, other_replicas: Vec::new() });
+
+    if needs_brief_freeze(state, service, standing, data) {
+        data.freeze_limit = data.freeze_limit.min(LEADER_FREEZE_LIMIT);
+    }
 }
 
 fn judge_standing(volume: MemberVolume<'_>, location: &DataLocation) -> CopyStanding {
@@ -100,16 +135,18 @@ fn judge_standing(volume: MemberVolume<'_>, location: &DataLocation) -> CopyStan
 }
 
 fn needs_brief_freeze(
-    volume: MemberVolume<'_>,
+    state: &State,
+    service: &Service,
     standing: CopyStanding,
     data: &CoveredData,
 ) -> bool {
-    let stored = &volume.service.current;
+    let stored = &service.current;
+    let tasks = state.tasks_of_service(service.id);
 
     // A single member has no rival, and a deployer must not fail the backup of another stack.
-    let has_siblings = volume.live_tasks().nth(1).is_some();
+    let has_siblings = tasks.filter(|task| is_live(task) && !task.is_canary()).count() > 1;
     let may_shorten =
-        data.pause.stacks.len() == 1 || SpecAuthor::of(volume.state, stored) == SpecAuthor::Admin;
+        data.pause.stacks.len() == 1 || SpecAuthor::of(state, stored) == SpecAuthor::Admin;
     if !has_siblings || !may_shorten || data.dump.is_some() {
         return false;
     }

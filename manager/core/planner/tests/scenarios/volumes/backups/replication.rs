@@ -1,6 +1,7 @@
 //! Tests which member a backup reads, and for how long it may freeze that member.
 
 use super::*;
+use crate::sidecars::sidecar_of;
 use crate::volumes::members::{add_probe, claim, peers, replicas, resign};
 use swarm_types::backups::policy::{DEFAULT_FREEZE_LIMIT, FREEZE_LABEL, LEADER_FREEZE_LIMIT};
 use swarm_types::status_text::FREEZE_OVERRUN;
@@ -131,4 +132,20 @@ fn members_without_a_primary_are_frozen_briefly_and_one_at_a_time() {
     assert_eq!(freeze_limits(&leader.world), [LEADER_FREEZE_LIMIT; 3]);
     leader.world.update("db", label(FREEZE_LABEL, "3s"));
     assert_eq!(freeze_limits(&leader.world), [Duration::from_secs(3); 3]);
+}
+
+#[test]
+fn members_that_are_sidecars_are_frozen_briefly_and_one_at_a_time() {
+    let member = both(mount("votes"), label("swarm.quorum", "majority"));
+    let world = World::with_nodes(3)
+        .service("app", 3)
+        .settled()
+        .service_with("etcd", 1, both(sidecar_of("app", 0), member))
+        .settled();
+    let mut leader = Leader::new(world, "last=3");
+
+    leader.request("votes").unwrap();
+
+    assert_eq!(freeze_limits(&leader.world), [LEADER_FREEZE_LIMIT; 3]);
+    assert_eq!(data_steps(&mut leader).len(), 1);
 }
