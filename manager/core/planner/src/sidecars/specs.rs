@@ -4,8 +4,10 @@ use swarm_state::State;
 use swarm_types::{
     ReplicatedService, ServiceSpec,
     access::stack_of,
+    autoscale::AutoscalePolicy,
     host_access::HostOption,
     is_default, is_request_label,
+    members::MemberSettings,
     sidecar::{
         SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, SidecarSharing, is_sidecar,
         primary_name,
@@ -46,6 +48,11 @@ pub enum SidecarError {
          com.docker.stack.namespace={stack}"
     )]
     OtherStack { primary: String, stack: String },
+    #[error(
+        "service {primary} cannot be autoscaled while its sidecar {sidecar} has swarm.primary or \
+         swarm.quorum, because each replica must join and leave its cluster"
+    )]
+    AutoscaledMembers { primary: String, sidecar: String },
 }
 
 /// Drops what clients add by themselves: the primary's mode, which the API shows, and the default
@@ -150,6 +157,7 @@ fn check_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> Result<(), Sideca
     let name = primary.name.clone();
     let is_shareable =
         primary.labels.get(HostOption::Ipc.label()).is_some_and(|mode| mode == "shareable");
+    let has_members = MemberSettings::from_labels(&sidecar.labels).has_members();
 
     if primary.mode.is_job() {
         Err(SidecarError::Job(name))
@@ -157,6 +165,8 @@ fn check_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> Result<(), Sideca
         Err(SidecarError::Chain(name))
     } else if SidecarSharing::of(&sidecar.labels).ipc && !is_shareable {
         Err(SidecarError::PrivateIpc(name))
+    } else if has_members && AutoscalePolicy::of(primary).is_some() {
+        Err(SidecarError::AutoscaledMembers { primary: name, sidecar: sidecar.name.clone() })
     } else {
         Ok(())
     }

@@ -1,6 +1,8 @@
 //! Builds the services with members for the tests of backups and restores, and tests the rest.
 
 use super::*;
+use crate::sidecars::sidecar_of;
+use swarm_planner::sidecars::{SidecarError, check_sidecar_pairs};
 use swarm_planner::volumes::autoscale_warning;
 use swarm_types::autoscale::{AUTOSCALE_LABEL, AutoscaleError, AutoscalePolicy};
 use swarm_types::members::MemberRole;
@@ -81,6 +83,20 @@ fn the_autoscaler_refuses_members() {
 
         assert_eq!(policy, Err(AutoscaleError::Members));
     }
+}
+
+#[test]
+fn the_autoscaler_refuses_a_service_whose_sidecars_are_members() {
+    let world = World::with_nodes(1)
+        .service_with("web", 1, label(AUTOSCALE_LABEL, POLICY))
+        .service_with("votes", 1, sidecar_of("web", 0));
+    let mut sidecar = ServiceSpec::clone(&world.get("votes").current.spec);
+    assert_eq!(check_sidecar_pairs(&world.state, &sidecar), Ok(()));
+
+    label("swarm.quorum", "majority")(&mut sidecar);
+
+    let result = check_sidecar_pairs(&world.state, &sidecar);
+    assert!(matches!(result, Err(SidecarError::AutoscaledMembers { .. })), "{result:?}");
 }
 
 #[test]
