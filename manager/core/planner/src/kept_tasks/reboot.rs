@@ -16,9 +16,10 @@ use crate::{
     volumes::mounts::{is_sticky, slot_data},
 };
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_state::{Node, State, Task};
+use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
-    NodeId, RestartCondition, ServiceId, TaskId, TaskState, status_text::has_left_swarm,
+    NodeId, RestartCondition, ServiceId, TaskId, TaskState, hooks::read_stop_hooks,
+    status_text::has_left_swarm,
 };
 
 #[derive(Debug, Default)]
@@ -80,6 +81,11 @@ fn should_keep(state: &State, templates: &Templates, task: &Task, node: &Node) -
         return false;
     }
 
+    // The shutdown of a host runs no hook, so only the drain lets a primary hand over.
+    if hands_over_before_stop(service) {
+        return false;
+    }
+
     let spec = &service.current.spec;
     if spec.mode.is_global() || replicas(service) == 1 {
         return true;
@@ -89,6 +95,14 @@ fn should_keep(state: &State, templates: &Templates, task: &Task, node: &Node) -
     let has_sticky_data =
         is_sticky(state, spec) && !slot_data(state, task.spec, task.slot).is_empty();
     has_sticky_data || state.nodes().all(|other| other.id() == node.id() || !template.fits(other))
+}
+
+/// Does not ask for the role of a task, because that may change until its host shuts down.
+fn hands_over_before_stop(service: &Service) -> bool {
+    let spec = &service.current.spec;
+    let has_siblings = spec.mode.is_global() || replicas(service) > 1;
+
+    has_siblings && service.primary_probe().is_some() && read_stop_hooks(&spec.labels).is_some()
 }
 
 /// Returns the slots of the `kept` replicas, and those of the node that belong beside them.

@@ -19,8 +19,8 @@ use swarm_planner::{
 };
 use swarm_state::{Change, Object};
 use swarm_types::{
-    Actor, Availability, NodeState, REBOOT_LABEL, ServiceSpec, UpdateConfig, UpdateOrder,
-    members::QUORUM_LABEL, restart::RESTART_LABEL, volumes::MovePhase,
+    Actor, Availability, NodeState, REBOOT_LABEL, ServiceSpec, TaskState, UpdateConfig,
+    UpdateOrder, members::QUORUM_LABEL, restart::RESTART_LABEL, volumes::MovePhase,
 };
 
 fn majority(spec: &mut ServiceSpec) {
@@ -306,6 +306,25 @@ fn a_member_on_a_silent_or_rebooting_node_does_not_count() {
     world.label("n2", REBOOT_LABEL, "active,1");
     world.drain("n2");
     assert!(drain_obstacles(&world, &["n3"], true).ends_with("in the reboot of its host"));
+}
+
+#[test]
+fn a_reboot_stops_a_primary_with_a_hook_although_it_restarts_in_place() {
+    for (has_hook, expected) in [(false, TaskState::Running), (true, TaskState::Shutdown)] {
+        let mut world = replicas("data");
+        world.update("db", label(RESTART_LABEL, "in-place"));
+        if has_hook {
+            world.update("db", label("swarm.pre-stop", r#"[{"command":["hand-over"]}]"#));
+        }
+        world.settle();
+        let primary = world.newest("db.1").id;
+
+        world.label("n1", REBOOT_LABEL, "active,1");
+        world.drain("n1");
+        world.settle_for(2);
+
+        assert_eq!(world.state.task(primary).unwrap().desired_state, expected);
+    }
 }
 
 #[test]
