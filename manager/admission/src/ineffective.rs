@@ -10,12 +10,12 @@ use swarm_planner::{
 use swarm_state::State;
 use swarm_types::{
     ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkSpec,
-    OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, PublishMode,
-    ServiceSpec, SwarmSpec,
+    OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, ServiceSpec,
+    SwarmSpec,
     autoscale::{AUTOSCALE_LABEL, is_external_switch},
-    bound_ports::PUBLISH_LABEL,
+    hooks::PRE_STOP_LABEL,
     host_access::HostOption,
-    members::PRIMARY_LABEL,
+    members::{PRIMARY_LABEL, UnhealthyPolicy},
     sidecar::SIDECAR_LABEL,
     validate::complete_swarm,
 };
@@ -46,12 +46,6 @@ const SERVICE: &[Rule<ServiceSpec>] = &[
     }),
     ("placement preferences have no effect on a global service or job", |s| {
         s.mode.is_global() && spread_descriptors(s).next().is_some()
-    }),
-    ("the label swarm.primary has no effect on ports with mode=host or with an address", |s| {
-        let mut ports = s.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
-        let has_own_ports = s.labels.contains_key(PUBLISH_LABEL)
-            || ports.any(|port| port.publish_mode == PublishMode::Host);
-        has_own_ports && s.labels.contains_key(PRIMARY_LABEL)
     }),
     ("the label swarm.primary of a sidecar has no effect on the service that it joins", |s| {
         s.labels.contains_key(SIDECAR_LABEL) && s.labels.contains_key(PRIMARY_LABEL)
@@ -127,6 +121,11 @@ pub fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     }
     warnings.extend(affinity_warnings(state, spec));
 
+    // The dispatcher sets this flag for each agent before 0.3.
+    if state.nodes().any(|node| node.api.description.engine.ignores_slot_volumes) {
+        warnings.extend(old_agent_warning(&spec.labels));
+    }
+
     let Some(container) = &spec.task_template.container_spec else { return warnings };
     warnings.extend(matching(CONTAINER, container));
 
@@ -158,6 +157,24 @@ fn affinity_warnings(state: &State, spec: &ServiceSpec) -> impl Iterator<Item = 
             "a swarm.placement label names the service {name}, which does not exist {scope} yet"
         )
     })
+}
+
+/// The version gate covers only the managers. An agent of 0.2.0 runs no probe and no hook, and stops
+/// an unhealthy task.
+fn old_agent_warning(labels: &Labels) -> Option<String> {
+    let mut ignored = vec![PRIMARY_LABEL, PRE_STOP_LABEL];
+    ignored.retain(|label| labels.contains_key(*label));
+    if UnhealthyPolicy::from_labels(labels) == UnhealthyPolicy::Keep {
+        ignored.push("swarm.unhealthy=keep");
+    }
+    if ignored.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "some nodes run a release before 0.3, which ignores {}; run `swarm host upgrade`",
+        ignored.join(" and ")
+    ))
 }
 
 /// Names the near misses of our labels, and the malformed labels that an earlier release has
@@ -274,6 +291,18 @@ mod tests {
                 "{spec}: {warnings:?}"
             );
         }
+    }
+
+    #[test]
+    fn an_old_agent_ignores_the_probe_but_not_the_quorum() {
+        let warn = |name: &str, value: &str| {
+            old_agent_warning(&Labels::from_iter([(name.to_owned(), value.to_owned())]))
+        };
+
+        assert!(warn(PRIMARY_LABEL, "cmd:true").is_some_and(|text| text.contains(PRIMARY_LABEL)));
+        assert!(warn("swarm.unhealthy", "keep").is_some());
+        assert_eq!(warn("swarm.unhealthy", "replace"), None);
+        assert_eq!(warn("swarm.quorum", "majority"), None);
     }
 
     #[test]

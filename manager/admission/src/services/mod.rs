@@ -4,6 +4,7 @@ mod autoscale;
 pub mod bound_ports;
 pub mod data_warnings;
 pub mod host_access;
+mod primary;
 mod random_names;
 pub mod service_spec;
 pub mod templates;

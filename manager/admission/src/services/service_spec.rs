@@ -73,6 +73,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<(), ApiError> {
     spec.rollback_config.as_ref().map_or(Ok(()), check_update)?;
     spec.endpoint_spec.as_ref().map_or(Ok(()), check_endpoint)?;
     super::bound_ports::check_spec(spec)?;
+    super::primary::check_ports(spec)?;
     Ok(check_engine_networks(spec)?)
 }
 
