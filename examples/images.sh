@@ -1,20 +1,20 @@
 #!/bin/sh
-# Builds the example images from the packages of Debian 12, without a registry, and loads them into the engine at DOCKER_HOST.
+# Builds the example images from Debian's packages, without a registry, and loads them into the engine at DOCKER_HOST.
 #
 #     sh examples/images.sh vote etcd       builds missing images and loads them
 #     sh examples/images.sh --make vote     only builds an archive for `docker load` in target/examples
 #
 # Each directory in images/ defines an image. `packages` are unpacked with their dependencies, `files` are copied over them, and
-# `config.json` is the image configuration. An optional `finish.sh` replaces the maintainer scripts. Nothing is installed, so root
-# is not needed. An archive is rebuilt only when its directory or this script changes.
+# `config.json` is the image configuration. An optional `finish.sh` replaces the maintainer scripts, and an optional `release` names
+# another Debian than 12. Nothing is installed, so root is not needed.
+# An archive is rebuilt only when its directory or this script changes.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../target}")
 cache=$target/examples
 # The images are the same on every machine and for every user.
 umask 022
-release=bookworm
-archives=
+selected_release=
 . "$here/../scripts/lib/debian.sh"
 PATH=$PATH:/usr/sbin:/sbin
 
@@ -22,16 +22,19 @@ PATH=$PATH:/usr/sbin:/sbin
 unused='adduser debconf passwd init-system-helpers usrmerge dpkg lsb-base sysvinit-utils ucf sensible-utils perl perl-base
 perl-modules-5.36 libperl5.36 libnumber-compare-perl libtext-glob-perl libfile-find-rule-perl libdbi-perl libconfig-inifiles-perl
 systemd util-linux util-linux-extra mount dmsetup libdevmapper1.02.1 libcryptsetup12 libsystemd-shared libsemanage2 libsepol2
-libpam-modules libpam-modules-bin java-common gcc-12-base'
+libpam-modules libpam-modules-bin java-common gcc-12-base perl-modules-5.40 libperl5.40'
 
 fail() {
 	echo "images: $*" >&2
 	exit 1
 }
 
-# Downloads packages with their dependencies.
+# Downloads packages of $release with their dependencies.
 download() {
-	[ "$archives" ] || select_release $release || fail "apt could not read the package list of $release"
+	if [ "$release" != "$selected_release" ]; then
+		select_release "$release" || fail "apt could not read the package list of $release"
+		selected_release=$release
+	fi
 	release_apt --download-only install "$@" || fail "apt could not download $*"
 }
 
@@ -106,6 +109,8 @@ make_image() {
 	echo "images: building swarm-example/$name:1"
 	mkdir -p "$cache"
 	packages=$(tr '\n' ' ' <"$here/images/$name/packages")
+	release=bookworm
+	[ ! -f "$here/images/$name/release" ] || read -r release <"$here/images/$name/release"
 	work=$(mktemp -d "$cache/work.XXXXXX")
 	trap 'rm -rf "$work"' EXIT
 	# shellcheck disable=SC2086 # One argument for each package.
