@@ -20,10 +20,16 @@ const FRAMING: Framing = Framing::with_max(1 << 20);
 const STDOUT: u8 = 1;
 /// The engine has no request that waits for an exec.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The limits of a container do not cover the agent and the engine, which carry its output. A pause
+/// after each burst slows a command such as `yes` to 2.5 MiB per second.
+const BURST_BYTES: usize = 256 << 10;
+const BURST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Dropping it closes the input of the command, and does not kill it.
 pub(super) struct TaskCommand {
+    pub(super) exec_id: String,
     frames: FramedRead<TokioIo<Upgraded>, EngineOutputDecoder>,
+    bytes_since_pause: usize,
 }
 
 impl TaskCommand {
@@ -41,7 +47,8 @@ impl TaskCommand {
 
     async fn attach(engine: &Engine, exec_id: &str) -> Result<Self, ExecutorError> {
         let stream = engine.start_exec(exec_id).await?;
-        Ok(Self { frames: FramedRead::new(TokioIo::new(stream), EngineOutputDecoder(FRAMING)) })
+        let frames = FramedRead::new(TokioIo::new(stream), EngineOutputDecoder(FRAMING));
+        Ok(Self { exec_id: exec_id.to_owned(), frames, bytes_since_pause: 0 })
     }
 
     pub(super) async fn send(&mut self, input: &[u8]) -> io::Result<()> {
@@ -52,12 +59,20 @@ impl TaskCommand {
 
     /// Returns the next part of the standard output, or `None` at its end. It is cancel-safe.
     pub(super) async fn next_output(&mut self) -> io::Result<Option<BytesMut>> {
-        while let Some((output, body)) = self.frames.next().await.transpose()? {
+        loop {
+            if self.bytes_since_pause >= BURST_BYTES {
+                tokio::time::sleep(BURST_PAUSE).await;
+                self.bytes_since_pause = 0;
+            }
+
+            let Some((output, body)) = self.frames.next().await.transpose()? else {
+                return Ok(None);
+            };
+            self.bytes_since_pause += body.len();
             if output == STDOUT {
                 return Ok(Some(body));
             }
         }
-        Ok(None)
     }
 }
 

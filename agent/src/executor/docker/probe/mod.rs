@@ -29,14 +29,18 @@ use tokio::time::timeout;
 const SCRIPT: &str = concat!(include_str!("run_probe.sh"), include_str!("../../../end_command.sh"));
 /// A slower attempt counts as unanswered, and its command is killed.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A shell that the container has suspended never ends, and holds files of the engine. The task
+/// gets no further one while this many run.
+const SHELLS_MAX: usize = 4;
 
 pub(super) fn attempts<'a>(
     engine: &'a Engine,
     freezes: Option<&'a FreezeJournal>,
     task: &'a ProbedTask,
 ) -> BoxStream<'a, ProbeOutcome> {
-    let outcomes = stream::unfold(None, move |open| async move {
-        Some(attempt_in_time(engine, freezes, task, open).await)
+    let outcomes = stream::unfold((None, Vec::new()), move |(open, mut shell_ids)| async move {
+        let (outcome, open) = attempt_in_time(engine, freezes, task, open, &mut shell_ids).await;
+        Some((outcome, (open, shell_ids)))
     });
     outcomes.boxed()
 }
@@ -47,8 +51,9 @@ async fn attempt_in_time(
     freezes: Option<&FreezeJournal>,
     task: &ProbedTask,
     open: Option<OpenProbe>,
+    shell_ids: &mut Vec<String>,
 ) -> (ProbeOutcome, Option<OpenProbe>) {
-    let mut running = Box::pin(attempt(engine, task, open));
+    let mut running = Box::pin(attempt(engine, task, open, shell_ids));
     loop {
         let started_at = SystemTime::now();
         let failure = match timeout(ATTEMPT_TIMEOUT, &mut running).await {
@@ -75,10 +80,11 @@ async fn attempt(
     engine: &Engine,
     task: &ProbedTask,
     open: Option<OpenProbe>,
+    shell_ids: &mut Vec<String>,
 ) -> Result<(bool, OpenProbe), ExecutorError> {
     let mut open = match open {
         Some(open) => open,
-        None => OpenProbe::new(engine, task).await?,
+        None => OpenProbe::new(engine, task, shell_ids).await?,
     };
 
     let response = match &mut open {
@@ -98,20 +104,47 @@ enum OpenProbe {
 }
 
 impl OpenProbe {
-    async fn new(engine: &Engine, task: &ProbedTask) -> Result<Self, ExecutorError> {
+    /// `shell_ids` has the execs of the earlier shells that may still run.
+    async fn new(
+        engine: &Engine,
+        task: &ProbedTask,
+        shell_ids: &mut Vec<String>,
+    ) -> Result<Self, ExecutorError> {
         match &task.probe {
             PrimaryProbe::Http { port, path } => {
                 confirm_volumes(engine, &task.plain_volumes).await?;
                 Ok(Self::Http(HttpProbe::new(task, *port, path)))
             }
             PrimaryProbe::Command(line) => {
+                limit_shells(engine, shell_ids).await?;
+
                 let arguments = ["/bin/sh", "-c", SCRIPT, "sh", line.as_str()];
                 let shell =
-                    TaskCommand::start(engine, &task.container, &task.plain_volumes, &arguments);
-                shell.await.map(Self::Command)
+                    TaskCommand::start(engine, &task.container, &task.plain_volumes, &arguments)
+                        .await?;
+                shell_ids.push(shell.exec_id.clone());
+                Ok(Self::Command(shell))
             }
         }
     }
+}
+
+/// Forgets the shells that have ended. Fails if no further one may start.
+async fn limit_shells(engine: &Engine, shell_ids: &mut Vec<String>) -> Result<(), ExecutorError> {
+    let mut running = Vec::new();
+    for id in &*shell_ids {
+        let exec = engine.inspect_exec(id).optional().await?;
+        if exec.is_some_and(|exec| exec.running == Some(true)) {
+            running.push(id.clone());
+        }
+    }
+    *shell_ids = running;
+
+    if shell_ids.len() >= SHELLS_MAX {
+        let what = format!("{SHELLS_MAX} earlier shells of the probe have not ended");
+        return Err(ExecutorError::Transient { what, source: None });
+    }
+    Ok(())
 }
 
 async fn repeat_command(shell: &mut TaskCommand) -> io::Result<bool> {
