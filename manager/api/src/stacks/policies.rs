@@ -4,8 +4,8 @@ use crate::{Context, stacks::plan::STACK_OBJECTS_MAX};
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::{
-    PolicyError, View, check_stack, describe_update, stack_host_access, update_policy,
-    user_data::check_user_data,
+    PolicyError, View, check_stack, describe_update, proofs::TaskProof, stack_host_access,
+    update_policy, user_data::check_user_data,
 };
 use swarm_admission::{
     ApiError,
@@ -16,9 +16,12 @@ use swarm_admission::{
     stack_policy,
     status::{ApiResult, empty, json},
 };
-use swarm_state::{Change, Guard, Object, State, Table};
+use swarm_state::{Change, Guard, Object, State, Table, find_primary};
 use swarm_summary::stacks::{describe_stack, find_stack, group_services};
-use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate};
+use swarm_types::{
+    access::{GrantKind, Right, StackCheck, StackPolicyUpdate},
+    members::PRIMARY_LABEL,
+};
 
 pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
@@ -72,6 +75,7 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
         let changes = vec![Change::update(Object::StackPolicy(policy))];
         let after = stack_policy::state_after(view, &changes);
         warnings.extend(describe_held_services(&after, &request.target));
+        warnings.extend(describe_refused_probes(&after, &request.target));
         Ok(WritePlan {
             guards,
             detail: describe_update(&update),
@@ -100,6 +104,29 @@ fn describe_held_services(after: &State, stack: &str) -> Option<String> {
     let effect = "they keep their tasks, and get no further replica and no run until they are \
         deployed within it";
     Some(format!("these services exceed the policy: {}; {effect}", names.join(", ")))
+}
+
+/// Names the services that lose their clients, because their probe needs the rights of an exec.
+fn describe_refused_probes(after: &State, stack: &str) -> Option<String> {
+    let mut names = Vec::new();
+    for object in after.stack_objects(stack) {
+        if let Some(service) = object.as_service()
+            && let Some(primary) = find_primary(after, service)
+            && TaskProof::for_service_label(after, primary, PRIMARY_LABEL).is_err()
+        {
+            names.push(service.current.spec.name.clone());
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+
+    names.sort();
+    let effect = "their names, ports and routes lead to no task until they are within it again";
+    Some(format!(
+        "the policy refuses the probe of {PRIMARY_LABEL} in: {}; {effect}",
+        names.join(", ")
+    ))
 }
 
 pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult {
