@@ -260,6 +260,13 @@ fn edit_record<'p>(pass: &'p mut PlanningPass<'_>, network: &Network) -> &'p mut
     pass.allocations.slot_addresses.entry(network.id).or_insert_with(|| {
         let mut record = network.slot_addresses.clone();
         record.retain(|_, slot| find_service(state, slot).is_some());
+
+        // A stack that scales up and down must not use up the record of a shared network.
+        if record.len() >= SLOT_ADDRESSES_MAX {
+            let slots = &network.slot_addresses;
+            let stored = Reservations { state, network, fixed: &BTreeSet::new(), slots };
+            record.retain(|address, _| stored.of_address(*address) == Reservation::Firm);
+        }
         record
     })
 }

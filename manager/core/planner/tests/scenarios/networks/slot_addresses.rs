@@ -4,7 +4,7 @@ use super::{add_subnet, network, on};
 use crate::world::{World, constrain, label};
 use std::sync::Arc;
 use swarm_planner::volumes::forget_volume;
-use swarm_state::{Change, Object};
+use swarm_state::{Change, Object, ServiceSlot};
 use swarm_types::{
     ADDRESS_LABEL, Actor, Mount, NetworkId, NodeState, ServiceSpec, TaskState, UpdateConfig,
     UpdateOrder, deploy::COMPOSE_LABEL, volumes::STICKY_LABEL,
@@ -117,6 +117,25 @@ fn a_prepared_successor_starts_only_after_the_end_of_its_predecessor() {
         assert_eq!(addresses(&mut world, "db.1"), first);
         assert_eq!(world.newest("db.1").id == prepared.id, is_new_agent);
     }
+}
+
+#[test]
+fn slots_that_were_scaled_away_cost_no_other_slot_its_address() {
+    let (world, blue) = world_with("10.0.0.0/16");
+    let mut world = world.service_with("idle", 0, sticky_on(blue)).settled();
+    let mut full = (**world.state.network(blue).expect("is stored")).clone();
+    for number in 1..=2048_u16 {
+        let slot = ServiceSlot { service: world.get("idle").id, number: number.into(), node: None };
+        let [high, low] = number.to_be_bytes();
+        full.slot_addresses.insert([10, 0, 100 + high, low].into(), slot);
+    }
+    world.commit(Actor::Operator, vec![Change::update(Object::Network(Arc::new(full)))]);
+    let mut world = world.service_with("db", 1, sticky_on(blue));
+    let first = addresses(&mut world, "db.1");
+
+    world.report("db.1", TaskState::Failed);
+
+    assert_eq!(addresses(&mut world, "db.1"), first);
 }
 
 #[test]
