@@ -10,7 +10,7 @@ use super::slots::is_running;
 use super::tracker::{PollOutcome, Tracker};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::output::{print, print_raw};
+use crate::output::{print, print_raw, warn};
 use crate::query::{Filters, escape};
 use crate::render::canary::read_canary;
 use crate::service::extensions::schedule::{describe_next_run, read_schedule};
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use swarm_types::{
     Node, NodeState, Service, Task, TaskId, UpdateState,
     deploy::{CanaryStatus, ServiceObstacles},
-    members::MemberSettings,
+    members::{MemberSettings, PRIMARY_LABEL},
     sidecar::is_sidecar,
     status_text::{reword_update_message, task_in_update_message},
 };
@@ -36,6 +36,8 @@ const FAILURES_MAX: u64 = 3;
 const GROUP_FAILURES_MAX: u64 = 12;
 /// In this time an agent clears the error of an earlier reload.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// In this time the agents report the first results of a new `swarm.primary`.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 const NO_HISTORY: &str = "The cluster keeps no failed task. Run `swarm update \
@@ -125,6 +127,8 @@ struct ServiceWait<'a> {
     failure_report: String,
     /// Whether the last poll has shown the wait of a member.
     was_held: bool,
+    /// The service has `swarm.primary`, and the last poll has shown a running task.
+    needs_primary: bool,
 }
 
 impl<'a> ServiceWait<'a> {
@@ -140,6 +144,7 @@ impl<'a> ServiceWait<'a> {
             reported_task: None,
             failure_report: String::new(),
             was_held: false,
+            needs_primary: false,
         }
     }
 
@@ -160,7 +165,12 @@ impl<'a> ServiceWait<'a> {
             draw(&messages, if is_pending { &self.failure_report } else { "" })?;
             match step? {
                 PollOutcome::Pending => {}
-                PollOutcome::Finished => return Ok(WaitOutcome::Converged),
+                PollOutcome::Finished => {
+                    if self.needs_primary {
+                        self.confirm_primary().await?;
+                    }
+                    return Ok(WaitOutcome::Converged);
+                }
                 PollOutcome::Failed(failure) => {
                     return Err(CliError::new(
                         format!("{failure}\n{}", self.failure_report).trim_end(),
@@ -183,6 +193,40 @@ impl<'a> ServiceWait<'a> {
             ))?;
         }
         Ok(WaitOutcome::Interrupted)
+    }
+
+    /// Only warns, because the operator may have yet to initiate the database.
+    async fn confirm_primary(&self) -> CliResult {
+        let api = &self.cli.api;
+        let path = format!("/services/{}", escape(self.name));
+        let service: Service = outlast_outage(async || api.get(&path).await).await?;
+
+        // The claim under the previous probe stands until the new one has failed twice, and the
+        // API does not tell the two apart.
+        let probe = service.spec.labels.get(PRIMARY_LABEL);
+        let previous = service.previous_spec.as_ref().and_then(|old| old.labels.get(PRIMARY_LABEL));
+        if previous.is_some() && previous != probe {
+            tokio::time::sleep(CLAIM_TIMEOUT).await;
+        }
+
+        let mut filters = Filters::default();
+        filters.add("service", service.id.as_str());
+        let path = filters.url("/tasks", &[]);
+
+        let deadline = Instant::now() + CLAIM_TIMEOUT;
+        while Instant::now() < deadline {
+            let tasks: Vec<Task> = outlast_outage(async || api.get(&path).await).await?;
+            if tasks.iter().any(|task| task.is_primary) {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+
+        let name = &service.spec.name;
+        warn(&format!(
+            "WARNING: no task passes the probe of swarm.primary, so {name} leads to none"
+        ));
+        Ok(())
     }
 
     async fn poll(&mut self, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
@@ -317,6 +361,9 @@ impl<'a> ServiceWait<'a> {
             .filter(|node| node.status.state != NodeState::Down)
             .map(|node| node.id.to_string())
             .collect();
+
+        self.needs_primary = MemberSettings::from_labels(&service.spec.labels).primary.is_some()
+            && tasks.iter().any(is_running);
 
         let has_exited = has_exited_as_intended(service, &tasks, obstacles.as_ref());
         // A node that a global service has left keeps its last task. The manager tells it from a
