@@ -29,6 +29,25 @@ pub(super) fn check_ports(spec: &ServiceSpec) -> ApiResult<()> {
     )))
 }
 
+/// Rejects `hostname: db` in the service `db`. The engine would resolve that name to the task on its
+/// own host, also to a replica.
+pub(super) fn check_host_name(spec: &ServiceSpec, host_name: &str) -> ApiResult<()> {
+    if PrimaryProbe::from_label(&spec.labels).is_none() || host_name.is_empty() {
+        return Ok(());
+    }
+
+    let aliases = spec.task_template.networks.iter().flat_map(|network| &network.aliases);
+    let mut names = std::iter::once(&spec.name).chain(aliases);
+    if !names.any(|name| name.eq_ignore_ascii_case(host_name)) {
+        return Ok(());
+    }
+
+    Err(ApiError::invalid_argument(format!(
+        "the label {PRIMARY_LABEL} cannot be combined with the hostname {host_name}, because that \
+         name of the service would also lead to a replica; use {host_name}-{{{{.Task.Slot}}}}"
+    )))
+}
+
 #[cfg(test)]
 mod tests {
     use crate::services::service_spec::{complete, validate};
@@ -60,6 +79,30 @@ mod tests {
                 (Err(error), Some(part)) => assert!(error.to_string().contains(part), "{error}"),
                 (result, _) => panic!("{labels} {ports}: {result:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn no_host_name_hides_the_name_that_follows_the_primary() {
+        for (label, host_name, is_valid) in [
+            ("swarm.primary", "pg_db", false),
+            ("swarm.primary", "DB", false),
+            ("swarm.primary", "{{.Service.Name}}", false),
+            ("swarm.primary", "db-{{.Task.Slot}}", true),
+            ("other", "db", true),
+        ] {
+            let spec = json!({
+                "Name": "pg_db",
+                "Labels": {label: "cmd:true"},
+                "TaskTemplate": {
+                    "ContainerSpec": {"Image": "db", "Hostname": host_name},
+                    "Networks": [{"Target": "pg_default", "Aliases": ["db"]}],
+                },
+            });
+
+            let result = validate(&complete(serde_json::from_value(spec).expect("a spec")));
+
+            assert_eq!(result.is_ok(), is_valid, "{label} {host_name}: {result:?}");
         }
     }
 }

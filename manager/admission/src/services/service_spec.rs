@@ -106,6 +106,7 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
     let expanded = templates::expand_sample(spec).map_err(ApiError::invalid_argument)?;
     check_references(&expanded)?;
     check_socket_target(spec, &expanded)?;
+    super::primary::check_host_name(spec, &expanded.hostname)?;
 
     // The error may quote an expanded template, and a plan collects the errors of all its services.
     check_container(&expanded).map_err(|error| {
