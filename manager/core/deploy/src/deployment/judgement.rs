@@ -59,7 +59,7 @@ impl Judge<'_> {
             step.failed_task = failed.map(|task| task.id);
             return stop_job_retries(observed);
         } else if is_open(step.phase)
-            || (!observed.is_ready() || self.is_on_probation(observed))
+            || (!observed.is_ready() || self.is_on_probation(observed) || observed.lacks_primary)
                 && !self.deployment.steps.iter().any(|other| is_open(other.phase))
         {
             // A service may have lost a task since its step, so the verdict checks each one again.
@@ -91,9 +91,14 @@ impl Judge<'_> {
         let awaits_updater =
             self.deployment.fallback.is_some() && step.owns_update && service.is_updating();
 
+        // A later step may be what elects the primary, such as a job that initiates a replica set.
+        let have_all_begun =
+            self.deployment.steps.iter().all(|other| other.phase != ServicePhase::Waiting);
+        let awaits_primary = observed.lacks_primary && have_all_begun;
+
         step.phase = if service.canary.is_some() {
             ServicePhase::Canary
-        } else if !observed.is_ready() || !is_stable || awaits_updater {
+        } else if !observed.is_ready() || !is_stable || awaits_updater || awaits_primary {
             ServicePhase::Updating
         } else if step.owns_update {
             ServicePhase::Done

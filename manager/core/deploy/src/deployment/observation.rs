@@ -7,7 +7,7 @@ use swarm_planner::{
     service_status::{job_size, replicas},
     specs::{is_up_to_date, parse_constraints},
 };
-use swarm_state::{Node, Service, State, Task};
+use swarm_state::{Node, Service, State, Task, has_primary};
 use swarm_types::{Availability, NodeId, NodeState, TaskState, Timestamp, restart::RestartRules};
 
 /// A slot with this many failures is in a crash loop.
@@ -55,6 +55,8 @@ pub(super) struct Observation<'a> {
     pub(super) probation_end: Timestamp,
     /// The last time at which a slot became ready. A restart does not count.
     pub(super) progressed_at: Timestamp,
+    /// The service has `swarm.primary`, and its name leads to none of its running tasks.
+    pub(super) lacks_primary: bool,
 }
 
 impl<'a> Observation<'a> {
@@ -100,6 +102,7 @@ impl<'a> Observation<'a> {
             probation: Duration::ZERO,
             probation_end: Timestamp::default(),
             progressed_at: Timestamp::default(),
+            lacks_primary: false,
         };
 
         for mut tasks in slots.into_values() {
@@ -114,6 +117,9 @@ impl<'a> Observation<'a> {
             }
         }
 
+        let has_running_task = observation.ready > observation.completed;
+        observation.lacks_primary =
+            has_running_task && service.primary_probe().is_some() && !has_primary(state, service);
         observation
     }
 
@@ -301,6 +307,10 @@ impl<'a> Observation<'a> {
 
     /// Says why the service is not ready. `None` if nothing has gone wrong.
     pub(super) fn describe_trouble(&self, state: &State) -> Option<String> {
+        if self.is_ready() && self.lacks_primary {
+            return Some("no task passes the probe of swarm.primary".to_owned());
+        }
+
         let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
         let task = self.exhausted.first().or(blocked).copied();
         let task = task.or(self.unhealthy_task()).or(self.last_failure.as_deref());

@@ -129,6 +129,7 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
 
 fn describe_update(state: &State, observed: &Observation<'_>) -> String {
     match observed.describe_trouble(state) {
+        Some(trouble) if observed.lacks_primary => trouble,
         _ if observed.is_ready() && !observed.probation.is_zero() => {
             let seconds = observed.probation.as_secs();
             format!("a task has failed; verifying for {seconds} s that the tasks are stable")

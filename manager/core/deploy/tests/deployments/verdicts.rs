@@ -2,6 +2,7 @@ use crate::world::World;
 use swarm_types::{
     NodeState, TaskCause, TaskState, TaskStatus,
     deploy::{RollbackScope::*, ServicePhase},
+    members::MemberRole,
 };
 
 #[test]
@@ -339,4 +340,23 @@ fn a_failing_check_gates_the_dependents_and_the_verdict_and_stops_nothing() {
     assert_eq!(world.finish(), "failed service db: the container runs, but fails its health check");
     assert_eq!(world.obstacles("db").unhealthy_tasks.len(), 1);
     assert!(world.obstacles("log").dependencies.is_empty());
+}
+
+#[test]
+fn the_verdict_waits_for_a_primary_and_the_dependents_do_not() {
+    let mut world = World::new();
+    let claim = |status| TaskStatus { claimed_role: Some(MemberRole::Primary), ..status };
+
+    world
+        .start("db=1 probed; cache=1 probed; init=1 job healthy:db; web=1 completed:init", Service);
+    world.run_for(50);
+    world.report_with("cache", claim);
+
+    assert_eq!(world.images(), "cache=1 db=1 init=1 web=1");
+    let mut elected = world.clone();
+    elected.report_with("db", claim);
+    assert_eq!(elected.finish(), "succeeded");
+
+    let verdict = world.finish();
+    assert!(verdict.ends_with("db: no task passes the probe of swarm.primary"), "{verdict}");
 }

@@ -84,6 +84,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "continues" => {
                     spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "continue"})
                 }
+                "probed" => spec["Labels"]["swarm.primary"] = json!("http:8008/primary"),
                 "canary" => spec["Labels"]["swarm.canary"] = json!("1"),
                 "removed-secret" => {
                     spec["TaskTemplate"]["ContainerSpec"]["Secrets"] =
