@@ -10,7 +10,7 @@ use super::slots::is_running;
 use super::tracker::{PollOutcome, Tracker};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::output::{print, print_raw, warn};
+use crate::output::{print, print_raw};
 use crate::query::{Filters, escape};
 use crate::render::canary::read_canary;
 use crate::service::extensions::schedule::{describe_next_run, read_schedule};
@@ -37,7 +37,9 @@ const GROUP_FAILURES_MAX: u64 = 12;
 /// In this time an agent clears the error of an earlier reload.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// In this time the agents report the first results of a new `swarm.primary`.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
+const NEW_PROBE_DELAY: Duration = Duration::from_secs(3);
+/// The doctor allows an election the same time.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 const NO_HISTORY: &str = "The cluster keeps no failed task. Run `swarm update \
@@ -195,7 +197,7 @@ impl<'a> ServiceWait<'a> {
         Ok(WaitOutcome::Interrupted)
     }
 
-    /// Only warns, because the operator may have yet to initiate the database.
+    /// Fails if the service elects no primary, because its name then leads to no task.
     async fn confirm_primary(&self) -> CliResult {
         let api = &self.cli.api;
         let path = format!("/services/{}", escape(self.name));
@@ -206,14 +208,14 @@ impl<'a> ServiceWait<'a> {
         let probe = service.spec.labels.get(PRIMARY_LABEL);
         let previous = service.previous_spec.as_ref().and_then(|old| old.labels.get(PRIMARY_LABEL));
         if previous.is_some() && previous != probe {
-            tokio::time::sleep(CLAIM_TIMEOUT).await;
+            tokio::time::sleep(NEW_PROBE_DELAY).await;
         }
 
         let mut filters = Filters::default();
         filters.add("service", service.id.as_str());
         let path = filters.url("/tasks", &[]);
 
-        let deadline = Instant::now() + CLAIM_TIMEOUT;
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
         while Instant::now() < deadline {
             let tasks: Vec<Task> = outlast_outage(async || api.get(&path).await).await?;
             if tasks.iter().any(|task| task.is_primary) {
@@ -223,10 +225,10 @@ impl<'a> ServiceWait<'a> {
         }
 
         let name = &service.spec.name;
-        warn(&format!(
-            "WARNING: no task passes the probe of swarm.primary, so {name} leads to none"
-        ));
-        Ok(())
+        Err(CliError::new(format!(
+            "no task passes the probe of {PRIMARY_LABEL}, so the name {name} leads to none; \
+             correct the probe, or initiate the database"
+        )))
     }
 
     async fn poll(&mut self, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
