@@ -1,7 +1,7 @@
 //! Finds the data that is lost, superseded or left behind.
 
 use crate::{Kind, Observations, Problem, Reference, reasons::describe_age};
-use swarm_planner::volumes::{UnsettledCopy, backup_of, restore_command, unsettled_copies};
+use swarm_planner::volumes::{UnsettledCopy, advise_restore, backup_of, unsettled_copies};
 use swarm_state::{Service, State, Task};
 use swarm_types::{Severity, TaskState, Timestamp, claims::CopyCondition};
 
@@ -17,10 +17,10 @@ pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) ->
     let problems = visible.map(|UnsettledCopy { name, node, copy, service, cause, mut advice }| {
         let last = backup_of(&view.state, name, node).and_then(|source| source.snapshots.last());
         if let Some(snapshot) = last
-            && let Some(command) = restore_command(&view.state, name, node)
+            && let Some(restore) = advise_restore(&view.state, name, node)
         {
             advice = format!(
-                "{advice}; `{command}` returns to the last backup, which is {} old",
+                "{advice}; the last backup is {} old: return to it with {restore}",
                 describe_age(snapshot.time, *now)
             );
         }

@@ -9,13 +9,13 @@ use super::{
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     planning_pass::PlanningPass,
-    predicates::{is_desired, is_ready, may_become_ready},
+    predicates::{is_desired, is_on_node, is_ready, may_become_ready},
     sidecars::sidecars_of,
     slots::SlotKey,
     specs::template::Templates,
     volumes::{
         anonymous::has_slot_volumes, binding::Binding, commands::VolumeError, mounts::group_claims,
-        records::VolumeRecords,
+        obstacle::VolumeObstacle, records::VolumeRecords,
     },
 };
 use std::{
@@ -118,7 +118,38 @@ fn settle_binding(
         return Binding::Blocked(obstacle);
     }
 
+    if let Binding::Node { node, volume } = &binding
+        && task.node_id.is_none()
+        && awaits_predecessor(pass, request, task, *node)
+    {
+        let host = pass.state.hostname(*node);
+        return Binding::Blocked(VolumeObstacle::Predecessor { volume: volume.clone(), host });
+    }
+
     binding
+}
+
+/// Whether the task fits on the node only after the stop of its predecessor, as in each update with
+/// `max_replicas_per_node: 1`. The orchestrator stops it, so the operator has nothing to change.
+fn awaits_predecessor(
+    pass: &mut PlanningPass<'_>,
+    request: &PlacementRequest<'_>,
+    task: &Task,
+    node: NodeId,
+) -> bool {
+    let has_predecessor = pass
+        .tasks(request.service, SlotKey::of(task))
+        .iter()
+        .any(|other| other.node_id == Some(node) && is_on_node(other));
+    if !has_predecessor {
+        return false;
+    }
+
+    match request.check(node, pass.loads) {
+        // The stop changes nothing.
+        Ok(_) | Err(Filter::Ready | Filter::DiskFull) => false,
+        Err(_) => will_fit(pass, request, task, node),
+    }
 }
 
 /// Whether the node can run the task once its predecessor and all stopping tasks have ended. A node

@@ -5,7 +5,7 @@
 
 use super::{
     members::MemberVolume,
-    missing_data::{backup_of, find_blocking_restore, find_missing_data, restore_command},
+    missing_data::{advise_restore, backup_of, find_blocking_restore, find_missing_data},
     mounts::{
         accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims,
         written,
@@ -170,8 +170,8 @@ impl VolumeRecords<'_> {
         let copy = volume.copies.get(&node)?;
         let (cause, advice) = copy.condition.explain(&volume.name, &copy.hostname)?;
 
-        let advice = match restore_command(self.state, &volume.name, node) {
-            Some(command) => format!("return to its backup with `{command}`, {advice}"),
+        let advice = match advise_restore(self.state, &volume.name, node) {
+            Some(restore) => format!("return to its backup with {restore}, {advice}"),
             None => advice,
         };
         Some(VolumeObstacle::Damaged { cause, advice })
@@ -200,7 +200,14 @@ impl VolumeRecords<'_> {
         let is_up =
             self.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
         let command = if is_up && !is_bind_path(name) { "rm" } else { "forget" };
-        Some(VolumeObstacle::OutdatedCopy { volume: name.clone(), host, command })
+
+        // The old files of one replica cannot take the place of several copies.
+        let used_copies = volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty());
+        if used_copies.count() > 1 {
+            Some(VolumeObstacle::OutdatedReplica { volume: name.clone(), host, command })
+        } else {
+            Some(VolumeObstacle::OutdatedCopy { volume: name.clone(), host, command })
+        }
     }
 
     /// Returns the error of a task that cannot run on the node of its volume. `failure` applies if
@@ -218,12 +225,12 @@ impl VolumeRecords<'_> {
         let on = arguments("node");
         let from = arguments("from");
 
-        let restore = restore_command(self.state, name, node)
-            .map(|command| format!("restore its backup with `{command}`, "))
+        let restore = advise_restore(self.state, name, node)
+            .map(|restore| format!("restore its backup with {restore}, "))
             .unwrap_or_default();
 
         let volume = MemberVolume::of_copy(self.state, name, node);
-        let forget = if volume.is_some_and(|volume| volume.has_replica_beside(node)) {
+        let forget = if volume.is_some_and(|volume| volume.has_peer_beside(node)) {
             format!("start this member empty on another node with `swarm volume forget {on}`")
         } else {
             format!("give up the data with `swarm volume forget {on}`")

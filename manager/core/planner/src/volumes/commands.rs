@@ -5,6 +5,7 @@
 //! on n2.
 
 use super::{
+    members::MemberVolume,
     missing_data::backup_of,
     mounts::{slot_data, volume_users},
     records::{VolumeRecords, release_slot},
@@ -31,8 +32,8 @@ pub enum VolumeError {
     Moving(String),
     #[error("volume {0} is not moving")]
     NotMoving(String),
-    #[error("service {service} uses volume {volume} on node {node}: scale it to 0 first")]
-    InUse { volume: String, service: String, node: String },
+    #[error("service {service} uses volume {volume} on node {node}: {remedy} first")]
+    InUse { volume: String, service: String, node: String, remedy: &'static str },
     #[error("the global service {0} uses the volume, and its task cannot change its node")]
     GlobalUser(String),
     #[error("node {node} already has a volume {volume}")]
@@ -181,6 +182,12 @@ fn forget_copy(
         return Ok(Vec::new());
     }
 
+    // A repeated command leaves the record, which keeps the slots off the files of that node.
+    let is_down = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
+    if is_down && copy.state == CopyState::Kept {
+        return Ok(Vec::new());
+    }
+
     // A task that its agent rejects for a missing volume must not prevent this.
     let absent_users =
         require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
@@ -188,12 +195,15 @@ fn forget_copy(
     let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
     let is_bound = stored.is_pinned
         || users.any(|service| records.is_sticky_data(name, &service.current.spec));
-    let may_return = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
+    // The files of a member hold its identity, and it often has no other node to start on.
+    let has_member_files = state.node(node).is_some()
+        && !matches!(copy.condition, CopyCondition::Lost | CopyCondition::Empty)
+        && MemberVolume::of_copy(state, name, node).is_some();
 
     let volume = records.edit(name);
-    if is_bound && may_return && copy.state == CopyState::InUse {
-        // The node is down, and may return with the files. The copy stays as an outdated one,
-        // because a new slot would otherwise start on it.
+    if is_bound && (is_down || has_member_files) && copy.state == CopyState::InUse {
+        // The node has the files, or may return with them. The copy stays as an outdated one,
+        // because a slot would otherwise start on it.
         volume.copies.insert(
             node,
             VolumeCopy {
@@ -428,10 +438,16 @@ fn require_unused(
             let absent = volume_users(state, name, node).filter(|task| task.is_absent());
             Ok(absent.map(|task| Change::update(Object::Task(Arc::clone(task)))).collect())
         }
-        Some(spec) => Err(VolumeError::InUse {
-            volume: name.to_owned(),
-            service: spec.service_name.clone(),
-            node: state.hostname(node),
-        }),
+        Some(spec) => {
+            // The other members can keep working.
+            let has_peer = MemberVolume::of_copy(state, name, node)
+                .is_some_and(|volume| volume.has_peer_beside(node));
+            Err(VolumeError::InUse {
+                volume: name.to_owned(),
+                service: spec.service_name.clone(),
+                node: state.hostname(node),
+                remedy: if has_peer { "drain that node" } else { "scale it to 0" },
+            })
+        }
     }
 }

@@ -216,10 +216,14 @@ impl<'a> MemberVolume<'a> {
 
     /// Whether a member on another node can fill an empty copy.
     pub(crate) fn has_replica_beside(self, node: NodeId) -> bool {
-        let is_replica = |copy: &MemberCopy| {
+        self.is_replicated() && self.has_peer_beside(node)
+    }
+
+    /// Whether a member on another node has data: the same, or that of another shard.
+    pub(crate) fn has_peer_beside(self, node: NodeId) -> bool {
+        self.copies().iter().any(|copy| {
             copy.node != node && !self.is_former(copy) && copy.may_have_data(self.state)
-        };
-        self.is_replicated() && self.copies().iter().any(is_replica)
+        })
     }
 
     /// Returns the one source of a replicated volume. A service that gets its label late has one

@@ -54,16 +54,23 @@ pub(crate) fn backup_locations<'a>(state: &'a State, name: &str) -> Vec<&'a Data
     locations
 }
 
-/// Returns the restore that repairs the node's copy. `None` if that has no backup, or if another
-/// replica has the data, which the restore would take back in time too.
+/// Returns the quoted restore that repairs the node's copy, with its condition. `None` if that has
+/// no backup, or if another replica has the data, which the restore would take back in time too.
 #[must_use]
-pub fn restore_command(state: &State, name: &str, node: NodeId) -> Option<String> {
+pub fn advise_restore(state: &State, name: &str, node: NodeId) -> Option<String> {
     let volume = MemberVolume::of_copy(state, name, node);
     if volume.is_some_and(|volume| volume.has_replica_beside(node)) {
         return None;
     }
 
-    format_restore_command(state, name, node)
+    // A member of a Raft cluster that returns to a backup alone forgets its votes and its commits.
+    // Only the operator can tell it from a shard.
+    let command = format_restore_command(state, name, node)?;
+    if volume.is_some_and(|volume| volume.has_peer_beside(node)) {
+        Some(format!("`{command}` if no other member has its data"))
+    } else {
+        Some(format!("`{command}`"))
+    }
 }
 
 /// Returns `None` if the node's copy has no backup.

@@ -45,7 +45,7 @@ pub use conditions::{
     unsettled_copies,
 };
 pub use members::has_backup_name;
-pub use missing_data::{backup_of, last_awaited_backup, restore_command};
+pub use missing_data::{advise_restore, backup_of, last_awaited_backup};
 pub use mounts::{
     awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks, volume_users,
 };

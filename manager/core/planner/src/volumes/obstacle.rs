@@ -29,8 +29,15 @@ pub(crate) enum VolumeObstacle {
          or return to it with `swarm volume adopt {volume} {host}`"
     )]
     OutdatedCopy { volume: String, host: String, command: &'static str },
+    #[error(
+        "volume {volume} has an outdated copy on node {host}: \
+         drop it with `swarm volume {command} --node {host} {volume}`"
+    )]
+    OutdatedReplica { volume: String, host: String, command: &'static str },
 
     // The task would be a second writer.
+    #[error("volume {volume} is on node {host}, where the previous task has yet to stop")]
+    Predecessor { volume: String, host: String },
     /// Does not name the other service, which may be in another stack.
     #[error("volume {volume} is on node {host}, where its former writer has yet to stop")]
     FormerWriter { volume: String, host: String },

@@ -77,6 +77,71 @@ fn one_command_starts_the_member_of_a_dead_host_empty() {
 }
 
 #[test]
+fn a_repeated_forget_lets_no_member_start_on_the_forgotten_files() {
+    let mut world = peers("data");
+    world.down("n2");
+    world.settle();
+
+    for _ in 0..2 {
+        world.commit(Actor::Operator, forget_volume(&world.state, "data", "n2").unwrap());
+    }
+    world.node_state("n2", NodeState::Ready);
+    world.advance(60);
+
+    assert_waits(&mut world, "db.2", "volume data has an outdated copy on node n2");
+}
+
+#[test]
+fn one_member_gives_up_its_files_on_a_drained_node() {
+    let mut world = peers("data");
+    let refusal = forget_volume(&world.state, "data", "n2").unwrap_err().to_string();
+    world.drain("n2");
+    world.settle();
+
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n2").unwrap());
+    world.activate("n2");
+    world.advance(60);
+
+    assert_eq!(
+        location(&mut world, "db.2"),
+        "volume data has an outdated copy on node n2: drop it with `swarm volume rm --node n2 data`"
+    );
+    assert!(refusal.ends_with("drain that node first"), "{refusal}");
+}
+
+#[test]
+fn only_a_shard_is_advised_to_return_to_its_backup_alone() {
+    let mut world = peers("data");
+    restores::back_up(&mut world);
+
+    world.down("n2");
+
+    assert_eq!(
+        location(&mut world, "db.2"),
+        "volume data is on node n2, which is down: start it, restore its backup with \
+         `swarm volume restore data --from n2` if no other member has its data, \
+         or start this member empty on another node with `swarm volume forget --node n2 data`"
+    );
+}
+
+#[test]
+fn a_successor_that_waits_for_the_only_place_on_its_node_gets_no_advice_to_move() {
+    let edit = both(sticky("data"), |spec: &mut ServiceSpec| {
+        spec.task_template.placement.get_or_insert_default().max_replicas = 1;
+    });
+    let mut world = World::with_nodes(1).service_with("db", 1, edit).settled();
+
+    world.image("db", "db:2");
+    world.step();
+
+    assert_eq!(
+        world.newest("db.1").status.err,
+        "volume data is on node n1, where the previous task has yet to stop"
+    );
+    assert_eq!(location(&mut world, "db.1"), "n1");
+}
+
+#[test]
 fn the_autoscaler_refuses_members() {
     for world in [peers("data"), replicas("data")] {
         let policy = AutoscalePolicy::parse(POLICY, &world.get("db").current.spec);
