@@ -57,6 +57,8 @@ impl SlotWait {
     async fn check_services(&mut self, slots: &Slots, cli: &Cli) -> CliResult<CliResult> {
         let services: Vec<Service> = cli.api.get("/services").await?;
 
+        // One time for all slots, so that the error names each that has no node.
+        let is_late = Instant::now() > self.placed_by;
         let mut starting = None;
         let mut failures = Vec::new();
         for service in services.iter().filter(|service| !service.spec.mode.is_job()) {
@@ -84,7 +86,7 @@ impl SlotWait {
                     continue;
                 }
 
-                match self.check_slot(service, &slot_tasks, is_exit_intended) {
+                match self.check_slot(service, &slot_tasks, is_exit_intended, is_late) {
                     SlotState::Works => {}
                     SlotState::Starting(state) => {
                         starting = Some(CliError::new(format!("{name}.{slot} {state}")))
@@ -107,6 +109,7 @@ impl SlotWait {
         service: &Service,
         tasks: &[&Task],
         is_exit_intended: bool,
+        is_late: bool,
     ) -> SlotState {
         let newest =
             tasks.iter().max_by_key(|task| (task.desired_state.is_desired(), task.created_at));
@@ -129,7 +132,6 @@ impl SlotWait {
             };
         }
 
-        let is_late = Instant::now() > self.placed_by;
         let last_end = tasks
             .iter()
             .filter(|task| task.status.state.is_terminal())
