@@ -22,12 +22,12 @@
 {#snippet cells(task: TaskRow, earlier: number)}
   <td>
     <a href={pathTo("tasks", task.ID)}><strong>{task.Name}</strong></a>
+    {#if task.IsPrimary}<span class="tag busy toned">primary</span>{/if}
     {#if earlier}
       <button class="tag" aria-expanded={expand === task.Name} onclick={() => setParams({ expand: expand === task.Name ? "" : task.Name })}
         >{earlier} earlier</button
       >
     {/if}
-    {#if task.IsPrimary}<span class="tag">primary</span>{/if}
     {#if task.Restarts}<span class="tag">{count(task.Restarts, "restart")}</span>{/if}
     <small>{task.Image} · {task.ID.slice(0, 7)}</small>
   </td>
