@@ -1,6 +1,8 @@
 //! Checks properties under random events: no node is overcommitted, incremental plans equal full
 //! plans, and a healed cluster converges.
 
+mod database;
+mod members;
 mod operator;
 mod sidecars;
 mod stops;

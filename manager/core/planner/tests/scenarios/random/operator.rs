@@ -135,13 +135,11 @@ impl StackWriter for Operator<'_> {
         deployed: Option<&PayloadVersions>,
     ) -> Result<(), Refusal> {
         for service in services {
-            if self
-                .0
-                .state
-                .service_named(&service.spec.name)
-                .is_none_or(|stored| stored.current.spec != service.spec)
-            {
-                let changes = self.plan_put(ServiceSpec::clone(&service.spec), deployed)?;
+            let state = &self.0.state;
+            let spec = with_network_ids(state, &service.spec);
+
+            if state.service_named(&spec.name).is_none_or(|stored| *stored.current.spec != spec) {
+                let changes = self.plan_put(spec, deployed)?;
                 self.commit_within_quota(changes)?;
             }
         }
@@ -157,4 +155,15 @@ impl StackWriter for Operator<'_> {
             .ok_or("the version is gone")?;
         self.add(Vec::new(), changes)
     }
+}
+
+/// A revision has the names of the networks.
+fn with_network_ids(state: &State, spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    for attached in &mut spec.task_template.networks {
+        if let Some(network) = state.networks().find(|own| own.spec.name == attached.target) {
+            attached.target = network.id.to_string();
+        }
+    }
+    spec
 }

@@ -1,5 +1,6 @@
 //! Checks that a pass stops a task only if a client has asked for that, or the slot gains by it.
 
+use super::members;
 use crate::world::World;
 use swarm_planner::{
     orchestrator::has_container_files,
@@ -25,18 +26,22 @@ pub(super) fn run_checked_pass(world: &mut World) {
             .any(|state| is_requested(state, task) || has_replacement(state, task));
         assert!(is_justified, "{task:?} stops without a gain:\n{plan}");
     }
+
+    if let Err(violation) = members::check_pass(&before, after) {
+        panic!("{violation}:\n{plan}{}", world.tasks(super::database::MEMBERS));
+    }
 }
 
-fn may_run(task: &Task) -> bool {
+pub(super) fn may_run(task: &Task) -> bool {
     is_on_node(task) && !is_stop_final(task)
 }
 
-fn is_node_down(state: &State, task: &Task) -> bool {
+pub(super) fn is_node_down(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     node.is_some_and(|node| node.api.status.state == NodeState::Down)
 }
 
-fn is_requested(state: &State, task: &Task) -> bool {
+pub(super) fn is_requested(state: &State, task: &Task) -> bool {
     let Some(node) = task.node_id.and_then(|id| state.node(id)) else { return true };
     let Some(stored) = state.task(task.id) else { return true };
     let is_drained = node.api.spec.availability == Availability::Drain
@@ -57,9 +62,11 @@ fn is_requested(state: &State, task: &Task) -> bool {
 
     let placement = state.spec(task.spec).and_then(|spec| spec.template.placement.as_ref());
     let has_constraints = placement.is_some_and(|placement| !placement.constraints.is_empty());
-    let has_rules =
-        state.services().any(|service| !Affinity::of(&service.current.spec.labels).is_empty());
-    !is_node_down(state, task) && (has_constraints || has_rules && task.slot == 0)
+    !is_node_down(state, task) && (has_constraints || has_placement_rules(state) && task.slot == 0)
+}
+
+pub(super) fn has_placement_rules(state: &State) -> bool {
+    state.services().any(|service| !Affinity::of(&service.current.spec.labels).is_empty())
 }
 
 fn must_survive_reboot(state: &State, task: &Task) -> bool {

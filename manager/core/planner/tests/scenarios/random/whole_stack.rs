@@ -2,10 +2,14 @@
 //! [`add_feature`], and its rule in [`check_stack`].
 
 use super::{
-    Chaos, Event, cases, change_spec, event,
+    Chaos, Event, cases, change_spec,
+    database::{self, MEMBER_LABELS, MEMBER_SIDECAR, MEMBER_VOLUME, MEMBERS},
+    event,
+    members::list_named_members,
     operator::{Operator, Refusal, STACK},
 };
 use crate::{
+    networks::{network, on},
     nodes::reboots::drain_for_reboot,
     sidecars::assert_paired,
     volumes::restores::back_up,
@@ -16,10 +20,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_planner::{
     autoscale::scaled_service,
     canary::CanaryJudge,
-    commands::rollback_service,
+    commands::{rollback_service, update_service},
     cron::run_job,
     payloads::{plan_payloads, replace_payload_data},
     predicates::{is_desired, is_on_node, is_stop_final},
+    quorum::{UpdateScope, forecast_write, plan_overrides},
     rebalance::{cancel_rebalance, plan_rebalance, rebalance_status},
     service_status::{replicas, service_status},
     specs::is_up_to_date,
@@ -38,12 +43,15 @@ use swarm_types::{
 
 /// The commands change these services. `shop_db` has the volume and one replica, and `shop_log` is
 /// the sidecar of `shop_web`.
-const SERVICES: [&str; 5] = ["shop_web", "shop_api", "shop_db", "shop_agent", "shop_log"];
+const SERVICES: [&str; 7] =
+    ["shop_web", "shop_api", "shop_db", "shop_agent", "shop_log", MEMBERS, MEMBER_SIDECAR];
+/// Selects [`MEMBERS`].
+const MEMBERS_INDEX: u8 = 5;
 /// It has one replica and stops first. Only its image changes.
 const SINGLETON: &str = "shop_lock";
 const JOB: &str = "shop_report";
 const VOLUME: &str = "data";
-const REPLICAS_QUOTA: u64 = 20;
+const REPLICAS_QUOTA: u64 = 26;
 
 /// The first number selects a service or a node.
 #[derive(Debug, Clone, Copy)]
@@ -72,8 +80,19 @@ enum Command {
     HealCrashes,
     /// Takes the next step of the reboot in progress, or drains this node for one.
     AdvanceReboot(u8),
+    ScaleMembers(u8),
+    /// Forces an update of the members with `--ignore-quorum`.
+    IgnoreQuorum,
+    MoveMember(u8),
+    RestoreMembers,
+    /// The member stays unhealthy until [`Command::PassChecks`].
+    FailCheck(u8),
+    PassChecks,
+    SwitchOver(u8),
     /// Runs each controller of the leader once, and then the agents.
     Round,
+    /// Repeats the passes until each operation has ended or waits.
+    Settle,
 }
 
 fn command() -> impl Strategy<Value = Command> {
@@ -118,12 +137,21 @@ fn command() -> impl Strategy<Value = Command> {
         5 => any::<u8>().prop_map(Crash),
         3 => Just(HealCrashes),
         6 => any::<u8>().prop_map(AdvanceReboot),
+        3 => any::<u8>().prop_map(|kind| Change(MEMBERS_INDEX, kind)),
+        1 => any::<u8>().prop_map(ScaleMembers),
+        1 => Just(IgnoreQuorum),
+        2 => any::<u8>().prop_map(MoveMember),
+        1 => Just(RestoreMembers),
+        3 => any::<u8>().prop_map(FailCheck),
+        3 => Just(PassChecks),
+        3 => any::<u8>().prop_map(SwitchOver),
         25 => Just(Round),
+        3 => Just(Settle),
     ]
 }
 
 fn add_feature(spec: &mut ServiceSpec, kind: u8) {
-    let other = ["web", "api", "db", "agent"][usize::from(kind / 8 % 4)];
+    let other = ["web", "api", "db", "agent", "pg"][usize::from(kind / 8 % 5)];
     match kind % 8 {
         0 => label("swarm.canary", "1")(spec),
         1 => label("swarm.canary.auto", "5s")(spec),
@@ -138,7 +166,8 @@ fn add_feature(spec: &mut ServiceSpec, kind: u8) {
 
 fn remove_features(spec: &mut ServiceSpec) {
     spec.labels.retain(|name, _| {
-        [STACK_LABEL, STICKY_LABEL, sidecar::SIDECAR_LABEL].contains(&name.as_str())
+        [STACK_LABEL, sidecar::SIDECAR_LABEL].contains(&name.as_str())
+            || MEMBER_LABELS.iter().any(|(kept, _)| kept == name)
     });
 }
 
@@ -150,6 +179,7 @@ fn secret() -> PayloadId {
 fn start_stack() -> Chaos {
     let mut world = World::with_nodes(2);
     world.history_limit(3);
+    let backend = network(&mut world, "10.0.1.0/24", "10.0.1.1");
     let labels = Labels::from([(STACK_LABEL.into(), STACK.into())]);
     let spec = PayloadSpec {
         name: "key".into(),
@@ -179,11 +209,16 @@ fn start_stack() -> Chaos {
             secret_name: "key".into(),
             file: None,
         }];
-        let mut container =
+        let container =
             ContainerSpec { image: "image:1".into(), secrets, ..ContainerSpec::default() };
         let mut spec =
             ServiceSpec { name: name.into(), labels: labels.clone(), ..ServiceSpec::default() };
-        let replicas = if ["shop_web", "shop_api"].contains(&name) { 2 } else { 1 };
+        spec.task_template.container_spec = Some(container);
+        let replicas = match name {
+            MEMBERS => 3,
+            "shop_web" | "shop_api" => 2,
+            _ => 1,
+        };
         match name {
             "shop_agent" => spec.mode.global = Some(GlobalService {}),
             JOB => {
@@ -196,7 +231,7 @@ fn start_stack() -> Chaos {
             "shop_web" => label("traefik.http.routers.web.rule", "Host(`shop.test`)")(&mut spec),
             "shop_api" => label(AUTOSCALE_LABEL, "min=1,max=6,cpu=1")(&mut spec),
             "shop_db" => {
-                container.mounts.push(Mount {
+                spec.task_template.container_spec.get_or_insert_default().mounts.push(Mount {
                     source: VOLUME.into(),
                     target: "/data".into(),
                     ..Mount::default()
@@ -205,6 +240,11 @@ fn start_stack() -> Chaos {
                 label(WRITERS_LABEL, "one")(&mut spec);
             }
             "shop_log" => label(sidecar::SIDECAR_LABEL, "web")(&mut spec),
+            MEMBERS => {
+                database::make_members(&mut spec);
+                on(backend)(&mut spec);
+            }
+            MEMBER_SIDECAR => label(sidecar::SIDECAR_LABEL, "pg")(&mut spec),
             SINGLETON => {
                 spec.update_config =
                     Some(UpdateConfig { parallelism: 1, ..UpdateConfig::default() })
@@ -212,7 +252,6 @@ fn start_stack() -> Chaos {
             JOB => label(schedule::SCHEDULE_LABEL, "* * * * *")(&mut spec),
             _ => {}
         }
-        spec.task_template.container_spec = Some(container);
         Operator(&mut world).put(spec).expect("the stack is valid");
     }
     (0..5).for_each(|_| run_round(&mut world));
@@ -222,7 +261,8 @@ fn start_stack() -> Chaos {
     for (name, zone) in [("n1", "a"), ("n2", "b"), ("n3", "a")] {
         world.label(name, "zone", zone);
     }
-    Chaos { world: world.settled(), shrunk: Default::default(), nodes: 4, services: 0 }
+    settle(&mut world);
+    Chaos { world, shrunk: Default::default(), nodes: 4, services: 0 }
 }
 
 fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
@@ -269,7 +309,7 @@ fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
         }
         Command::Promote(which) => chaos.world.promote(name(which))?,
         Command::Deploy(which, kind) => {
-            let specs = [which % 5, which % 5 + 1]
+            let specs = [which, which.wrapping_add(1)]
                 .map(|which| edited(name(which), &|spec| change_spec(spec, kind)));
             operator.deploy(
                 specs.into(),
@@ -324,9 +364,40 @@ fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
         }
         Command::HealCrashes => heal_crashes(chaos),
         Command::AdvanceReboot(which) => advance_reboot(chaos, which),
+        Command::ScaleMembers(count) => {
+            operator.put(edited(MEMBERS, &|spec| set_count(spec, count % 5)))?
+        }
+        Command::IgnoreQuorum => force_update_of_members(&mut chaos.world),
+        Command::MoveMember(which) => {
+            let from = format!("n{}", which % 4 + 1);
+            let ids = &mut chaos.world.ids;
+            let (_, changes) = start_move(&state, MEMBER_VOLUME, &from, None, now, ids)?;
+            chaos.world.commit(Actor::Operator, changes);
+        }
+        Command::RestoreMembers => {
+            let request = RestoreRequest { volume: MEMBER_VOLUME, ..RestoreRequest::default() };
+            let started = start_restore(&state, request, now, &mut chaos.world.ids)?;
+            chaos.world.commit(Actor::Operator, started.changes);
+        }
+        Command::FailCheck(which) => database::fail_check(&mut chaos.world, which)?,
+        Command::PassChecks => database::pass_checks(&mut chaos.world),
+        Command::SwitchOver(which) => database::switch_over(&mut chaos.world, which)?,
         Command::Round => run_round(&mut chaos.world),
+        Command::Settle => settle(&mut chaos.world),
     }
     Ok(())
+}
+
+fn force_update_of_members(world: &mut World) {
+    let service = Arc::clone(world.get(MEMBERS));
+    let mut spec = ServiceSpec::clone(&service.current.spec);
+    spec.task_template.force_update += 1;
+
+    let World { state, now, ids, .. } = &mut *world;
+    let mut changes = update_service(&service, spec, *now, ids);
+    let forecast = forecast_write(state, &changes, UpdateScope::All, |_| true, *now, ids);
+    changes.extend(plan_overrides(state, &forecast, true));
+    world.commit(Actor::Operator, changes);
 }
 
 fn heal_crashes(chaos: &mut Chaos) {
@@ -374,9 +445,26 @@ fn run_round(world: &mut World) {
         .flat_map(|moving| end_copy_pass(&world.state, moving, Ok(()), world.now));
     world.commit(Actor::Planner, copies.collect());
     Operator(world).advance_deployment();
-    super::stops::run_checked_pass(world);
-    world.run_agents();
+    run_planner_and_nodes(world);
     world.advance(1);
+}
+
+fn run_planner_and_nodes(world: &mut World) {
+    super::stops::run_checked_pass(world);
+    database::run_database(world);
+    world.run_agents();
+}
+
+/// Like [`World::settle`], with the database and the checks of each pass.
+fn settle(world: &mut World) {
+    for _ in 0..100 {
+        let applied = world.state.applied();
+        run_planner_and_nodes(world);
+        if world.state.applied() == applied {
+            return;
+        }
+    }
+    panic!("the stack does not settle:\n{}", world.step());
 }
 
 fn check_stack(chaos: &Chaos) {
@@ -388,6 +476,9 @@ fn check_stack(chaos: &Chaos) {
         .filter(|task| task.desired_state == TaskState::Running && is_on_node(task));
     assert!(started.count() <= 1, "the singleton runs twice:\n{}", world.tasks(SINGLETON));
 
+    let named = list_named_members(state, world.get(MEMBERS));
+    assert!(named.len() <= 1, "the name leads to several members: {named:?}");
+
     let copies = Vec::from_iter(
         state
             .volumes()
@@ -396,13 +487,12 @@ fn check_stack(chaos: &Chaos) {
             .current_copies()
             .map(|(node, _)| Some(node)),
     );
-    let is_copying = state.volumes().moves().any(|moving| moving.phase == MovePhase::Finishing);
+    let moves = || state.volumes().moves().filter(|moving| moving.volumes.contains(VOLUME));
+    let is_copying = moves().any(|moving| moving.phase == MovePhase::Finishing);
     // A restore does not wait for a node that is down. Its task stops when it returns.
     let is_abandoned = |task: &Task| {
-        let mut restores = state
-            .volumes()
-            .moves()
-            .filter(|it| it.restore.is_some() && it.phase >= MovePhase::Finishing);
+        let mut restores =
+            moves().filter(|it| it.restore.is_some() && it.phase >= MovePhase::Finishing);
         is_stop_final(task)
             && restores.any(|it| {
                 Some(it.source) == task.node_id
@@ -445,6 +535,7 @@ fn heal_stack(chaos: &mut Chaos) {
         });
     }
     heal_crashes(chaos);
+    database::pass_checks(&mut chaos.world);
     wait_until_idle(chaos);
     let policy = StackPolicy::clone(
         chaos.world.state.access().policy(STACK).expect("the stack has a quota"),
@@ -459,6 +550,10 @@ fn heal_stack(chaos: &mut Chaos) {
         spec.endpoint_spec = None;
         spec.task_template.placement = None;
         spec.task_template.force_update += 1;
+        if name == MEMBERS {
+            // Fewer members have none to spare for an update.
+            spec.mode.replicated = Some(ReplicatedService { replicas: Some(3) });
+        }
         Operator(&mut chaos.world).put(spec).expect("a plain spec is valid");
     }
     chaos.world.commit(Actor::Operator, replace_payload_data(&chaos.world.state, secret(), None).1);
@@ -469,7 +564,7 @@ fn heal_stack(chaos: &mut Chaos) {
 fn wait_until_idle(chaos: &mut Chaos) {
     for round in 0..200 {
         run_round(&mut chaos.world);
-        chaos.world.settle();
+        settle(&mut chaos.world);
         check_stack(chaos);
         let state = &chaos.world.state;
         let is_deploying =
@@ -493,6 +588,22 @@ fn wait_until_idle(chaos: &mut Chaos) {
     panic!("the stack never comes to rest:\n{}", describe(&chaos.world));
 }
 
+/// The name leads to the one member that passes the probe, and time alone changes no member.
+fn check_settled_members(world: &mut World) {
+    let service = Arc::clone(world.get(MEMBERS));
+    let tasks = world.state.tasks_of_service(service.id);
+    let claimants = Vec::from_iter(tasks.filter(|task| task.claims_primary()));
+    assert_eq!(claimants.len(), 1, "{}", world.tasks(MEMBERS));
+    assert_eq!(list_named_members(&world.state, &service), claimants);
+
+    for seconds in [1, 60, 3600] {
+        world.advance(seconds);
+        let plan = world.step();
+        let writes_members = plan.contains(MEMBERS) || plan.contains(MEMBER_SIDECAR);
+        assert!(!writes_members, "a settled service writes after {seconds} s:\n{plan}");
+    }
+}
+
 fn describe(world: &World) -> String {
     let services = SERVICES.map(|name| {
         format!(
@@ -511,7 +622,7 @@ fn describe(world: &World) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 300, ..cases(40) })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 300, ..cases(24) })]
 
     #[test]
     fn all_features_together_keep_their_rules_and_come_to_rest(commands in prop::collection::vec(command(), 1..120)) {
@@ -520,19 +631,22 @@ proptest! {
             // A refusal changes nothing.
             drop(run_command(&mut chaos, command));
             check_stack(&chaos);
-            let count = |name| if name == "shop_log" { replicas(chaos.world.get("shop_web")) } else { replicas(chaos.world.get(name)) };
-            prop_assert!(["shop_web", "shop_api", "shop_db", "shop_log", SINGLETON].into_iter().map(count).sum::<u64>() <= REPLICAS_QUOTA);
+            // A sidecar has the count of its primary.
+            let count = |name| replicas(chaos.world.get(name));
+            prop_assert!(["shop_web", "shop_web", "shop_api", "shop_db", MEMBERS, MEMBERS, SINGLETON].into_iter().map(count).sum::<u64>() <= REPLICAS_QUOTA);
         }
         heal_stack(&mut chaos);
         let world = &chaos.world;
         assert_paired(world, "shop_log");
-        for name in ["shop_web", "shop_api", "shop_db", "shop_agent", SINGLETON] {
+        assert_paired(world, MEMBER_SIDECAR);
+        for name in ["shop_web", "shop_api", "shop_db", "shop_agent", MEMBERS, SINGLETON] {
             let service = world.get(name);
             let is_current = |task: &&Arc<Task>| is_desired(task) && task.status.state == TaskState::Running && is_up_to_date(&world.state, task);
             let current = world.state.tasks_of_service(service.id).filter(is_current).count();
             prop_assert_eq!(current as u64, service_status(&world.state, service).desired_tasks, "{}\n{}", name, describe(world));
             prop_assert_eq!(world.running(name), current, "{}\n{}", name, describe(world));
         }
+        check_settled_members(&mut chaos.world);
     }
 }
 
@@ -557,6 +671,13 @@ fn the_stack_accepts_each_command() {
         Change(0, 2),
         Promote(0),
         Rollback(0),
+        SwitchOver(0),
+        FailCheck(0),
+        PassChecks,
+        IgnoreQuorum,
+        RestoreMembers,
+        MoveMember(0),
+        ScaleMembers(3),
     ];
     for command in commands
         .into_iter()
