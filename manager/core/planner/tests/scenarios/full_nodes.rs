@@ -98,3 +98,23 @@ fn a_global_service_with_a_host_port_stops_first() {
         .settled();
     assert_eq!(update(&mut world), 2);
 }
+
+/// The task of n1 waits for that node, so it gains nothing from the place of a successor on n2.
+#[test]
+fn a_global_task_without_room_takes_no_successor_from_another_node() {
+    let mut world = World::with_nodes(2)
+        .global_with("web", configure(|_| {}, UpdateOrder::StopFirst, 1))
+        .settled();
+    world.edit_node("n1", |node| node.api.description.resources.memory_bytes = GIB);
+    let old = world.newest("web.n1");
+    world.update("web", reserve_memory(2 * GIB));
+    world.settle();
+    world.report_task(&old, TaskState::Failed);
+    world.settle_for(10);
+
+    // The update no longer waits for a paused node, but the slot there is still down.
+    world.availability("n1", Availability::Pause);
+    world.settle_for(10);
+
+    assert_eq!(world.running("web"), 1, "{}", world.tasks("web"));
+}

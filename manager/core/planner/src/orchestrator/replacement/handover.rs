@@ -181,6 +181,10 @@ pub(super) fn fits_in_place_of(pass: &mut ServicePass<'_, '_>, task: &Task, old:
     }
     let Some(template) = pass.planning.template(task.spec) else { return false };
     let Some(node) = old.node_id else { return false };
+    // A global task has its node from the start.
+    if task.node_id.is_some_and(|own| own != node) {
+        return false;
+    }
 
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let templates = pass.planning.templates;
