@@ -51,6 +51,16 @@ pub trait Hooks: Default + Send + 'static {
 
     /// Runs after an operation has changed a container.
     fn after(&mut self, _operation: Operation<'_>, _task: TaskId) {}
+
+    /// Runs when a command of `swarm.pre-stop` begins. Returns its duration.
+    fn before_stop_hook(&mut self, _task: TaskId) -> Option<Duration> {
+        None
+    }
+
+    /// Overrides [`FakeState::initial_health`] for one container.
+    fn initial_health(&self, _task: TaskId) -> Option<Health> {
+        None
+    }
 }
 
 /// The cheapest engine, for thousands of nodes in one process.
@@ -250,7 +260,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
 
     fn run_hook<'a>(
         &'a self,
-        _id: &'a ContainerId,
+        id: &'a ContainerId,
         _plain_volumes: &'a PlainVolumes,
         hook: &'a StopHook,
     ) -> ExecutorFuture<'a, i64> {
@@ -258,6 +268,11 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         self.state().hook_commands.push(command.clone());
 
         Box::pin(async move {
+            let duration = self.state().hooks.before_stop_hook(task_of(id)?);
+            if let Some(duration) = duration {
+                tokio::time::sleep(duration).await;
+            }
+
             match command.as_str() {
                 "sleep" => std::future::pending().await,
                 "false" => Ok(1),
@@ -360,7 +375,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             };
             state.last_restart_pid = state.last_restart_pid.max(pid);
 
-            let health = state.initial_health;
+            let health = state.hooks.initial_health(task).unwrap_or(state.initial_health);
             let running = RunningStatus { health, pid, ..RunningStatus::default() };
             state.containers.insert(task, Phase::Running(running));
             state.finish(Operation::Start, task, ContainerEventKind::Started);

@@ -11,6 +11,7 @@ mod devices;
 mod distance;
 mod faults;
 mod incidents;
+mod members;
 mod networks;
 mod partitions;
 pub(crate) mod phases;
@@ -139,6 +140,8 @@ pub(crate) struct World {
     volumes: Arc<SimulatedVolumes>,
     placements: data::PlacementTrace,
     absences: stops::AbsenceTrace,
+    database: members::Database,
+    members: members::MemberTrace,
     /// The time by which the container of each ended task must have stopped.
     stops_due: BTreeMap<TaskId, Duration>,
     events: Vec<String>,
@@ -209,6 +212,8 @@ impl World {
             volumes,
             placements: data::PlacementTrace::default(),
             absences: stops::AbsenceTrace::default(),
+            database: members::Database::default(),
+            members: members::MemberTrace::default(),
             stops_due: BTreeMap::new(),
             events: Vec::new(),
         }
@@ -474,6 +479,7 @@ impl World {
                 self.memberships.check_synced(running.raft.raft_id, state.applied(), disks)?;
                 checks::check(&self.newest, &state)?;
                 self.absences.check(&self.newest, &state)?;
+                self.members.check(&self.newest, &state)?;
                 let engines = self.hosts.iter().map(|host| &host.agent_setup.engine);
                 trouble::check_change(
                     &self.newest,
@@ -524,6 +530,7 @@ impl World {
         });
         self.volumes.observe_restores(&self.newest);
         whole_stack::run_containers(self)?;
+        members::run_containers(self)?;
         copies::check(self)?;
         if self.now.subsec_millis() == 0 {
             self.volumes.fill(steady_services::STICKY);
@@ -664,7 +671,8 @@ impl World {
 
     fn converge(&mut self) -> Result<(), String> {
         let converged = self.until(HEAL_TIMEOUT, "no convergence", |w| w.difference().is_none());
-        converged.map_err(|what| format!("{what}: {}", self.difference().unwrap_or_default()))
+        let Err(what) = converged else { return Ok(()) };
+        Err(format!("{what}: {}", self.find_lasting_difference()?))
     }
 
     fn running(&self) -> Vec<RunningManager> {

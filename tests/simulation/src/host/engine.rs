@@ -7,11 +7,12 @@ use futures_util::FutureExt as _;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    ops::Range,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use swarm_agent::executor::{
-    CopyObservation, LocalData as _, Phase,
+    ContainerEventKind, CopyObservation, Health, LocalData as _, Phase, ProbeOutcome,
     fake::{FakeEngine, Hooks, Operation},
 };
 use swarm_agent::network::NetworkConfig;
@@ -20,6 +21,16 @@ use tokio::sync::watch;
 
 /// The running task that holds each address, across all hosts.
 pub(crate) type Addresses = Arc<Mutex<BTreeMap<(NetworkId, IpAddr), TaskId>>>;
+
+/// The database notices a hook within the shorter time.
+const STOP_HOOK_MS: Range<u64> = 200..700;
+
+/// The process of a container with a health check.
+pub(crate) struct CheckedProcess {
+    pub(crate) task: TaskId,
+    pub(crate) pid: i64,
+    pub(crate) has_begun_hook: bool,
+}
 
 #[derive(Clone)]
 pub(crate) struct Engine(Arc<FakeEngine<EngineMonitor>>);
@@ -101,10 +112,36 @@ impl Engine {
         self.0.state().hooks.running.iter().copied().collect()
     }
 
+    pub(crate) fn list_checked_processes(&self) -> Vec<CheckedProcess> {
+        let state = self.0.state();
+
+        let mut processes = Vec::new();
+        for &task in &state.hooks.checked {
+            if let Some(Phase::Running(running)) = state.containers.get(&task) {
+                let has_begun_hook = state.hooks.in_stop_hook.contains(&task);
+                processes.push(CheckedProcess { task, pid: running.pid, has_begun_hook });
+            }
+        }
+        processes
+    }
+
+    /// Sets what a running process responds to its health check and to its probe.
+    pub(crate) fn set_responses(&self, task: TaskId, health: Health, outcome: ProbeOutcome) {
+        self.0.state().probe_outcomes.insert(task, outcome);
+
+        if let Some(Phase::Running(mut running)) = self.0.phase(task)
+            && running.health != health
+        {
+            running.health = health;
+            self.0.change(task, Some(Phase::Running(running)), ContainerEventKind::Health);
+        }
+    }
+
     /// Lets the process of a container exit on its own, if it runs.
     pub(crate) fn die(&self, task: TaskId, exit_code: i64, error: String) {
         let was_running = self.0.state().hooks.record_exit(task);
         if was_running {
+            self.0.state().probe_outcomes.remove(&task);
             self.0.exit(task, exit_code, error);
         }
     }
@@ -114,6 +151,7 @@ impl Engine {
         for task in self.running() {
             self.0.state().hooks.record_exit(task);
         }
+        self.0.state().probe_outcomes.clear();
         self.0.reboot();
     }
 }
@@ -129,7 +167,11 @@ struct ContainerResources {
 pub(crate) struct EngineMonitor {
     resources: BTreeMap<TaskId, ContainerResources>,
     registry_users: BTreeMap<TaskId, String>,
+    /// The containers with a health check.
+    checked: BTreeSet<TaskId>,
     running: BTreeSet<TaskId>,
+    /// The running containers whose stop hook has begun.
+    in_stop_hook: BTreeSet<TaskId>,
     stopped: Vec<TaskId>,
     stopping: Vec<TaskId>,
     restarting: Vec<TaskId>,
@@ -173,9 +215,21 @@ impl Hooks for EngineMonitor {
         Some(Duration::from_millis(rand::random_range(1..latency_ms_max)))
     }
 
+    fn before_stop_hook(&mut self, task: TaskId) -> Option<Duration> {
+        self.in_stop_hook.insert(task);
+        Some(Duration::from_millis(rand::random_range(STOP_HOOK_MS)))
+    }
+
+    fn initial_health(&self, task: TaskId) -> Option<Health> {
+        self.checked.contains(&task).then_some(Health::Starting)
+    }
+
     fn after(&mut self, operation: Operation<'_>, task: TaskId) {
         match operation {
             Operation::Create(config) => {
+                if config.spec.healthcheck.is_some() {
+                    self.checked.insert(task);
+                }
                 self.registry_users.extend(
                     config
                         .registry_auth
@@ -258,6 +312,8 @@ impl EngineMonitor {
 
     /// Returns whether the container was running.
     fn record_exit(&mut self, task: TaskId) -> bool {
+        self.in_stop_hook.remove(&task);
+
         let was_running = self.running.remove(&task);
         if was_running {
             self.addresses

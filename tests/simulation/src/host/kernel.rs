@@ -1,12 +1,13 @@
 //! Simulates each host's dataplane.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use swarm_agent::network::NetworkConfig;
 use swarm_protocol::{Generation, NetworkView};
-use swarm_types::TaskId;
+use swarm_types::{ServiceId, TaskId};
 use tokio::sync::watch;
 
 const APPLY_MS_MAX: u64 = 40;
@@ -42,6 +43,16 @@ impl Kernel {
                 return;
             }
         }
+    }
+
+    /// Returns the tasks to which the name of the service leads from here.
+    pub(crate) fn list_backends(&self, service: ServiceId) -> BTreeSet<TaskId> {
+        let view = self.0.lock().expect("the lock is not poisoned");
+        let endpoints = view.tables.values().flat_map(|table| table.endpoints.values());
+        endpoints
+            .filter(|endpoint| endpoint.service == Some(service) && endpoint.in_service)
+            .map(|endpoint| endpoint.task)
+            .collect()
     }
 
     /// Whether new connections may go to the task from here.

@@ -36,16 +36,25 @@ pub(crate) enum NodeEffect {
 struct VolumeHistory {
     /// The node and the number of the last write to each volume.
     last_writes: BTreeMap<String, (NodeId, u64)>,
-    /// The newest attempt that each node has installed. A world moves only one volume.
-    installed: BTreeMap<NodeId, u64>,
+    /// The newest attempt that each node has installed of each volume.
+    installed: BTreeMap<(NodeId, String), u64>,
     /// The log index at which each attempt began.
     start_indexes: BTreeMap<u64, u64>,
-    /// The attempts that have reached the agent of their target.
-    delivered: BTreeSet<u64>,
-    downloaded: BTreeSet<u64>,
-    /// By attempt, until the restore has completed or is undone.
-    restores: BTreeMap<u64, StagedSnapshot>,
+    /// The parts that have reached the agent of their target.
+    delivered: BTreeSet<MovePart>,
+    downloaded: BTreeSet<MovePart>,
+    /// An entry stays until the restore has completed or is undone.
+    restores: BTreeMap<MovePart, StagedSnapshot>,
     effects: Vec<NodeEffect>,
+}
+
+/// An attempt and one of its targets. The restore of members has several.
+type MovePart = (u64, NodeId);
+
+impl VolumeHistory {
+    fn installed_attempt(&self, node: NodeId, volume: &str) -> Option<u64> {
+        self.installed.get(&(node, volume.to_owned())).copied()
+    }
 }
 
 struct StagedSnapshot {
@@ -127,12 +136,11 @@ impl SimulatedVolumes {
     /// move has left on its target.
     pub(crate) fn prune(&self, node: NodeId, state: &State) -> Result<(), String> {
         let history = self.history();
-        let is_target = state
-            .volumes()
-            .active_moves()
-            .any(|moving| history.installed.get(&node) == Some(&moving.attempt));
         let needed =
             Vec::from_iter(history.last_writes.iter().filter(|(name, (last_node, total))| {
+                let installed = history.installed_attempt(node, name);
+                let is_target =
+                    state.volumes().active_moves().any(|moving| installed == Some(moving.attempt));
                 let is_home = state
                     .volumes()
                     .named(name)
@@ -151,11 +159,11 @@ impl SimulatedVolumes {
     /// returns how far a session has come.
     pub(crate) fn observe_sessions(&self, state: &State, assigned_index: impl Fn(NodeId) -> u64) {
         let mut history = self.history();
-        for moving in state.volumes().active_moves() {
+        for moving in state.volumes().active_moves().flat_map(|moving| moving.parts()) {
             if assigned_index(moving.target)
                 >= *history.start_indexes.entry(moving.attempt).or_insert(moving.version.index)
             {
-                history.delivered.insert(moving.attempt);
+                history.delivered.insert((moving.attempt, moving.target));
             }
         }
     }
@@ -165,7 +173,7 @@ impl SimulatedVolumes {
         let mut history = self.history();
         for ended in state.volumes().moves().filter(|ended| ended.phase == MovePhase::Completed) {
             // No rule follows the contents of a volume without recorded writes.
-            if let Some(staged) = history.restores.remove(&ended.attempt)
+            if let Some(staged) = history.restores.remove(&(ended.attempt, ended.target))
                 && history.last_writes.contains_key(&staged.volume)
             {
                 history.last_writes.insert(staged.volume, (ended.target, staged.writes));
@@ -240,13 +248,13 @@ impl VolumeCopier for SimulatedVolumes {
     ) -> BoxFuture<'a, Result<(), CopyError>> {
         let writes = self.read(&order.volume, order.source).unwrap_or_default();
         Box::pin(async move {
-            if !self.history().delivered.contains(&order.attempt) {
+            if !self.history().delivered.contains(&(order.attempt, order.target)) {
                 return Err(CopyError::Interrupted("the target has no session".to_owned()));
             }
             transfer().await?;
             let mut history = self.history();
-            if history.installed.get(&order.target) < Some(&order.attempt) {
-                history.installed.insert(order.target, order.attempt);
+            if history.installed_attempt(order.target, &order.volume) < Some(order.attempt) {
+                history.installed.insert((order.target, order.volume.clone()), order.attempt);
                 self.engines[&order.target].executor().install_volume(&order.volume, writes);
             }
             Ok(())
@@ -254,14 +262,13 @@ impl VolumeCopier for SimulatedVolumes {
     }
 
     fn abort<'a>(&'a self, order: &'a UndoOrder) -> BoxFuture<'a, Result<(), CopyError>> {
-        if self.history().installed.get(&order.target) == Some(&order.attempt) {
+        if self.history().installed_attempt(order.target, &order.volume) == Some(order.attempt) {
             self.engines[&order.target].executor().remove_volume(&order.volume);
         }
         Box::pin(async move {
             transfer().await?;
-            if let Some(former) =
-                self.history().restores.remove(&order.attempt).and_then(|staged| staged.set_aside)
-            {
+            let staged = self.history().restores.remove(&(order.attempt, order.target));
+            if let Some(former) = staged.and_then(|staged| staged.set_aside) {
                 self.engines[&order.target].executor().install_volume(&order.volume, former);
             }
             Ok(())
@@ -293,9 +300,9 @@ impl VolumeRestorer for SimulatedVolumes {
 
             let mut history = self.history();
             // A deposed leader may repeat the call after the end of the restore.
-            if history.downloaded.insert(order.attempt) {
+            if history.downloaded.insert((order.attempt, order.target)) {
                 history.restores.insert(
-                    order.attempt,
+                    (order.attempt, order.target),
                     StagedSnapshot { volume: order.volume.clone(), writes, set_aside: None },
                 );
             }
@@ -308,13 +315,13 @@ impl VolumeRestorer for SimulatedVolumes {
         order: &'a RestoreOrder,
     ) -> BoxFuture<'a, Result<(), CopyError>> {
         Box::pin(async move {
-            if !self.history().delivered.contains(&order.attempt) {
+            if !self.history().delivered.contains(&(order.attempt, order.target)) {
                 return Err(CopyError::Interrupted("the target has no session".to_owned()));
             }
             if let Some(staged) = self
                 .history()
                 .restores
-                .get_mut(&order.attempt)
+                .get_mut(&(order.attempt, order.target))
                 .filter(|staged| staged.set_aside.is_none())
             {
                 staged.set_aside = Some(self.read(&order.volume, order.target).unwrap_or_default());

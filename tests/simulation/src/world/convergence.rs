@@ -1,13 +1,20 @@
 //! Decides whether a healed cluster has reached its desired state.
 
-use super::{NODES, World, steady_services};
+use super::{NODES, World, members, steady_services};
 use crate::{
     client::{KEY_PREFIX, KEYS},
     topology::node_id,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use swarm_store::Leadership;
 use swarm_types::{NodeState, Role, TaskId, TaskState};
+
+/// One period of the scheduled job.
+const SAMPLING_TIME: Duration = Duration::from_secs(5);
 
 impl World {
     /// Describes the first remaining difference.
@@ -16,7 +23,24 @@ impl World {
             .or_else(|| self.nodes_differ())
             .or_else(|| self.services_differ())
             .or_else(|| steady_services::describe_difference(self))
+            .or_else(|| members::describe_difference(self))
             .or_else(|| self.networks_differ())
+    }
+
+    /// Describes the most frequent difference of the next seconds. That of one moment may be a
+    /// passing one, such as the start of a job, and hide the one that lasts.
+    pub(super) fn find_lasting_difference(&mut self) -> Result<String, String> {
+        let end = self.now + SAMPLING_TIME;
+        let mut counts = BTreeMap::<String, usize>::new();
+        while self.now < end {
+            if let Some(difference) = self.difference() {
+                *counts.entry(difference).or_default() += 1;
+            }
+            self.step()?;
+        }
+
+        let most_frequent = counts.into_iter().max_by_key(|(_, count)| *count);
+        Ok(most_frequent.map(|(difference, _)| difference).unwrap_or_default())
     }
 
     fn managers_differ(&self) -> Option<String> {

@@ -9,7 +9,10 @@ use std::{
 };
 use swarm_protocol::NetworkView;
 use swarm_state::{Service, State, Task};
-use swarm_types::{NetworkId, NodeId, PublishMode, ServiceId, TaskId, TaskState};
+use swarm_types::{
+    NetworkId, NodeId, PublishMode, ServiceId, TaskId, TaskState,
+    members::{MemberRole, PRIMARY_LABEL},
+};
 
 /// The compared parts of a network table. Names are omitted.
 #[derive(Debug, Default, PartialEq)]
@@ -57,6 +60,11 @@ fn is_on(task: &Task, network: NetworkId) -> bool {
     task.attachments.iter().any(|a| a.network == network)
 }
 
+fn has_probe(state: &State, task: &Task) -> bool {
+    let service = task.service_id.and_then(|id| state.service(id));
+    service.is_some_and(|service| service.current.spec.labels.contains_key(PRIMARY_LABEL))
+}
+
 fn expected_summary(state: &State, node: NodeId) -> NetworkSummary {
     let local_manager = state.tasks_of_node(node).filter(|task| is_live(task));
     let networks: BTreeSet<NetworkId> = local_manager
@@ -80,8 +88,11 @@ fn expected_summary(state: &State, node: NodeId) -> NetworkSummary {
 fn table(state: &State, network: NetworkId) -> Table {
     let endpoint = |task: &Arc<Task>| {
         let attachment = task.attachments.iter().find(|a| a.network == network)?;
-        let serves =
-            task.status.state == TaskState::Running && task.desired_state <= TaskState::Running;
+        let serves = if has_probe(state, task) {
+            task.status.claimed_role == Some(MemberRole::Primary)
+        } else {
+            task.status.state == TaskState::Running && task.desired_state <= TaskState::Running
+        };
         Some((
             task.id,
             (task.node_id?, attachment.addresses.iter().map(|net| net.addr()).collect(), serves),
@@ -139,8 +150,13 @@ impl World {
             let Some(network_config) = network_config else {
                 return Some(format!("node {number} has no network config"));
             };
-            let observed = summarize(&network_config);
-            let expected = expected_summary(&self.newest, node_id(number));
+            let mut observed = summarize(&network_config);
+            let mut expected = expected_summary(&self.newest, node_id(number));
+            // Only a node with networks gets the addresses of the other nodes.
+            if expected.tables.is_empty() {
+                observed.nodes.clear();
+                expected.nodes.clear();
+            }
             if observed != expected {
                 return Some(format!(
                     "node {number} has the networks {observed:?} but should have {expected:?}"
@@ -157,6 +173,11 @@ impl World {
 
     /// Checks that no host still sends new connections to a task that is being stopped.
     pub(crate) fn check_drained(&self, task: TaskId) -> Result<(), String> {
+        // A primary keeps the name until its probe has noticed the handover.
+        if self.newest.task(task).is_some_and(|known| has_probe(&self.newest, known)) {
+            return Ok(());
+        }
+
         match self.hosts.iter().find(|host| host.agent_setup.kernel.routes_to(task)) {
             Some(host) => Err(format!(
                 "task {task} is stopping while host {} still sends it connections",

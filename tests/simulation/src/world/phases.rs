@@ -3,7 +3,7 @@
 use super::{
     CLIENTS, NODES, World, autoscale, backups,
     copies::{self, CopyRole, HostCopy},
-    deployments, devices, distance, incidents, partitions, rebalance, schedules, sidecars,
+    deployments, devices, distance, incidents, members, partitions, rebalance, schedules, sidecars,
     steady_services, trouble, volumes, whole_stack,
 };
 use crate::{
@@ -112,7 +112,9 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
     if whole_stack::SEEDS.contains(&seed) {
         trouble::start_admin(world);
         whole_stack::check_all_features(world, backups::enable)?;
-        backups::check_recovery(world, crate::data::STICKY_VOLUME)?;
+        members::check_silence(world, |world| {
+            backups::check_recovery(world, crate::data::STICKY_VOLUME)
+        })?;
         whole_stack::check_backups_of_deployer(world)?;
         trouble::check_incident(world)?;
         incidents::check_with_all_features(world, seed)?;

@@ -70,7 +70,7 @@ fn holds_slot(task: &Task) -> bool {
 }
 
 /// Whether a client has asked for something that may stop the task.
-fn is_stop_requested(state: &State, task: &Task) -> bool {
+pub(super) fn is_stop_requested(state: &State, task: &Task) -> bool {
     let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return true };
     let Some(node) = task.node_id.and_then(|id| state.node(id)) else { return true };
     let spec = &service.current.spec;

@@ -5,10 +5,13 @@
 //! within its quota. After the faults, everything that has begun must end. A new feature gets a row
 //! in [`send_command`], and its rule in [`run_containers`].
 //!
-//! The copy of a worker and the services of `steady_services.rs` run beside the stack. The world
-//! ends with one of the incidents of `incidents.rs`.
+//! `members/` adds a replicated database to the stack. The copy of a worker and the services of
+//! `steady_services.rs` run beside it. The world ends with one of the incidents of `incidents.rs`.
 
-use super::{HEAL_TIMEOUT, NODES, World, deployer_backups};
+use super::{
+    HEAL_TIMEOUT, NODES, World, deployer_backups,
+    members::{self, MEMBER_COUNT, MEMBER_NETWORK, MEMBER_SIDECAR, MEMBER_VOLUME, MEMBERS},
+};
 use crate::{
     client::{self, call},
     data::{DataWorld, STICKY_VOLUME, UNLABELLED, UNLABELLED_VOLUME, check_data},
@@ -44,8 +47,8 @@ const RENAMED_DATABASE: &str = "shop_store";
 const SINGLETON: &str = "shop_lock";
 const SIDECAR: &str = "shop_log";
 const JOB: &str = "shop_report";
-/// The stack starts with 10 replicas, and its scaling asks for up to 18.
-const REPLICAS_QUOTA: u64 = 14;
+/// The stack starts with 16 replicas, and its scaling asks for up to 24.
+const REPLICAS_QUOTA: u64 = 20;
 const FAULT_PHASES: usize = 3;
 /// Gives the deployer of the blog about 150 commands.
 const CALM_PHASE: Duration = Duration::from_secs(60);
@@ -108,7 +111,7 @@ pub(super) fn check_all_features(
 }
 
 /// Runs the clients of `deployer_backups.rs` again in the healed cluster. During the faults few of
-/// their restores find a snapshot.
+/// their restores find a snapshot. The operator maintains the members meanwhile.
 pub(super) fn check_backups_of_deployer(world: &mut World) -> Result<(), String> {
     let has_no_services = |world: &World| !deployer_backups::has_services(&world.newest);
     world.until(
@@ -124,6 +127,7 @@ pub(super) fn check_backups_of_deployer(world: &mut World) -> Result<(), String>
         Arc::clone(&has_ended),
     ));
     let end = world.now + CALM_PHASE;
+    members::check_maintenance(world, end)?;
     world.until(HEAL_TIMEOUT, "the time does not pass", |world| world.now >= end)?;
 
     has_ended.store(true, Ordering::Relaxed);
@@ -163,10 +167,11 @@ pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
         task.desired_state == TaskState::Running
             && (TaskState::Assigned..=TaskState::Running).contains(&task.status.state)
     });
-    // The sidecar has the count of its primary.
-    let services = [WEB, WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON]
-        .into_iter()
-        .filter_map(|name| state.service_named(name));
+    // A sidecar has the count of its primary.
+    let services =
+        [WEB, WEB, MEMBERS, MEMBERS, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON]
+            .into_iter()
+            .filter_map(|name| state.service_named(name));
     match services.map(|service| replicas(service)).sum::<u64>() {
         _ if started.count() > 1 => Err("the singleton runs twice".to_owned()),
         _ if state.service_named(DATABASE).or(state.service_named(RENAMED_DATABASE)).is_none() => {
@@ -205,8 +210,9 @@ fn describe_open_work(state: &State) -> Option<String> {
     {
         return Some(format!("{deployment:?} {:?} {:?}", rebalance_status(state), state.volumes()));
     }
-    [WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON, SIDECAR].into_iter().find_map(
-        |name| {
+    [WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON, SIDECAR, MEMBERS, MEMBER_SIDECAR]
+        .into_iter()
+        .find_map(|name| {
             let service = state.service_named(name)?;
             let count = replicas(state.primary_of(&service.current.spec).unwrap_or(service));
             let desired = Vec::from_iter(tasks_of(state, name).filter(|task| is_desired(task)));
@@ -218,11 +224,10 @@ fn describe_open_work(state: &State) -> Option<String> {
                 });
             (!is_settled)
                 .then(|| format!("{name} needs {count} tasks, {:?}: {desired:?}", service.update))
-        },
-    )
+        })
 }
 
-fn tasks_of<'a>(state: &'a State, service: &str) -> impl Iterator<Item = &'a Task> {
+pub(super) fn tasks_of<'a>(state: &'a State, service: &str) -> impl Iterator<Item = &'a Task> {
     state
         .service_named(service)
         .into_iter()
@@ -235,7 +240,9 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
     let post = async |path: &str, body: Value| {
         let (status, response) = call(connector, to, "POST", path, Some(body)).await?;
         assert!(status != 400, "{path} was refused: {response}");
-        matches!(status, 200 | 201 | 409).then_some(())
+        // The version gate refuses some labels while a manager is silent.
+        let is_stored = status < 300 || response.to_string().contains("already exists");
+        is_stored.then_some(())
     };
     post("/swarm/stacks/shop/update", json!({ "Quota": { "replicas": REPLICAS_QUOTA } })).await?;
     post(
@@ -246,12 +253,15 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
     let (200, secret) = call(connector, to, "GET", "/secrets/shop_key", None).await? else {
         return None;
     };
+    post("/networks/create", json!({ "Name": MEMBER_NETWORK, "Driver": "overlay" })).await?;
     let databases = format!("{DATABASE},{RENAMED_DATABASE}");
     for (name, count, mut labels) in [
         (WEB, 2, json!({ "swarm.canary": "1", "swarm.canary.auto": "2s" })),
         (SIDECAR, 1, json!({ "swarm.sidecar-of": WEB })),
         (DATABASE, 1, json!({ STICKY_LABEL: "true" })),
         (UNLABELLED, 1, json!({})),
+        (MEMBERS, MEMBER_COUNT, json!({})),
+        (MEMBER_SIDECAR, 1, json!({ "swarm.sidecar-of": MEMBERS })),
         (SINGLETON, 1, json!({})),
         (JOB, 1, json!({ "swarm.schedule": "*/5 * * * * *" })),
         // It comes last, because its scaling may use up the quota.
@@ -276,13 +286,16 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
             spec["UpdateConfig"] = policy.clone();
             spec["RollbackConfig"] = policy;
         }
+        if name == MEMBERS {
+            members::make_members(&mut spec);
+        }
         let container = &mut spec["TaskTemplate"]["ContainerSpec"];
         if matches!(name, DATABASE | UNLABELLED) {
             let volume = if name == DATABASE { STICKY_VOLUME } else { UNLABELLED_VOLUME };
             container["Mounts"] =
                 json!([{ "Type": "volume", "Source": volume, "Target": "/data" }]);
         }
-        if matches!(name, API | SINGLETON | UNLABELLED) {
+        if matches!(name, API | SINGLETON | UNLABELLED | MEMBERS) {
             container["Secrets"] = json!([{ "SecretID": secret["ID"], "SecretName": "shop_key", "File": { "Name": "key" } }]);
         }
         post("/services/create", spec).await?;
@@ -315,7 +328,7 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
             .filter(|(status, _)| *status == 200)
             .map(|(_, body)| body)
     };
-    let name = [WEB, API, DATABASE, UNLABELLED, SINGLETON][rand::random_range(0..5)];
+    let name = [WEB, API, DATABASE, UNLABELLED, SINGLETON, MEMBERS][rand::random_range(0..6)];
     let service = match get(format!("/services/{name}")).await {
         None if name == DATABASE => get(format!("/services/{RENAMED_DATABASE}")).await?,
         service => service?,
@@ -336,6 +349,13 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
             spec["Mode"]["Replicated"]["Replicas"] = json!(rand::random_range(1..5));
             (update, spec)
         }
+        // The planner holds what the API would refuse.
+        2 if name == MEMBERS => (update + "&quorum=wait", changed),
+        3 if name == MEMBERS => {
+            let from = node_id(rand::random_range(0..NODES));
+            (format!("/swarm/volumes/{MEMBER_VOLUME}/move?from={from}&quorum=wait"), json!({}))
+        }
+        4 if name == MEMBERS => (format!("/swarm/volumes/{MEMBER_VOLUME}/restore"), json!({})),
         2 | 3 if name == UNLABELLED => (update, changed),
         2..=4 if name == DATABASE => (
             "/swarm/stacks/shop/deploy".to_owned(),
