@@ -46,6 +46,10 @@ pub(super) async fn settle(world: &World) {
                 let reported = Arc::make_mut(&mut task);
                 reported.status.state = goal;
                 reported.status.timestamp = now;
+                // A service with `swarm.primary` is deployed only once it has one.
+                if reported.slot == 1 {
+                    reported.status.claimed_role = Some(swarm_types::members::MemberRole::Primary);
+                }
                 reported.running_since =
                     reported.running_since.or((goal == TaskState::Running).then_some(now));
                 Change::update(Object::Task(task))
