@@ -13,9 +13,10 @@ pub(super) use database::Database;
 pub(super) use maintenance::check_maintenance;
 pub(super) use rules::MemberTrace;
 
-use super::World;
+use super::{HEAL_TIMEOUT, World};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use swarm_planner::{payloads::due_payload_versions, specs::is_up_to_date};
 use swarm_state::{State, Task};
 use swarm_types::{
     TaskId, Version,
@@ -100,6 +101,14 @@ pub(super) fn check_silence(
     world: &mut World,
     phase: impl FnOnce(&mut World) -> Result<(), String>,
 ) -> Result<(), String> {
+    // The rotation of a secret may reach a service minutes after the command.
+    world.until(HEAL_TIMEOUT, "a rotation does not reach the members", |world| {
+        let state = &world.newest;
+        let has_no_work = state.service_named(MEMBERS).is_none_or(|service| {
+            due_payload_versions(state, service).is_none() && service.rollout.is_none()
+        });
+        has_no_work && list_live_members(state).all(|task| is_up_to_date(state, task))
+    })?;
     world.converge()?;
     let before = world.newest.clone();
 
@@ -109,7 +118,16 @@ pub(super) fn check_silence(
     if earlier == later {
         return Ok(());
     }
-    Err(format!("the log has changed the settled members from {earlier:?} to {later:?}"))
+
+    let state = &world.newest;
+    let changed = list_live_members(state).filter(|task| task.version.index > before.applied());
+    Err(format!(
+        "the log has changed the settled members between the indexes {} and {}: {:?} {:?}",
+        before.applied(),
+        state.applied(),
+        state.service_named(MEMBERS),
+        Vec::from_iter(changed)
+    ))
 }
 
 fn read_versions(state: &State) -> (Option<Version>, BTreeMap<TaskId, Version>) {
