@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::{View, user_data::describe_takeover};
-use swarm_deploy::needs_retry;
+use swarm_deploy::{NODE_CONSTRAINT, needs_retry};
 use swarm_planner::{commands::update_service, cron::runs_on_update, revisions::canonical_spec};
 use swarm_state::{Change, Object, RevisionService, Service, State, StoredSpec};
 use swarm_types::{
@@ -164,12 +164,11 @@ impl Staging<'_> {
 
         let mut postponed = Vec::new();
         if let (Some(stored), Some(planned)) = (&stored, planned) {
-            postponed = find_postponed_labels(self.state(), stored, &planned.current);
+            postponed = find_postponed_settings(self.state(), stored, &planned.current);
         }
-        for label in &postponed {
+        for setting in &postponed {
             self.warnings.push(format!(
-                "service {}: the job does not run again, and gets the label {label} with its next \
-                 change",
+                "service {}: the job does not run again, and gets {setting} with its next change",
                 spec.name
             ));
         }
@@ -225,23 +224,34 @@ fn is_equivalent(old: &StoredSpec, new: &StoredSpec) -> bool {
         && (old.spec == new.spec || canonical_spec(&old.spec) == canonical_spec(&new.spec))
 }
 
-/// Returns the new labels of a job, if they are its only change and must not run it again.
+/// Names the new labels and the first tie of a job, if they are its only change and must not run it
+/// again.
 ///
-/// `--compose` derives these labels from keys for which release 0.2.0 wrote none, so the file may
-/// be unchanged. A job that has failed runs again anyway, and may need them.
-fn find_postponed_labels(state: &State, stored: &Service, new: &StoredSpec) -> Vec<&'static str> {
+/// `--compose` derives them from keys for which release 0.2.0 wrote none, so the file may be
+/// unchanged. A job that has failed runs again anyway, and may need them.
+fn find_postponed_settings(state: &State, stored: &Service, new: &StoredSpec) -> Vec<String> {
     let old = &stored.current;
     if !runs_on_update(stored) || !old.spec.labels.contains_key(COMPOSE_LABEL) {
         return Vec::new();
     }
 
     let mut rest = new.clone();
-    let labels = &mut Arc::make_mut(&mut rest.spec).labels;
+    let ServiceSpec { labels, task_template, .. } = Arc::make_mut(&mut rest.spec);
     let mut added = Vec::new();
     for label in [ADDRESS_LABEL, UNHEALTHY_LABEL] {
         if !old.spec.labels.contains_key(label) && labels.remove(label).is_some() {
-            added.push(label);
+            added.push(format!("the label {label}"));
         }
+    }
+
+    let is_tie = |text: &str| text.starts_with(NODE_CONSTRAINT);
+    let mut old_constraints =
+        old.spec.task_template.placement.iter().flat_map(|placement| &placement.constraints);
+    if !old_constraints.any(|text| is_tie(text))
+        && let Some(placement) = &mut task_template.placement
+    {
+        let ties = placement.constraints.extract_if(.., |text| is_tie(text));
+        added.extend(ties.map(|text| format!("the constraint {text}")));
     }
 
     if is_equivalent(old, &rest) && !needs_retry(state, stored) { added } else { Vec::new() }

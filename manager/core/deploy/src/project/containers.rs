@@ -7,7 +7,7 @@
 
 use super::{
     ProjectPlan,
-    inventory::{Inventory, owner_name},
+    inventory::{Inventory, owner_name, tied_node},
 };
 use std::path::Path;
 use swarm_planner::volumes::{has_anonymous_data, take_over_volumes};
@@ -130,7 +130,7 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
             jobs.push(spec.name.as_str());
         } else if RestartRules::of(&spec.task_template).condition == RestartCondition::None {
             without_restart.push(spec.name.as_str());
-        } else if !has_home && owner_name(spec) == spec.name {
+        } else if !has_home && tied_node(spec).is_none() && owner_name(spec) == spec.name {
             movable.push(spec.name.as_str());
         }
     }
@@ -155,7 +155,7 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
     if !inventory.outdated_nodes.is_empty() {
         notes.push(format!(
             "{}: until the upgrade to release 0.3, a crash or a reboot makes a new container, \
-             with new anonymous volumes",
+             with new anonymous volumes, and so does a failed health check",
             inventory.describe_nodes(&inventory.outdated_nodes)
         ));
     }

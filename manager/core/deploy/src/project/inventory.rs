@@ -5,7 +5,10 @@
 //! n3 is then *silent*: it may have any data. A deployer without a grant for `/srv/shop` sees that
 //! path on no node.
 
-use super::mounts::{bound_path, mounts_of, object_name, source_of, stack_mounts};
+use super::{
+    host_uses::{HostUse, HostUses},
+    mounts::{bound_path, mounts_of, object_name, source_of, stack_mounts},
+};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{Admission, Denial, View};
 use swarm_planner::{
@@ -22,9 +25,9 @@ use swarm_types::{
     sidecar::primary_name,
 };
 
-/// Starts the constraint that keeps a service with its binds. A worker chooses its host name, but
-/// not its id.
-pub(super) const NODE_CONSTRAINT: &str = "node.id==";
+/// Starts the constraint that keeps a service with its binds or its host. A worker chooses its host
+/// name, but not its id.
+pub const NODE_CONSTRAINT: &str = "node.id==";
 /// Bounds the work of each node, and the comparisons of all mounts with each other.
 const ITEMS_MAX: usize = 1000;
 const PATH_BYTES_MAX: usize = 1024;
@@ -51,7 +54,10 @@ pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<Surv
     let compose_volumes = project.volume_keys.iter().map(|key| format!("{}_{key}", project.name));
     let bind_volumes = project.relative_binds.values().map(|bind| object_name(stack, &bind.path));
 
-    let candidates = mounted.chain(bound_folders).chain(compose_volumes).chain(bind_volumes);
+    let host_paths = inventory.host_uses.tied.values().flatten().filter_map(HostUse::path);
+
+    let data = mounted.chain(bound_folders).chain(compose_volumes).chain(bind_volumes);
+    let candidates = data.chain(host_paths.map(str::to_owned));
     let sources = BTreeSet::from_iter(candidates.filter(|source| inventory.may_read(source)));
 
     // The list of its primary tells which volumes a sidecar only shares.
@@ -66,7 +72,11 @@ pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<Surv
     // A new service may find an anonymous volume.
     let has_new_service =
         spec.services.iter().any(|service| !inventory.deployed.contains_key(&*service.spec.name));
-    if sources.is_empty() && tasks.is_empty() && !has_new_service {
+    // A first tie prefers the node of the client's folder.
+    let has_new_tie = spec.services.iter().any(|service| {
+        inventory.host_uses.ties(&service.spec) && inventory.deployed_node(&service.spec).is_none()
+    });
+    if sources.is_empty() && tasks.is_empty() && !has_new_service && !has_new_tie {
         return None;
     }
 
@@ -111,7 +121,11 @@ pub(super) struct Inventory<'a> {
     /// The nodes of 0.2.0, whose surveys lack that list.
     pub(super) outdated_nodes: BTreeSet<NodeId>,
     contents: BTreeMap<&'a str, BTreeMap<NodeId, SourceContent>>,
-    /// By the name of a service of the file.
+    pub(super) host_uses: HostUses,
+    /// The node to which earlier deployments have tied most of the services that use the host.
+    deployed_host: Option<NodeId>,
+    /// The nodes that satisfy the constraints of a service of the file, and have the addresses of
+    /// its ports. By its name.
     pub(super) allowed_nodes: BTreeMap<String, BTreeSet<NodeId>>,
     admission: Option<Admission<'a>>,
 }
@@ -128,10 +142,13 @@ impl<'a> Inventory<'a> {
         let admission = Admission::of(view, &labels, None)?;
 
         let state = &view.state;
-        let deployed = state
+        let deployed: BTreeMap<_, _> = state
             .services()
             .map(|service| &*service.current.spec)
-            .filter(|spec| stack_of(&spec.labels) == Some(stack));
+            .filter(|spec| stack_of(&spec.labels) == Some(stack))
+            .map(|spec| (spec.name.as_str(), spec))
+            .collect();
+        let host_uses = HostUses::new(view, spec, &deployed);
 
         let allowed_nodes = spec.services.iter().map(|service| {
             let placement = &service.spec.task_template.placement;
@@ -142,17 +159,23 @@ impl<'a> Inventory<'a> {
                 own.chain(admission.iter().flat_map(|admission| admission.required_constraints()));
             let constraints = Vec::from_iter(texts.filter_map(|text| Constraint::parse(text).ok()));
 
+            let uses = host_uses.tying(&service.spec);
+            let addresses = BTreeSet::from_iter(uses.filter_map(|own| own.address(state)));
+
             let nodes = state
                 .nodes()
-                .filter(|node| constraints.iter().all(|constraint| constraint.matches(node)));
+                .filter(|node| constraints.iter().all(|constraint| constraint.matches(node)))
+                .filter(|node| addresses.iter().all(|own| node.host_addresses.contains(own)));
             (service.spec.name.clone(), nodes.map(|node| node.id()).collect())
         });
+        let allowed_nodes = BTreeMap::from_iter(allowed_nodes);
 
         Ok(Self {
             state,
             stack,
             project,
-            deployed: deployed.map(|spec| (spec.name.as_str(), spec)).collect(),
+            deployed_host: find_deployed_host(&host_uses, &deployed),
+            deployed,
             compose_mounts: Vec::new(),
             unused_volumes: BTreeMap::new(),
             project_node: None,
@@ -160,7 +183,8 @@ impl<'a> Inventory<'a> {
             task_volumes: BTreeMap::new(),
             outdated_nodes: BTreeSet::new(),
             contents: BTreeMap::new(),
-            allowed_nodes: allowed_nodes.collect(),
+            host_uses,
+            allowed_nodes,
             admission,
         })
     }
@@ -220,6 +244,11 @@ impl<'a> Inventory<'a> {
         }
     }
 
+    /// Returns the nodes whose containers have the present files of the service's slots.
+    pub(super) fn container_nodes(&self, spec: &ServiceSpec) -> BTreeSet<NodeId> {
+        self.slot_holders(spec).into_iter().filter_map(|task| task.node_id).collect()
+    }
+
     /// Returns the tasks whose containers may have anonymous volumes that their slots should get.
     pub(super) fn tasks_to_take_over(&self, spec: &ServiceSpec) -> Vec<&'a Task> {
         if anonymous_label(&spec.labels) == Some(AnonymousOwner::Task) {
@@ -273,7 +302,11 @@ impl<'a> Inventory<'a> {
     }
 
     pub(super) fn exists_on(&self, source: &str, node: NodeId) -> bool {
-        self.contents.get(source).is_some_and(|nodes| nodes.contains_key(&node))
+        self.content_on(source, node).is_some()
+    }
+
+    pub(super) fn content_on(&self, source: &str, node: NodeId) -> Option<SourceContent> {
+        self.contents.get(source)?.get(&node).copied()
     }
 
     /// Whether the surveys prove that no node has it.
@@ -346,12 +379,18 @@ impl<'a> Inventory<'a> {
 
     /// Returns the node to which an earlier deployment has tied the service.
     pub(super) fn deployed_node(&self, service: &ServiceSpec) -> Option<NodeId> {
-        let placement =
-            self.deployed.get(&*owner_name(service))?.task_template.placement.as_ref()?;
-        placement
-            .constraints
-            .iter()
-            .find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
+        tied_node(self.deployed.get(&*owner_name(service))?)
+    }
+
+    /// Returns the node that a service with a use of the host should join. Returns `None` for
+    /// any other service.
+    pub(super) fn deployed_host(&self, service: &ServiceSpec) -> Option<NodeId> {
+        if self.host_uses.ties(service) { self.deployed_host } else { None }
+    }
+
+    /// Whether the file leaves the uses of the host as the deployed service has them.
+    pub(super) fn keeps_host_uses(&self, service: &ServiceSpec) -> bool {
+        !self.host_uses.changed.contains(&service.name)
     }
 
     pub(super) fn allows(&self, service: &ServiceSpec, node: NodeId) -> bool {
@@ -376,6 +415,21 @@ impl<'a> Inventory<'a> {
 
         format!("{noun} {}", Vec::from_iter(names).join(", "))
     }
+}
+
+fn find_deployed_host(uses: &HostUses, deployed: &BTreeMap<&str, &ServiceSpec>) -> Option<NodeId> {
+    let mut counts = BTreeMap::<NodeId, usize>::new();
+    for node in uses.tied.keys().filter_map(|owner| tied_node(deployed.get(owner.as_str())?)) {
+        *counts.entry(node).or_default() += 1;
+    }
+
+    counts.into_iter().max_by_key(|(_, count)| *count).map(|(node, _)| node)
+}
+
+/// Returns the node that the constraints of the spec name by its id.
+pub(super) fn tied_node(spec: &ServiceSpec) -> Option<NodeId> {
+    let constraints = &spec.task_template.placement.as_ref()?.constraints;
+    constraints.iter().find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
 }
 
 /// A primary chooses the node for its sidecars.

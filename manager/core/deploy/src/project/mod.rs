@@ -6,6 +6,7 @@
 //!
 //! `inventory` joins the records and the surveys of the nodes. `sources` chooses the path or the
 //! volume of each mount, `files` turns project files into configs, and `homes` chooses the nodes.
+//! `host_uses` lists what else means "this host".
 //! `containers` keeps the files and the anonymous volumes of the containers.
 //! The result is ordinary specs, which pass admission like all others.
 //!
@@ -14,26 +15,30 @@
 //!   have some is silent.
 //! - The spec holds the node of a bind, so no rollback, restore or move of a volume separates a
 //!   task from its path.
+//! - All services that mean "this host" get one node, or the plan names the exception.
 //! - A deployer learns only of the paths and the volumes that its tasks may read.
 
 mod addresses;
 mod containers;
 mod files;
 mod homes;
+mod host_uses;
 mod inventory;
 mod mounts;
 mod plan;
 mod sources;
 
-pub use inventory::{Surveys, survey_request};
+pub use inventory::{NODE_CONSTRAINT, Surveys, survey_request};
 pub use plan::{ProjectPlan, replaces_task};
 
+use host_uses::is_engine_socket;
 use inventory::Inventory;
 use mounts::{creates_source, mounts_of, source_of, stack_mounts};
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_types::{
     Mount, ServiceSpec,
+    access::API_LABEL,
     autoscale::AUTOSCALE_LABEL,
     claims::{DataClaim, Storage},
     deploy::{COMPOSE_LABEL, ComposeProject, StackSpec},
@@ -119,14 +124,13 @@ fn describe_difference(service: &ServiceSpec, mount: &Mount) -> Option<String> {
         Some(Storage::Anonymous) if containers::loses_anonymous_volumes(service) => format!(
             "the anonymous volume at {target} ends with its task; give it a name to keep its data"
         ),
-        None if may_be_runtime_folder && creates_source(mount) => {
-            format!("the bind {source} chooses no node, and is created on the node of each task")
-        }
-        None if may_be_runtime_folder => {
-            format!(
-                "the bind {source} chooses no node, and is created only with \
-                 `create_host_path: true`"
-            )
+        None if is_engine_socket(mount) => format!(
+            "unlike in Compose, {source} shows only the containers of one node, and the project \
+             may run on several; the label {API_LABEL} gives a task the services and tasks of its \
+             stack, and a manager's /run/swarm/cluster.sock has the containers of all nodes"
+        ),
+        None if may_be_runtime_folder && !creates_source(mount) => {
+            format!("the bind {source} is created only with `create_host_path: true`")
         }
         _ => return None,
     };

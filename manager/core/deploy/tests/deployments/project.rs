@@ -1,6 +1,8 @@
 //! Tests what the mounts of a Compose project become. The stack is `shop`, and the project is `app`
 //! in `/app`.
 
+mod this_host;
+
 use serde_json::json;
 use std::sync::Arc;
 use swarm_access::{Principal, View};
@@ -303,7 +305,7 @@ fn the_options_of_a_volume_count() {
 #[test]
 fn the_plan_names_what_differs_from_compose() {
     let fixture = Fixture::with_data(&[]);
-    let mut stack = fixture.parse("n1", "data");
+    let mut stack = fixture.parse("n1", "data;");
     let mounts = json!([{"Type": "volume", "Target": "/cache"}, {"Type": "bind", "Source": "/run/db", "Target": "/db"}]);
     stack.services[0].spec.task_template.container_spec.as_mut().unwrap().mounts =
         serde_json::from_value(mounts).unwrap();
@@ -313,7 +315,8 @@ fn the_plan_names_what_differs_from_compose() {
     assert!(notes.contains("shop_s0: unlike in Compose, a failed task restarts"), "{notes}");
     assert!(notes.contains("loses the files outside its volumes"), "{notes}");
     assert!(
-        notes.contains("/cache ends with its task") && notes.contains("/run/db chooses no node"),
+        notes.contains("/cache ends with its task")
+            && notes.contains("/run/db is created only with"),
         "{notes}"
     );
 }

@@ -56,6 +56,20 @@ pub(crate) fn claim_devices(
         .collect())
 }
 
+/// Whether the node has the devices for one task with each of these settings at the same time.
+#[must_use]
+pub fn has_devices_for(node: &Node, tasks: &[HostSettings]) -> bool {
+    let mut held = BTreeSet::<&NodeDevice>::new();
+    for settings in tasks {
+        match choose_devices(settings, &node.devices, |device| !held.contains(device)) {
+            Some(chosen) if chosen.is_disjoint(&held) => held.extend(chosen),
+            _ => return false,
+        }
+    }
+
+    true
+}
+
 /// Prefers free devices. Returns `None` if the node has too few even without other tasks.
 fn choose_devices<'a>(
     settings: &HostSettings,

@@ -9,4 +9,4 @@ pub(crate) mod quarantine;
 pub(crate) mod resources;
 
 pub use affinities::unresolved_affinities;
-pub use devices::device_statuses;
+pub use devices::{device_statuses, has_devices_for};

@@ -90,11 +90,13 @@ async fn the_editor_follows_the_mode_and_bypasses_no_grant() {
 }
 
 #[tokio::test]
-async fn a_job_gets_the_labels_of_a_newer_release_only_with_another_change() {
+async fn a_job_gets_the_labels_and_the_tie_of_a_newer_release_only_with_another_change() {
     let (world, deployer) = shop().await;
     world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
     let old = with(job("shop_job", "job:1"), "/Spec/Labels/swarm.compose", json!("true"));
+    let old = with(old, "/Spec/TaskTemplate/Placement", json!({"Constraints": []}));
     let new = with(old.clone(), "/Spec/Labels/swarm.unhealthy", json!("keep"));
+    let new = with(new, "/Spec/TaskTemplate/Placement/Constraints", json!(["node.id==a"]));
 
     for (secret, service, reruns) in [("AAAA", old, 0), ("AAAA", new.clone(), 0), ("BBBB", new, 1)]
     {

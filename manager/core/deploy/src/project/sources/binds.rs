@@ -264,11 +264,13 @@ impl<'a> FileSource<'a> {
         }
     }
 
-    /// Whether a user is global, or is tied to another node.
+    /// Whether a user is global, or is tied to another node, or will join the host of the project
+    /// there.
     fn has_user_outside(&self, node: NodeId) -> bool {
         self.uses.iter().any(|(spec, _)| {
-            spec.mode.is_global()
-                || self.inventory.deployed_node(spec).is_some_and(|tied_to| tied_to != node)
+            let inventory = self.inventory;
+            let tied_to = inventory.deployed_node(spec).or(inventory.deployed_host(spec));
+            spec.mode.is_global() || tied_to.is_some_and(|tied_to| tied_to != node)
         })
     }
 

@@ -1,10 +1,15 @@
-//! Chooses one node for each group of services that share data.
+//! Chooses one node for each group of services that share data or use their host.
 //!
 //! Example: `app` writes `/srv/blog`, and `web` reads `/srv/blog/static`. Only node `n2` has files
 //! there, so both services get a constraint for `n2`.
+//!
+//! This file finds the nodes that suit each group. `this_host` chooses among them.
+
+mod this_host;
 
 use super::{
     ProjectPlan,
+    host_uses::HostUse,
     inventory::{Inventory, NODE_CONSTRAINT, owner_name},
     mounts::{
         bound_path, creates_source, driver_option, mounts_mut, mounts_of, source_of, stack_mounts,
@@ -12,15 +17,17 @@ use super::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter,
     path::Path,
 };
-use swarm_planner::{predicates::is_desired, volumes::record_search};
+use swarm_planner::volumes::record_search;
 use swarm_types::{
     Availability, BindOptions, NodeId, NodeState, ServiceSpec,
     claims::{DataClaim, SHARED_LABEL, Storage, is_bind_path},
     deploy::{SourceContent, StackSpec},
     volumes::sticky_label,
 };
+use this_host::{GroupOptions, choose_nodes, describe_spread, describe_untied, fits_node};
 
 #[derive(Default)]
 struct DataGroup<'a> {
@@ -31,12 +38,19 @@ struct DataGroup<'a> {
     tmpfs_users: BTreeSet<String>,
     /// The nodes on which the deployed slots have anonymous volumes.
     slot_nodes: BTreeSet<NodeId>,
+    /// The names of the primaries that a [`HostUse`] ties.
+    host_users: BTreeSet<String>,
+    /// The nodes of their containers, if those have the same uses and no tie, as after release
+    /// 0.2.0. A move would cost the files outside the volumes.
+    container_nodes: BTreeSet<NodeId>,
 }
 
 /// Where the services of a group start.
 enum GroupHome {
-    Node(NodeId),
-    /// The group has only volumes that are recorded or in use, so the records decide alone.
+    /// Not empty. These nodes suit equally well.
+    OneOf(BTreeSet<NodeId>),
+    /// The group has no bind and no new volume. It uses no host, or no tie fits its volumes and
+    /// containers.
     LeftToRecords,
 }
 
@@ -59,7 +73,7 @@ enum HomeError {
          `swarm volume adopt PATH NODE`"
     )]
     Scattered { locations: String },
-    #[error("the data needs one node, and none satisfies all constraints")]
+    #[error("the data or the use of the host needs one node, and none satisfies all constraints")]
     Constrained,
 }
 
@@ -86,13 +100,14 @@ struct NodeRank {
     has_no_tied_service: bool,
     /// A slot would wait for the node of its anonymous volumes.
     has_no_slot: bool,
-    /// False only for the node with the client's folder, and only if the group has data.
+    has_no_container: bool,
+    /// False only for the node with the client's folder, and only if the group has written data.
     lacks_project_data: bool,
+    /// The node lacks the platform, a device or a free port.
+    is_unfit: bool,
     is_inactive: bool,
     /// The operator may have prepared an empty folder, or mounted a disk there.
     missing_sources: usize,
-    is_not_preferred: bool,
-    desired_tasks: usize,
 }
 
 pub(super) fn choose_homes(
@@ -101,17 +116,23 @@ pub(super) fn choose_homes(
     plan: &mut ProjectPlan,
 ) {
     let file = spec.clone();
-    let mut reports = BTreeMap::<_, Vec<_>>::new();
-    for group in find_groups(inventory, &file) {
-        let node = match group.choose_node(inventory) {
-            Ok(GroupHome::Node(node)) => node,
-            Ok(GroupHome::LeftToRecords) => continue,
-            Err(error) => {
-                plan.errors.push(format!("{}: {error}", group.describe()));
-                continue;
-            }
-        };
+    let groups = find_groups(inventory, &file);
+    plan.notes.extend(describe_spread(inventory));
 
+    let mut options = Vec::new();
+    for group in &groups {
+        match group.find_nodes(inventory) {
+            Ok(GroupHome::OneOf(nodes)) => options.push(GroupOptions { group, nodes }),
+            Ok(GroupHome::LeftToRecords) => plan.notes.extend(describe_untied(inventory, group)),
+            Err(error) => {
+                let addresses = group.describe_addresses(inventory);
+                plan.errors.push(format!("{}: {addresses}{error}", group.describe()));
+            }
+        }
+    }
+
+    let mut reports = BTreeMap::<_, Vec<_>>::new();
+    for (group, node) in choose_nodes(inventory, &groups, options, &mut plan.notes) {
         let host = inventory.state.hostname(node);
         for source in group.sources.keys() {
             if is_bind_path(source) {
@@ -136,8 +157,8 @@ pub(super) fn choose_homes(
             plan.notes.push(format!("service {name}: shares a tmpfs, and stays on node {host}"));
         }
 
-        // A volume has a record that names its node. A bind or a `tmpfs` needs a constraint.
-        let mut owners = group.tmpfs_users.clone();
+        // A volume has a record that names its node. All else needs a constraint.
+        let mut owners = BTreeSet::from_iter(group.tmpfs_users.union(&group.host_users).cloned());
         for service in &group.services {
             if placed_sources(inventory, &file, service).into_iter().any(is_bind_path) {
                 owners.insert(owner_name(service));
@@ -170,8 +191,10 @@ fn placed_claims<'a>(
     let is_exempt = is_global || sticky_label(&spec.labels) == Some(false);
 
     // A deployment from another machine keeps the paths of the earlier one, which differ from those
-    // of its own relative binds.
-    let was_tied = inventory.deployed_node(spec).is_some() && inventory.project_node.is_none();
+    // of its own relative binds. A use of the host explains the tie without them, and keeps it.
+    let was_tied = inventory.deployed_node(spec).is_some()
+        && inventory.project_node.is_none()
+        && !inventory.host_uses.ties(spec);
 
     DataClaim::of_spec(spec).filter(move |claim| {
         let source = claim.source();
@@ -231,6 +254,16 @@ fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGr
         for source in placed_sources(inventory, file, spec) {
             group.sources.insert(source, written.contains(source));
         }
+
+        if inventory.host_uses.ties(spec) {
+            group.host_users.insert(owner_name(spec));
+
+            // A new or changed sidecar leaves the container of its primary running.
+            let keeps_container = owner_name(spec) == spec.name && inventory.keeps_host_uses(spec);
+            if keeps_container && inventory.deployed_node(spec).is_none() {
+                group.container_nodes.extend(inventory.container_nodes(spec));
+            }
+        }
     }
 
     for (source, owners) in find_shared_tmpfs(file) {
@@ -243,12 +276,16 @@ fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGr
 
     // Each group absorbs the earlier ones with which it shares data.
     let mut groups = Vec::<DataGroup<'a>>::new();
-    for mut group in by_owner.into_values().filter(|group| !group.sources.is_empty()) {
+    let needs_node =
+        |group: &DataGroup<'_>| !group.sources.is_empty() || !group.host_users.is_empty();
+    for mut group in by_owner.into_values().filter(needs_node) {
         for other in Vec::from_iter(groups.extract_if(.., |other| group.shares_data(other))) {
             group.services.extend(other.services);
             group.sources.extend(other.sources);
             group.slot_nodes.extend(other.slot_nodes);
             group.tmpfs_users.extend(other.tmpfs_users);
+            group.host_users.extend(other.host_users);
+            group.container_nodes.extend(other.container_nodes);
         }
         groups.push(group);
     }
@@ -281,15 +318,38 @@ impl DataGroup<'_> {
         format!("{} {}", if names.len() == 1 { "service" } else { "services" }, names.join(", "))
     }
 
-    fn choose_node(&self, inventory: &Inventory<'_>) -> Result<GroupHome, HomeError> {
-        let has_only_known_volumes = self.sources.keys().all(|source| {
-            !is_bind_path(source)
-                && (!inventory.recorded_homes(source).is_empty() || inventory.is_mounted(source))
-        });
-        if self.tmpfs_users.is_empty() && has_only_known_volumes {
-            return Ok(GroupHome::LeftToRecords);
-        }
+    /// Starts an error with the addresses that restrict the nodes like constraints.
+    fn describe_addresses(&self, inventory: &Inventory<'_>) -> String {
+        let state = inventory.state;
+        let uses = self.services.iter().flat_map(|spec| inventory.host_uses.tying(spec));
 
+        let mut parts = Vec::new();
+        for address in BTreeSet::from_iter(uses.filter_map(|own| own.address(state))) {
+            let holders = state.nodes().filter(|node| node.host_addresses.contains(&address));
+            let nodes = inventory.describe_nodes(&holders.map(|node| node.id()).collect());
+            parts.push(format!("the address {address} is a constraint for {nodes}; "));
+        }
+        parts.concat()
+    }
+
+    fn has_bind(&self) -> bool {
+        self.sources.keys().any(|source| is_bind_path(source))
+    }
+
+    fn means_host(&self) -> bool {
+        self.has_bind() || !self.host_users.is_empty()
+    }
+
+    /// Whether the copies of a source on two nodes differ, because tasks write it.
+    fn is_state(&self, source: &str) -> bool {
+        !is_bind_path(source) || self.sources.get(source) == Some(&true)
+    }
+
+    fn is_tied_to(&self, inventory: &Inventory<'_>, node: NodeId) -> bool {
+        self.services.iter().any(|spec| inventory.deployed_node(spec) == Some(node))
+    }
+
+    fn find_nodes(&self, inventory: &Inventory<'_>) -> Result<GroupHome, HomeError> {
         let allowed: BTreeSet<NodeId> = inventory
             .state
             .nodes()
@@ -297,14 +357,24 @@ impl DataGroup<'_> {
             .filter(|node| self.services.iter().all(|spec| inventory.allows(spec, *node)))
             .collect();
 
+        let has_only_known_volumes = self.sources.keys().all(|source| {
+            !is_bind_path(source)
+                && (!inventory.recorded_homes(source).is_empty() || inventory.is_mounted(source))
+        });
+        if self.tmpfs_users.is_empty() && has_only_known_volumes {
+            return self.follow_records(inventory, &allowed);
+        }
+
         // A candidate satisfies all constraints, and has all the data that exists.
         let mut candidates = allowed.clone();
         let mut locations = Vec::new();
+        let mut has_state = false;
         for (source, is_written) in &self.sources {
             let nodes = find_source_nodes(inventory, source, *is_written, &allowed)?;
             if let SourceNodes::Holders(holders) = nodes {
                 candidates.retain(|node| holders.contains(node));
                 locations.push(format!("{source} is on {}", inventory.describe_nodes(&holders)));
+                has_state |= self.is_state(source);
             }
         }
 
@@ -318,17 +388,72 @@ impl DataGroup<'_> {
             return Err(HomeError::Ambiguous { data: source.to_owned(), nodes });
         }
 
-        let has_data = !locations.is_empty();
-        let best = candidates
-            .iter()
-            .copied()
-            .min_by_key(|node| self.rank_node(inventory, *node, preferred, has_data));
-        match best {
-            Some(node) => Ok(GroupHome::Node(node)),
+        match self.keep_best(inventory, candidates, has_state) {
+            Some(home) => Ok(home),
+            None if locations.is_empty() => Err(HomeError::Constrained),
             // `/a` is on n2 and `/b` is on n3, or a constraint excludes the node of the data.
-            None if has_data => Err(HomeError::Scattered { locations: locations.join(", ") }),
-            None => Err(HomeError::Constrained),
+            None => Err(HomeError::Scattered { locations: locations.join(", ") }),
         }
+    }
+
+    /// Finds the nodes of a group that has no bind, no `tmpfs` and no new volume.
+    fn follow_records(
+        &self,
+        inventory: &Inventory<'_>,
+        allowed: &BTreeSet<NodeId>,
+    ) -> Result<GroupHome, HomeError> {
+        if self.host_users.is_empty() {
+            return Ok(GroupHome::LeftToRecords);
+        }
+
+        let mut candidates = allowed.clone();
+        let mut locations = Vec::new();
+        let mut used_nodes =
+            BTreeSet::from_iter(self.slot_nodes.union(&self.container_nodes).copied());
+        for source in self.sources.keys() {
+            let mut homes = inventory.recorded_homes(source);
+            if homes.is_empty() {
+                homes = inventory.nodes_with(source, SourceContent::Filled);
+            }
+
+            // Otherwise no task has started on the volume yet, or it is network storage.
+            if !homes.is_empty() {
+                candidates.retain(|node| homes.contains(node));
+                locations.push(format!("{source} is on {}", inventory.describe_nodes(&homes)));
+                used_nodes.extend(homes);
+            }
+        }
+
+        // Release 0.2.0 has spread the replicas. A first tie would take some from their files.
+        used_nodes.retain(|node| allowed.contains(node));
+        let is_tied = used_nodes.iter().any(|node| self.is_tied_to(inventory, *node));
+        if used_nodes.len() > 1 && !is_tied {
+            return Ok(GroupHome::LeftToRecords);
+        }
+
+        match self.keep_best(inventory, candidates, !locations.is_empty()) {
+            Some(home) => Ok(home),
+            None if allowed.is_empty() => Err(HomeError::Constrained),
+            // The node of the volume was removed, or a new constraint prepares a move. A tie would
+            // prevent the restore or the move, and the scheduler names both.
+            None if self.describe_addresses(inventory).is_empty() => Ok(GroupHome::LeftToRecords),
+            None => Err(HomeError::Scattered { locations: locations.join(", ") }),
+        }
+    }
+
+    /// Returns `None` without a candidate.
+    fn keep_best(
+        &self,
+        inventory: &Inventory<'_>,
+        candidates: BTreeSet<NodeId>,
+        has_state: bool,
+    ) -> Option<GroupHome> {
+        let mut by_rank = BTreeMap::<_, BTreeSet<_>>::new();
+        for node in candidates {
+            by_rank.entry(self.rank_node(inventory, node, has_state)).or_default().insert(node);
+        }
+
+        by_rank.pop_first().map(|(_, best)| GroupHome::OneOf(best))
     }
 
     /// Returns a source for which only the operator can choose among several candidates.
@@ -359,32 +484,39 @@ impl DataGroup<'_> {
         None
     }
 
-    fn rank_node(
-        &self,
-        inventory: &Inventory<'_>,
-        id: NodeId,
-        preferred: Option<NodeId>,
-        has_data: bool,
-    ) -> NodeRank {
-        let state = inventory.state;
-        let has_tied_service =
-            self.services.iter().any(|spec| inventory.deployed_node(spec) == Some(id));
-        let has_project_data = inventory.project_node == Some(id) && has_data;
-        let is_active = state.node(id).is_some_and(|node| {
+    fn rank_node(&self, inventory: &Inventory<'_>, id: NodeId, has_state: bool) -> NodeRank {
+        let fits = fits_node(inventory, &self.services, iter::empty(), id);
+
+        // A service without data leaves its node for a device or a port that the file has added.
+        let has_new_use = self.services.iter().any(|spec| !inventory.keeps_host_uses(spec));
+        let may_stay =
+            fits || !has_new_use || self.sources.keys().any(|source| self.is_state(source));
+        let keeps_container = may_stay && !self.has_bind() && self.container_nodes.contains(&id);
+
+        // A new service waits for the node of the others, because the outage ends and a tie stays.
+        let awaits_node =
+            self.services.iter().any(|spec| inventory.deployed_host(spec) == Some(id));
+        let is_active = inventory.state.node(id).is_some_and(|node| {
             node.api.status.state == NodeState::Ready
                 && node.api.spec.availability == Availability::Active
         });
-        let missing_sources =
-            self.sources.keys().filter(|source| !inventory.exists_on(source, id)).count();
+
+        let uses = self.services.iter().flat_map(|spec| inventory.host_uses.tying(spec));
+        let paths = self.sources.keys().copied().chain(uses.filter_map(HostUse::path));
+        let missing_sources = if awaits_node && inventory.silent.contains_key(&id) {
+            0
+        } else {
+            paths.filter(|path| !inventory.exists_on(path, id)).count()
+        };
 
         NodeRank {
-            has_no_tied_service: !has_tied_service,
+            has_no_tied_service: !(may_stay && self.is_tied_to(inventory, id)),
             has_no_slot: !self.slot_nodes.contains(&id),
-            lacks_project_data: !has_project_data,
-            is_inactive: !is_active,
+            has_no_container: !keeps_container,
+            lacks_project_data: !(has_state && inventory.project_node == Some(id)),
+            is_unfit: !fits,
+            is_inactive: !is_active && !awaits_node,
             missing_sources,
-            is_not_preferred: preferred != Some(id),
-            desired_tasks: state.tasks_of_node(id).filter(|task| is_desired(task)).count(),
         }
     }
 
