@@ -18,7 +18,6 @@
 //!
 //! - `controllers/`: the work of the leader: planner, canaries, versions of secrets, deployments,
 //!   autoscaling, volumes, backups, certificates, hints, alerts. `driver.rs` runs each one.
-//! - `registries/`: reads manifests for `controllers/image_manifests.rs`.
 //! - `server/`: port 2377: one table of call, permission and handler.
 //! - `ca/`: admission of nodes, renewal of certificates (`expired.rs` after a long shutdown), root
 //!   rotation.
@@ -37,7 +36,6 @@ mod epochs;
 pub mod leader_client;
 mod metrics;
 pub mod recovery;
-mod registries;
 pub mod server;
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use aws_lc_rs::digest::{Digest, SHA256, digest};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use swarm_protocol::images::{ImageCopy, ImageManifest, ImageName};
-use swarm_types::{Platform, Timestamp};
+use swarm_types::{Platform, Timestamp, deploy::read_exposed_ports};
 
 #[derive(Debug, Clone)]
 pub(super) struct ImageConfig {
@@ -54,6 +54,8 @@ impl ImageConfig {
             is_in_registry: false,
             created_at,
             tagged_at: created_at,
+            manifest_digest: None,
+            exposed_ports: Some(read_exposed_ports(&config["config"])),
         })
     }
 

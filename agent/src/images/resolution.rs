@@ -132,6 +132,8 @@ mod tests {
                 is_in_registry: origin == "pull",
                 created_at: time,
                 tagged_at: time,
+                manifest_digest: None,
+                exposed_ports: None,
             };
             Some(ImageSource {
                 node: NodeId::from_random([1; 16]),

@@ -24,7 +24,7 @@ use swarm_protocol::{
     },
     node_stream::StreamCall,
 };
-use swarm_types::Platform;
+use swarm_types::{Platform, deploy::read_exposed_ports};
 use tokio::sync::{OnceCell, Semaphore, mpsc};
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
@@ -134,9 +134,11 @@ impl Images {
         let Some(image) = self.find_image(query).await? else { return Ok(None) };
 
         let pulled = format!("{}@", query.name.repository());
+        let manifest_digest =
+            image.references().find_map(|reference| reference.strip_prefix(&pulled));
         // The containerd store lists a digest for every tag.
-        let is_in_registry = image.references().any(|reference| reference.starts_with(&pulled))
-            && !self.engine.image_store().await?.is_containerd;
+        let is_in_registry =
+            manifest_digest.is_some() && !self.engine.image_store().await?.is_containerd;
         let has_name = image.references().any(|reference| *reference == query.name.to_string());
 
         Ok(Some(ImageCopy {
@@ -146,6 +148,8 @@ impl Images {
                 .created_at()
                 .max(self.tag_times.get(&query.name, &image.id).unwrap_or_default()),
             tagged_at: image.tagged_at(),
+            manifest_digest: manifest_digest.map(str::to_owned),
+            exposed_ports: Some(read_exposed_ports(&image.config)),
             platform: Platform { architecture: image.architecture, os: image.os },
         }))
     }

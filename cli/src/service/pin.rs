@@ -6,6 +6,7 @@
 use crate::cli::Cli;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use swarm_types::deploy::{NODES_ONLY_FLAG, NodeImage};
 use swarm_types::distribution::{Distribution, unpinned_warning};
 use swarm_types::validate::ImageReference;
 use swarm_types::{ContainerSpec, Placement, RegistryAuth, TaskSpec};
@@ -58,16 +59,34 @@ pub(crate) async fn query_distribution<T: DeserializeOwned>(
     access: RegistryAccess<'_>,
     cli: &Cli,
 ) -> Option<T> {
-    let name = image.familiar();
-    // A valid image reference needs no escaping in a path.
-    let query = access
-        .stack
-        .map(|stack| format!("?stack={}", swarm_engine_api::percent_encode(stack)))
-        .unwrap_or_default();
-    let path = format!("/distribution/{name}/json{query}");
-
-    let has_registry = name.starts_with(&format!("{}/", image.domain));
-    let time_limit =
-        if has_registry || image.digest.is_some() { REGISTRY_TIMEOUT } else { CLUSTER_TIMEOUT };
+    let path = distribution_path(image, access.stack, None);
+    let time_limit = time_limit(image);
     tokio::time::timeout(time_limit, cli.api.get_with_auth(&path, access.auth)).await.ok()?.ok()
+}
+
+/// Returns the image that the nodes have under the name. Returns `None` without one, and after an
+/// error or a timeout.
+pub(crate) async fn query_nodes(
+    image: &ImageReference,
+    access: RegistryAccess<'_>,
+    cli: &Cli,
+) -> Option<NodeImage> {
+    let path = distribution_path(image, access.stack, Some(NODES_ONLY_FLAG));
+    let query = cli.api.get_with_auth::<Option<NodeImage>>(&path, access.auth);
+    tokio::time::timeout(time_limit(image), query).await.ok()?.ok()?
+}
+
+fn distribution_path(image: &ImageReference, stack: Option<&str>, flag: Option<&str>) -> String {
+    let stack = stack.map(|stack| format!("stack={}", swarm_engine_api::percent_encode(stack)));
+    let flag = flag.map(|flag| format!("{flag}=1"));
+    let query = Vec::from_iter(stack.into_iter().chain(flag)).join("&");
+
+    // A valid image reference needs no escaping in a path.
+    let path = format!("/distribution/{}/json", image.familiar());
+    if query.is_empty() { path } else { format!("{path}?{query}") }
+}
+
+fn time_limit(image: &ImageReference) -> Duration {
+    let has_registry = image.familiar().starts_with(&format!("{}/", image.domain));
+    if has_registry || image.digest.is_some() { REGISTRY_TIMEOUT } else { CLUSTER_TIMEOUT }
 }

@@ -67,7 +67,7 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
         Some(_) if args.request.conflicts_with_plan() => {
             return Err(CliError::flags(
                 "--plan cannot be combined with --build, --compose, --compose-file, --profile, \
-                 --prune or --resolve-image",
+                 --prune, --pull or --resolve-image",
             ));
         }
         Some(path) => SavedPlan::read(path, name)?.into_request(&args.request, cli).await?,

@@ -8,8 +8,9 @@ use crate::service::{credentials, pin};
 use futures_util::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_compose::IMAGE_LABEL;
-use swarm_types::deploy::StackSpec;
-use swarm_types::distribution::keep_stack_pin;
+use swarm_types::deploy::{ComposeProject, ImageLookup, PullPolicy, RegistryImage, StackSpec};
+use swarm_types::distribution::{Distribution, keep_stack_pin};
+use swarm_types::validate::ImageReference;
 use swarm_types::{ContainerSpec, RegistryAuth, Service, ServiceSpec, TaskSpec};
 
 /// Registries limit the rate of their clients.
@@ -107,6 +108,57 @@ pub(super) async fn pin_all(
         warnings.iter().for_each(|warning| warn(warning));
     }
     Ok(())
+}
+
+/// Adds to the project what each tag names in its registry and on the nodes.
+pub(super) async fn look_up_tags(
+    specs: &[&mut ServiceSpec],
+    project: &mut ComposeProject,
+    stack: &str,
+    credentials: &Credentials,
+    cli: &Cli,
+) {
+    let mut services_by_tag: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
+    for spec in specs.iter().filter(|spec| !has_digest(spec)) {
+        services_by_tag.entry(image_of(spec)).or_default().push(&spec.name);
+    }
+
+    let may_pull =
+        |service: &&String| project.pull_policies.get(*service) != Some(&PullPolicy::Never);
+    let queries = stream::iter(services_by_tag).map(async |(tag, services)| {
+        let access =
+            pin::RegistryAccess { auth: credentials.0.get(services[0]), stack: Some(stack) };
+        (tag.to_owned(), look_up_tag(tag, services.iter().any(may_pull), access, cli).await)
+    });
+    let lookups = queries.buffered(CONCURRENT_QUERIES_MAX).collect().await;
+    project.image_lookups = lookups;
+}
+
+async fn look_up_tag(
+    tag: &str,
+    asks_registry: bool,
+    access: pin::RegistryAccess<'_>,
+    cli: &Cli,
+) -> ImageLookup {
+    // The manager rejects an invalid reference.
+    let Ok(image) = ImageReference::parse(tag) else { return ImageLookup::default() };
+    let image = image.with_default_tag();
+
+    let nodes = pin::query_nodes(&image, access, cli).await;
+    if !asks_registry {
+        return ImageLookup { registry: None, nodes };
+    }
+
+    let distribution = pin::query_distribution::<Distribution>(&image, access, cli).await;
+    let registry = distribution.map(|distribution| RegistryImage {
+        platforms: distribution.platforms(),
+        digest: distribution.descriptor.digest,
+    });
+    ImageLookup { registry, nodes }
+}
+
+pub(super) fn has_digest(spec: &ServiceSpec) -> bool {
+    image_of(spec).contains('@')
 }
 
 async fn read_deployed(stack: &str, cli: &Cli) -> CliResult<BTreeMap<String, ServiceSpec>> {

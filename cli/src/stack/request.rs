@@ -5,7 +5,7 @@ use super::files::FileFlags;
 use super::images::{self, Credentials, ResolveImage};
 use crate::cli::Cli;
 use crate::command_line::BooleanFlag as _;
-use crate::error::CliResult;
+use crate::error::{CliError, CliResult};
 use std::collections::BTreeMap;
 use swarm_compose::SecretSource;
 use swarm_types::deploy::{BUILT_LABEL, DeployRequest, StackSpec};
@@ -20,8 +20,11 @@ pub(super) struct RequestFlags {
     /// Prune services that are no longer referenced
     #[arg(long, boolean_flag())]
     prune: Option<bool>,
+    /// Deploy the images that the tags name in their registries now, also with --compose
+    #[arg(long, boolean_flag())]
+    pull: Option<bool>,
     /// Query the registry to resolve image digest and supported platforms ("always", "changed",
-    /// "never") (default "always")
+    /// "never") (default "always", and "changed" with --compose)
     #[arg(long, value_name = "string", value_parser = images::resolve_mode)]
     resolve_image: Option<ResolveImage>,
     /// Send registry authentication details to Swarm agents
@@ -42,6 +45,7 @@ impl RequestFlags {
         is_quiet: bool,
         cli: &Cli,
     ) -> CliResult<PreparedRequest> {
+        let requested_mode = self.requested_mode()?;
         let (mut stack, source) = self.files.load_stack(name, |access| access.options, cli).await?;
         if let Some(project) = &mut stack.spec.project {
             super::project_files::read_project_files(project)?;
@@ -50,18 +54,33 @@ impl RequestFlags {
         if self.build.unwrap_or_default() {
             build::build_images(&mut stack, is_quiet, cli).await?;
         } else {
+            let required = stack.take_required_builds();
             build::keep_deployed_images(&mut stack, name, cli).await?;
+            if !required.is_empty() {
+                stack.builds = required;
+                build::build_images(&mut stack, is_quiet, cli).await?;
+            }
         }
 
         let credentials = self.read_credentials(&stack.spec, cli)?;
-        let specs = stack
+        let mut specs: Vec<_> = stack
             .spec
             .services
             .iter_mut()
             .map(|service| &mut service.spec)
-            .filter(|spec| !spec.labels.contains_key(BUILT_LABEL));
-        let mode = self.resolve_image.unwrap_or(ResolveImage::Always);
-        images::pin_all(specs, name, mode, &credentials, cli).await?;
+            .filter(|spec| !spec.labels.contains_key(BUILT_LABEL))
+            .collect();
+        let mode = requested_mode.unwrap_or(ResolveImage::Always);
+
+        // The manager chooses the digests for the tags of a Compose project.
+        if let Some(project) = &mut stack.spec.project {
+            project.pull = requested_mode == Some(ResolveImage::Always);
+            if mode != ResolveImage::Never {
+                images::look_up_tags(&specs, project, name, &credentials, cli).await;
+            }
+            specs.retain(|spec| images::has_digest(spec));
+        }
+        images::pin_all(specs.into_iter(), name, mode, &credentials, cli).await?;
 
         let request = DeployRequest {
             stack: stack.spec,
@@ -71,6 +90,17 @@ impl RequestFlags {
             ..DeployRequest::default()
         };
         Ok(PreparedRequest { request, secret_sources: stack.secret_sources })
+    }
+
+    /// Returns `None` if neither `--pull` nor `--resolve-image` is given.
+    fn requested_mode(&self) -> CliResult<Option<ResolveImage>> {
+        match (self.pull.unwrap_or_default(), self.resolve_image) {
+            (false, mode) => Ok(mode),
+            (true, None | Some(ResolveImage::Always)) => Ok(Some(ResolveImage::Always)),
+            (true, Some(_)) => Err(CliError::flags(
+                "--pull cannot be combined with --resolve-image changed or never",
+            )),
+        }
     }
 
     pub(super) fn read_credentials(&self, stack: &StackSpec, cli: &Cli) -> CliResult<Credentials> {
@@ -86,6 +116,7 @@ impl RequestFlags {
         !self.files.is_empty()
             || self.build.is_some()
             || self.prune.is_some()
+            || self.pull.is_some()
             || self.resolve_image.is_some()
     }
 }

@@ -203,6 +203,13 @@ pub struct ImageCopy {
     /// The time of the build or of the last tag, whichever is later. The engine keeps one time for
     /// all tags of an image.
     pub tagged_at: Timestamp,
+    /// The digest of a manifest in the repository of the name. The containerd store also has one
+    /// for an image that no registry knows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest_digest: Option<String>,
+    /// The lowest TCP ports of its `EXPOSE`. `None` from a node of 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposed_ports: Option<BTreeSet<u16>>,
 }
 
 impl ImageCopy {

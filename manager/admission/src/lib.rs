@@ -7,9 +7,9 @@
 //! the audit record. So the crate lies below the API and the controllers.
 //!
 //! It also has the error of the API ([`status`]), and the checks of a write that ask another
-//! program: a login with the engine ([`registries`]), and a new root with an external CA ([`ca`]).
-//! The rules for objects that no stack contains, such as nodes and users, lie beside their
-//! handlers.
+//! program: a login or an image with its registry ([`registries`]), and a new root with an external
+//! CA ([`ca`]). The rules for objects that no stack contains, such as nodes and users, lie beside
+//! their handlers.
 //!
 //! # Where to look
 //!

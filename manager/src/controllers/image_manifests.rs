@@ -8,7 +8,6 @@
 //! of its pull limit.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::registries::{ManifestError, RegistryClient};
 use futures_util::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -16,10 +15,10 @@ use std::{
     time::Duration,
 };
 use swarm_access::login_for_service;
-use swarm_admission::registries::{LocalEngine, is_insecure_registry};
+use swarm_admission::registries::{LocalEngine, ManifestError, RegistryClient};
 use swarm_nodes::registries::current_credentials;
 use swarm_state::{Batch, Change, Event, Key, Object, Service, State, StoredSpec};
-use swarm_store::{ProposeError, blocking};
+use swarm_store::ProposeError;
 use swarm_types::{
     Actor, ImageSharing, RegistryAuth, ServiceId, deploy::BUILT_LABEL, validate::ImageReference,
 };
@@ -230,14 +229,12 @@ async fn read_configs(
     read: &ManifestRead,
 ) -> Result<BTreeSet<String>, BoxError> {
     let image = ImageReference::parse(&read.image)?;
-    let is_insecure =
-        is_insecure_registry(engine, &image.domain).await.map_err(|error| error.to_string())?;
     let auth = match &read.auth {
         Some(auth) if read.is_stored_login => Some(current_credentials(&image.domain, auth).await?),
         auth => auth.clone(),
     };
 
-    let client = blocking::run(move || RegistryClient::new(image, auth, is_insecure)).await?;
+    let client = RegistryClient::connect(engine, image, auth).await?;
     let is_needed = |platform| {
         let required = [platform];
         state.nodes().any(|node| {

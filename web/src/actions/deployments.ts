@@ -1,22 +1,31 @@
 // The actions that deploy a stack, return to a revision, and end a canary.
 
 import { fetchSummary } from "../api/connection.svelte";
-import { call, request, withParams } from "../api/http";
+import { call, hasStatus, request, withParams } from "../api/http";
 import { STACK_LABEL, type ServiceSpec } from "../api/objects";
-import type { ServiceRow, StackPlan } from "../api/schema";
+import type { ImageLookup, NodeImage, ServiceRow, StackPlan } from "../api/schema";
 import { count } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
 import type { Action, Change } from "./action.svelte";
 import type { Draft } from "./draft.svelte";
 import { command, planUpdate, flags, updateSpec } from "./edit";
-import { inspect, resolveImage } from "./services";
+import { inspect, queryDistribution, resolveImage } from "./services";
 
 /** The manager refuses the deployment if the stack has changed since the plan. */
 export async function deployStack(draft: Draft): Promise<Action> {
   const { name, prunes, rollsBackStack } = draft;
   const { Stack, Source, Diagnostics } = await draft.convert();
   if (!Stack) throw new Error(Diagnostics.find(({ IsError }) => IsError)?.Message);
-  const specs = Stack.Services.map(({ Spec }) => Spec as unknown as ServiceSpec);
+  let specs = Stack.Services.map(({ Spec }) => Spec as unknown as ServiceSpec);
+  // The manager has given each service with `build:` its deployed image.
+  specs = specs.filter(({ Labels }) => !Labels?.["swarm.built"]);
+  // The manager chooses the digests for the tags of a Compose project.
+  if (Stack.Project) {
+    const tags = new Set(specs.map(imageOf).filter((image) => !image.includes("@")));
+    const lookups = await Promise.all([...tags].map(async (tag) => [tag, await lookUpTag(tag, name)] as const));
+    Stack.Project.ImageLookups = Object.fromEntries(lookups);
+    specs = specs.filter((spec) => !tags.has(imageOf(spec)));
+  }
   const warnings = [...Diagnostics.map(({ Message }) => Message), ...(await pinImages(name, specs))];
   if (draft.foreignAuthor) warnings.unshift(`The text comes from ${draft.foreignAuthor}, and you deploy it with your own rights.`);
   const body = { Stack, Prune: prunes, Rollback: rollsBackStack ? "stack" : "service", Source } as const;
@@ -59,8 +68,7 @@ async function pinImages(stack: string, specs: ServiceSpec[]): Promise<string[]>
   const filters = JSON.stringify({ label: [`${STACK_LABEL}=${stack}`] });
   const deployed = await request<{ Spec: ServiceSpec }[]>("GET", withParams("/services", { filters }));
   const images = new Map<string, Awaited<ReturnType<typeof resolveImage>>>();
-  // The manager has given each service with `build:` its deployed image.
-  for (const spec of specs.filter(({ Labels }) => !Labels?.["swarm.built"])) {
+  for (const spec of specs) {
     const container = spec.TaskTemplate.ContainerSpec;
     const placement = (spec.TaskTemplate.Placement ??= {});
     const chosen = placement.Platforms;
@@ -76,6 +84,19 @@ async function pinImages(stack: string, specs: ServiceSpec[]): Promise<string[]>
   }
   return [...images.values()].flatMap(({ warnings }) => warnings);
 }
+
+/** Says what a tag names in its registry and on the nodes. The plan reports the effect of a look-up that has failed. */
+async function lookUpTag(tag: string, stack: string): Promise<ImageLookup> {
+  const asMissing = (error: unknown) => {
+    if (hasStatus(error, 0, 400)) throw error;
+    return null;
+  };
+  const path = withParams(`/distribution/${encodeURIComponent(tag)}/json`, { stack, "nodes-only": "1" });
+  const Nodes = await request<NodeImage | null>("GET", path).catch(asMissing);
+  return { Nodes, Registry: await queryDistribution(tag, stack).catch(asMissing) };
+}
+
+const imageOf = (spec: ServiceSpec) => spec.TaskTemplate.ContainerSpec.Image;
 
 const hasImage = (pinned: string, image: string) => pinned === image || [image, `${image}:latest`].includes(pinned.split("@")[0]);
 

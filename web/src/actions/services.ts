@@ -48,18 +48,25 @@ export async function restart(row: ServiceRow): Promise<Action> {
   };
 }
 
+/** Returns the digest and the platforms that an image has in its registry. */
+export async function queryDistribution(image: string, stack?: string) {
+  type Distribution = { Descriptor: { digest: string }; Platforms: { architecture: string; os: string }[] | null };
+  const found = await request<Distribution>("GET", withParams(`/distribution/${encodeURIComponent(image)}/json`, { stack }));
+  // Nodes report the variants of `arm` under other names.
+  const runnable = (found.Platforms ?? []).filter(({ os }) => os !== "unknown");
+  const Platforms = runnable.map(({ architecture, os }) => ({ Architecture: architecture === "arm" ? "" : architecture, OS: os }));
+  return { Digest: found.Descriptor.digest, Platforms };
+}
+
 /** Pins a tag to its digest and its platforms, as the command line does, so that all nodes run the same image. */
 export async function resolveImage(image: string, stack?: string) {
   const warnings: string[] = [];
   let pinned = /[:@][^/]*$/.test(image) ? image : `${image}:latest`;
   let platforms: Platform[] = [];
   try {
-    type Distribution = { Descriptor: { digest: string }; Platforms: { architecture: string; os: string }[] | null };
-    const found = await request<Distribution>("GET", withParams(`/distribution/${encodeURIComponent(pinned)}/json`, { stack }));
-    if (!image.includes("@")) pinned += `@${found.Descriptor.digest}`;
-    // Nodes report the variants of `arm` under other names.
-    const runnable = (found.Platforms ?? []).filter(({ os }) => os !== "unknown");
-    platforms = runnable.map(({ architecture, os }) => ({ Architecture: architecture === "arm" ? "" : architecture, OS: os }));
+    const found = await queryDistribution(pinned, stack);
+    if (!image.includes("@")) pinned += `@${found.Digest}`;
+    platforms = found.Platforms;
   } catch (error) {
     if (hasStatus(error, 0, 400)) throw error;
     if (!image.includes("@"))

@@ -35,6 +35,7 @@ pub struct EngineImage {
     pub os: String,
     /// Only the containerd store has it, from API 1.48 on.
     pub descriptor: Value,
+    pub config: Value,
     pub created: Value,
     pub metadata: Value,
     #[serde(rename = "RootFS")]

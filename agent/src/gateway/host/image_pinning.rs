@@ -3,6 +3,9 @@
 //! Clients pin the image of a service with the digest from `/distribution`. If the registry fails,
 //! a manager responds with the digest of the image's config. The clients' rules for pinning, such
 //! as `--no-resolve-image`, therefore also hold without a registry.
+//!
+//! Compose prefers the engine's image to that of the registry. The client of a Compose project
+//! therefore also asks for the image of the nodes alone.
 
 use crate::gateway::{
     backends::{
@@ -19,7 +22,7 @@ use crate::gateway::{
 };
 use crate::{
     chain,
-    images::Images,
+    images::{ImageError, Images},
     membership::{ManagerView, Membership},
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -31,16 +34,27 @@ use swarm_engine::Engine;
 use swarm_engine_api::pinning::{DockerCli, IMAGE_POINTER, pin_image};
 use swarm_protocol::{
     Caller,
-    images::{CredentialsRequest, ImageName, SearchKind},
+    images::{CredentialsRequest, ImageCopy, ImageName, SearchKind},
     node_stream::REGISTRY_ONLY_FLAG,
 };
-use swarm_types::{Platform, STACK_LABEL, distribution::Distribution};
+use swarm_types::{
+    Platform, STACK_LABEL,
+    deploy::{NODES_ONLY_FLAG, NodeImage},
+    distribution::Distribution,
+};
 
 pub(crate) struct ImagePinning {
     pub(crate) engine: Engine,
     pub(crate) manager: ManagerClient,
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) images: Option<Images>,
+}
+
+/// The credentials of a look-up: the stored login of `stack`, and then those in `headers`.
+struct RegistryAccess<'a> {
+    headers: &'a HeaderMap,
+    uses_stored_login: bool,
+    stack: Option<String>,
 }
 
 impl ImagePinning {
@@ -51,20 +65,35 @@ impl ImagePinning {
         reference: &str,
         is_from_manager: bool,
     ) -> Result<Response<Body>, ApiError> {
+        let query = query_pairs(&target.query);
+        let has_flag = |flag: &str| query.iter().any(|(key, _)| key == flag);
+        let stack = query.iter().find(|(key, _)| key == "stack").map(|(_, stack)| stack.clone());
+
         // A manager has already chosen the credentials by the rights of its client.
-        if !is_from_manager && let Some(name) = ImageName::parse(reference) {
-            let stack = query_pairs(&target.query)
-                .into_iter()
-                .find(|(key, _)| key == "stack")
-                .map(|(_, stack)| stack);
-            if let Some(distribution) = self.query_with_stored_login::<Value>(&name, stack).await {
+        let access = RegistryAccess {
+            headers: request.headers(),
+            uses_stored_login: !is_from_manager,
+            stack,
+        };
+        if let Some(name) = ImageName::parse(reference) {
+            if has_flag(NODES_ONLY_FLAG) {
+                let image = self.find_node_image(&name, access).await.unwrap_or_else(|error| {
+                    tracing::warn!(image = %name, error = %chain(&error), "could not find an image");
+                    None
+                });
+                return Ok(reply::json(StatusCode::OK, &json!(image)));
+            }
+
+            if access.uses_stored_login
+                && let Some(distribution) =
+                    self.query_with_stored_login::<Value>(&name, access.stack).await
+            {
                 return Ok(reply::json(StatusCode::OK, &distribution));
             }
         }
 
         let response = self.engine.unless_hanging(self.engine.forward(request, target)).await?;
-        let may_pin = !response.status().is_success()
-            && !query_pairs(&target.query).iter().any(|(key, _)| key == REGISTRY_ONLY_FLAG);
+        let may_pin = !response.status().is_success() && !has_flag(REGISTRY_ONLY_FLAG);
         if may_pin
             && let Some(name) = ImageName::parse(reference)
             && let Some(distribution) = self.pin_to_cluster(&name).await
@@ -201,6 +230,72 @@ impl ImagePinning {
         }
     }
 
+    /// Describes the image that has the name on the nodes, and pins it if it is a build.
+    async fn find_node_image(
+        &self,
+        name: &ImageName,
+        access: RegistryAccess<'_>,
+    ) -> Result<Option<NodeImage>, ImageError> {
+        let Some(images) = &self.images else { return Ok(None) };
+        if self.membership.view().manager != ManagerView::Ready {
+            return Ok(None);
+        }
+
+        let Some((stored_name, source)) = images.locate(name, SearchKind::ForClient).await? else {
+            return Ok(None);
+        };
+        let copy = &source.copy;
+
+        // The agent's copy of a tag may be old.
+        let is_named = name.digest().is_some() || (copy.has_name && stored_name == *name);
+        if !is_named {
+            return Ok(None);
+        }
+        // A node of 0.2.0 describes too little.
+        let Some(exposed_ports) = copy.exposed_ports.clone() else { return Ok(None) };
+
+        let is_built = name.digest().is_none() && !self.is_in_registry(name, copy, access).await;
+        let digest = if !is_built {
+            copy.manifest_digest.clone()
+        } else if name.has_registry() {
+            // A digest under such a name stands for a manifest in that registry.
+            None
+        } else {
+            images.pin(&source, name).await?.digest().map(str::to_owned)
+        };
+
+        Ok(Some(NodeImage {
+            digest,
+            platform: copy.platform.clone(),
+            is_built,
+            tagged_at: copy.tagged_at.max(copy.created_at),
+            exposed_ports,
+        }))
+    }
+
+    /// The containerd store does not tell a pull from a build, so the registry is asked.
+    async fn is_in_registry(
+        &self,
+        name: &ImageName,
+        copy: &ImageCopy,
+        access: RegistryAccess<'_>,
+    ) -> bool {
+        if copy.is_in_registry {
+            return true;
+        }
+        let Some(digest) = &copy.manifest_digest else { return false };
+        let Some(manifest) = ImageName::parse(&format!("{}@{digest}", name.repository())) else {
+            return false;
+        };
+
+        if access.uses_stored_login
+            && self.query_with_stored_login::<Value>(&manifest, access.stack).await.is_some()
+        {
+            return true;
+        }
+        query_registry::<Value>(&self.engine, &manifest, access.headers).await.is_some()
+    }
+
     /// Returns a response for `/distribution`, or `None` after a failure, which leaves the tag to
     /// each node, as in Docker.
     async fn pin_to_cluster(&self, name: &ImageName) -> Option<Value> {
@@ -229,7 +324,7 @@ impl ImagePinning {
                 "size": 0,
             });
             let Platform { architecture, os } = source.copy.platform;
-            Ok::<_, crate::images::ImageError>(Some(json!({
+            Ok::<_, ImageError>(Some(json!({
                 "Descriptor": descriptor,
                 "Platforms": [{"architecture": architecture, "os": os}],
             })))

@@ -29,9 +29,9 @@ use context::StackContext;
 use dependencies::DependencyGraph;
 use ports::HostAddressPorts;
 use serde_norway::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::ServiceSpec;
-use swarm_types::deploy::{StackServiceSpec, StackSpec};
+use swarm_types::deploy::{ComposeProject, PullPolicy, StackServiceSpec, StackSpec};
 
 #[derive(Debug, Clone)]
 pub struct Stack {
@@ -68,6 +68,21 @@ impl Stack {
         !self.host_address_ports.is_empty()
     }
 
+    /// Removes the builds that `pull_policy: build` asks for from [`Self::builds`], and returns
+    /// them. That includes the other services with the same image.
+    pub fn take_required_builds(&mut self) -> BTreeMap<String, ServiceBuild> {
+        let policies = self.spec.project.iter().flat_map(|project| &project.pull_policies);
+        let tags: BTreeSet<_> = policies
+            .filter(|(_, policy)| **policy == PullPolicy::Build)
+            .filter_map(|(service, _)| Some(self.builds.get(service)?.tag.clone()))
+            .collect();
+
+        let builds = std::mem::take(&mut self.builds).into_iter();
+        let (required, others) = builds.partition(|(_, build)| tags.contains(&build.tag));
+        self.builds = others;
+        required
+    }
+
     /// Prepares a deployment that builds nothing. `deployed` finds a service by its name. Returns a
     /// warning for each of [`Self::builds`].
     pub fn keep_deployed_images<'a>(
@@ -101,9 +116,13 @@ impl Project {
         let dependencies = DependencyGraph::read(&context)?;
         let migrations = dependencies.migrations();
         let mut services = Vec::new();
+        let mut detected_port_labels = BTreeMap::new();
         for (key, node) in context.section("services") {
             let mut spec = service::spec(&context, key, node, migrations.contains(key.as_str()))?;
-            compose_keys::apply(&context, node, &mut spec)?;
+            let port_labels = compose_keys::apply(&context, node, &mut spec)?;
+            if !port_labels.is_empty() {
+                detected_port_labels.insert(spec.name.clone(), port_labels);
+            }
             host_access::apply_keys(&context, node, &mut spec)?;
             services.push(StackServiceSpec {
                 spec,
@@ -115,7 +134,8 @@ impl Project {
         let networks = networks::for_stack(&context)?;
         let secrets = payloads::for_stack(&context, payloads::SECRETS)?;
         let configs = payloads::for_stack(&context, payloads::CONFIGS)?;
-        let project = project_data::describe_project(&context, &services)?;
+        let project = project_data::describe_project(&context, &services)?
+            .map(|project| ComposeProject { detected_port_labels, ..project });
         Ok(Stack {
             has_inline_secret: self.has_inline_secret(),
             spec: StackSpec { networks, secrets, configs, services, project },

@@ -1,6 +1,7 @@
 //! Lists the mounts whose sources depend on the folder or the name of the project. The manager
 //! decides what they become.
 
+use super::compose_keys::pull_policy;
 use super::context::{StackContext, external};
 use crate::clean_path;
 use crate::error::Result;
@@ -36,6 +37,9 @@ pub(super) fn describe_project(
         if service.value["restart"].is_null() && service.value["deploy"]["restart_policy"].is_null()
         {
             project.without_restart.insert(context.scoped_name(key));
+        }
+        if context.is_compose() && service.get("pull_policy").is_some() {
+            project.pull_policies.insert(context.service_name(key), pull_policy::read(service)?);
         }
     }
 

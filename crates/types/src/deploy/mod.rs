@@ -4,6 +4,7 @@
 mod build;
 mod compose;
 mod diff;
+mod images;
 mod obstacles;
 mod plan;
 mod project;
@@ -14,6 +15,7 @@ pub use crate::objects::metadata::PayloadVersions;
 pub use build::*;
 pub use compose::*;
 pub use diff::*;
+pub use images::*;
 pub use obstacles::*;
 pub use plan::*;
 pub use project::*;

@@ -1,6 +1,7 @@
 //! Describes the data of a Compose project: what the client has in its folder, and what the leader
 //! asks the nodes about it.
 
+use super::{ImageLookup, PullPolicy};
 use crate::{Payload, TaskId};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -25,6 +26,15 @@ pub struct ComposeProject {
     pub without_restart: BTreeSet<String>,
     /// By the source in the specs.
     pub relative_binds: BTreeMap<String, RelativeBind>,
+    /// The flag `--pull`.
+    pub pull: bool,
+    /// By the name of a service.
+    pub pull_policies: BTreeMap<String, PullPolicy>,
+    /// By the image in the file. A tag without an entry was not looked up.
+    pub image_lookups: BTreeMap<String, ImageLookup>,
+    /// The labels for the port of a route that the file lacks, by the name of a service. The spec
+    /// has them if `ports` or `expose` name a port.
+    pub detected_port_labels: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]

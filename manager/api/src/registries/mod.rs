@@ -1,8 +1,12 @@
 //! Handles the endpoints for the stored logins to registries. No response has a password.
+//!
+//! `lookups` uses those logins to resolve the names of images.
 
 mod grants;
+mod lookups;
 
 pub(crate) use grants::{check_image, check_registry};
+pub(crate) use lookups::{ImageAccess, find_node_image, resolve_image};
 
 use crate::Context;
 use http::StatusCode;

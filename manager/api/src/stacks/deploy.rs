@@ -1,8 +1,8 @@
 //! Accepts the deployments, rollbacks and removals of stacks. The batch that accepts a deployment
 //! also holds its first steps.
 
-use super::plan::{check_base, describe_base, dry_run, placement_warnings};
-use crate::{Context, volumes::project_survey::survey_nodes};
+use super::plan::{ProjectFacts, check_base, describe_base, dry_run, placement_warnings};
+use crate::Context;
 use http::StatusCode;
 use std::collections::BTreeMap;
 use swarm_access::View;
@@ -17,9 +17,9 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_deploy::{
-    DeploymentOptions, LeaderTime, StackWriter, Surveys, advance_deployment, capture_revision,
-    delete_stack, deploy_order, describe_removal, describe_service, diff_payloads, is_deployed,
-    plan_rollback, start_deployment,
+    DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision, delete_stack,
+    deploy_order, describe_removal, describe_service, diff_payloads, is_deployed, plan_rollback,
+    start_deployment,
 };
 use swarm_state::{DeploymentAuthor, Object, StackRevision};
 use swarm_types::{
@@ -43,17 +43,17 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
     let name = &request.target;
     let services = &body.stack.services;
 
-    let surveys = match body.stack.project {
+    let facts = match body.stack.project {
         Some(_) => {
             let view = request.authorize(linearizable_state(&context.store).await?)?;
             require_stack(&view, name)?;
-            survey_nodes(context, &view, name, &body.stack).await?
+            ProjectFacts::gather(context, &view, name, &body).await?
         }
-        None => Surveys::new(),
+        None => ProjectFacts::default(),
     };
 
     let plan_write = |view: &View| {
-        let run = dry_run(context, view, name, body.clone(), &surveys).accept()?;
+        let run = dry_run(context, view, name, body.clone(), &facts).accept()?;
         check_deployment(&view.state, &run.outcome, request)?;
 
         let dependencies: BTreeMap<_, _> =

@@ -7,6 +7,7 @@
 
 pub(crate) mod convert;
 pub(crate) mod deploy;
+mod exposed_ports;
 pub(crate) mod history;
 pub(crate) mod plan;
 pub(crate) mod policies;

@@ -1,5 +1,6 @@
 //! Stages a whole deployment and discards it, to learn what it changes and whether it is allowed.
 
+use super::exposed_ports::read_exposed_ports;
 use crate::{
     Context, networks::address_shortage_warnings,
     services::adopted_mounts::reverted_mount_warnings, summaries::run_in_turn,
@@ -24,8 +25,8 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_deploy::{
-    Surveys, as_added, deploy_order, describe_removal, describe_service, plan_project,
-    replaces_task, takes_over,
+    ExposedPorts, Surveys, add_route_ports, as_added, deploy_order, describe_removal,
+    describe_service, plan_images, plan_project, replaces_task, takes_over,
 };
 use swarm_planner::{
     payloads::make_payload_current, quorum::forecast_deployment, scheduler::preview_placement,
@@ -52,13 +53,13 @@ pub(crate) async fn plan(context: &Context, request: &ApiRequest, view: &View) -
     require_stack(view, &request.target)?;
 
     let body: DeployRequest = request.json()?;
-    let surveys = survey_nodes(context, view, &request.target, &body.stack).await?;
+    let facts = ProjectFacts::gather(context, view, &request.target, &body).await?;
 
     let request = request.clone();
     let own_view = view.clone();
     run_in_turn(context, &view.principal, move |context, _| {
         let DryRun { mut plan, outcome, .. } =
-            dry_run(context, &own_view, &request.target, body, &surveys);
+            dry_run(context, &own_view, &request.target, body, &facts);
         // The members may be healthy again when the client deploys the plan.
         let forecast = forecast_deployment(&own_view.state, &outcome, &request.target);
         plan.warnings.extend(forecast.describe_refusal());
@@ -74,6 +75,28 @@ pub(crate) async fn plan(context: &Context, request: &ApiRequest, view: &View) -
         json(StatusCode::OK, &plan)
     })
     .await?
+}
+
+/// What the nodes and the registries say about a Compose project.
+#[derive(Default)]
+pub(crate) struct ProjectFacts {
+    surveys: Surveys,
+    exposed_ports: ExposedPorts,
+}
+
+impl ProjectFacts {
+    pub(crate) async fn gather(
+        context: &Context,
+        view: &View,
+        stack: &str,
+        request: &DeployRequest,
+    ) -> ApiResult<Self> {
+        let (surveys, exposed_ports) = tokio::join!(
+            survey_nodes(context, view, stack, &request.stack),
+            Box::pin(read_exposed_ports(context, view, stack, request)),
+        );
+        Ok(Self { surveys: surveys?, exposed_ports })
+    }
 }
 
 pub(crate) struct DryRun<'a> {
@@ -93,7 +116,7 @@ pub(crate) fn dry_run<'a>(
     view: &View,
     stack: &str,
     mut request: DeployRequest,
-    surveys: &Surveys,
+    facts: &ProjectFacts,
 ) -> DryRun<'a> {
     let prepared = Staging::new(&context.committer, view, stack);
     let mut run = DryRun {
@@ -104,8 +127,12 @@ pub(crate) fn dry_run<'a>(
         refusal: None,
     };
 
-    let project = plan_project(view, stack, &mut request.stack, surveys);
-    run.plan.warnings = project.notes;
+    let images = plan_images(view, stack, &mut request.stack, crate::now());
+    let port_notes = add_route_ports(view, &mut request.stack, &facts.exposed_ports);
+    let mut project = plan_project(view, stack, &mut request.stack, &facts.surveys);
+    project.errors.extend(images.errors);
+    run.plan.warnings = [project.notes, images.notes, port_notes].concat();
+
     let result = if project.errors.is_empty() {
         run.prepared.add(Vec::new(), project.changes)
     } else {

@@ -25,8 +25,8 @@
 //! - `deployment/` decides the due steps and the verdict.
 //! - `deployment/obstacles.rs` tells each waiting command of the CLI about dead slots, stopped
 //!   dependencies and rejected rotations.
-//! - `project/` decides from a survey of the nodes what the mounts of a Compose project become. It
-//!   runs before admission.
+//! - `project/` decides from a survey of the nodes what the mounts of a Compose project become, and
+//!   which images its tags name. It runs before admission.
 
 mod deployment;
 mod diff;
@@ -45,7 +45,8 @@ pub use history::{
 pub use order::{OrderError, awaits_healthy_primary, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, plan_update};
 pub use project::{
-    NODE_CONSTRAINT, ProjectDataLeft, ProjectPlan, Surveys, check_project_data_kept, plan_project,
-    replaces_task, survey_request,
+    ExposedPorts, NODE_CONSTRAINT, ProjectDataLeft, ProjectPlan, Surveys, add_route_ports,
+    check_project_data_kept, list_routed_images, plan_images, plan_project, replaces_task,
+    survey_request,
 };
 pub use service_history::{RollbackTarget, diff_service_revisions, restored_spec, rollback_target};

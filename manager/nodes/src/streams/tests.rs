@@ -39,6 +39,8 @@ impl OwnSessions for FakeSessions {
             is_in_registry: false,
             created_at: time,
             tagged_at: time,
+            manifest_digest: None,
+            exposed_ports: None,
         };
         let source = |node: &NodeId| ImageSource {
             node: *node,

@@ -4,6 +4,7 @@
 //! it against the grants as usual.
 
 pub(super) mod aliases;
+pub(super) mod pull_policy;
 mod route_labels;
 mod tmpfs;
 
@@ -11,6 +12,7 @@ use super::context::StackContext;
 use super::networks;
 use crate::error::Result;
 use crate::node::Node;
+use std::collections::BTreeSet;
 use swarm_types::host_access::HostOption;
 use swarm_types::{ADDRESS_LABEL, RestartCondition, RestartPolicy, ServiceSpec};
 
@@ -30,7 +32,8 @@ pub(super) fn converts(context: &StackContext<'_>, service: &Node<'_>, key: &str
     };
 
     match key {
-        "container_name" | "links" | "tmpfs" => context.follows_compose(key),
+        "container_name" | "links" | "pull_policy" | "tmpfs" => context.follows_compose(key),
+        "pull_refresh_after" => context.is_compose() && service.value["pull_policy"] == "refresh",
         "expose" => context.is_compose(),
         "network_mode" => networks::exclusive_network(context, service).is_some(),
         "shm_size" => !shares_ipc() && replaces(HostOption::ShmSize),
@@ -44,12 +47,22 @@ pub(super) fn converts(context: &StackContext<'_>, service: &Node<'_>, key: &str
     }
 }
 
+/// Returns the labels of the route ports that the image may decide.
 pub(super) fn apply(
     context: &StackContext<'_>,
     service: &Node<'_>,
     spec: &mut ServiceSpec,
+) -> Result<BTreeSet<String>> {
+    let port_labels = route_labels::move_to_service(context, service, spec)?;
+    apply_keys(context, service, spec)?;
+    Ok(port_labels)
+}
+
+fn apply_keys(
+    context: &StackContext<'_>,
+    service: &Node<'_>,
+    spec: &mut ServiceSpec,
 ) -> Result<()> {
-    route_labels::move_to_service(context, service, spec)?;
     if !context.is_compose() {
         return Ok(());
     }

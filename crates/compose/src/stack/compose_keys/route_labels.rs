@@ -1,5 +1,5 @@
 //! Moves Traefik's labels from the container to the service, where the proxy reads them, and adds
-//! the port that Traefik would detect.
+//! the lowest port of the file. The manager compares it with the ports of the image.
 
 use crate::error::Result;
 use crate::node::Node;
@@ -12,18 +12,19 @@ const ROUTERS: &str = "traefik.http.routers.";
 const SERVICES: &str = "traefik.http.services.";
 const PORT: &str = "loadbalancer.server.port";
 
-/// A label under `deploy.labels` wins.
+/// A label under `deploy.labels` wins. Returns the port labels that the file lacks, unless it
+/// disables the routes.
 pub(super) fn move_to_service(
     context: &StackContext<'_>,
     service: &Node<'_>,
     spec: &mut ServiceSpec,
-) -> Result<()> {
+) -> Result<BTreeSet<String>> {
     let is_traefiks = |name: &String| name.to_ascii_lowercase().starts_with("traefik.");
     let of_container = &mut spec.task_template.container_spec.get_or_insert_default().labels;
     let has_new_label =
         of_container.keys().any(|name| is_traefiks(name) && !spec.labels.contains_key(name));
     if !has_new_label || !context.follows_compose("Traefik's labels under labels") {
-        return Ok(());
+        return Ok(BTreeSet::new());
     }
 
     for (name, value) in of_container.iter().filter(|(name, _)| is_traefiks(name)) {
@@ -33,13 +34,16 @@ pub(super) fn move_to_service(
         of_container.retain(|name, _| !is_traefiks(name));
     }
 
-    if let Some(port) = find_only_port(service, spec)? {
-        let names = list_portless_services(&spec.labels, &spec.name);
-        spec.labels.extend(
-            names.into_iter().map(|name| (format!("{SERVICES}{name}.{PORT}"), port.to_string())),
-        );
+    let names = list_portless_services(&spec.labels, &spec.name);
+    let labels = BTreeSet::from_iter(names.iter().map(|name| format!("{SERVICES}{name}.{PORT}")));
+    if let Some(port) = find_lowest_port(service, spec)? {
+        spec.labels.extend(labels.iter().map(|label| (label.clone(), port.to_string())));
     }
-    Ok(())
+
+    let is_disabled = spec.labels.iter().any(|(name, value)| {
+        name.eq_ignore_ascii_case("traefik.enable") && value.eq_ignore_ascii_case("false")
+    });
+    Ok(if is_disabled { BTreeSet::new() } else { labels })
 }
 
 /// A Traefik of the project reads the labels of the containers.
@@ -52,7 +56,7 @@ fn runs_traefik(context: &StackContext<'_>) -> bool {
 }
 
 /// Looks at the TCP ports of `ports` and `expose`.
-fn find_only_port(service: &Node<'_>, spec: &ServiceSpec) -> Result<Option<u32>> {
+fn find_lowest_port(service: &Node<'_>, spec: &ServiceSpec) -> Result<Option<u32>> {
     let mut ports = BTreeSet::from_iter(
         spec.claimed_ports()
             .filter(|port| port.protocol == PortProtocol::Tcp)
@@ -61,11 +65,10 @@ fn find_only_port(service: &Node<'_>, spec: &ServiceSpec) -> Result<Option<u32>>
 
     let exposed = service.get("expose").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
     for numbers in exposed.iter().filter_map(|text| range(text.trim_end_matches("/tcp"))) {
-        // Two ports of a range already show that there is more than one.
-        ports.extend(numbers.take(2));
+        ports.extend(numbers.take(1));
     }
 
-    Ok(if ports.len() == 1 { ports.first().copied() } else { None })
+    Ok(ports.first().copied())
 }
 
 /// Returns the names of Traefik's services that lack a port. If the labels define none, a router

@@ -77,7 +77,7 @@ fn each_key_has_its_effect_and_no_warning() {
             PORT,
             json!("81"),
         ),
-        ("labels: [traefik.http.routers.r.rule=x], expose: [81], ports: [82]", PORT, Value::Null),
+        ("labels: [traefik.http.routers.r.rule=x], expose: [81], ports: [82]", PORT, json!("81")),
         ("labels: [traefik.http.routers.r.service=other], expose: [81]", PORT, Value::Null),
         (
             "labels: [traefik.http.services.s_a.loadBalancer.server.port=1], expose: [81]",
@@ -108,6 +108,36 @@ fn each_key_has_its_effect_and_no_warning() {
             stack.warnings
         );
     }
+}
+
+#[test]
+fn the_manager_learns_each_pull_policy_and_each_missing_port() {
+    let project = |keys: &str| {
+        let stack = convert(Dialect::Compose, &file(keys))?;
+        assert!(stack.warnings.is_empty(), "{keys}: {:?}", stack.warnings);
+        Ok::<_, String>(json!(stack.spec.project))
+    };
+
+    for (policy, expected) in [
+        ("if_not_present", json!("Missing")),
+        ("always", json!("Always")),
+        ("never", json!("Never")),
+        ("build", json!("Build")),
+        ("daily", json!({"RefreshAfter": 86_400})),
+        ("weekly", json!({"RefreshAfter": 604_800})),
+        ("every_1d2h3m4s", json!({"RefreshAfter": 93_784})),
+        ("refresh, pull_refresh_after: 1h", json!({"RefreshAfter": 3600})),
+    ] {
+        let project = project(&format!("pull_policy: {policy}")).unwrap();
+        assert_eq!(project["PullPolicies"]["s_a"], expected, "{policy}");
+    }
+    for invalid in ["often", "every_", "every_12", "every_h", "every_1ä"] {
+        assert!(project(&format!("pull_policy: {invalid}")).is_err(), "{invalid}");
+    }
+
+    let routed = project("labels: [traefik.http.routers.r.rule=x]").unwrap();
+    let label = "traefik.http.services.s_a.loadbalancer.server.port";
+    assert_eq!(routed["DetectedPortLabels"], json!({"s_a": [label]}));
 }
 
 #[test]

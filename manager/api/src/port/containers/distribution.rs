@@ -5,14 +5,14 @@ use crate::{
     Context,
     node_access::connect_own_node,
     port::request::PortRequest,
-    registries::{check_image, check_registry},
+    registries::{ImageAccess, check_registry, find_node_image, resolve_image},
     serve::current_state,
 };
 use axum::{body::Body, response::Response};
-use http::{HeaderMap, Method, Request, StatusCode, header};
+use http::{Method, Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use swarm_access::{Principal, View, login_for_lookup};
+use swarm_access::{Principal, View};
 use swarm_admission::{
     ApiError,
     node_request::{read_json, send},
@@ -24,18 +24,20 @@ use swarm_engine_api::{
     Query, decode,
     pinning::{DockerCli, IMAGE_POINTER, pin_image},
 };
-use swarm_protocol::{Subject, headers, images::ImageName, node_stream::REGISTRY_ONLY_FLAG};
-use swarm_types::{
-    STACK_LABEL,
-    access::Right,
-    validate::{ImageReference, InvalidSpec},
-};
+use swarm_protocol::{Subject, images::ImageName};
+use swarm_types::{STACK_LABEL, access::Right, deploy::NODES_ONLY_FLAG};
 
 pub(in crate::port) async fn inspect(call: PortRequest) -> ApiResult {
     let stack = Some(call.query.get("stack")).filter(|stack| !stack.is_empty());
-    let distribution =
-        resolve_image(&call.context, &call.view, &call.target, stack, call.http.headers());
-    json(StatusCode::OK, &distribution.await?)
+    let access = ImageAccess::new(stack, call.http.headers());
+
+    if call.query.get(NODES_ONLY_FLAG).is_empty() {
+        let distribution = resolve_image(&call.context, &call.view, &call.target, access);
+        json(StatusCode::OK, &distribution.await?)
+    } else {
+        let image = find_node_image(&call.context, &call.view, &call.target, access);
+        json(StatusCode::OK, &image.await?)
+    }
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -62,58 +64,6 @@ pub(in crate::port) async fn login(mut call: PortRequest) -> ApiResult {
 
     let response = send(connect_own_node(&call.context, &call.view).await?, request).await?;
     json(StatusCode::OK, &read_json::<Value>(response).await?)
-}
-
-async fn resolve_image(
-    context: &Context,
-    view: &View,
-    image: &str,
-    stack: Option<&str>,
-    headers: &HeaderMap,
-) -> ApiResult<Value> {
-    let invalid = || InvalidSpec::Image(image.to_owned());
-    let name = ImageName::parse(image).ok_or_else(invalid)?;
-    let reference = ImageReference::parse(image).map_err(|_| invalid())?;
-    let may_use_copy = check_image(view, &name, &reference)?;
-
-    // The client's own credentials follow, because without a `stack` the login may be that of any
-    // stack of the client.
-    if let Some(login) = login_for_lookup(view, stack, &reference)
-        && let Some(access) = &context.node_access
-    {
-        let result = match access.streams.helpers.credentials(login).await {
-            Ok(auth) => query_own_node(context, view, &name, false, Some(auth.header())).await,
-            Err(error) => Err(ApiError::with_status(StatusCode::BAD_GATEWAY, error)),
-        };
-        match result {
-            Ok(distribution) => return Ok(distribution),
-            Err(error) => {
-                tracing::info!(image = %name, %error, "could not look up an image with a stored login")
-            }
-        }
-    }
-
-    let credentials = headers.get(headers::REGISTRY_AUTH).and_then(|value| value.to_str().ok());
-    query_own_node(context, view, &name, may_use_copy, credentials).await
-}
-
-async fn query_own_node(
-    context: &Context,
-    view: &View,
-    name: &ImageName,
-    may_use_copy: bool,
-    credentials: Option<&str>,
-) -> ApiResult<Value> {
-    let query = if may_use_copy { String::new() } else { format!("?{REGISTRY_ONLY_FLAG}=1") };
-    let mut request =
-        Request::get(format!("/distribution/{name}/json{query}")).header(header::HOST, "docker");
-    if let Some(credentials) = credentials {
-        request = request.header(headers::REGISTRY_AUTH, credentials);
-    }
-    let request = request.body(Body::empty()).map_err(ApiError::NodeRequest)?;
-
-    let stream = connect_own_node(context, view).await?;
-    read_json(send(stream, request).await?).await
 }
 
 /// Pins the changed image in a service update, for the clients that omit it. Returns a warning for
@@ -152,14 +102,8 @@ pub(in crate::port) async fn pin_update(
         .filter(|(name, stored)| client.needs_lookup(name, stored));
     let Some((name, stored)) = changed else { return Ok(None) };
 
-    let distribution = resolve_image(
-        context,
-        &view,
-        &name,
-        spec["Labels"][STACK_LABEL].as_str(),
-        request.headers(),
-    )
-    .await;
+    let access = ImageAccess::new(spec["Labels"][STACK_LABEL].as_str(), request.headers());
+    let distribution = resolve_image(context, &view, &name, access).await;
     let distribution = distribution
         .inspect_err(|error| tracing::debug!(image = name, %error, "could not pin an image"));
 

@@ -8,6 +8,7 @@
 //! volume of each mount, `files` turns project files into configs, and `homes` chooses the nodes.
 //! `host_uses` lists what else means "this host".
 //! `containers` keeps the files and the anonymous volumes of the containers.
+//! Beforehand, `images` chooses the digests, and `route_ports` the ports of the routes.
 //! The result is ordinary specs, which pass admission like all others.
 //!
 //! Invariants:
@@ -23,13 +24,17 @@ mod containers;
 mod files;
 mod homes;
 mod host_uses;
+mod images;
 mod inventory;
 mod mounts;
 mod plan;
+mod route_ports;
 mod sources;
 
+pub use images::plan_images;
 pub use inventory::{NODE_CONSTRAINT, Surveys, survey_request};
 pub use plan::{ProjectPlan, replaces_task};
+pub use route_ports::{ExposedPorts, add_route_ports, list_routed_images};
 
 use host_uses::is_engine_socket;
 use inventory::Inventory;

@@ -3,6 +3,7 @@
 mod canary;
 mod elections;
 mod history;
+mod images;
 mod obstacles;
 mod order;
 mod project;

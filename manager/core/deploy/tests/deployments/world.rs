@@ -71,6 +71,10 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "traefik" => {
                     spec["Labels"]["traefik.http.routers.a.rule"] = json!("Host(`a.test`)")
                 }
+                "port-label" => {
+                    spec["Labels"]["traefik.http.services.web.loadbalancer.server.port"] =
+                        json!("81")
+                }
                 "reloads" => spec["Labels"][RELOAD_LABEL] = json!("HUP"),
                 "minutely" => spec["Labels"]["swarm.schedule"] = json!("* * * * *"),
                 "once" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "none"}),

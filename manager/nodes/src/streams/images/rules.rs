@@ -435,6 +435,8 @@ mod tests {
             is_in_registry: false,
             created_at: time,
             tagged_at: time,
+            manifest_digest: None,
+            exposed_ports: None,
         };
         ImageSource { node: node(number), hostname: String::new(), copy, is_trusted: true }
     }

@@ -74,6 +74,8 @@ impl<'a> SavedArchive<'a> {
             is_in_registry: false,
             created_at: time,
             tagged_at: time,
+            manifest_digest: None,
+            exposed_ports: None,
         };
         Some(ImageSource {
             node: backup_source_id(),

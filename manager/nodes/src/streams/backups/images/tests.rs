@@ -74,6 +74,8 @@ impl OwnSessions for FakeNodes {
             is_in_registry,
             created_at: NOW,
             tagged_at: NOW,
+            manifest_digest: None,
+            exposed_ports: None,
         };
         let source = |node| ImageSource {
             node,

@@ -1,19 +1,23 @@
-//! Reads from a registry which configs the digest of an image stands for. The Engine API does not
-//! tell, and an engine keeps no manifest.
+//! Reads from a registry which configs the digest of an image stands for, and which ports they
+//! expose. The Engine API does not tell, and an engine keeps no manifest.
 //!
-//! Each manifest must have the digest under which it was requested, so the result does not depend
-//! on the transport.
+//! Each manifest and config must have the digest under which it was requested, so the result does
+//! not depend on the transport.
 
+use super::{LocalEngine, is_insecure_registry};
 use aws_lc_rs::digest::{SHA256, digest};
+use axum::BoxError;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::Value;
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_store::outbound_tls::{HttpClient, build_http_client, load_host_roots};
-use swarm_types::{Platform, RegistryAuth, validate::ImageReference};
-use tower::BoxError;
+use swarm_store::{
+    blocking,
+    outbound_tls::{HttpClient, build_http_client, load_host_roots},
+};
+use swarm_types::{Platform, RegistryAuth, deploy::read_exposed_ports, validate::ImageReference};
 use url::Url;
 
 /// The limit of the distribution specification.
@@ -21,18 +25,21 @@ const MANIFEST_BYTES_MAX: usize = 4 << 20;
 /// Further manifests of an index are ignored.
 const PLATFORMS_MAX: usize = 16;
 const REDIRECTS_MAX: usize = 3;
+/// The folders of a repository.
+const MANIFESTS: &str = "manifests";
+const BLOBS: &str = "blobs";
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.docker.distribution.manifest.v2+json";
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ManifestError {
+pub enum ManifestError {
     #[error("the request to the registry failed")]
     Request(#[source] BoxError),
     #[error("the registry responded with {0}")]
     Status(StatusCode),
-    #[error("the registry sent another manifest than {0}")]
+    #[error("the registry sent other content than {0}")]
     Digest(String),
     #[error("the rest of the registry's pull limit is left to the nodes")]
     PullLimit,
@@ -40,7 +47,8 @@ pub(crate) enum ManifestError {
 
 impl ManifestError {
     /// Whether another attempt with the same credentials would have the same result.
-    pub(crate) fn is_final(&self) -> bool {
+    #[must_use]
+    pub fn is_final(&self) -> bool {
         match self {
             Self::Request(_) | Self::PullLimit => false,
             Self::Status(status) => status.is_client_error(),
@@ -54,7 +62,7 @@ fn request_error(error: impl Into<BoxError>) -> ManifestError {
 }
 
 /// Reads from one repository.
-pub(crate) struct RegistryClient {
+pub struct RegistryClient {
     http: HttpClient,
     image: ImageReference,
     auth: Option<Arc<RegistryAuth>>,
@@ -65,12 +73,21 @@ pub(crate) struct RegistryClient {
 }
 
 impl RegistryClient {
-    /// Trusts the roots of the host, and those that the engine has for this registry. Blocks.
-    pub(crate) fn new(
+    /// Asks the engine whether the registry needs TLS.
+    pub async fn connect(
+        engine: &LocalEngine,
         image: ImageReference,
         auth: Option<Arc<RegistryAuth>>,
-        is_insecure: bool,
-    ) -> Self {
+    ) -> Result<Self, ManifestError> {
+        let is_insecure = is_insecure_registry(engine, &image.domain)
+            .await
+            .map_err(|error| request_error(error.to_string()))?;
+
+        blocking::run(move || Self::new(image, auth, is_insecure)).await.map_err(request_error)
+    }
+
+    /// Trusts the roots of the host, and those that the engine has for this registry. Blocks.
+    fn new(image: ImageReference, auth: Option<Arc<RegistryAuth>>, is_insecure: bool) -> Self {
         let files = std::fs::read_dir(format!("/etc/docker/certs.d/{}", image.domain))
             .into_iter()
             .flatten()
@@ -89,13 +106,36 @@ impl RegistryClient {
 
     /// Returns the digests of the configs. It reads only the platforms that `is_needed` accepts,
     /// because registries count each manifest.
-    pub(crate) async fn read_configs(
+    pub async fn read_configs(
         mut self,
         digest: &str,
         is_needed: impl Fn(Platform) -> bool,
     ) -> Result<BTreeSet<String>, ManifestError> {
         self.check_pull_limit(digest).await?;
-        let mut manifests = vec![self.read_manifest(digest).await?];
+        self.list_configs(digest, PLATFORMS_MAX, is_needed).await
+    }
+
+    /// Returns the TCP ports of the `EXPOSE` for the first platform that `is_needed` accepts, or
+    /// `None` without such a platform.
+    pub async fn read_exposed_ports(
+        mut self,
+        digest: &str,
+        is_needed: impl Fn(Platform) -> bool,
+    ) -> Result<Option<BTreeSet<u16>>, ManifestError> {
+        let configs = self.list_configs(digest, 1, is_needed).await?;
+        let Some(config) = configs.first() else { return Ok(None) };
+
+        let config = self.read_object(BLOBS, config).await?;
+        Ok(Some(read_exposed_ports(&config["config"])))
+    }
+
+    async fn list_configs(
+        &mut self,
+        digest: &str,
+        platforms_max: usize,
+        is_needed: impl Fn(Platform) -> bool,
+    ) -> Result<BTreeSet<String>, ManifestError> {
+        let mut manifests = vec![self.read_object(MANIFESTS, digest).await?];
 
         let mut digests = Vec::new();
         for entry in manifests[0]["manifests"].as_array().into_iter().flatten() {
@@ -109,10 +149,10 @@ impl RegistryClient {
                 digests.push(digest);
             }
         }
-        digests.truncate(PLATFORMS_MAX);
+        digests.truncate(platforms_max);
 
         for digest in digests {
-            manifests.push(self.read_manifest(&digest).await?);
+            manifests.push(self.read_object(MANIFESTS, &digest).await?);
         }
         Ok(manifests.iter().filter_map(|manifest| read_digest(&manifest["config"])).collect())
     }
@@ -120,7 +160,7 @@ impl RegistryClient {
     /// Fails once half of the limit is used. Docker Hub announces it as in
     /// `ratelimit-limit: 100;w=21600`, and counts no `HEAD`.
     async fn check_pull_limit(&mut self, digest: &str) -> Result<(), ManifestError> {
-        let response = self.request_with_login(Method::HEAD, digest).await?;
+        let response = self.request_with_login(Method::HEAD, MANIFESTS, digest).await?;
         let count = |name: &str| {
             let value = response.headers().get(name)?.to_str().ok()?;
             value.split(';').next()?.trim().parse::<u64>().ok()
@@ -137,23 +177,24 @@ impl RegistryClient {
     async fn request_with_login(
         &mut self,
         method: Method,
+        folder: &str,
         digest: &str,
     ) -> Result<Response<Bytes>, ManifestError> {
-        let mut response = self.request_manifest(&method, digest).await?;
+        let mut response = self.request_object(&method, folder, digest).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
             let challenge = response
                 .headers()
                 .get(header::WWW_AUTHENTICATE)
                 .and_then(|value| value.to_str().ok());
             self.authorization = self.authorize(challenge.unwrap_or_default()).await?;
-            response = self.request_manifest(&method, digest).await?;
+            response = self.request_object(&method, folder, digest).await?;
         }
 
         Ok(response)
     }
 
-    async fn read_manifest(&mut self, expected: &str) -> Result<Value, ManifestError> {
-        let body = body_of(self.request_with_login(Method::GET, expected).await?)?;
+    async fn read_object(&mut self, folder: &str, expected: &str) -> Result<Value, ManifestError> {
+        let body = body_of(self.request_with_login(Method::GET, folder, expected).await?)?;
 
         let hex = hex::encode(digest(&SHA256, &body));
         if expected != format!("sha256:{hex}") {
@@ -163,9 +204,10 @@ impl RegistryClient {
         serde_json::from_slice(&body).map_err(request_error)
     }
 
-    async fn request_manifest(
+    async fn request_object(
         &self,
         method: &Method,
+        folder: &str,
         digest: &str,
     ) -> Result<Response<Bytes>, ManifestError> {
         let host = if self.image.domain == "docker.io" {
@@ -174,7 +216,7 @@ impl RegistryClient {
             self.image.domain.as_str()
         };
         let url = |scheme: &str| {
-            Url::parse(&format!("{scheme}://{host}/v2/{}/manifests/{digest}", self.image.path))
+            Url::parse(&format!("{scheme}://{host}/v2/{}/{folder}/{digest}", self.image.path))
                 .map_err(request_error)
         };
 
@@ -327,9 +369,7 @@ mod tests {
                 "{}",
             ))
         };
-        let _server = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(
-            axum::serve(listener, Router::new().fallback(serve)).into_future(),
-        ));
+        tokio::spawn(axum::serve(listener, Router::new().fallback(serve)).into_future());
         for is_postponed in [false, false, true] {
             let read = RegistryClient::new(ImageReference::parse(&image).unwrap(), None, true)
                 .read_configs(&digest_of("{}"), |_| true)
@@ -367,9 +407,7 @@ mod tests {
                 _ => (StatusCode::UNAUTHORIZED, challenge).into_response(),
             })
         };
-        let _server = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(
-            axum::serve(listener, Router::new().fallback(serve)).into_future(),
-        ));
+        tokio::spawn(axum::serve(listener, Router::new().fallback(serve)).into_future());
         let read = async |password: &str, text: &str, is_insecure: bool| {
             let image = ImageReference::parse(&format!("{address}/shop")).unwrap();
             let client = RegistryClient::new(

@@ -1,5 +1,9 @@
 //! Asks the engine of this manager's host about a registry, because the engine has the operator's
-//! proxies and certificates.
+//! proxies and certificates. `manifests` reads from the registry what the engine does not tell.
+
+mod manifests;
+
+pub use manifests::{ManifestError, RegistryClient};
 
 use crate::{
     ApiError,
@@ -93,7 +97,7 @@ fn is_refusal(error: &ApiError) -> bool {
 }
 
 /// Whether the operator lets the engine reach the registry without TLS.
-pub async fn is_insecure_registry(engine: &LocalEngine, registry: &str) -> ApiResult<bool> {
+async fn is_insecure_registry(engine: &LocalEngine, registry: &str) -> ApiResult<bool> {
     let request = Request::get("/info")
         .header(header::HOST, "docker")
         .body(Body::empty())

@@ -1,0 +1,112 @@
+//! Reads the `EXPOSE` of the images whose routes have no port, from the nodes or from the registry.
+
+use crate::{
+    Context,
+    registries::{ImageAccess, find_node_image, resolve_image},
+};
+use futures_util::future::join_all;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use swarm_access::{View, login_for_lookup};
+use swarm_admission::registries::RegistryClient;
+use swarm_deploy::{ExposedPorts, list_routed_images, plan_images};
+use swarm_types::{
+    RegistryAuth, ServiceSpec, access::stack_of, deploy::DeployRequest, error_chain::chain,
+    validate::ImageReference,
+};
+use tokio::time::timeout;
+
+/// The survey of the nodes runs at the same time, and both must end within a request's timeout.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The ports of further images stay unknown.
+const IMAGES_MAX: usize = 32;
+
+pub(super) async fn read_exposed_ports(
+    context: &Context,
+    view: &View,
+    stack: &str,
+    request: &DeployRequest,
+) -> ExposedPorts {
+    let project = request.stack.project.as_ref();
+    if project.is_none_or(|project| project.detected_port_labels.is_empty()) {
+        return ExposedPorts::new();
+    }
+
+    // The dry run repeats this choice, and reports its errors.
+    let mut pinned = request.stack.clone();
+    plan_images(view, stack, &mut pinned, crate::now());
+
+    let mut reads = Vec::new();
+    for (index, (image, spec)) in list_routed_images(&pinned).into_iter().enumerate() {
+        let credentials = request.registry_auth.get(&spec.name).map(String::as_str);
+        let access = ImageAccess { stack: Some(stack), credentials };
+        reads.push(async move {
+            let ports = if index < IMAGES_MAX {
+                let read = timeout(READ_TIMEOUT, read_image(context, view, image, spec, access));
+                read.await.unwrap_or_else(|_| Err("the registry does not respond".to_owned()))
+            } else {
+                Err(format!("a deployment reads at most {IMAGES_MAX} images"))
+            };
+            (image.to_owned(), ports)
+        });
+    }
+    join_all(reads).await.into_iter().collect()
+}
+
+async fn read_image(
+    context: &Context,
+    view: &View,
+    image: &str,
+    spec: &ServiceSpec,
+    access: ImageAccess<'_>,
+) -> Result<BTreeSet<u16>, String> {
+    // This also refuses a registry that the client may not name.
+    let on_nodes = find_node_image(context, view, image, access).await;
+    if let Some(found) = on_nodes.map_err(|error| error.to_string())? {
+        return Ok(found.exposed_ports);
+    }
+
+    let reference = ImageReference::parse(image).map_err(|error| error.to_string())?;
+    let digest = if let Some(digest) = &reference.digest {
+        digest.clone()
+    } else {
+        let distribution = resolve_image(context, view, image, access).await;
+        let distribution = distribution.map_err(|error| error.to_string())?;
+        distribution["Descriptor"]["digest"].as_str().unwrap_or_default().to_owned()
+    };
+
+    let auth = choose_credentials(context, view, &reference, spec, access).await?;
+    let client = RegistryClient::connect(&context.local_engine(), reference, auth).await;
+    let is_needed = |platform| {
+        let required = [platform];
+        let mut nodes = view.state.nodes();
+        nodes.any(|node| {
+            swarm_planner::scheduler::runs_on(&required, &node.api.description.platform)
+        })
+    };
+
+    let client = client.map_err(|error| chain(&error))?;
+    match client.read_exposed_ports(&digest, is_needed).await {
+        Ok(Some(ports)) => Ok(ports),
+        Ok(None) => Err("no node has a platform of the image".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Returns the credentials with which a node would pull the image.
+async fn choose_credentials(
+    context: &Context,
+    view: &View,
+    image: &ImageReference,
+    spec: &ServiceSpec,
+    access: ImageAccess<'_>,
+) -> Result<Option<Arc<RegistryAuth>>, String> {
+    if let Some(login) = login_for_lookup(view, stack_of(&spec.labels), image)
+        && let Some(nodes) = &context.node_access
+    {
+        let auth = nodes.streams.helpers.credentials(login).await;
+        return auth.map(Some).map_err(|error| error.to_string());
+    }
+
+    let auth = RegistryAuth::parse(access.credentials.unwrap_or_default());
+    Ok(auth.map_err(|error| error.to_string())?.map(Arc::new))
+}
