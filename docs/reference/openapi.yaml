@@ -3453,6 +3453,14 @@ components:
     ComposeProject:
       description: Lets the manager decide what the binds and the volumes of a file with Compose's meaning become.
       properties:
+        DetectedPortLabels:
+          additionalProperties:
+            items:
+              type: string
+            type: array
+            uniqueItems: true
+          description: The labels for the port of a route that the file lacks, by the name of a service. The spec has them if `ports` or `expose` name a port.
+          type: object
         Folder:
           description: An absolute path of the client, or empty.
           type: string
@@ -3462,9 +3470,22 @@ components:
         Hostname:
           description: The folder is on the node that has this host name and this inode.
           type: string
+        ImageLookups:
+          additionalProperties:
+            $ref: '#/components/schemas/ImageLookup'
+          description: By the image in the file. A tag without an entry was not looked up.
+          type: object
         Name:
           description: The prefix that `docker compose up` gives to the volumes.
           type: string
+        Pull:
+          description: The flag `--pull`.
+          type: boolean
+        PullPolicies:
+          additionalProperties:
+            $ref: '#/components/schemas/PullPolicy'
+          description: By the name of a service.
+          type: object
         RelativeBinds:
           additionalProperties:
             $ref: '#/components/schemas/RelativeBind'
@@ -3490,6 +3511,10 @@ components:
       - VolumeKeys
       - WithoutRestart
       - RelativeBinds
+      - Pull
+      - PullPolicies
+      - ImageLookups
+      - DetectedPortLabels
       type: object
     ConvertRequest:
       description: A stack file, and everything that it may read.
@@ -3817,16 +3842,79 @@ components:
           uniqueItems: true
         Provider:
           enum:
+          - alidns
+          - arvancloud
+          - autodns
+          - azuredns
+          - baiducloud
+          - bluecatv2
+          - bunny
           - cloudflare
+          - cloudns
+          - constellix
+          - cpanel
+          - ddnss
           - desec
           - digitalocean
+          - dnsimple
+          - dnsmadeeasy
+          - domeneshop
+          - dreamhost
+          - duckdns
+          - dynu
+          - easydns
+          - edgedns
+          - exoscale
+          - freemyip
           - gandiv5
+          - gcloud
+          - gcore
+          - glesys
           - godaddy
           - hetzner
+          - hostingde
+          - hostinger
+          - huaweicloud
+          - hurricane
+          - ibmcloud
+          - infoblox
+          - infomaniak
+          - inwx
+          - ionos
+          - ipv64
+          - joker
+          - lightsail
+          - linode
+          - luadns
+          - mythicbeasts
+          - namecheap
+          - namedotcom
+          - namesilo
+          - netcup
+          - netlify
+          - nifcloud
+          - ns1
+          - oraclecloud
           - ovh
+          - pdns
+          - plesk
           - porkbun
           - rfc2136
           - route53
+          - safedns
+          - scaleway
+          - selectelv2
+          - simply
+          - spaceship
+          - tencentcloud
+          - transip
+          - ultradns
+          - vercel
+          - volcengine
+          - vultr
+          - websupport
+          - yandexcloud
+          - zoneee
           type: string
         Resolvers:
           description: The servers that look up CNAMEs and the zone's name servers, as `IP:PORT`. Empty uses those of the leader's host.
@@ -3852,16 +3940,79 @@ components:
           type: array
         Provider:
           enum:
+          - alidns
+          - arvancloud
+          - autodns
+          - azuredns
+          - baiducloud
+          - bluecatv2
+          - bunny
           - cloudflare
+          - cloudns
+          - constellix
+          - cpanel
+          - ddnss
           - desec
           - digitalocean
+          - dnsimple
+          - dnsmadeeasy
+          - domeneshop
+          - dreamhost
+          - duckdns
+          - dynu
+          - easydns
+          - edgedns
+          - exoscale
+          - freemyip
           - gandiv5
+          - gcloud
+          - gcore
+          - glesys
           - godaddy
           - hetzner
+          - hostingde
+          - hostinger
+          - huaweicloud
+          - hurricane
+          - ibmcloud
+          - infoblox
+          - infomaniak
+          - inwx
+          - ionos
+          - ipv64
+          - joker
+          - lightsail
+          - linode
+          - luadns
+          - mythicbeasts
+          - namecheap
+          - namedotcom
+          - namesilo
+          - netcup
+          - netlify
+          - nifcloud
+          - ns1
+          - oraclecloud
           - ovh
+          - pdns
+          - plesk
           - porkbun
           - rfc2136
           - route53
+          - safedns
+          - scaleway
+          - selectelv2
+          - simply
+          - spaceship
+          - tencentcloud
+          - transip
+          - ultradns
+          - vercel
+          - volcengine
+          - vultr
+          - websupport
+          - yandexcloud
+          - zoneee
           type: string
         Resolvers:
           items:
@@ -4104,6 +4255,23 @@ components:
       - const: scheduled
         description: A job that waits for its next run.
         type: string
+    ImageLookup:
+      description: What a tag names now.
+      properties:
+        Nodes:
+          anyOf:
+          - $ref: '#/components/schemas/NodeImage'
+          - type: 'null'
+          description: The response of `/distribution?nodes-only=1`.
+        Registry:
+          anyOf:
+          - $ref: '#/components/schemas/RegistryImage'
+          - type: 'null'
+          description: The response of `/distribution`. Null after a failure.
+      required:
+      - Registry
+      - Nodes
+      type: object
     ImportedVolume:
       properties:
         Node:
@@ -4574,6 +4742,38 @@ components:
       - Repaired
       - Networks
       type: object
+    NodeImage:
+      description: The image that has a name on the nodes whose tags count.
+      properties:
+        Digest:
+          description: Null for a build under the name of a registry, which no digest can pin.
+          type:
+          - string
+          - 'null'
+        ExposedPorts:
+          description: The lowest TCP ports of its `EXPOSE`.
+          items:
+            maximum: 65535
+            minimum: 0
+            type: integer
+          type: array
+          uniqueItems: true
+        IsBuilt:
+          description: False if the image was pulled or pushed. The digest is then that of the registry.
+          type: boolean
+        Platform:
+          $ref: '#/components/schemas/Platform'
+        TaggedAt:
+          description: The time of the build, or the later time of its tag.
+          format: date-time
+          type: string
+      required:
+      - Digest
+      - Platform
+      - IsBuilt
+      - TaggedAt
+      - ExposedPorts
+      type: object
     NodeRole:
       enum:
       - leader
@@ -4875,6 +5075,28 @@ components:
       - Uid
       - Gid
       type: object
+    PullPolicy:
+      description: The `pull_policy` of a service.
+      oneOf:
+      - enum:
+        - Always
+        - Never
+        type: string
+      - const: Missing
+        description: The registry decides only while the stack and the managers lack the image.
+        type: string
+      - const: Build
+        description: Each deployment of the command line builds the image.
+        type: string
+      - additionalProperties: false
+        description: The registry decides once the service has had its image for this many seconds.
+        properties:
+          RefreshAfter:
+            minimum: 0
+            type: integer
+        required:
+        - RefreshAfter
+        type: object
     QueryResult:
       oneOf:
       - additionalProperties: false
@@ -4940,6 +5162,18 @@ components:
       - Kind
       - ID
       - Name
+      type: object
+    RegistryImage:
+      properties:
+        Digest:
+          type: string
+        Platforms:
+          items:
+            $ref: '#/components/schemas/Platform'
+          type: array
+      required:
+      - Digest
+      - Platforms
       type: object
     RegistryLoginRequest:
       description: Has either a user with a password, or a helper.
