@@ -122,15 +122,23 @@ fn protect_unsurveyed_task(
 /// Says which files survive under Compose, and may be lost here.
 pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> Vec<String> {
     let mut jobs = Vec::new();
-    let mut without_restart = Vec::new();
+    let mut may_end = Vec::new();
     let mut movable = Vec::new();
     for spec in stack.services.iter().map(|service| &service.spec) {
-        let has_home = spec.mode.is_global() || DataClaim::of_spec(spec).any(DataClaim::has_home);
         if spec.mode.is_job() {
             jobs.push(spec.name.as_str());
-        } else if RestartRules::of(&spec.task_template).condition == RestartCondition::None {
-            without_restart.push(spec.name.as_str());
-        } else if !has_home && tied_node(spec).is_none() && owner_name(spec) == spec.name {
+            continue;
+        }
+
+        // `docker compose up` starts a stopped container again. A task that has ended never does.
+        let rules = RestartRules::of(&spec.task_template);
+        if rules.condition != RestartCondition::Any || rules.max_attempts > 0 {
+            may_end.push(spec.name.as_str());
+        }
+
+        let has_home = spec.mode.is_global() || DataClaim::of_spec(spec).any(DataClaim::has_home);
+        let is_replaced = rules.condition != RestartCondition::None;
+        if is_replaced && !has_home && tied_node(spec).is_none() && owner_name(spec) == spec.name {
             movable.push(spec.name.as_str());
         }
     }
@@ -139,9 +147,12 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
         "a task that leaves a node that is down loses the files outside its volumes; only a \
          single replica waits for {NODE_WAIT_LABEL}, by default 5 minutes"
     );
+    let after_end = "a task that has ended runs again only in a new container, without the files \
+                     outside its volumes, and after an exit with 0 only if it is a server; \
+                     `restart: unless-stopped` keeps the container";
     let differences = [
         (jobs, "each run has a new container, with new anonymous volumes"),
-        (without_restart, "a task that runs again loses the files outside its volumes"),
+        (may_end, after_end),
         (movable, after_failover.as_str()),
     ];
 
