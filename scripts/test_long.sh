@@ -8,10 +8,11 @@ cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
 all_parts="test seeds endurance compose traefik chaos data databases backups upgrades acme containerd wireguard packages guests arm64"
 packed_programs=${SWARM_BIN_DIR:-}
+life_seeds=${SWARM_LIFE_SEEDS:-}
 # Each commit gets other random operations. A second run repeats them, so it cannot hide a failure behind another seed.
 seed=$(git log --max-count 1 --format=%ct)
 # The options of a partial run must not weaken this one.
-unset ONLY AFTER_TEST ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
+unset ONLY AFTER_TEST ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_LIFE_SEEDS SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
 
 run_test() {
 	CHECK=yes sh scripts/test.sh test-all
@@ -36,9 +37,31 @@ run_compose() {
 	prefix=$target/tools/compose-5.5.1-docker-29.5.2-traefik-3.7
 	[ -x "$prefix/bin/docker-compose" ] ||
 		micromamba create -q -y -p "$prefix" -c conda-forge docker-compose=5.5.1 docker-cli=29.5.2 traefik=3.7 || return
-	SWARM_COMPOSE_TOOLS=$prefix/bin run_ignored_tests crates/compose differential &&
-		sh scripts/fetch.sh newest-docker && run_checks "SWARM_COMPOSE_TOOLS=$prefix/bin" "compose application:"
+	sh scripts/fetch.sh newest-docker || return
+	if [ -z "$life_seeds" ]; then
+		SWARM_COMPOSE_TOOLS=$prefix/bin run_ignored_tests crates/compose differential &&
+			run_checks "SWARM_COMPOSE_TOOLS=$prefix/bin" "compose application:" || return
+	fi
+	compare_lives "${life_seeds:-0..24}"
 }
+
+# Four projects at a time share their hosts. usage: compare_lives FIRST..END
+compare_lives() (
+	export SWARM_COMPOSE_TOOLS="$prefix/bin"
+	first=${1%..*}
+	end=${1#*..}
+	[ "$first" -lt "$end" ] || {
+		echo "test-long: SWARM_LIFE_SEEDS must be FIRST..END" >&2
+		return 2
+	}
+	result=0
+	while [ "$first" -lt "$end" ]; do
+		next=$((first + 4 < end ? first + 4 : end))
+		run_checks "SWARM_LIFE_SEEDS=$first..$next" "compose life:" || result=1
+		first=$next
+	done
+	return "$result"
+)
 
 run_traefik() {
 	prefix=$target/tools/traefik-3.7.1-oauth2-proxy-7.15.1

@@ -90,6 +90,7 @@ fn list_scenarios() -> Vec<Scenario> {
         hosts::single_host::scenarios,
         compatibility::docker_py::scenarios,
         compatibility::compose_app::scenarios,
+        compatibility::compose_life::scenarios,
         compatibility::clients::scenarios,
         services::secrets_and_configs::scenarios,
         services::stacks::scenarios,

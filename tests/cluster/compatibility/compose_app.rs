@@ -16,7 +16,7 @@ use swarm_tests::services::{
 };
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
-const TOOLS_VARIABLE: &str = "SWARM_COMPOSE_TOOLS";
+pub(super) const TOOLS_VARIABLE: &str = "SWARM_COMPOSE_TOOLS";
 /// This host is not in the swarm.
 const COMPOSE_HOST: u8 = 4;
 /// The only node with `/srv/photos`.

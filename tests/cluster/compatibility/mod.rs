@@ -3,6 +3,7 @@
 pub(crate) mod clients;
 pub(crate) mod compose_app;
 mod compose_data;
+pub(crate) mod compose_life;
 pub(crate) mod conformance;
 pub(crate) mod docker_cli;
 pub(crate) mod docker_py;
