@@ -65,10 +65,17 @@ pub(super) async fn run(command: ZoneCommand, invocation: &Invocation, cli: &Cli
             let known = Vec::from_iter(DnsProvider::ALL.iter().map(|provider| provider.as_str()))
                 .join(", ");
             let provider = provider
-                .and_then(|word| word.parse().ok())
+                .and_then(|word| DnsProvider::from_traefik(&word))
                 .ok_or(format!("--provider must be one of {known}"))?;
 
-            let variables = read_variables(provider)?;
+            // No flag takes a value, because `ps` would show it.
+            let variables = read_variables(
+                provider,
+                &|name| std::env::var(name).ok().filter(|value| !value.is_empty()),
+                &|path| {
+                    read_input_text(path).map_err(|error| format!("cannot read the file: {error}"))
+                },
+            )?;
             let spec = DnsZoneSpec {
                 provider,
                 variables,
@@ -101,21 +108,53 @@ pub(super) async fn run(command: ZoneCommand, invocation: &Invocation, cli: &Cli
     }
 }
 
-/// As in Traefik, `NAME_FILE` names a file with the value of `NAME`. No flag takes a value, because
-/// `ps` would show it.
-fn read_variables(provider: DnsProvider) -> Result<DnsVariables, String> {
-    let read_env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+/// Reads the variables of a provider as Traefik does: `NAME_FILE` names a file with the value of
+/// `NAME`. `lookup` returns no empty value.
+pub(super) fn read_variables(
+    provider: DnsProvider,
+    lookup: &dyn Fn(&str) -> Option<String>,
+    read_file: &dyn Fn(&str) -> Result<String, String>,
+) -> Result<DnsVariables, String> {
+    let profile = provider.profile();
+    if let Some(setting) = profile.unsupported.iter().find(|setting| is_set(setting, lookup)) {
+        return Err(format!("the provider {provider} is not supported with {setting}"));
+    }
+
     let mut variables = DnsVariables::default();
-    for name in provider.variable_names() {
-        let value = match (read_env(name), read_env(&format!("{name}_FILE"))) {
-            (Some(value), _) => value,
-            (None, Some(path)) => read_input_text(path)
-                .map_err(|error| format!("cannot read the file in {name}_FILE: {error}"))?,
-            (None, None) => continue,
-        };
-        variables.0.insert(name.to_owned(), value.trim().to_owned());
+    for variable in profile.variables {
+        for name in variable.list_names() {
+            let path = lookup(&format!("{name}_FILE"));
+            let value = match (lookup(name), path) {
+                (Some(value), _) => value,
+                (None, Some(path)) => {
+                    read_file(&path).map_err(|reason| format!("{name}_FILE: {reason}"))?
+                }
+                (None, None) => continue,
+            };
+            variables.0.insert(name.to_owned(), value.trim().to_owned());
+        }
+
+        let has_value = variable.list_names().any(|name| variables.0.contains_key(name));
+        if !has_value
+            && let Some(path_name) = variable.path_name
+            && let Some(path) = lookup(path_name)
+        {
+            let name = variable.list_names().next().expect("a variable has a name");
+            let value = read_file(&path).map_err(|reason| format!("{path_name}: {reason}"))?;
+            variables.0.insert(name.to_owned(), value.trim().to_owned());
+        }
     }
     Ok(variables)
+}
+
+/// `setting` is `NAME` or `NAME=VALUE`.
+fn is_set(setting: &str, lookup: &dyn Fn(&str) -> Option<String>) -> bool {
+    match setting.split_once('=') {
+        Some((name, value)) => {
+            lookup(name).is_some_and(|actual| actual.eq_ignore_ascii_case(value))
+        }
+        None => lookup(setting).is_some() || lookup(&format!("{setting}_FILE")).is_some(),
+    }
 }
 
 fn parse_resolver(text: &str) -> Result<SocketAddr, String> {

@@ -74,7 +74,8 @@ pub use ids::*;
 pub use mount::*;
 pub use network::*;
 pub use node::*;
-pub use objects::dns_zone::{DnsProvider, DnsVariables, DnsZoneSpec, InvalidDnsZone};
+pub use objects::dns_provider::{DnsProvider, DnsProviderProfile, DnsValueForm, DnsVariable};
+pub use objects::dns_zone::{DnsVariables, DnsZoneSpec, InvalidDnsZone};
 pub use objects::metadata::{Labels, STACK_IMAGE_LABEL, STACK_LABEL, Version, is_default};
 pub use objects::proxy::{
     AcmeSpec, CERTIFICATE_LABEL, DefaultEntryPoints, DefinitionOption, EntryPoint, EntryPoints,

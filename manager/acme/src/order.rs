@@ -5,8 +5,8 @@ use crate::{
     checks::resolve,
     client::{AcmeClient, AcmeError, generate_key, renewal_id},
     dns::{
-        records::{PROPAGATION_TIMEOUT, RecordError},
-        zones::validating_zone,
+        records::RecordError,
+        zones::{longest_propagation, validating_zone},
     },
     schedule::{
         FailureKind, OrderFailure, choose_challenge, issued_by, record_failure, record_success,
@@ -56,7 +56,7 @@ pub fn run_order<'a>(
         let has_zone = validating_zone(&client.store.state(), name).is_some();
         let preferred = choose_challenge(&certificate, has_zone);
         let timeout = if preferred == ChallengeKind::Dns01 {
-            ORDER_TIMEOUT + PROPAGATION_TIMEOUT
+            ORDER_TIMEOUT + longest_propagation(&client.store.state())
         } else {
             ORDER_TIMEOUT
         };

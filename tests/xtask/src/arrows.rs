@@ -112,7 +112,7 @@ fn read_graph() -> Result<Graph> {
 }
 
 /// Runs `cargo metadata` for the workspace and all its dependencies.
-fn metadata() -> Result<Value> {
+pub(crate) fn metadata() -> Result<Value> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["metadata", "--format-version", "1", "--locked"])
         // For WebAssembly, even a digest depends on tokio.

@@ -14,6 +14,7 @@ mod modules;
 mod pins;
 mod profile;
 mod protocol;
+mod providers;
 mod records;
 mod source;
 mod stops;
@@ -22,9 +23,19 @@ mod tidy;
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 11] = [
-    "arrows", "imports", "tidy", "cycles", "helpers", "protocol", "formats", "pins", "profile",
-    "records", "stops",
+const CHECKS: [&str; 12] = [
+    "arrows",
+    "imports",
+    "tidy",
+    "cycles",
+    "helpers",
+    "protocol",
+    "formats",
+    "pins",
+    "profile",
+    "providers",
+    "records",
+    "stops",
 ];
 
 fn main() -> Result<()> {
@@ -52,6 +63,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
             "formats" => formats::check(&files)?,
             "pins" => pins::check()?,
             "profile" => profile::check(&files)?,
+            "providers" => providers::check()?,
             "records" => records::check(&files),
             "stops" => stops::check(&files),
             _ => bail!("usage: xtask [{} | list-formats]", CHECKS.join(" | ")),
@@ -66,8 +78,17 @@ mod tests {
     #[test]
     fn the_sources_pass_all_checks() {
         super::run_checks(&[
-            "imports", "tidy", "cycles", "helpers", "protocol", "formats", "pins", "profile",
-            "records", "stops",
+            "imports",
+            "tidy",
+            "cycles",
+            "helpers",
+            "protocol",
+            "formats",
+            "pins",
+            "profile",
+            "providers",
+            "records",
+            "stops",
         ])
         .unwrap();
     }

@@ -1,7 +1,7 @@
 //! Imports the resolvers, the certificates in `acme.json`, and those in files.
 
 use super::{container::TraefikContainer, options::Options, sources::TraefikConfig};
-use crate::error::CliResult;
+use crate::{error::CliResult, route::zone::read_variables};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
@@ -162,22 +162,14 @@ fn read_provider(
     challenge: &mut Options,
     container: &TraefikContainer,
 ) -> Result<DnsZoneSpec, String> {
-    let provider = if name == "dnsupdate" { Ok(DnsProvider::Rfc2136) } else { name.parse() };
-    let mut spec = DnsZoneSpec {
-        provider: provider.map_err(|_| format!("the provider {name} is not supported"))?,
-        ..DnsZoneSpec::default()
-    };
-
-    for variable in spec.provider.variable_names() {
-        let value = if let Some(value) = container.variable(variable) {
-            value
-        } else if let Some(path) = container.variable(&format!("{variable}_FILE")) {
-            container.read_file(&path).map_err(|reason| format!("{reason}, or set {variable}"))?
-        } else {
-            continue;
-        };
-        spec.variables.0.insert(variable.to_owned(), value.trim().to_owned());
-    }
+    let provider = DnsProvider::from_traefik(name)
+        .ok_or_else(|| format!("the provider {name} is not supported"))?;
+    let variables = read_variables(
+        provider,
+        &|name| container.variable(name).filter(|value| !value.is_empty()),
+        &|path| container.read_file(path),
+    )?;
+    let mut spec = DnsZoneSpec { provider, variables, ..DnsZoneSpec::default() };
 
     for text in challenge.take_list("resolvers") {
         let address = text

@@ -3,7 +3,10 @@
 //!
 //! A zone is no part of the cluster's spec, because every client and every proxy can read that.
 
-use crate::{objects::swarm::is_api_host, text_enum::text_enum};
+use crate::objects::{
+    dns_provider::{DnsProvider, DnsValueForm, DnsVariable},
+    swarm::is_api_host,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +17,6 @@ use std::{
 /// Each domain adds a certificate to the table of every proxy.
 const DOMAINS_MAX: usize = 16;
 const RESOLVERS_MAX: usize = 4;
-const VALUE_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
@@ -41,64 +43,6 @@ impl fmt::Debug for DnsVariables {
     }
 }
 
-text_enum! {
-    /// The words are Traefik's.
-    #[derive(Default)]
-    DnsProvider as "DNS provider" {
-        Cloudflare = "cloudflare",
-        Desec = "desec",
-        DigitalOcean = "digitalocean",
-        Gandi = "gandiv5",
-        GoDaddy = "godaddy",
-        Hetzner = "hetzner",
-        Ovh = "ovh",
-        Porkbun = "porkbun",
-        #[default] Rfc2136 = "rfc2136",
-        Route53 = "route53",
-    }
-}
-
-impl DnsProvider {
-    /// Returns the required and the optional variables. ` or ` separates the names of one variable.
-    fn variables(self) -> (&'static [&'static str], &'static [&'static str]) {
-        match self {
-            Self::Cloudflare => (&["CF_DNS_API_TOKEN or CLOUDFLARE_DNS_API_TOKEN"], &[]),
-            Self::Desec => (&["DESEC_TOKEN"], &[]),
-            Self::DigitalOcean => (&["DO_AUTH_TOKEN"], &[]),
-            Self::Gandi => (&["GANDIV5_PERSONAL_ACCESS_TOKEN"], &[]),
-            Self::GoDaddy => (&["GODADDY_API_KEY", "GODADDY_API_SECRET"], &[]),
-            Self::Hetzner => (&["HETZNER_API_TOKEN"], &[]),
-            Self::Ovh => (
-                &[
-                    "OVH_APPLICATION_KEY",
-                    "OVH_APPLICATION_SECRET",
-                    "OVH_CONSUMER_KEY",
-                    "OVH_ENDPOINT",
-                ],
-                &[],
-            ),
-            Self::Porkbun => (&["PORKBUN_API_KEY", "PORKBUN_SECRET_API_KEY"], &[]),
-            Self::Rfc2136 => (
-                &[
-                    "RFC2136_NAMESERVER or DNSUPDATE_NAMESERVER",
-                    "RFC2136_TSIG_KEY or DNSUPDATE_TSIG_KEY",
-                    "RFC2136_TSIG_SECRET or DNSUPDATE_TSIG_SECRET",
-                ],
-                &["RFC2136_TSIG_ALGORITHM or DNSUPDATE_TSIG_ALGORITHM"],
-            ),
-            Self::Route53 => {
-                (&["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"], &["AWS_HOSTED_ZONE_ID"])
-            }
-        }
-    }
-
-    /// Returns every name that [`DnsZoneSpec::variables`] may have.
-    pub fn variable_names(self) -> impl Iterator<Item = &'static str> {
-        let (required, optional) = self.variables();
-        required.iter().chain(optional).flat_map(|names| names.split(" or "))
-    }
-}
-
 /// No message has the value of a variable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDnsZone {
@@ -113,8 +57,8 @@ pub enum InvalidDnsZone {
         Vec::from_iter(provider.variable_names()).join(", ")
     )]
     UnknownVariable { provider: DnsProvider },
-    #[error("the variable {0} must have 1 to {VALUE_BYTES_MAX} ASCII characters, without spaces")]
-    Value(String),
+    #[error("the variable {name} must have {}", form.describe())]
+    Value { name: String, form: DnsValueForm },
 }
 
 impl DnsZoneSpec {
@@ -134,19 +78,18 @@ impl DnsZoneSpec {
             return Err(InvalidDnsZone::TooLarge);
         }
 
-        let (required, _) = self.provider.variables();
-        if let Some(missing) = required.iter().find(|names| self.first_value(names).is_none()) {
-            return Err(InvalidDnsZone::MissingVariable(self.provider, missing));
+        for variable in self.provider.profile().variables {
+            if variable.is_required && self.first_value(variable).is_none() {
+                return Err(InvalidDnsZone::MissingVariable(self.provider, variable.names));
+            }
         }
 
         for (name, value) in &self.variables.0 {
-            if self.provider.variable_names().all(|known| known != name) {
+            let Some(DnsVariable { form, .. }) = self.find_variable(name) else {
                 return Err(InvalidDnsZone::UnknownVariable { provider: self.provider });
-            }
-            if !(1..=VALUE_BYTES_MAX).contains(&value.len())
-                || !value.bytes().all(|byte| byte.is_ascii_graphic())
-            {
-                return Err(InvalidDnsZone::Value(name.clone()));
+            };
+            if !form.accepts(value) {
+                return Err(InvalidDnsZone::Value { name: name.clone(), form });
             }
         }
         Ok(())
@@ -155,13 +98,23 @@ impl DnsZoneSpec {
     /// Returns the value of a variable under any of its names.
     #[must_use]
     pub fn variable(&self, name: &str) -> Option<&str> {
-        let (required, optional) = self.provider.variables();
-        let mut variables = required.iter().chain(optional);
-        let names = variables.find(|names| names.split(" or ").any(|known| known == name))?;
-        self.first_value(names)
+        self.first_value(self.find_variable(name)?)
     }
 
-    fn first_value(&self, names: &str) -> Option<&str> {
-        names.split(" or ").find_map(|name| self.variables.0.get(name)).map(String::as_str)
+    /// Returns the values that no message may show.
+    pub fn credentials(&self) -> impl Iterator<Item = &str> {
+        self.variables.0.iter().filter_map(|(name, value)| match self.find_variable(name) {
+            Some(DnsVariable { form: DnsValueForm::Setting, .. }) => None,
+            _ => Some(value.as_str()),
+        })
+    }
+
+    fn find_variable(&self, name: &str) -> Option<DnsVariable> {
+        let mut variables = self.provider.profile().variables.into_iter();
+        variables.find(|variable| variable.list_names().any(|known| known == name))
+    }
+
+    fn first_value(&self, variable: DnsVariable) -> Option<&str> {
+        variable.list_names().find_map(|name| self.variables.0.get(name)).map(String::as_str)
     }
 }

@@ -1,6 +1,7 @@
 //! Defines the objects of the Engine API and their parts.
 
 pub mod container;
+pub(crate) mod dns_provider;
 pub(crate) mod dns_zone;
 pub(crate) mod metadata;
 pub mod mount;

@@ -6,21 +6,20 @@
 //! Only this crate reads the credentials, and none of its errors has one. It is apart from the
 //! manager, because `dns-update` compiles the clients of all providers into its caller.
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
-use dns_update::{
-    DnsRecord, DnsRecordType, DnsUpdater, Error, TsigAlgorithm,
-    providers::{ovh::OvhEndpoint, rfc2136::DnsAddress, route53::Route53Config},
-};
-use std::{net::SocketAddr, pin::Pin, time::Duration};
+mod clients;
+
+pub use clients::resolve_primary;
+
+use clients::{build_updater, check_syntax, parse_hurricane_tokens};
+use dns_update::{DnsRecord, DnsRecordType, Error};
+use std::{pin::Pin, time::Duration};
 use swarm_state::DnsChallengeRecord;
-use swarm_types::{DnsProvider, DnsZoneSpec, REDACTED, validate::is_api_host};
+use swarm_types::{DnsProvider, DnsProviderProfile, DnsZoneSpec, REDACTED};
 
 /// Of one change, which takes several requests.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// A cause can quote a response of the provider.
 const CAUSE_CHARS_MAX: usize = 300;
-/// The ends of the names of the variables that hold no credential. `TSIG_KEY` is the name of a key.
-const PUBLIC_VARIABLES: [&str; 4] = ["_NAMESERVER", "_TSIG_KEY", "_TSIG_ALGORITHM", "_ENDPOINT"];
 
 #[derive(Clone, Copy)]
 pub enum RecordChange {
@@ -35,17 +34,11 @@ pub struct ProviderError(String);
 
 /// Checks the values that have a syntax. It contacts no server.
 pub fn check_dns_variables(spec: &DnsZoneSpec) -> Result<(), ProviderError> {
-    let result = match spec.provider {
-        DnsProvider::Rfc2136 => {
-            parse_primary(spec).and_then(|_| build_rfc2136(spec, ([0; 4], 0).into())).map(drop)
-        }
-        DnsProvider::Ovh => parse_ovh_endpoint(spec).map(drop),
-        _ => Ok(()),
-    };
-    result.map_err(|error| explain(spec, error))
+    check_syntax(spec).map_err(|error| explain(spec, error))
 }
 
-/// Both changes can be repeated, and keep the other values of the name.
+/// Both changes can be repeated. They keep the other values of the name, unless the provider has a
+/// single value.
 ///
 /// The change may have happened after an error, and after dropping the future. The future is a
 /// trait object, so that this crate compiles it.
@@ -62,32 +55,18 @@ async fn send_change(
     record: &DnsChallengeRecord,
     change: RecordChange,
 ) -> Result<(), ProviderError> {
-    let DnsChallengeRecord { zone, name, value, .. } = record.clone();
-    let values = vec![DnsRecord::TXT(value)];
-    let ttl = match spec.provider {
-        // These providers reject a shorter time.
-        DnsProvider::Gandi | DnsProvider::GoDaddy | DnsProvider::Porkbun => 600,
-        _ => 60,
-    };
-
-    let send = Box::pin(async {
-        let updater = build_updater(spec).await?;
-        match change {
-            RecordChange::Add => {
-                updater.add_to_rrset(name, DnsRecordType::TXT, ttl, values, zone).await
-            }
-            RecordChange::Remove => {
-                updater.remove_from_rrset(name, DnsRecordType::TXT, values, zone).await
-            }
-        }
-    });
+    let send = Box::pin(call_provider(spec, record, change));
     match tokio::time::timeout(TIMEOUT, send).await {
         Ok(result) => result.map_err(|error| explain(spec, error)),
         Err(_) => Err(ProviderError(format!("the provider did not respond within {TIMEOUT:?}"))),
     }
 }
 
-async fn build_updater(spec: &DnsZoneSpec) -> Result<DnsUpdater, Error> {
+async fn call_provider(
+    spec: &DnsZoneSpec,
+    record: &DnsChallengeRecord,
+    change: RecordChange,
+) -> Result<(), Error> {
     // The HTTP client of the library requires the host's roots.
     if spec.provider != DnsProvider::Rfc2136
         && tokio::task::spawn_blocking(lacks_host_roots).await.unwrap_or(false)
@@ -97,40 +76,27 @@ async fn build_updater(spec: &DnsZoneSpec) -> Result<DnsUpdater, Error> {
         ));
     }
 
-    let value = |name: &str| spec.variable(name).unwrap_or_default().to_owned();
-    match spec.provider {
-        DnsProvider::Cloudflare => DnsUpdater::new_cloudflare(value("CF_DNS_API_TOKEN"), None),
-        DnsProvider::Desec => DnsUpdater::new_desec(value("DESEC_TOKEN"), None),
-        DnsProvider::DigitalOcean => DnsUpdater::new_digitalocean(value("DO_AUTH_TOKEN"), None),
-        DnsProvider::Gandi => DnsUpdater::new_gandiv5(value("GANDIV5_PERSONAL_ACCESS_TOKEN"), None),
-        DnsProvider::GoDaddy => {
-            DnsUpdater::new_godaddy(value("GODADDY_API_KEY"), value("GODADDY_API_SECRET"), None)
-        }
-        DnsProvider::Hetzner => DnsUpdater::new_hetzner(value("HETZNER_API_TOKEN"), None),
-        DnsProvider::Ovh => {
-            let endpoint = parse_ovh_endpoint(spec)?;
-            DnsUpdater::new_ovh(
-                value("OVH_APPLICATION_KEY"),
-                value("OVH_APPLICATION_SECRET"),
-                value("OVH_CONSUMER_KEY"),
-                endpoint,
-                None,
-            )
-        }
-        DnsProvider::Porkbun => {
-            DnsUpdater::new_porkbun(value("PORKBUN_API_KEY"), value("PORKBUN_SECRET_API_KEY"), None)
-        }
-        DnsProvider::Rfc2136 => build_rfc2136(spec, resolve_primary(spec).await?),
-        DnsProvider::Route53 => DnsUpdater::new_route53(Route53Config {
-            access_key_id: value("AWS_ACCESS_KEY_ID"),
-            secret_access_key: value("AWS_SECRET_ACCESS_KEY"),
-            hosted_zone_id: spec.variable("AWS_HOSTED_ZONE_ID").map(str::to_owned),
-            session_token: None,
-            // Route 53 is global, and takes only signatures for the default region.
-            region: None,
-            private_zone_only: None,
-            endpoint: None,
-        }),
+    let updater = build_updater(spec).await?;
+    let DnsProviderProfile { ttl_seconds, has_single_value, .. } = spec.provider.profile();
+    let DnsChallengeRecord { mut zone, name, value, .. } = record.clone();
+    if spec.provider == DnsProvider::Hurricane {
+        // Each record has its own token there, and the client looks it up by the zone.
+        zone = name.strip_prefix("_acme-challenge.").unwrap_or(&name).to_owned();
+    }
+
+    let kind = DnsRecordType::TXT;
+    let values = vec![DnsRecord::TXT(value)];
+    if has_single_value {
+        let values = match change {
+            RecordChange::Add => values,
+            RecordChange::Remove => Vec::new(),
+        };
+        return updater.set_rrset(name, kind, ttl_seconds, values, zone).await;
+    }
+
+    match change {
+        RecordChange::Add => updater.add_to_rrset(name, kind, ttl_seconds, values, zone).await,
+        RecordChange::Remove => updater.remove_from_rrset(name, kind, values, zone).await,
     }
 }
 
@@ -141,67 +107,11 @@ fn lacks_host_roots() -> bool {
     roots.is_empty()
 }
 
-fn parse_ovh_endpoint(spec: &DnsZoneSpec) -> Result<OvhEndpoint, Error> {
-    spec.variable("OVH_ENDPOINT")
-        .unwrap_or_default()
-        .parse()
-        .map_err(|_| Error::Parse("OVH_ENDPOINT must be a name such as ovh-eu".into()))
-}
-
-fn build_rfc2136(spec: &DnsZoneSpec, primary: SocketAddr) -> Result<DnsUpdater, Error> {
-    let name = spec.variable("RFC2136_TSIG_ALGORITHM").unwrap_or("hmac-sha256");
-    let algorithm = match name.to_ascii_lowercase().trim_end_matches('.') {
-        "hmac-sha256" => TsigAlgorithm::HmacSha256,
-        "hmac-sha384" => TsigAlgorithm::HmacSha384,
-        "hmac-sha512" => TsigAlgorithm::HmacSha512,
-        _ => {
-            return Err(Error::Parse(
-                "RFC2136_TSIG_ALGORITHM must be hmac-sha256, hmac-sha384 or hmac-sha512".into(),
-            ));
-        }
-    };
-
-    let secret = STANDARD.decode(spec.variable("RFC2136_TSIG_SECRET").unwrap_or_default());
-    let secret =
-        secret.map_err(|_| Error::Parse("RFC2136_TSIG_SECRET must be in base64".into()))?;
-
-    DnsUpdater::new_rfc2136_tsig(
-        DnsAddress::Tcp(primary),
-        spec.variable("RFC2136_TSIG_KEY").unwrap_or_default(),
-        secret,
-        algorithm,
-    )
-    .map_err(|_| Error::Parse("RFC2136_TSIG_KEY must be the name of the key".into()))
-}
-
-/// Returns the server that takes the updates of RFC 2136.
-pub async fn resolve_primary(spec: &DnsZoneSpec) -> Result<SocketAddr, Error> {
-    let (host, port) = parse_primary(spec)?;
-    let address =
-        tokio::net::lookup_host((host, port)).await.ok().and_then(|mut addresses| addresses.next());
-    address.ok_or_else(|| Error::Client(format!("the name server {host} does not resolve")))
-}
-
-fn parse_primary(spec: &DnsZoneSpec) -> Result<(&str, u16), Error> {
-    let text = spec.variable("RFC2136_NAMESERVER").unwrap_or_default();
-    // The last colon of an IPv6 address without brackets starts no port.
-    let (host, port) = text
-        .rsplit_once(':')
-        .filter(|(host, _)| host.ends_with(']') || !host.contains(':'))
-        .unwrap_or((text, "53"));
-    let host = host.trim_matches(['[', ']', '.']);
-
-    match port.parse::<u16>() {
-        Ok(port) if is_api_host(host) => Ok((host, port)),
-        _ => Err(Error::Parse("RFC2136_NAMESERVER must be HOST or HOST:PORT".into())),
-    }
-}
-
 /// A name server does not sign most refusals. The library then reports the signature, and drops the
 /// server's reason.
 fn explain(spec: &DnsZoneSpec, error: Error) -> ProviderError {
     let text = error.to_string();
-    let mut cause = match error {
+    let cause = match error {
         _ if text.contains("truncated HMACs") => {
             "the name server refuses the TSIG key; check its name, secret and algorithm, and its \
              right to update the zone"
@@ -214,10 +124,10 @@ fn explain(spec: &DnsZoneSpec, error: Error) -> ProviderError {
             "the clocks of the leader and of the name server differ".to_owned()
         }
         _ if text.contains("error sending request") => {
-            format!("the leader cannot reach the API of {} over HTTPS", spec.provider)
+            format!("the leader cannot reach the API of {}", spec.provider)
         }
         // The client for OVH has this text for any failure of its first request.
-        _ if text.contains("not found or not accessible") => {
+        _ if spec.provider == DnsProvider::Ovh && text.contains("not found or not accessible") => {
             "OVH is unreachable, refuses the credentials, or has no such zone".to_owned()
         }
         Error::Client(detail) if detail.starts_with("io error") => {
@@ -230,16 +140,22 @@ fn explain(spec: &DnsZoneSpec, error: Error) -> ProviderError {
         _ => text,
     };
 
-    let credentials = spec
-        .variables
-        .0
-        .iter()
-        .filter(|(name, _)| !PUBLIC_VARIABLES.iter().any(|end| name.ends_with(end)));
-    for (_, value) in credentials {
-        cause = cause.replace(value, REDACTED);
+    let line = redact(spec, cause).replace(char::is_control, " ");
+    ProviderError(line.chars().take(CAUSE_CHARS_MAX).collect())
+}
+
+fn redact(spec: &DnsZoneSpec, mut cause: String) -> String {
+    let record_tokens = parse_hurricane_tokens(spec).unwrap_or_default();
+    for credential in spec.credentials().chain(record_tokens.values().map(String::as_str)) {
+        cause = cause.replace(credential, REDACTED);
     }
 
-    ProviderError(cause.replace(char::is_control, " ").chars().take(CAUSE_CHARS_MAX).collect())
+    // Some providers take the credentials in the query of the URL, where they are escaped.
+    let words = cause.split(' ').map(|word| match word.split_once('?') {
+        Some((address, query)) if query.contains('=') => format!("{address}?{REDACTED}"),
+        _ => word.to_owned(),
+    });
+    Vec::from_iter(words).join(" ")
 }
 
 #[cfg(test)]
@@ -258,5 +174,38 @@ mod tests {
             "HTTP 403: <redacted> has expired"
         );
         assert!(!format!("{spec:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn the_query_of_a_url_is_redacted() {
+        let spec = DnsZoneSpec { provider: DnsProvider::DuckDns, ..DnsZoneSpec::default() };
+        let error = Error::Api("no body for https://a.test/update?token=a%2Bb today".into());
+
+        assert_eq!(explain(&spec, error).0, "no body for https://a.test/update?<redacted> today");
+    }
+
+    #[test]
+    fn the_reference_has_the_row_of_each_provider() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/dns-providers.md");
+        let reference = std::fs::read_to_string(path).unwrap();
+
+        for provider in DnsProvider::ALL {
+            let profile = provider.profile();
+            let (required, optional): (Vec<_>, Vec<_>) =
+                profile.variables.into_iter().partition(|variable| variable.is_required);
+            let variables = required
+                .into_iter()
+                .chain(optional)
+                .flat_map(|variable| variable.list_names().chain(variable.path_name));
+            let expected = [provider.as_str()]
+                .into_iter()
+                .chain(profile.alias)
+                .chain(variables)
+                .chain(profile.unsupported);
+
+            let start = format!("| `{provider}`");
+            let row = reference.lines().find(|line| line.starts_with(&start)).unwrap_or_default();
+            assert_eq!(Vec::from_iter(row.split('`').skip(1).step_by(2)), Vec::from_iter(expected));
+        }
     }
 }

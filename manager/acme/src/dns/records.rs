@@ -6,7 +6,7 @@
 
 use super::{
     lookup::Resolvers,
-    zones::{enclosing_zone, validating_zone},
+    zones::{enclosing_zone, is_zone_occupied, validating_zone},
 };
 use crate::writes::commit_certificate;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -20,9 +20,6 @@ use tokio::{
     time::Instant,
 };
 
-/// The validation then starts anyway, because the leader may see other servers than the ACME server
-/// does.
-pub(crate) const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(300);
 /// Providers lock an account after many refused requests. A change of the settings ends the delay.
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(300);
 
@@ -57,7 +54,7 @@ impl RecordWriter {
             self.remove(name, &previous).await?;
         }
 
-        let lock = self.lock_zone(&record.zone).await;
+        let lock = self.lock_zone_for_record(name, &record.zone).await;
         commit_certificate(&self.store, name, |certificate| {
             certificate.dns_record = Some(record.clone())
         })
@@ -71,8 +68,10 @@ impl RecordWriter {
             .map_err(|error| RecordError::Provider(record.zone.clone(), error))?;
         drop(lock);
 
+        // The leader may see other servers than the ACME server does, so a timeout is no error.
         let propagation = resolvers.wait_for_record(&record);
-        if tokio::time::timeout(PROPAGATION_TIMEOUT, propagation).await.is_err() {
+        let timeout = spec.provider.profile().propagation_timeout;
+        if tokio::time::timeout(timeout, propagation).await.is_err() {
             tracing::warn!(
                 record = record.name,
                 "the leader does not see the challenge on all name servers; the validation starts \
@@ -99,7 +98,9 @@ impl RecordWriter {
             enclosing_zone(&state, &owner).ok_or_else(|| RecordError::NoZone(owner.clone()))?;
 
         let resolvers = Resolvers::of_zone(spec).await;
-        if delegation.is_none() && resolvers.depends_on_wildcard(host, zone).await {
+        // A service for dynamic DNS creates no name for the challenge, so it hides no wildcard.
+        let creates_name = delegation.is_none() && !spec.provider.profile().has_single_value;
+        if creates_name && resolvers.depends_on_wildcard(host, zone).await {
             return Err(RecordError::HidesWildcard(name.to_owned()));
         }
 
@@ -111,7 +112,7 @@ impl RecordWriter {
 
     /// Stores the cause of a failure in the record.
     async fn remove(&self, name: &str, record: &DnsChallengeRecord) -> Result<(), RecordError> {
-        let _lock = self.lock_zone(&record.zone).await;
+        let _lock = self.lock_zone_for_record(name, &record.zone).await;
         let is_stored = self
             .stored_record(name)
             .is_some_and(|stored| stored.name == record.name && stored.value == record.value);
@@ -139,6 +140,25 @@ impl RecordWriter {
         })
         .await?;
         result.map_err(|error| RecordError::Provider(record.zone.clone(), error))
+    }
+
+    /// Waits until the record of the certificate `name` can change without harm to another one.
+    async fn lock_zone_for_record(&self, name: &str, zone: &str) -> OwnedMutexGuard<()> {
+        let mut state_rx = self.store.watch_state();
+        loop {
+            let lock = self.lock_zone(zone).await;
+            if !is_zone_occupied(&self.store.state(), zone, name) {
+                return lock;
+            }
+
+            // The removal of the other record needs the lock.
+            drop(lock);
+            let freed = state_rx.wait_for(|state| !is_zone_occupied(state, zone, name));
+            if freed.await.is_err() {
+                // The manager is stopping, so the commit of the record fails too.
+                return self.lock_zone(zone).await;
+            }
+        }
     }
 
     async fn lock_zone(&self, zone: &str) -> OwnedMutexGuard<()> {

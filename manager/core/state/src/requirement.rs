@@ -3,7 +3,7 @@
 
 use crate::{Batch, Change, Cluster, Guard, Object, State, Table};
 use std::fmt;
-use swarm_types::{Extensions, Release};
+use swarm_types::{DnsProvider, Extensions, Release};
 
 /// A feature that only managers from `release` on know.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +21,8 @@ pub enum Feature {
     Setting(&'static str),
     /// An older manager would drop the issuers, and the credential would then exceed them.
     CredentialIssuers,
-    DnsZones,
+    /// The provider of a DNS zone.
+    DnsZone(DnsProvider),
     /// An older manager would drop the slot from the record, and its next task would start empty.
     AnonymousVolumes,
     /// An older manager would restore only the first member.
@@ -93,10 +94,10 @@ impl Requirement {
             {
                 Some(Self { release: Release::V0_2, feature: Feature::CredentialIssuers })
             }
-            Change::Put { object: Object::Cluster(cluster), .. }
-                if state.cluster().is_some() && !cluster.dns_zones.is_empty() =>
-            {
-                Some(Self { release: Release::V0_2, feature: Feature::DnsZones })
+            Change::Put { object: Object::Cluster(cluster), .. } if state.cluster().is_some() => {
+                let providers = cluster.dns_zones.values().map(|zone| zone.provider);
+                let newest = providers.max_by_key(|provider| provider.profile().since)?;
+                Some(Self { release: newest.profile().since, feature: Feature::DnsZone(newest) })
             }
             Change::Put { object: Object::Volume(volume), .. } if volume.anonymous.is_some() => {
                 Some(Self { release: Release::V0_3, feature: Feature::AnonymousVolumes })
@@ -137,7 +138,7 @@ impl fmt::Display for Feature {
             Self::Label(name) => write!(f, "the label {name}"),
             Self::Setting(flag) => write!(f, "the setting {flag}"),
             Self::CredentialIssuers => f.write_str("a credential that one user issues to another"),
-            Self::DnsZones => f.write_str("a DNS zone"),
+            Self::DnsZone(provider) => write!(f, "a DNS zone at {provider}"),
             Self::AnonymousVolumes => f.write_str("an anonymous volume that belongs to a slot"),
             Self::MemberRestore => f.write_str("the restore of all members of a service"),
         }

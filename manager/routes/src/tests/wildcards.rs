@@ -1,9 +1,9 @@
 //! Tests which names use DNS-01, and which hosts a wildcard serves.
 
 use super::*;
-use swarm_acme::schedule::choose_challenge;
+use swarm_acme::{dns::zones::is_zone_occupied, schedule::choose_challenge};
 use swarm_state::{ChallengeKind, DnsChallengeRecord};
-use swarm_types::DnsZoneSpec;
+use swarm_types::{DnsProvider, DnsZoneSpec};
 
 const WILDCARD: &str = "*.example.com";
 
@@ -110,4 +110,32 @@ fn a_record_that_remains_is_a_problem_without_its_route_and_without_the_proxy() 
         findings[0].message,
         "the TXT record _acme-challenge.example.com may remain in DNS: refused"
     );
+}
+
+#[test]
+fn a_record_makes_other_names_wait_only_at_a_provider_with_a_single_value() {
+    let mut world = World::with_routes(WILDCARD);
+    set_zone(&mut world, &[]);
+    world.run(MINUTE, &ISSUED);
+    let record = DnsChallengeRecord {
+        zone: "example.com".into(),
+        name: "_acme-challenge.example.com".into(),
+        value: "x".into(),
+        removal_error: None,
+    };
+    world.edit(WILDCARD, |certificate| certificate.dns_record = Some(record));
+
+    for (provider, waits) in [(DnsProvider::Linode, false), (DnsProvider::DuckDns, true)] {
+        let mut cluster = Cluster::clone(world.state.cluster().unwrap());
+        cluster.dns_zones.get_mut("example.com").unwrap().provider = provider;
+        world.commit(vec![Change::update(Object::Cluster(cluster.into()))]);
+
+        assert_eq!(is_zone_occupied(&world.state, "example.com", "example.com"), waits);
+        assert!(!is_zone_occupied(&world.state, "example.com", WILDCARD));
+    }
+
+    world.edit(WILDCARD, |certificate| {
+        certificate.dns_record.as_mut().unwrap().removal_error = Some("refused".into());
+    });
+    assert!(!is_zone_occupied(&world.state, "example.com", "example.com"));
 }

@@ -308,7 +308,7 @@ async fn a_dns_zone_needs_valid_settings_and_upgraded_managers() {
         (
             "/Variables/DNSUPDATE_TSIG_ALGORITHM",
             json!("hmac-sha512."),
-            "a DNS zone needs release 0.2",
+            "a DNS zone at rfc2136 needs release 0.2",
         ),
     ] {
         let text = world.post(ZONE_PATH, &with(zone(), pointer, value)).await.1.to_string();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use swarm_state::{
     Batch, Change, Cluster, Feature, Object, Requirement, State, snapshot::SnapshotError,
 };
-use swarm_types::{Actor, Release};
+use swarm_types::{Actor, DnsProvider, DnsZoneSpec, Release};
 
 const LABEL: &str = "swarm.min-release";
 const FUTURE: Release = Release::new(99, 0);
@@ -89,4 +89,29 @@ fn encryption_needs_the_second_release_and_a_new_cluster_records_that() {
             expected
         );
     }
+}
+
+#[test]
+fn the_newest_provider_of_the_zones_decides_the_release() {
+    let mut fixture = Fixture::new();
+    require(&mut fixture.state, Release::V0_2);
+    let unmet = |providers: &[DnsProvider]| {
+        let mut cluster = cluster();
+        for &provider in providers {
+            let zone = DnsZoneSpec { provider, ..DnsZoneSpec::default() };
+            cluster.dns_zones.insert(format!("{provider}.test"), zone);
+        }
+        let update = Change::update(Object::Cluster(Arc::new(cluster)));
+        Requirement::unmet(&fixture.state, &batch(Actor::Operator, vec![update]))
+    };
+
+    let mixed = unmet(&[DnsProvider::Cloudflare, DnsProvider::Linode, DnsProvider::Route53]);
+    let ungated = DnsProvider::ALL.iter().filter(|provider| unmet(&[**provider]).is_none());
+
+    let feature = Feature::DnsZone(DnsProvider::Linode);
+    assert_eq!(mixed, Some(Requirement { release: Release::V0_3, feature }));
+    assert_eq!(
+        Vec::from_iter(ungated.map(|provider| provider.as_str())).join(" "),
+        "cloudflare desec digitalocean gandiv5 godaddy hetzner ovh porkbun rfc2136 route53"
+    );
 }
