@@ -1,15 +1,16 @@
 //! Describes Traefik's container from a stack file, and finds the container's files on this host.
 
-use super::options::{Options, parse_yaml, to_text};
-use crate::{
-    error::CliResult, output::warn, service::environment::process_variable, stack::load_options,
+use super::{
+    options::{Options, to_text},
+    stack::UNREADABLE_VARIABLE,
 };
+use crate::{error::CliResult, service::environment::process_variable};
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
 };
-use swarm_compose::{Dialect, LoadOptions, Source, clean_path, decode_text, load, split_words};
+use swarm_compose::{clean_path, decode_text, split_words};
 use swarm_files::beneath::{Directory, LinkPolicy, input_status, is_refused_link, read_input};
 use swarm_routing::is_traefik_image;
 
@@ -40,35 +41,47 @@ impl FileSource {
     }
 
     pub(super) fn read(&self) -> Result<String, String> {
+        decode_text(self.read_bytes()?)
+            .map_err(|reason| format!("cannot read {}: {reason}", self.path().display()))
+    }
+
+    pub(super) fn read_bytes(&self) -> Result<Vec<u8>, String> {
         match self {
-            Self::Inline { text, .. } => Ok(text.clone()),
-            Self::Host(path) => read_input(path)
-                .map_err(|error| swarm_client::go_reason(&error))
-                .and_then(decode_text)
-                .map_err(|reason| format!("cannot read {}: {reason}", path.display())),
+            Self::Inline { text, .. } => Ok(text.clone().into_bytes()),
+            Self::Host(path) => read_input(path).map_err(|error| describe_unreadable(path, &error)),
         }
     }
 
-    /// Returns the file itself, or the files of a folder that Traefik would read.
-    pub(super) fn expand(self) -> CliResult<Vec<Self>> {
-        let dir = match &self {
-            Self::Host(dir) if is_directory(dir) => dir,
-            _ => return Ok(vec![self]),
-        };
-
-        let unreadable = |error| format!("cannot read {}: {error}", dir.display());
-        let directory = Directory::open(dir, LinkPolicy::Protected).map_err(unreadable)?;
-        let mut files = Vec::new();
-        for name in directory.sorted_names().map_err(unreadable)? {
-            let path = dir.join(&name);
-            if directory.status(&name)?.is_dir() || is_configuration(&path) {
-                files.extend(Self::Host(path).expand()?);
-            }
-        }
-
-        files.sort_by(|a, b| a.path().cmp(b.path()));
-        Ok(files)
+    pub(super) fn is_folder(&self) -> bool {
+        matches!(self, Self::Host(path) if is_directory(path))
     }
+}
+
+/// Returns the files below a folder that Traefik would read. A folder inside of it, such as the
+/// data of a database, may be unreadable, and is then an error in the list.
+pub(super) fn list_folder(dir: &Path) -> Result<Vec<Result<FileSource, String>>, String> {
+    let unreadable = |error| describe_unreadable(dir, &error);
+    let directory = Directory::open(dir, LinkPolicy::Protected).map_err(unreadable)?;
+
+    let mut files = Vec::new();
+    for name in directory.sorted_names().map_err(unreadable)? {
+        let path = dir.join(&name);
+        if directory.status(&name).map_err(unreadable)?.is_dir() {
+            files.extend(list_folder(&path).unwrap_or_else(|reason| vec![Err(reason)]));
+        } else if is_configuration(&path) {
+            files.push(match input_status(&path) {
+                Ok(status) if status.is_file() => Ok(FileSource::Host(path)),
+                // Reading a pipe would block.
+                Ok(_) => Err(format!("cannot read {}: it is no regular file", path.display())),
+                Err(error) => Err(describe_unreadable(&path, &error)),
+            });
+        }
+    }
+    Ok(files)
+}
+
+fn describe_unreadable(path: &Path, error: &std::io::Error) -> String {
+    format!("cannot read {}: {}", path.display(), swarm_client::go_reason(error))
 }
 
 /// A link that root does not follow counts, so that the read explains it.
@@ -83,34 +96,30 @@ fn is_directory(path: &Path) -> bool {
     input_status(path).is_ok_and(|status| status.is_dir())
 }
 
-fn is_configuration(path: &Path) -> bool {
+pub(super) fn is_configuration(path: &Path) -> bool {
     path.extension().is_some_and(|extension| {
         ["yml", "yaml", "toml"].iter().any(|known| extension.eq_ignore_ascii_case(known))
     })
 }
 
 impl TraefikContainer {
-    /// Later files override earlier ones.
-    pub(super) fn from_stack(sources: &[Source], service_name: Option<&str>) -> CliResult<Self> {
-        let profiles = ["*".to_owned()];
-        let options = LoadOptions { profiles: &profiles, ..load_options(Dialect::Compose) };
-        let project = load(sources, &options).map_err(|error| error.to_string())?;
-        project.warnings().iter().for_each(|warning| warn(warning));
-        let yaml = project.to_yaml(&options).map_err(|error| error.to_string())?;
-        let stack = parse_yaml(&yaml.replace("$$", "$"))?;
-
+    /// Returns the services of a loaded stack with that name, or else with Traefik's image.
+    pub(super) fn find_services<'a>(
+        stack: &'a Value,
+        service_name: Option<&str>,
+    ) -> Vec<&'a Value> {
         let services =
             list_entries(&stack["services"]).filter(|(name, service)| match service_name {
                 Some(chosen) => *name == chosen,
                 None => is_traefik_image(&to_text(&service["image"])),
             });
-        let [(_, service)] = Vec::from_iter(services)[..] else {
-            return Err(format!(
-                "{} does not have exactly one service that runs Traefik; name it with --service",
-                sources[0].name
-            )
-            .into());
-        };
+        services.map(|(_, service)| service).collect()
+    }
+
+    pub(super) fn from_service(service: &Value, stack: &Value) -> CliResult<Self> {
+        if let Some(cause) = service["environment"][UNREADABLE_VARIABLE].as_str() {
+            return Err(format!("{cause}; it has variables of Traefik's service").into());
+        }
 
         let mut container = Self::default();
         let words = list_items(&service["entrypoint"]).chain(list_items(&service["command"]));
@@ -142,7 +151,7 @@ impl TraefikContainer {
             }
         }
 
-        container.read_mounts(service, &stack);
+        container.read_mounts(service, stack);
         Ok(container)
     }
 

@@ -8,8 +8,10 @@
 //!   entry point.
 
 mod container;
+mod file_kind;
 mod options;
 mod sources;
+mod stack;
 
 mod certificates;
 mod definitions;
@@ -97,6 +99,7 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
     let files = Vec::from_iter(config.paths.iter().map(|path| path.display().to_string()));
     for (title, lines) in [
         ("Read", &files),
+        ("Skipped", &config.skipped),
         ("To set", &changes),
         ("Not imported", &config.omissions),
         ("Warnings", &plan.warnings),

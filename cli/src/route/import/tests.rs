@@ -4,15 +4,22 @@ use super::*;
 
 /// Names the first file. Returns the request and the printed lines.
 fn import(files: &[(&str, &str)]) -> Result<(RouteImport, String), String> {
+    import_path(&write_files(files).path().join(files[0].0))
+}
+
+fn write_files(files: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in files {
         let path = dir.path().join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     }
+    dir
+}
+
+fn import_path(path: &std::path::Path) -> Result<(RouteImport, String), String> {
     let load = || {
-        TraefikConfig::load(&[dir.path().join(files[0].0).display().to_string()], None)
-            .map_err(|error| error.to_string())
+        TraefikConfig::load(&[path.display().to_string()], None).map_err(|error| error.to_string())
     };
     let mut config = load()?;
     let request = build_request(&mut config, &ProxySpec::default(), &[])
@@ -23,8 +30,8 @@ fn import(files: &[(&str, &str)]) -> Result<(RouteImport, String), String> {
         request,
         "a second import changes nothing"
     );
-    let lines =
-        [describe_changes(&ProxySpec::default(), proxy), config.omissions].concat().join("\n");
+    let changes = describe_changes(&ProxySpec::default(), proxy);
+    let lines = [changes, config.omissions, config.skipped].concat().join("\n");
     Ok((request, lines))
 }
 
@@ -149,4 +156,148 @@ fn a_middleware_in_the_static_file_yields_to_the_dynamic_file() {
     ])
     .unwrap();
     assert!(lines.contains("middleware a@file: basicauth"), "{lines}");
+}
+
+const STACK: &str = "services: {t: {image: traefik, command: [--providers.file.directory=/rules], \
+    volumes: ['./conf:/rules']}}";
+const GUARD: (&str, &str) =
+    ("conf/guard.yml", "http: {middlewares: {a: {basicAuth: {users: []}}}}");
+
+#[test]
+fn a_foreign_file_among_the_dynamic_ones_is_skipped_and_named() {
+    for (name, text) in [
+        ("conf/compose.yml", "services: {web: {image: traefik/whoami}}"),
+        ("conf/broken-compose.yml", "services:\n  web: [\n    {{ x }}"),
+        ("conf/grafana.yml", "apiVersion: 1\nproviders: [{name: default}]"),
+        ("conf/crowdsec.yaml", "common: {}\napi: {server: {}}"),
+        ("conf/registry.yml", "version: 0.1\nhttp: {addr: ':5000'}"),
+        ("conf/playbook.yml", "- hosts: all"),
+        ("conf/chart/pod.yaml", "{{ if .Values.on }}\nkind: Pod"),
+        ("conf/other.yml", "key: {{ env \"UNSET_IN_THIS_TEST\" }}"),
+        ("conf/Cargo.toml", "[package"),
+    ] {
+        let dir = write_files(&[("s.yml", STACK), GUARD, (name, text)]);
+
+        for argument in ["s.yml", ".", "conf"] {
+            let (_, lines) = import_path(&dir.path().join(argument)).unwrap();
+
+            assert!(lines.contains("middleware a@file"), "{lines}");
+            assert_eq!(lines.matches(&format!("{name}: it ")).count(), 1, "{lines}");
+        }
+    }
+}
+
+#[test]
+fn an_unreadable_entry_of_a_folder_is_named() {
+    let dir = write_files(&[("s.yml", STACK), GUARD]);
+    let conf = dir.path().join("conf");
+    std::fs::write(conf.join("._guard.yml"), b"\0\x05\x16\x07\xff").unwrap();
+    std::os::unix::fs::symlink("absent", conf.join(".#guard.yml")).unwrap();
+    std::os::unix::fs::symlink(".", conf.join("loop.yml")).unwrap();
+
+    let (_, lines) = import_path(&dir.path().join("s.yml")).unwrap();
+
+    for text in ["middleware a@file", "._guard.yml: ", ".#guard.yml: ", "loop.yml: "] {
+        assert!(lines.contains(text), "{text} in {lines}");
+    }
+}
+
+#[test]
+fn an_unused_static_file_among_the_dynamic_ones_sets_nothing() {
+    let unused = ("conf/traefik.old.yml", "entryPoints: {old: {address: ':80'}}");
+
+    let (_, lines) = import(&[("s.yml", STACK), GUARD, unused]).unwrap();
+
+    assert!(lines.contains("the static options in") && !lines.contains("Names"), "{lines}");
+}
+
+#[test]
+fn a_broken_file_of_traefik_fails_the_import() {
+    for (name, text) in [
+        ("conf/a.yml", "http:\n  middlewares: ["),
+        ("conf/a.yml", "http\n  middlewares:\n    a: {}"),
+        ("conf/a.yml", "http:\n  routers: [\nservices:\n  a: {}"),
+        ("conf/a.yml", "htpp: {middlewares: {a: {compress: {}}}}"),
+        ("conf/a.yml", "{{ if true }}\ntls:\n  options: {}"),
+        ("conf/a.yml", "{\"http\": {\"middlewares\": "),
+        ("conf/a.toml", "[frontends.a]\nbackend = 'b'"),
+        ("conf/a.toml", "  [http.middlewares.a\n"),
+        ("compose.yml", "services:\n  t:\n    image: traefik:v3\n   ports: ["),
+    ] {
+        let dir = write_files(&[("s.yml", STACK), GUARD, (name, text)]);
+
+        let error = import_path(dir.path()).expect_err(text);
+
+        assert!(error.contains(name), "{error}");
+    }
+}
+
+#[test]
+fn a_script_in_dot_env_supplies_its_plain_assignments() {
+    let stack = "
+services:
+  t:
+    image: traefik
+    command:
+      - --certificatesresolvers.le.acme.email=${CONTACT}
+      - --certificatesresolvers.le.acme.dnschallenge.provider=linodev4
+      - --entrypoints.https.address=:443
+      - --entrypoints.https.http.tls.domains[0].main=*.${ZONE}
+    environment: [LINODE_TOKEN]
+  app: {image: app, env_file: absent.env}";
+    let script = "#!/bin/sh\nset -a\nexport ZONE=example.org # ours\nCONTACT=\"ops@${ZONE}\"\n\
+        if false; then\n  ZONE=example.net\nfi\nLINODE_TOKEN='hidden'\nOTHER=$(cat hidden)";
+
+    let (request, lines) = import(&[("s.yml", stack), (".env", script)]).unwrap();
+
+    for text in ["ops@example.org", ".env, lines 2, 5, 6, 7, 9: ", "absent.env: "] {
+        assert!(lines.contains(text) && !lines.contains("hidden"), "{text} in {lines}");
+    }
+    assert_eq!(request.zones["example.org"].provider.as_str(), "linode");
+    assert_eq!(request.zones["example.org"].variable("LINODE_TOKEN"), Some("hidden"));
+}
+
+#[test]
+fn a_command_in_dot_env_is_no_value() {
+    let stack = "services: {t: {image: traefik, command: \
+        ['--certificatesresolvers.le.acme.email=${CONTACT}']}}";
+    for (text, is_skipped) in [
+        ("CONTACT=$(whoami)@a.test", true),
+        ("CONTACT=\"`whoami`@a.test\"", true),
+        ("CONTACT=ops@a.test # `whoami`\nOTHER='$(text)'\nTHIRD=two words", false),
+    ] {
+        let (request, lines) = import(&[("s.yml", stack), (".env", text)]).unwrap();
+
+        assert_eq!(request.proxy.unwrap().acme.email.is_empty(), is_skipped, "{text}");
+        assert_eq!(lines.contains(".env, lines "), is_skipped, "{lines}");
+    }
+}
+
+#[test]
+fn the_env_file_of_traefik_must_be_readable() {
+    let stack = "services: {t: {image: traefik, env_file: absent.env}}";
+
+    let error = import(&[("s.yml", stack)]).unwrap_err();
+
+    assert!(error.contains("absent.env") && error.contains("Traefik's service"), "{error}");
+}
+
+#[test]
+fn a_provider_takes_a_key_from_its_path_and_names_a_setting_that_it_lacks() {
+    let import_provider = |provider: &str, variables: &str| {
+        let stack = format!(
+            "services: {{t: {{image: traefik, environment: {{{variables}}}, command: [\
+             '--certificatesresolvers.le.acme.dnschallenge.provider={provider}', \
+             '--entrypoints.a.address=:443', '--entrypoints.a.http.tls.domains[0].main=a.test']}}}}"
+        );
+        import(&[("s.yml", &stack), ("key.pem", "first\nsecond\n")]).unwrap()
+    };
+
+    let (request, _) =
+        import_provider("transip", "TRANSIP_ACCOUNT_NAME: a, TRANSIP_PRIVATE_KEY_PATH: /key.pem");
+    let (refused, lines) =
+        import_provider("inwx", "INWX_USERNAME: a, INWX_PASSWORD: b, INWX_SHARED_SECRET: c");
+
+    assert_eq!(request.zones["a.test"].variable("TRANSIP_PRIVATE_KEY"), Some("first\nsecond"));
+    assert!(refused.zones.is_empty() && lines.contains("with INWX_SHARED_SECRET"), "{lines}");
 }
