@@ -1,6 +1,7 @@
 //! Local data has one home and one writer. Host 1 is the manager, and the data is on the workers.
 
 mod anonymous;
+mod compose_life;
 mod homes;
 mod postgres;
 mod prunes;
@@ -36,6 +37,10 @@ const CHECKS: &[Check<Cluster>] = &[
     (
         "a Compose project keeps the volume that its image declares",
         anonymous::the_volume_of_an_image_stays_with_its_slot,
+    ),
+    (
+        "a Compose project keeps its files, names and ports through a crash and a failing check",
+        compose_life::containers_live_as_under_compose,
     ),
     ("a prune spares the volume of an idle schedule", prunes::an_idle_schedule_keeps_its_volume),
     (

@@ -321,6 +321,26 @@ fn the_plan_names_what_differs_from_compose() {
     );
 }
 
+#[test]
+fn the_plan_names_each_service_whose_task_can_end() {
+    let fixture = Fixture::with_data(&[]);
+    let policies = [
+        json!({"Condition": "none"}),
+        json!({"Condition": "on-failure"}),
+        json!({"Condition": "any", "MaxAttempts": 3}),
+        json!({"Condition": "any"}),
+    ];
+    let mut stack = fixture.parse("n1", ";;;");
+    for (service, policy) in stack.services.iter_mut().zip(policies) {
+        service.spec.task_template.restart_policy = serde_json::from_value(policy).unwrap();
+    }
+
+    let notes = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes;
+
+    let expected = "shop_s0, shop_s1, shop_s2: unlike in Compose, a task that has ended";
+    assert!(notes.iter().any(|note| note.starts_with(expected)), "{notes:?}");
+}
+
 /// Stores `shop_s0` as release 0.2.0 did. Its task runs on n2, and has an anonymous volume.
 fn deployed_without_labels() -> (Fixture, TaskId) {
     let mut fixture = Fixture::with_data(&[]);
