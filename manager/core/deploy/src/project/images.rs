@@ -47,6 +47,7 @@ pub fn plan_images(view: &View, stack: &str, spec: &mut StackSpec, now: Timestam
         tags.iter().flatten().filter(|tag| tag.is_pull_due(now)).map(|tag| &tag.line).collect();
 
     let mut unpinned = Vec::new();
+    let mut first_pulls = Vec::new();
     for (service, tag) in spec.services.iter_mut().zip(&tags) {
         let spec = &mut service.spec;
         let mut reason = explain_own_image(spec);
@@ -66,6 +67,12 @@ pub fn plan_images(view: &View, stack: &str, spec: &mut StackSpec, now: Timestam
             }
             reason = choice.explain();
             let note = tag.describe_alternative(choice, is_pulled, spec);
+
+            // No record tells a new service from one that `stack rm` has removed.
+            let is_new = images.service_named(&spec.name).is_none();
+            if is_new && note.is_none() && matches!(choice, Choice::FirstPull(_)) {
+                first_pulls.push(spec.name.clone());
+            }
             plan.notes.extend(note.map(|note| format!("service {}: {note}", spec.name)));
         }
 
@@ -74,6 +81,13 @@ pub fn plan_images(view: &View, stack: &str, spec: &mut StackSpec, now: Timestam
         }
     }
 
+    if !first_pulls.is_empty() {
+        plan.notes.push(format!(
+            "{}: unlike in Compose, a new service gets the registry's present image, also if \
+             another version ran before `stack rm`",
+            first_pulls.join(", ")
+        ));
+    }
     if !unpinned.is_empty() {
         plan.notes.push(format!(
             "{}: unlike in Compose, the tag has no digest, so each new container gets the image \

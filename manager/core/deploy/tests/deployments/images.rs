@@ -115,7 +115,7 @@ fn a_new_tag_prefers_the_image_of_a_manager() {
     let world = World::new();
 
     for (file, facts, image, note) in [
-        ("db=pg:1", "registry:b", "pg:1@b", ""),
+        ("db=pg:1", "registry:b", "pg:1@b", "another version ran before `stack rm`"),
         ("db=pg:1 data", "registry:b", "pg:1@b", "data of an older version"),
         ("db=pg:1", "registry:b pulled:a", "pg:1@a", "as a manager has pulled it"),
         ("db=pg:1", "registry:b pulled:a --pull", "pg:1@b", ""),
