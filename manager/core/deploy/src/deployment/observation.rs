@@ -60,7 +60,7 @@ pub(super) struct Observation<'a> {
 }
 
 impl<'a> Observation<'a> {
-    /// Ignores the failures up to `since`.
+    /// Ignores the failures up to `since`, except for a probation that has not ended by then.
     pub(super) fn of(state: &'a State, service: &'a Service, since: Timestamp) -> Self {
         let primary =
             state.primary_of(&service.current.spec).map(|primary| Self::of(state, primary, since));
@@ -177,6 +177,9 @@ impl<'a> Observation<'a> {
                     let longest_run = failed().map(|ended| run_time(&ended, since)).max();
                     self.add_probation(ready_at, longest_run.unwrap_or_default());
                 }
+                if !is_periodic && let Some(last_run) = self.find_suspect_run(task, tasks, since) {
+                    self.add_probation(ready_at, last_run);
+                }
             } else if !is_job && !is_periodic && !is_desired(task) && self.was_server(state, task) {
                 self.stopped.push(task);
             }
@@ -217,6 +220,26 @@ impl<'a> Observation<'a> {
                 .chain(self.crashed_at)
                 .max();
         }
+    }
+
+    /// Returns the length of the slot's last run, if its failure counts even from before `since`. A
+    /// deployment that is repeated after its failure would otherwise succeed between two crashes.
+    /// `task` holds the slot of `tasks`.
+    fn find_suspect_run(&self, task: &Task, tasks: &[&Task], since: Timestamp) -> Option<Duration> {
+        let (last, earlier) = task.failures.split_last()?;
+        let ends = tasks.iter().copied().filter_map(last_end);
+        let ended = ends.max_by_key(|ended| ended.updated_at);
+        let last_run = ended.map(|ended| run_time(&ended, Timestamp::default()));
+
+        // One failure suffices to pause an update.
+        if self.service.is_paused() {
+            return Some(last_run.unwrap_or_default());
+        }
+
+        // Otherwise only a crash loop counts. Its interval includes the restart delay.
+        let interval = last.at.since(earlier.last()?.at);
+        let has_loop_ended = last.at.after(probation(interval)) <= since;
+        if has_loop_ended { None } else { Some(last_run.unwrap_or(interval).min(interval)) }
     }
 
     /// A database that exits after 7 s would pass a monitor period of 5 s at each attempt.

@@ -311,6 +311,42 @@ fn a_slot_that_has_failed_must_outlast_the_monitor_period() {
 }
 
 #[test]
+fn a_deployment_does_not_succeed_between_two_crashes_of_an_earlier_loop() {
+    let mut world = World::deployed("db=1");
+    for _ in 0..3 {
+        world.run_for(20);
+        world.report("db", TaskState::Failed, "exit 1");
+        world.run_until(|world| !world.running("db").is_empty());
+    }
+    world.run_for(10);
+    let mut recovered = world.clone();
+    recovered.run_for(60);
+
+    world.start("db=1", Service);
+    world.run_for(10);
+
+    assert!(!world.is_finished());
+    assert_eq!(world.finish(), "succeeded");
+    assert_eq!((&*recovered.deploy("db=1"), recovered.seconds), ("succeeded", 0));
+}
+
+#[test]
+fn the_failure_that_has_paused_an_update_counts_for_the_next_deployment() {
+    let mut world = World::deployed("db=1");
+    world.start("db=2", Service);
+    world.run_until(|world| world.running("db") == ["2"]);
+    world.report("db", TaskState::Failed, "exit 1");
+    assert!(world.finish().starts_with("failed service db: update paused"));
+    world.run_until(|world| world.running("db") == ["2"]);
+
+    world.start("db=2", Service);
+    world.run_for(12);
+
+    assert!(!world.is_finished());
+    assert_eq!(world.finish(), "succeeded");
+}
+
+#[test]
 fn a_healed_crash_reopens_a_finished_step() {
     let mut world = World::deployed("db=1; web=1");
     world.start("db=1; web=2 healthy:db", Service);
