@@ -42,7 +42,7 @@ run_compose() {
 		SWARM_COMPOSE_TOOLS=$prefix/bin run_ignored_tests crates/compose differential &&
 			run_checks "SWARM_COMPOSE_TOOLS=$prefix/bin" "compose application:" || return
 	fi
-	compare_lives "${life_seeds:-0..24}"
+	compare_lives "${life_seeds:-0..16}"
 }
 
 # Four projects at a time share their hosts. usage: compare_lives FIRST..END

@@ -82,6 +82,15 @@ const KNOWN_DIFFERENCES: &[KnownDifference] = &[
         },
     },
     KnownDifference {
+        title: "A reboot leaves the restart attempts alone.",
+        warning: Some("a reboot neither needs a restart attempt nor restores the used ones"),
+        matches: |mismatch| {
+            mismatch.aspect == Aspect::State
+                && mismatch.follows_failure()
+                && mismatch.service().restart == Some("on-failure:1")
+        },
+    },
+    KnownDifference {
         title: "An anonymous volume returns.",
         warning: None,
         matches: |mismatch| {

@@ -123,6 +123,7 @@ fn protect_unsurveyed_task(
 pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> Vec<String> {
     let mut jobs = Vec::new();
     let mut may_end = Vec::new();
+    let mut with_attempts = Vec::new();
     let mut movable = Vec::new();
     for spec in stack.services.iter().map(|service| &service.spec) {
         if spec.mode.is_job() {
@@ -134,6 +135,9 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
         let rules = RestartRules::of(&spec.task_template);
         if rules.condition != RestartCondition::Any || rules.max_attempts > 0 {
             may_end.push(spec.name.as_str());
+        }
+        if rules.max_attempts > 0 {
+            with_attempts.push(spec.name.as_str());
         }
 
         let has_home = spec.mode.is_global() || DataClaim::of_spec(spec).any(DataClaim::has_home);
@@ -153,6 +157,7 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
     let differences = [
         (jobs, "each run has a new container, with new anonymous volumes"),
         (may_end, after_end),
+        (with_attempts, "a reboot neither needs a restart attempt nor restores the used ones"),
         (movable, after_failover.as_str()),
     ];
 

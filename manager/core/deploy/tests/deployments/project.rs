@@ -337,8 +337,12 @@ fn the_plan_names_each_service_whose_task_can_end() {
 
     let notes = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes;
 
-    let expected = "shop_s0, shop_s1, shop_s2: unlike in Compose, a task that has ended";
-    assert!(notes.iter().any(|note| note.starts_with(expected)), "{notes:?}");
+    for expected in [
+        "shop_s0, shop_s1, shop_s2: unlike in Compose, a task that has ended",
+        "shop_s2: unlike in Compose, a reboot neither needs a restart attempt",
+    ] {
+        assert!(notes.iter().any(|note| note.starts_with(expected)), "{notes:?}");
+    }
 }
 
 /// Stores `shop_s0` as release 0.2.0 did. Its task runs on n2, and has an anonymous volume.
