@@ -50,7 +50,7 @@ man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/setup.sh && sh scripts/man.sh
 
 .PHONY: packages test-packages release
-packages: ## Write a .deb, an .rpm and a .tar.gz to target/packages; ARCH=arm64, amd64, macos or all cross-builds
+packages: ## Write a .deb, an .rpm and a .tar.gz to target/packages; ARCH=arm64, amd64, macos or all cross-builds, PROFILE=dist builds as for a release
 	@sh scripts/packages.sh $(ARCH)
 
 test-packages: ## Test the packages on Debian 11 to 13 under systemd, beside firewalld and ufw, and with `swarm host`; PACKAGES=DIR tests finished ones

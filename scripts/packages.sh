@@ -2,6 +2,7 @@
 # Replaces target/packages with the packages of these targets. usage: packages.sh [amd64 | arm64 | macos]... | all
 #
 # An architecture gets a .deb, an .rpm and a .tar.gz, and the default is that of this machine. macos gets only the command line, for arm64.
+# PROFILE=dist builds as for a release: slightly faster programs and smaller files, in much more time.
 # SWARM_BIN_DIR names a directory with finished programs of one target to pack instead. They run only where their glibc is available.
 set -eu
 cd "$(dirname "$0")/.."
@@ -22,10 +23,17 @@ fail() {
 	exit 1
 }
 
-# usage: install_tool NAME VERSION. Optimizing more than the compressor would take longer than the tool ever runs.
+profile=${PROFILE:-dist-quick}
+case $profile in
+dist) deb_compression= rpm_compression=zstd ;;
+dist-quick) deb_compression=--fast rpm_compression=gzip ;;
+*) fail "there is no profile $profile; there are: dist-quick dist" ;;
+esac
+
+# usage: install_tool NAME VERSION. Optimizing more than the compressors would take longer than the tool ever runs.
 install_tool() {
 	[ -x "$tools/bin/$1" ] || cargo install --locked --debug --root "$tools" "$1@$2" \
-		--config profile.dev.package.zstd-sys.opt-level=2
+		--config profile.dev.package.zstd-sys.opt-level=2 --config profile.dev.package.zlib-rs.opt-level=2
 }
 
 # Zig links against any version of glibc. Unlike a static musl build, this keeps the host's name resolution and glibc's allocator.
@@ -39,12 +47,12 @@ install_zig() {
 
 # usage: build_target TRIPLE[.GLIBC] CARGO_ARGUMENT... Sets $bin_dir.
 build_target() {
-	bin_dir=${SWARM_BIN_DIR:-$target/${1%%.*}/dist}
+	bin_dir=${SWARM_BIN_DIR:-$target/${1%%.*}/$profile}
 	[ ! "${SWARM_BIN_DIR:-}" ] || return 0
 	install_zig
 	[ -d "$(rustc --print target-libdir --target "${1%%.*}")" ] || rustup target add "${1%%.*}" ||
 		fail "install Rust's standard library for ${1%%.*}"
-	cargo zigbuild --locked --profile dist --target "$@"
+	cargo zigbuild --locked --profile "$profile" --target "$@"
 }
 
 install_linux_files() {
@@ -93,8 +101,9 @@ pack_linux() {
 	package_version=$(echo "$version" | tr - "~")
 	# Debian and Ubuntu have an unrelated package "swarm" at version 3. Without the epoch, `apt upgrade` would install it over this one.
 	cargo deb --quiet --package swarm-agent --target "$2-unknown-linux-gnu" --no-build --no-strip --compress-system \
-		--deb-version "1:$package_version-1" --output "$out/swarm_$version-1_$1.deb" >/dev/null
-	cargo generate-rpm --package agent --arch "$2" --set-metadata "version = '$package_version'" --output "$out/swarm-$version-1.$2.rpm"
+		$deb_compression --deb-version "1:$package_version-1" --output "$out/swarm_$version-1_$1.deb" >/dev/null
+	cargo generate-rpm --package agent --arch "$2" --set-metadata "version = '$package_version'" \
+		--payload-compress "$rpm_compression" --output "$out/swarm-$version-1.$2.rpm"
 	install packaging/install.sh "$root/"
 	write_archive "linux-$2"
 }

@@ -70,7 +70,7 @@ has_packages() {
 build_packages() (
 	rm -rf "$progress/passed" "$progress/packages"
 	# A release never packs binaries that were built elsewhere.
-	env --chdir "$work" -u SWARM_BIN_DIR make packages ARCH=all
+	env --chdir "$work" -u SWARM_BIN_DIR make packages ARCH=all PROFILE=dist
 	cd "$work/target/packages"
 	sha256sum -- *.deb *.rpm *.tar.gz >SHA256SUMS
 	mv "$PWD" "$progress/packages"

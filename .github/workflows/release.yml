@@ -24,7 +24,7 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - name: Compare the tag with the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: make packages ARCH=${{ matrix.arch }}
+      - run: make packages ARCH=${{ matrix.arch }} PROFILE=dist
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: ${{ matrix.arch }}

@@ -24,6 +24,7 @@ run_b() { echo b >>"$STEP_LOG" && eval "$PART_B"; }
 run_c() { echo c >>"$STEP_LOG"; }
 END
 cat >scripts/packages.sh <<'END'
+[ "$PROFILE" = dist ] || exit 1
 echo pack >>"$STEP_LOG"
 mkdir -p target/packages
 for format in deb rpm tar.gz; do git rev-parse HEAD >target/packages/swarm.$format; done
