@@ -274,6 +274,24 @@ fn a_health_check_stops_no_task_unless_the_file_says_so() {
 }
 
 #[test]
+fn a_folder_without_the_sent_files_replaces_none() {
+    let mut fixture = Fixture::with_data(&[]);
+    let first = fixture.expect(LAPTOP, "./site:ro", "travels read-only");
+    let container = first.services[0].spec.task_template.container_spec.as_ref().unwrap();
+    assert_eq!(container.configs.len(), 1);
+    fixture.store(&first);
+
+    for host in [LAPTOP, "n1"] {
+        let mut stack = fixture.parse(host, "./site:ro");
+        let binds = &mut stack.project.as_mut().unwrap().relative_binds;
+        binds.get_mut("/app/site").unwrap().files.clear();
+        let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+
+        assert!(plan.errors.concat().contains("lacks the files"), "from {host}: {plan:#?}");
+    }
+}
+
+#[test]
 fn the_options_of_a_volume_count() {
     let fixture = Fixture::with_data(&[(3, "/disk")]);
     for (options, part, is_tied) in [

@@ -170,6 +170,11 @@ impl<'a> FileSource<'a> {
 
             // 4. No node has data for this stack.
 
+            // A second laptop, or a node, lacks `./conf`. An empty volume or folder would replace
+            // the deployed files.
+            BindFacts { files: Missing, has_travelled: true, .. } => {
+                Err(SourceError::SentFilesMissing)
+            }
             // `./data`, and a second stack is deployed from the same folder of a node.
             BindFacts { folder: OnNode | OnOtherNode, is_contested: true, .. } => {
                 Err(SourceError::OtherWriter(self.name.to_owned()))
@@ -181,10 +186,6 @@ impl<'a> FileSource<'a> {
             // A large `./videos`, which only the laptop has.
             BindFacts { folder: Unreachable, files: Unportable(obstacle), .. } => {
                 Err(SourceError::CannotTravel(obstacle))
-            }
-            // A second laptop lacks `./conf`. An empty volume would replace the deployed files.
-            BindFacts { folder: Unreachable, files: Missing, has_travelled: true, .. } => {
-                Err(SourceError::SentFilesMissing)
             }
             // A new `./data`, deployed from a laptop. Compose would create the folder.
             BindFacts { folder: Unreachable, files: Missing, may_create: true, .. } => {
