@@ -197,9 +197,18 @@ impl VolumeRecords<'_> {
 
         let outdated = volume.copies.get(&node).filter(|copy| copy.state == CopyState::Kept)?;
         let host = outdated.hostname.clone();
-        let is_up =
-            self.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
-        let command = if is_up && !is_bind_path(name) { "rm" } else { "forget" };
+        let command = match self.state.node(node) {
+            // Neither command drops this record, because the node may return with the files.
+            Some(node) if node.api.status.state == NodeState::Down => {
+                return Some(VolumeObstacle::OutdatedCopyOnDownNode {
+                    volume: name.clone(),
+                    host,
+                    node: node.id(),
+                });
+            }
+            Some(_) if !is_bind_path(name) => "rm",
+            Some(_) | None => "forget",
+        };
 
         // The old files of one replica cannot take the place of several copies.
         let used_copies = volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty());

@@ -4,7 +4,7 @@
 //! recognizes it by that word. Return it in `Binding::Blocked`.
 
 use super::records::COPIES_MAX;
-use swarm_types::{claims::SHARED_LABEL, volumes::WRITERS_LABEL};
+use swarm_types::{NodeId, claims::SHARED_LABEL, volumes::WRITERS_LABEL};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum VolumeObstacle {
@@ -34,6 +34,12 @@ pub(crate) enum VolumeObstacle {
          drop it with `swarm volume {command} --node {host} {volume}`"
     )]
     OutdatedReplica { volume: String, host: String, command: &'static str },
+    /// Names the id, because a new host may have taken the name.
+    #[error(
+        "volume {volume} has an outdated copy on node {host}, which is down: \
+         start that node, or remove it with `swarm node rm {node}`"
+    )]
+    OutdatedCopyOnDownNode { volume: String, host: String, node: NodeId },
 
     // The task would be a second writer.
     #[error("volume {volume} is on node {host}, where the previous task has yet to stop")]

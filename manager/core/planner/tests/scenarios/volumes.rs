@@ -551,6 +551,26 @@ fn the_kept_copy_of_a_replaced_host_is_named_and_can_be_forgotten() {
 }
 
 #[test]
+fn the_kept_copy_of_a_down_node_asks_for_the_removal_of_that_node() {
+    let mut world = database();
+    start(&mut world, "data", "n2").unwrap();
+    advance_to(&mut world, MovePhase::Completed);
+    world.settle();
+    world.down("n1");
+    world.down("n2");
+    world.edit_node("n3", |node| node.api.description.hostname = "n1".into());
+    world.settle();
+
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap());
+
+    assert_waits(
+        &mut world,
+        "db.1",
+        "volume data has an outdated copy on node n1, which is down: start that node, or remove it",
+    );
+}
+
+#[test]
 fn a_drain_sees_an_idle_schedule_and_not_a_service_that_accepts_the_loss() {
     let mut world = World::with_nodes(1).service_with(
         "web",
