@@ -68,6 +68,8 @@
   }
   .tag {
     margin-left: 6px;
+  }
+  .tag:not(.toned) {
     color: var(--muted);
   }
   @media (min-width: 721px) {
