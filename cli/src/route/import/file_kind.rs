@@ -148,6 +148,18 @@ pub(super) fn list_traefik_services(text: &str) -> BTreeSet<String> {
     services.filter(|(name, service)| runs_traefik(name, service)).map(|(name, _)| name).collect()
 }
 
+/// Whether a stack file defines only other services than Traefik's, and nothing that may hold its
+/// configuration. A file that does not parse may be an override, and so counts as related.
+pub(super) fn is_unrelated_stack(text: &str, traefik_services: &BTreeSet<String>) -> bool {
+    let services = list_services(text);
+    if services.is_empty() || traefik_services.is_empty() {
+        return false;
+    }
+
+    let may_hold_files = matches(text, r#"^["']?(include|configs|secrets)["']?[ \t]*:"#);
+    services.is_disjoint(traefik_services) && !may_hold_files
+}
+
 /// Whether a stack file that does not parse names Traefik's image.
 pub(super) fn is_broken_traefik_stack(text: &str) -> bool {
     parse_yaml(text).is_err() && matches(text, r"image:.*\btraefik([^/\w]|$)")

@@ -6,7 +6,7 @@ use super::{
     container::{FileSource, TraefikContainer, list_folder},
     file_kind::{
         DYNAMIC_SECTIONS, FileKind, has_traefik_heading, is_broken_traefik_stack, is_stack_file,
-        list_services, list_traefik_services,
+        is_unrelated_stack, list_services, list_traefik_services,
     },
     options::{Options, parse_yaml},
     stack::load_stack,
@@ -145,7 +145,9 @@ impl TraefikConfig {
         };
         let is_merged = |file: &InputFile| {
             if has_named {
-                return file.origin == Origin::Argument;
+                // The shell names another project's file too, for `stack.yml rules/*`.
+                return file.origin == Origin::Argument
+                    && !is_unrelated_stack(&file.text, &traefik_services);
             }
             is_broken_traefik_stack(&file.text)
                 || !list_services(&file.text).is_disjoint(&traefik_services)
@@ -174,8 +176,10 @@ impl TraefikConfig {
             }
         }
 
-        let reason = if has_named { OTHER_STACK } else { FOREIGN_STACK };
-        others.iter().for_each(|file| self.skip(&file.path, reason));
+        for file in others {
+            let is_passed_over = has_named && file.origin != Origin::Argument;
+            self.skip(&file.path, if is_passed_over { OTHER_STACK } else { FOREIGN_STACK });
+        }
         Ok(())
     }
 

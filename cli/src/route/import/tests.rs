@@ -188,6 +188,20 @@ fn a_foreign_file_among_the_dynamic_ones_is_skipped_and_named() {
 }
 
 #[test]
+fn a_named_stack_file_of_another_project_is_skipped() {
+    let foreign = ("conf/compose.yml", "services: {web: {image: '${UNSET_IN_THIS_TEST:?}'}}");
+    let dir = write_files(&[("s.yml", STACK), GUARD, foreign]);
+    let names = ["s.yml", foreign.0, GUARD.0];
+    let arguments = names.map(|name| dir.path().join(name).display().to_string());
+
+    let config = TraefikConfig::load(&arguments, None).map_err(|error| error.to_string()).unwrap();
+
+    let skipped = config.skipped.join("\n");
+    assert!(skipped.contains("compose.yml: it is a stack file without Traefik's"), "{skipped}");
+    assert!(config.paths.contains(&dir.path().join(GUARD.0)));
+}
+
+#[test]
 fn an_unreadable_entry_of_a_folder_is_named() {
     let dir = write_files(&[("s.yml", STACK), GUARD]);
     let conf = dir.path().join("conf");
