@@ -193,7 +193,17 @@ impl<'a> Life<'a> {
     /// New marks end the effect of a known difference, so that it hides nothing in later steps.
     /// Returns the titles of those differences.
     fn compare_and_mark(&mut self) -> Result<BTreeSet<&'static str>> {
-        let titles = until("the same state on both sides", LONG_TIMEOUT, || self.compare())??;
+        // A side that only lags passes, so the output names what the step has waited for.
+        let mut last_reason = String::new();
+        let titles = until("the same state on both sides", LONG_TIMEOUT, || {
+            self.compare().inspect_err(|error| {
+                let reason = format!("{error:#}");
+                if reason != last_reason {
+                    println!("seed {}, step {} waits: {reason}", self.seed, self.steps.len());
+                    last_reason = reason;
+                }
+            })
+        })??;
         self.record_known_differences(&titles);
 
         for slot in self.shared_slots() {
