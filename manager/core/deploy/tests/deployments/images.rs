@@ -44,7 +44,7 @@ fn plan(world: &World, file: &str, facts: &str) -> (String, String) {
             "--pull" => project["Pull"] = json!(true),
             "every" => {
                 project["PullPolicies"]["db"] =
-                    json!({"RefreshAfter": value.parse::<u64>().unwrap()})
+                    json!({"RefreshAfter": value.parse::<u64>().expect("seconds")})
             }
             policy => project["PullPolicies"]["db"] = json!(policy),
         }
@@ -52,10 +52,9 @@ fn plan(world: &World, file: &str, facts: &str) -> (String, String) {
     let mut stack = stack_of(file, project);
 
     let plan = plan_images(&world.view(), "shop", &mut stack, now);
-    let images = stack
-        .services
-        .iter()
-        .map(|service| service.spec.task_template.container_spec.as_ref().unwrap().image.as_str());
+    let images = stack.services.iter().map(|service| {
+        service.spec.task_template.container_spec.as_ref().expect("a container").image.as_str()
+    });
     let images =
         if plan.errors.is_empty() { Vec::from_iter(images).join(" ") } else { "error".into() };
     (images, [plan.errors, plan.notes].concat().join("\n"))
@@ -64,12 +63,12 @@ fn plan(world: &World, file: &str, facts: &str) -> (String, String) {
 fn stack_of(file: &str, project: Value) -> StackSpec {
     let mut services = parse(&expand(file));
     for spec in services.iter_mut().map(|service| &mut service.spec) {
-        let image = spec.task_template.container_spec.as_ref().unwrap().image.clone();
+        let image = spec.task_template.container_spec.as_ref().expect("a container").image.clone();
         spec.labels.insert(STACK_IMAGE_LABEL.to_owned(), image);
     }
     StackSpec {
         services,
-        project: serde_json::from_value(project).unwrap(),
+        project: serde_json::from_value(project).expect("a project"),
         ..StackSpec::default()
     }
 }
