@@ -88,6 +88,7 @@ http:
     ban: {plugin: {bouncer: {key: hidden}}}
 tls: {certificates: [{certFile: /rules/users, keyFile: /run/secrets/token}]}";
     let acme = r#"{"le": {"Account": null, "Certificates": [{"domain": {"main": "a.example.org"}, "certificate": "YQ==", "key": "Yg=="}]}}"#;
+
     let (request, lines) = import(&[
         ("stack.yml", stack),
         (".env", "CONTACT=ops@example.org"),
@@ -97,6 +98,7 @@ tls: {certificates: [{certFile: /rules/users, keyFile: /run/secrets/token}]}";
         ("acme.json", acme),
     ])
     .unwrap();
+
     for text in [
         "ops@example.org",
         "HTTPS Names: https",
@@ -106,6 +108,7 @@ tls: {certificates: [{certFile: /rules/users, keyFile: /run/secrets/token}]}";
     ] {
         assert!(lines.contains(text) && !lines.contains("hidden"), "{text} in {lines}");
     }
+
     let options = request.proxy.unwrap().middlewares.unwrap();
     assert_eq!(
         Vec::from_iter(options.values()),

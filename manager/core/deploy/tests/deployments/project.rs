@@ -73,6 +73,7 @@ impl Fixture {
             hostname: host.into(),
             ..Default::default()
         };
+
         let mut stack = StackSpec::default();
         for (number, line) in file.split(';').enumerate() {
             let mounts = line.split_whitespace().enumerate().map(|(index, word)| {
@@ -96,6 +97,7 @@ impl Fixture {
                         .volume_keys
                         .insert(std::mem::replace(&mut source, format!("shop_{path}")));
                 }
+
                 let bind_options = source
                     .starts_with('/')
                     .then(|| BindOptions { create_mountpoint: true, ..Default::default() });
@@ -109,6 +111,7 @@ impl Fixture {
                     ..Mount::default()
                 }
             });
+
             let template =
                 json!({"ContainerSpec": {"Image": "a", "Mounts": Vec::from_iter(mounts)}});
             let spec = json!({"Name": format!("shop_s{number}"), "Labels": {STACK_LABEL: "shop", COMPOSE_LABEL: "true"}, "TaskTemplate": template});
@@ -117,6 +120,7 @@ impl Fixture {
                 depends_on: Vec::new(),
             });
         }
+
         StackSpec { project: Some(project), ..stack }
     }
 
