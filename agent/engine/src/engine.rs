@@ -5,6 +5,7 @@ use crate::{
     monitor::Monitor,
     negotiation::{Connection, Negotiator},
     patience::{Patience, ping_engine, unless_engine_hangs},
+    settings::SettingsCache,
 };
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 use swarm_backend::{ByteStream, Endpoint};
@@ -25,6 +26,7 @@ pub struct Engine {
     pub(crate) endpoint: Arc<Endpoint>,
     negotiator: Arc<Negotiator>,
     monitor: Arc<Monitor>,
+    pub(crate) settings: Arc<SettingsCache>,
     pub(crate) patience: Patience,
     pub(crate) response_bytes_max: usize,
     pub(crate) negotiates: bool,
@@ -47,6 +49,7 @@ impl Engine {
             monitor: Monitor::new(endpoint.clone()),
             endpoint: Arc::new(endpoint),
             negotiator: Arc::default(),
+            settings: Arc::default(),
             patience: Patience::WhileResponsive,
             response_bytes_max: DEFAULT_RESPONSE_BYTES_MAX,
             negotiates: false,

@@ -46,6 +46,7 @@ mod patience;
 mod request;
 mod requests;
 mod response;
+mod settings;
 
 pub use bollard::models;
 pub use engine::{Engine, InvalidEngineAddress, PassThroughSocket};
@@ -62,6 +63,7 @@ pub use requests::{
     pull::PullProgress,
     system::ManagedPlugin,
 };
+pub use settings::ObservedConfig;
 
 #[cfg(test)]
 mod tests;

@@ -4,11 +4,9 @@
 //! A slow host needs minutes for one container. The engine continues a request that its client has
 //! given up, so a repetition only adds load. A ping takes no lock and starts no process.
 
-#![expect(clippy::disallowed_methods, reason = "this file is the engine's")]
-
 use futures_util::future::BoxFuture;
 use http::Method;
-use std::{fs, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 use swarm_backend::{BackendError, Endpoint, fetch, read_work, waits_for_cpu_or_disk};
 
 /// Ends only a request that the engine has lost.
@@ -82,8 +80,7 @@ pub(crate) async fn ping_engine(
 fn find_process(engine: &Endpoint) -> Option<PathBuf> {
     let Endpoint::Unix(socket) = engine else { return None };
 
-    let pid_text = fs::read_to_string(socket.with_file_name("docker.pid")).ok()?;
-    let pid: u32 = pid_text.trim().parse().ok()?;
+    let pid = swarm_engine_settings::read_pid_file(socket)?;
     Some(format!("/proc/{pid}").into())
 }
 
@@ -131,8 +128,11 @@ mod tests {
         ));
 
         let own = Path::new("/proc/self");
-        fs::write(dir.path().join("docker.pid"), fs::read_link(own).unwrap().to_str().unwrap())
-            .unwrap();
+        std::fs::write(
+            dir.path().join("docker.pid"),
+            std::fs::read_link(own).unwrap().to_str().unwrap(),
+        )
+        .unwrap();
         let mut ping = std::pin::pin!(ping_engine(&engine, PING_TIMEOUT));
         for _ in 0..4 {
             assert!(ping.as_mut().now_or_never().is_none());

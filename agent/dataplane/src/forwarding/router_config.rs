@@ -9,13 +9,13 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use swarm_engine_settings::{read_config, read_pid_file};
+
 use crate::desired::Family;
 
 /// A file hides the files of the same name in the later directories; see sysctl.d(5).
 const SYSCTL_DIRS: [&str; 5] =
     ["etc/sysctl.d", "run/sysctl.d", "usr/local/lib/sysctl.d", "usr/lib/sysctl.d", "lib/sysctl.d"];
-/// With this option, dockerd 28 and later turns forwarding on and drops nothing.
-const NO_DROP_OPTION: &str = "ip-forward-no-drop";
 
 /// Returns whether the configuration below `root` declares a router. A file that cannot be read
 /// declares nothing.
@@ -67,29 +67,8 @@ fn enables_forwarding(settings: &str, family: Family) -> bool {
 /// The flags of dockerd count only while it runs. After a boot the agent therefore drops until
 /// dockerd has started.
 fn has_no_drop_option(root: &Path) -> bool {
-    let pid = fs::read_to_string(root.join("run/docker.pid")).unwrap_or_default();
-    let command_line = match pid.trim().parse::<u32>() {
-        Ok(pid) => fs::read_to_string(root.join(format!("proc/{pid}/cmdline"))).unwrap_or_default(),
-        Err(_) => String::new(),
-    };
-    let arguments: Vec<_> = command_line.split('\0').collect();
-
-    let flags = [format!("--{NO_DROP_OPTION}"), format!("--{NO_DROP_OPTION}=true")];
-    if flags.iter().any(|flag| arguments.contains(&flag.as_str())) {
-        return true;
-    }
-
-    let config_path = find_config_file(&arguments).unwrap_or("/etc/docker/daemon.json");
-    let config = fs::read(root.join(config_path.trim_start_matches('/'))).unwrap_or_default();
-    serde_json::from_slice::<serde_json::Value>(&config)
-        .is_ok_and(|config| config[NO_DROP_OPTION] == true)
-}
-
-fn find_config_file<'a>(arguments: &[&'a str]) -> Option<&'a str> {
-    match arguments.iter().position(|argument| *argument == "--config-file") {
-        Some(position) => arguments.get(position + 1).copied(),
-        None => arguments.iter().find_map(|argument| argument.strip_prefix("--config-file=")),
-    }
+    let pid = read_pid_file(&root.join("run/docker.sock"));
+    read_config(root, pid).is_ok_and(|config| config.declares_router())
 }
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! The requests about the engine itself.
 
 use crate::{
-    Engine, EngineRequest, Patience,
+    Engine, EngineFuture, EngineRequest, ObservedConfig, Patience,
     negotiation::{VERSION_BYTES_MAX, VERSION_PATH},
     response::read_json,
 };
 use bollard::models::{Swarm, SystemInfo, SystemVersion};
 use serde::Deserialize;
+use swarm_engine_settings::{IdMapping, IdMappingError};
 use swarm_types::PluginDescription;
 
 const PLUGINS_BYTES_MAX: usize = 16 << 20;
@@ -15,6 +16,20 @@ impl Engine {
     /// The engine starts several programs for each call.
     pub fn system_info(&self) -> EngineRequest<SystemInfo> {
         self.get("/info").returns(read_json)
+    }
+
+    /// Sends no request, so it also works while the engine hangs. Reads a few small files.
+    #[must_use]
+    pub fn observe_config(&self) -> ObservedConfig {
+        self.settings.observe_config(&self.endpoint)
+    }
+
+    /// Returns the user namespace of the engine's containers. The inner error means that the engine
+    /// remaps to unknown ranges, and needs the operator.
+    pub fn id_mapping(&self) -> EngineFuture<Result<IdMapping, IdMappingError>> {
+        let engine = self.clone();
+        let info = self.system_info().json().into_future();
+        Box::pin(async move { engine.settings.observe_ids(&engine.endpoint, info).await })
     }
 
     /// The engine starts two programs for each call.
