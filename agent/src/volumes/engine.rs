@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, io::Read, path::PathBuf, process::Command};
 use swarm_engine::{
     ContainerListing, Engine, EngineError, Patience, Removal, models::VolumeCreateRequest,
 };
+use swarm_engine_settings::IdMapping;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels, TaskId,
@@ -174,6 +175,24 @@ impl swarm_volumes::Engine for VolumeHost {
         let mut command = FREEZER.command();
         command.arg(self.engine.to_string()).arg(&self.state_dir);
         command
+    }
+
+    fn id_mapping(&self) -> Result<IdMapping, VolumeError> {
+        wait_for(self.engine.id_mapping())?.map_err(|error| VolumeError::Refused(chain(&error)))
+    }
+
+    fn has_only_host_users(&self, volume: &str) -> Result<bool, VolumeError> {
+        let mut has_host_user = false;
+
+        for user in self.list_users(volume)? {
+            match wait_for(self.engine.inspect_container(&user.id).json().optional())? {
+                Some(found) if found["HostConfig"]["UsernsMode"] == "host" => has_host_user = true,
+                Some(_) => return Ok(false),
+                // The container was removed meanwhile.
+                None => {}
+            }
+        }
+        Ok(has_host_user)
     }
 
     fn require_local(&self) -> Result<(), VolumeError> {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::{ops::Range, path::PathBuf};
+use swarm_engine_settings::IdMapping;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels, Timestamp,
@@ -96,7 +97,12 @@ pub enum Transfer {
     ///
     /// The agent names the parent by a descriptor of its own, as `/proc/PID/fd/NUMBER`, so no
     /// rename redirects the files.
-    RestoreTree { root: PathBuf },
+    RestoreTree {
+        root: PathBuf,
+        /// The user namespace of the containers that will use the files.
+        #[serde(default)]
+        ids: IdMapping,
+    },
     /// Makes a saved stream the output of the process.
     RestoreStream,
     /// Makes these bytes of a saved stream the output of the process. The output ends early if the
@@ -114,6 +120,9 @@ pub struct FrozenCopy {
     pub bytes: u64,
     /// Counts no hole, and the data of hard links once.
     pub disk_bytes: u64,
+    /// The manifest has the ids of the host. Its reader translates them with this mapping.
+    #[serde(default)]
+    pub ids: IdMapping,
 }
 
 /// The leader's process determines all values except the labels.

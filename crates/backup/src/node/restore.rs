@@ -9,16 +9,21 @@ use crate::{
 use bytes::Bytes;
 use std::{fs::File, io::Write, ops::Range, os::unix::fs::FileExt as _, path::Path};
 use swarm_backup_job::Snapshot;
+use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::{Directory, LinkPolicy};
 use swarm_protocol::volumes::{CHUNK_BYTES, VolumeError};
 use swarm_volumes::{TreeBuilder, require_space};
 
 static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
-pub(super) fn restore_tree(server: &ServerConnection, root: &Path) -> Result<Snapshot> {
+pub(super) fn restore_tree(
+    server: &ServerConnection,
+    root: &Path,
+    ids: IdMapping,
+) -> Result<Snapshot> {
     let mut receiver = ItemReceiver::begin(server, None)?;
     let (staging, name) = Directory::open_parent(root, LinkPolicy::Protected)?;
-    let tree = TreeBuilder::create(&staging, name)?;
+    let tree = TreeBuilder::create(&staging, name)?.with_ids(ids)?;
 
     loop {
         match receiver.next_item()? {

@@ -57,7 +57,7 @@ fn copy_data(
         Transfer::SaveTree { copy, labels } => save_tree(server, &copy, &labels),
         Transfer::SaveStream { name, labels } => save_stream(server, &name, streams.input, labels),
         Transfer::Describe => server.call(&Request::Describe)?.into_snapshot(),
-        Transfer::RestoreTree { root } => restore_tree(server, &root),
+        Transfer::RestoreTree { root, ids } => restore_tree(server, &root, ids),
         Transfer::RestoreStream => restore_stream(server, 0..u64::MAX, &mut streams.output),
         Transfer::RestoreRange(range) => restore_stream(server, range, &mut streams.output),
     }

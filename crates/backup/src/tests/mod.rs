@@ -112,7 +112,10 @@ impl Fixture {
     }
 
     fn restore(&self, snapshot: &Snapshot) -> Result<Snapshot> {
-        self.read(snapshot, Transfer::RestoreTree { root: self.path("restored") })
+        self.read(
+            snapshot,
+            Transfer::RestoreTree { root: self.path("restored"), ids: Default::default() },
+        )
     }
 
     #[track_caller]

@@ -3,7 +3,7 @@
 use super::{BLOCK_BYTES, padding_after, pax, sparse::FileLayout};
 use crate::{
     error::{Result, refused},
-    tree::{Inode, describe_file, read_padded, walk},
+    tree::{Inode, describe_file, read_padded, to_container_ids, walk},
 };
 use std::{
     collections::HashMap,
@@ -11,6 +11,7 @@ use std::{
     io::{BufWriter, Write},
     os::unix::fs::MetadataExt as _,
 };
+use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::Directory;
 use swarm_protocol::volumes::{CHUNK_BYTES, Entry, Kind};
 use tar::{EntryType, Header};
@@ -23,6 +24,7 @@ const LINK_OVERHEAD_BYTES: usize = 96;
 /// of a failed export.
 pub(crate) fn write_archive(
     root: &Directory,
+    ids: &IdMapping,
     output: impl Write,
     confirm: impl FnOnce() -> Result,
 ) -> Result {
@@ -34,7 +36,7 @@ pub(crate) fn write_archive(
         let id = (inode.metadata.dev(), inode.metadata.ino());
         let has_links = inode.metadata.is_file() && inode.metadata.nlink() > 1;
         let original = if has_links { first_paths.get(&id) } else { None };
-        write_entry(&mut output, path, inode, original).map_err(|error| error.at(path))?;
+        write_entry(&mut output, path, inode, ids, original).map_err(|error| error.at(path))?;
 
         if has_links && original.is_none() {
             table_bytes += path.len() + LINK_OVERHEAD_BYTES;
@@ -56,9 +58,13 @@ fn write_entry(
     output: &mut impl Write,
     path: &[u8],
     inode: &Inode,
+    ids: &IdMapping,
     original: Option<&Vec<u8>>,
 ) -> Result {
-    let Entry { kind, attributes, .. } = describe_file(path, inode)?;
+    let mut entry = describe_file(path, inode)?;
+    to_container_ids(ids, &mut entry)?;
+
+    let Entry { kind, attributes, .. } = entry;
     let (entry_type, link) = match &kind {
         Kind::File if original.is_some() => (EntryType::Link, original),
         Kind::File => (EntryType::Regular, None),

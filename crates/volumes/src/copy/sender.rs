@@ -4,9 +4,12 @@ use super::{SMALL_FILE_BYTES_MAX, WINDOW_BLOCKS, stamp};
 use crate::{
     channel::Channel,
     error::Result,
-    tree::{Fingerprint, Inode, describe_file, digest, next_extent, read_padded, walk},
+    tree::{
+        Fingerprint, Inode, describe_file, digest, next_extent, read_padded, to_container_ids, walk,
+    },
 };
 use std::{fs::File, mem::take, ops::Range, time::SystemTime};
+use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::Directory;
 use swarm_protocol::volumes::{
     CHUNK_BYTES, CopyMessage, Digest, Entry, FileVersion, Pass, StagedState, VolumeError,
@@ -30,6 +33,7 @@ struct Batch {
 pub(crate) fn send_files(
     channel: &mut dyn Channel,
     root: &Directory,
+    ids: &IdMapping,
     pass: &Pass,
     now: SystemTime,
 ) -> Result<Fingerprint> {
@@ -39,7 +43,8 @@ pub(crate) fn send_files(
 
     walk(root, &mut |path, inode| {
         fingerprint.add(path, inode);
-        let entry = describe_file(path, inode).map_err(|error| error.at(path))?;
+        let mut entry = describe_file(path, inode).map_err(|error| error.at(path))?;
+        to_container_ids(ids, &mut entry).map_err(|error| error.at(path))?;
 
         let mut version = None;
         if inode.metadata.is_file() {

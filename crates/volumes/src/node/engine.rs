@@ -4,6 +4,7 @@ use super::directories::open_data;
 use crate::error::{Result, refused};
 use serde::Deserialize;
 use std::{collections::BTreeMap, io::Read, path::PathBuf, process::Command};
+use swarm_engine_settings::IdMapping;
 use swarm_files::ignore_not_found;
 use swarm_types::{
     Labels, TaskId,
@@ -41,6 +42,10 @@ pub trait Engine: Send + Sync {
     /// Returns the command of a process that calls `run_freezer` with this engine. A signal to the
     /// process group of the caller must not reach that process.
     fn freezer_command(&self) -> Command;
+    /// Returns the user namespace of the engine's containers.
+    fn id_mapping(&self) -> Result<IdMapping>;
+    /// Whether the volume has containers, and all of them have `--userns host`.
+    fn has_only_host_users(&self, volume: &str) -> Result<bool>;
     /// Fails if the paths of the engine are not those of this process.
     fn require_local(&self) -> Result;
 }
@@ -106,6 +111,17 @@ impl EngineVolume {
     pub(super) fn labels(&self) -> Labels {
         self.labels.clone().unwrap_or_default()
     }
+}
+
+/// Returns the mapping with which the files of a volume leave this node.
+pub(super) fn find_outgoing_ids(engine: &dyn Engine, volume: &str) -> Result<IdMapping> {
+    let of_engine = engine.id_mapping()?;
+
+    // Such containers will have the same ids on a node that remaps all others.
+    if of_engine.is_identity() && engine.has_only_host_users(volume)? {
+        return Ok(IdMapping::empty());
+    }
+    Ok(of_engine)
 }
 
 pub(super) fn find_plain(engine: &dyn Engine, name: &str) -> Result<Option<EngineVolume>> {

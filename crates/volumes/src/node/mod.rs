@@ -29,7 +29,7 @@ use crate::{
     tree::{Fingerprint, TreeBuilder},
 };
 use directories::open_data;
-use engine::{check_users, find_plain, remove_unused, require_volume};
+use engine::{check_users, find_outgoing_ids, find_plain, remove_unused, require_volume};
 use staging::{IMPORT_ATTEMPT, Staging, TREE_NAME};
 use std::{
     collections::HashSet,
@@ -130,7 +130,7 @@ impl NodeVolumes {
             }
             Request::Dump(request) => backups::save_dump(engine, channel, request),
             Request::Restore(request) => backups::restore(engine, request, &mut |staging| {
-                backups::download(channel, request, staging)
+                backups::download(engine, channel, request, staging)
             }),
             Request::Scoped(_) => Err(VolumeError::unexpected_message()),
         }
@@ -189,6 +189,7 @@ fn report(channel: &mut dyn Channel, outcome: Result) -> Result {
 
 fn export(engine: &dyn Engine, channel: &mut dyn Channel, name: &str) -> Result {
     let volume = require_volume(engine, name)?;
+    let ids = find_outgoing_ids(engine, name)?;
     let is_in_use = engine.list_users(name)?.iter().any(|user| user.is_running);
     channel.send(Message::Accepted { is_in_use })?;
 
@@ -202,7 +203,7 @@ fn export(engine: &dyn Engine, channel: &mut dyn Channel, name: &str) -> Result 
     };
     let before = fingerprint()?;
 
-    write_archive(&open_data(&volume.mountpoint)?, ArchiveStream::new(channel), || {
+    write_archive(&open_data(&volume.mountpoint)?, &ids, ArchiveStream::new(channel), || {
         if fingerprint()? == before {
             Ok(())
         } else {
@@ -215,11 +216,9 @@ fn import(engine: &dyn Engine, channel: &mut dyn Channel, name: &str, labels: &L
     require_vacant(engine, name, labels)?;
 
     let staging = Staging::ensure(engine, name, IMPORT_ATTEMPT)?;
+    let tree = TreeBuilder::create(&staging.root, TREE_NAME)?.with_ids(engine.id_mapping()?)?;
     channel.send(Message::Accepted { is_in_use: false })?;
-    read_archive(
-        &mut ArchiveStream::new(channel),
-        Some(&TreeBuilder::create(&staging.root, TREE_NAME)?),
-    )?;
+    read_archive(&mut ArchiveStream::new(channel), Some(&tree))?;
     staging.sync()?;
 
     require_vacant(engine, name, labels)?;

@@ -2,7 +2,10 @@
 
 use super::{
     directories::open_data,
-    engine::{Engine, EngineVolume, check_users, find_plain, remove_unused, require_volume},
+    engine::{
+        Engine, EngineVolume, check_users, find_outgoing_ids, find_plain, remove_unused,
+        require_volume,
+    },
     exchange,
     receipt::Receipt,
     staging::{Staging, TREE_NAME, sync_volume},
@@ -42,8 +45,9 @@ pub(super) fn send(
         require_unchanged(&receipt)?;
     }
 
+    let ids = find_outgoing_ids(engine, &pass.volume)?;
     channel.send_copy(CopyMessage::Begin(volume.labels()))?;
-    let fingerprint = send_files(channel, &open_data(&volume.mountpoint)?, pass, now)?;
+    let fingerprint = send_files(channel, &open_data(&volume.mountpoint)?, &ids, pass, now)?;
 
     if pass.is_final {
         let receipt = Receipt {
@@ -85,9 +89,13 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
         Destination::Vacant | Destination::Used(_) => None,
     };
 
+    let ids = engine.id_mapping()?;
     let staging = Staging::ensure(engine, &pass.volume, pass.attempt)?;
-    let tree =
-        if pass.is_final { Some(TreeBuilder::create(&staging.root, TREE_NAME)?) } else { None };
+    let tree = if pass.is_final {
+        Some(TreeBuilder::create(&staging.root, TREE_NAME)?.with_ids(ids)?)
+    } else {
+        None
+    };
     let received = receive_files(channel, &staging.root, kept_copy, tree.as_ref());
 
     // An interrupted pass syncs too, because the next one would not learn of its write errors.

@@ -15,6 +15,7 @@ use std::{
     thread,
     time::{Duration, SystemTime},
 };
+use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::{Directory, LinkPolicy};
 use swarm_protocol::volumes::{Message, Pass, Request, VolumeError};
 use swarm_types::{Labels, TaskId, anonymous_volumes::VolumesByTarget};
@@ -108,6 +109,14 @@ impl Engine for Arc<FakeEngine> {
 
     fn freezer_command(&self) -> Command {
         Command::new("false")
+    }
+
+    fn id_mapping(&self) -> Result<IdMapping> {
+        Ok(IdMapping::default())
+    }
+
+    fn has_only_host_users(&self, _: &str) -> Result<bool> {
+        Ok(false)
     }
 
     fn require_local(&self) -> Result {

@@ -1,6 +1,9 @@
 //! Builds a new tree from entries that an archive or another node supplies.
 
-use super::entry::{apply_attributes, times_of};
+use super::{
+    entry::{apply_attributes, times_of},
+    ids::{take_origins, to_host_id, to_host_ids},
+};
 use crate::error::{Result, refused};
 use std::{
     ffi::OsStr,
@@ -12,6 +15,7 @@ use std::{
     },
     path::{Path, PathBuf},
 };
+use swarm_engine_settings::{IdKind, IdMapping};
 use swarm_files::{
     beneath::{DEPTH_MAX, Directory, FileType, Inode},
     ignore_not_found,
@@ -26,6 +30,8 @@ const DIRECTORY_MODE: u32 = 0o755;
 
 pub struct TreeBuilder {
     root: Directory,
+    ids: IdMapping,
+    accepts_host_ids: bool,
 }
 
 impl TreeBuilder {
@@ -33,7 +39,34 @@ impl TreeBuilder {
     /// gets owners and set-id bits as it grows.
     pub fn create(parent: &Directory, name: impl AsRef<OsStr>) -> Result<Self> {
         parent.remove_tree(&name)?;
-        Ok(Self { root: create_directory(parent, name.as_ref())? })
+
+        let root = create_directory(parent, name.as_ref())?;
+        Ok(Self { root, ids: IdMapping::default(), accepts_host_ids: true })
+    }
+
+    /// Builds the tree for containers with this user namespace. An entry with an id beyond its
+    /// ranges then fails.
+    pub fn with_ids(self, ids: IdMapping) -> Result<Self> {
+        let tree = Self { ids, ..self };
+        tree.give_to_container_root(&tree.root)?;
+        Ok(tree)
+    }
+
+    /// A container writes the archive of a dump, and must not create a file of the host's root.
+    pub(crate) fn without_host_ids(self) -> Self {
+        Self { accepts_host_ids: false, ..self }
+    }
+
+    /// Takes the ids of the container.
+    pub(crate) fn set_owner(&self, directory: &Directory, uid: u32, gid: u32) -> Result {
+        let uid = to_host_id(&self.ids, IdKind::User, uid)?;
+        let gid = to_host_id(&self.ids, IdKind::Group, gid)?;
+        Ok(Inode::of_directory(directory)?.set_owner(Some(uid), Some(gid))?)
+    }
+
+    /// An archive need not have an entry for each directory.
+    fn give_to_container_root(&self, directory: &Directory) -> Result {
+        if self.ids.is_identity() { Ok(()) } else { self.set_owner(directory, 0, 0) }
     }
 
     pub(crate) fn root(&self) -> &Directory {
@@ -92,9 +125,15 @@ impl TreeBuilder {
         entry: &Entry,
         create: impl FnOnce(&Directory, &OsStr) -> Result<Inode>,
     ) -> Result {
+        let mut attributes = entry.attributes.clone();
+        if !self.accepts_host_ids {
+            take_origins(&mut attributes);
+        }
+        to_host_ids(&self.ids, &mut attributes).map_err(|error| error.at(&entry.path))?;
+
         let inode = self.insert(&entry.path, entry.kind == Kind::Directory, create);
         inode
-            .and_then(|inode| apply_attributes(&entry.attributes, &inode))
+            .and_then(|inode| apply_attributes(&attributes, &inode))
             .map_err(|error| error.at(&entry.path))
     }
 
@@ -137,7 +176,11 @@ impl TreeBuilder {
         for name in names {
             parent = match ignore_not_found(parent.child(name))? {
                 Some(child) => child,
-                None => keeping_times(&parent, || create_directory(&parent, name))?,
+                None => {
+                    let child = keeping_times(&parent, || create_directory(&parent, name))?;
+                    self.give_to_container_root(&child)?;
+                    child
+                }
             };
         }
         Ok((parent, last))

@@ -4,6 +4,7 @@ mod builder;
 mod entry;
 mod extents;
 mod holes;
+mod ids;
 mod walk;
 
 pub(crate) use builder::usable_bytes;
@@ -12,5 +13,6 @@ pub(crate) use entry::describe_file;
 pub(crate) use extents::{next_extent, read_padded};
 pub(crate) use holes::find_holes;
 pub use holes::{data_between, whole_blocks};
+pub(crate) use ids::to_container_ids;
 pub(crate) use swarm_files::beneath::{DEPTH_MAX, Inode};
 pub(crate) use walk::{Fingerprint, digest, short_hex, walk};

@@ -8,11 +8,12 @@ use crate::{
     archive::read_archive,
     channel::Duplex,
     error::{Result, refused},
-    node::{scope::check_origin, staging::TREE_NAME},
+    node::{engine::Engine, scope::check_origin, staging::TREE_NAME},
     tree::{TreeBuilder, usable_bytes},
 };
 use std::{io, thread};
 use swarm_backup_job::{BackupProcess, Transfer};
+use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::{Directory, Inode, descriptor_path};
 use swarm_protocol::volumes::{RestoreRequest, VolumeError};
 use swarm_types::Labels;
@@ -26,6 +27,7 @@ pub(crate) struct RestoredTree {
 
 /// Replaces the entry [`TREE_NAME`] of `staging`.
 pub(crate) fn download(
+    engine: &dyn Engine,
     stream: &mut Duplex<'_>,
     request: &RestoreRequest,
     staging: &Directory,
@@ -61,13 +63,18 @@ pub(crate) fn download(
     }
 
     if let SnapshotContents::Archive { uid, gid, mode } = contents {
-        let root = Inode::of_directory(tree.root())?;
-        root.set_owner(Some(uid), Some(gid))?;
-        root.set_mode(mode)?;
+        // The archive has the ids that the dump command has seen.
+        let is_of_host = engine.has_only_host_users(destination)?;
+        let ids = if is_of_host { IdMapping::default() } else { engine.id_mapping()? };
+        let tree = tree.with_ids(ids)?.without_host_ids();
+
+        tree.set_owner(tree.root(), uid, gid)?;
+        Inode::of_directory(tree.root())?.set_mode(mode)?;
         run_transfer(stream, Transfer::RestoreStream, |process| unpack_archive(process, &tree))?;
     } else {
         let root = descriptor_path(staging).join(TREE_NAME);
-        run_transfer(stream, Transfer::RestoreTree { root }, wait_for_snapshot)?;
+        let ids = engine.id_mapping()?;
+        run_transfer(stream, Transfer::RestoreTree { root, ids }, wait_for_snapshot)?;
     }
 
     Ok(RestoredTree {

@@ -19,6 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_backup_job::{BackupProcess, Transfer};
+use swarm_engine_settings::IdKind;
 use swarm_files::beneath::Directory;
 use swarm_protocol::volumes::{CHUNK_BYTES, DumpRequest, Message};
 
@@ -35,7 +36,13 @@ pub(crate) fn save_dump(
     let mut output = engine.run_in_task(&request.task, &request.command)?;
 
     let head = read_head(&mut output, stream)?;
-    let contents = classify_dump(&head, &location, &request.name)?;
+    let mut contents = classify_dump(&head, &location, &request.name)?;
+    if let SnapshotContents::Archive { uid, gid, .. } = &mut contents {
+        let ids = engine.id_mapping()?;
+        *uid = ids.to_container(IdKind::User, *uid).unwrap_or(*uid);
+        *gid = ids.to_container(IdKind::Group, *gid).unwrap_or(*gid);
+    }
+
     let is_archive = matches!(contents, SnapshotContents::Archive { .. });
     let name = if is_archive { "dump.tar" } else { "dump" }.to_owned();
     let transfer = Transfer::SaveStream { name, labels: contents.add_to(location.labels) };

@@ -7,7 +7,11 @@ use super::{
     relay::{run_transfer, wait_for_snapshot},
     source::DataPath,
 };
-use crate::{channel::Duplex, error::Result, node::engine::Engine};
+use crate::{
+    channel::Duplex,
+    error::Result,
+    node::engine::{Engine, find_outgoing_ids},
+};
 use std::time::Duration;
 use swarm_backup_job::Transfer;
 use swarm_protocol::volumes::VolumeError;
@@ -32,7 +36,9 @@ pub(crate) fn back_up(
         return Err(VolumeError::Interrupted("a volume was replaced during the copy".to_owned()));
     }
 
-    for (location, copy) in order.locations.into_iter().zip(copies) {
+    for (location, mut copy) in order.locations.into_iter().zip(copies) {
+        copy.ids = find_outgoing_ids(engine, &location.mount_source.to_string_lossy())?;
+
         let disk_bytes = copy.disk_bytes;
         let contents = if location.tree().is_file {
             SnapshotContents::File { disk_bytes }

@@ -18,6 +18,7 @@ use std::{
     time::SystemTime,
 };
 use swarm_backup_job::FrozenCopy;
+use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::{Directory, Inode, LinkPolicy, descriptor_path, real_path};
 
 /// An estimate for one entry in the manifests of two passes.
@@ -55,6 +56,7 @@ impl FrozenFiles {
             files,
             bytes,
             disk_bytes,
+            ids: IdMapping::default(),
         }
     }
 

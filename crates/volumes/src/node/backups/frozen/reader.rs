@@ -1,7 +1,10 @@
 //! Reads a finished copy, also in another process.
 
 use super::manifest::{Description, ManifestReader};
-use crate::{error::Result, tree::find_holes};
+use crate::{
+    error::Result,
+    tree::{find_holes, to_container_ids},
+};
 use std::{
     collections::VecDeque,
     fs::File,
@@ -11,12 +14,14 @@ use std::{
     sync::Arc,
 };
 use swarm_backup_job::FrozenCopy;
+use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::open_input;
 use swarm_protocol::volumes::Entry;
 
 pub struct FrozenEntries {
     manifest: ManifestReader,
     contents: Arc<File>,
+    ids: IdMapping,
 }
 
 impl FrozenEntries {
@@ -26,11 +31,12 @@ impl FrozenEntries {
         Ok(Self {
             manifest: ManifestReader::open(&copy.manifest)?,
             contents: Arc::new(open_input(&copy.contents)?),
+            ids: copy.ids.clone(),
         })
     }
 }
 
-/// All values are those of the original file.
+/// All values are those of the original file, as its container sees it.
 #[derive(Debug)]
 pub struct FrozenEntry {
     pub entry: Entry,
@@ -46,8 +52,11 @@ impl Iterator for FrozenEntries {
     type Item = Result<FrozenEntry>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let description =
-            self.manifest.read_record().transpose()?.and_then(|record| record.describe());
+        let description = self.manifest.read_record().transpose()?.and_then(|record| {
+            let mut description = record.describe()?;
+            to_container_ids(&self.ids, &mut description.entry)?;
+            Ok(description)
+        });
 
         Some(description.map(|Description { entry, device, inode, links, bytes, allocation }| {
             let location = allocation.offset..allocation.offset + bytes;
