@@ -2,6 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use swarm_engine::EngineError;
+use swarm_engine_settings::UnsupportedEngine;
 
 /// Dropping the future does not cancel a request that the engine has received.
 pub type ExecutorFuture<'a, T> = BoxFuture<'a, Result<T, ExecutorError>>;
@@ -27,6 +28,9 @@ pub enum ExecutorError {
          /run/docker/plugins"
     )]
     DriverUnreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The node takes no tasks until the operator has replaced its engine.
+    #[error(transparent)]
+    Unsupported(#[from] UnsupportedEngine),
     /// A retry gives the same result. The text is Docker's.
     #[error("{0}")]
     Rejected(String),
@@ -40,7 +44,10 @@ impl ExecutorError {
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Transient { .. } | Self::DriverUnreachable(_) => true,
+            Self::Unreachable { .. }
+            | Self::Transient { .. }
+            | Self::DriverUnreachable(_)
+            | Self::Unsupported(_) => true,
             Self::Rejected(_) | Self::NoImage(_) => false,
         }
     }

@@ -4,7 +4,8 @@
 //! `live-restore` the node keeps its tasks and only receives no new ones. The same holds for an
 //! engine that is slow but answers pings.
 //!
-//! A node also has no session while its engine cannot reach the agent's network driver.
+//! A node also has no session while its engine is Podman, or cannot reach the agent's network
+//! driver.
 
 use crate::{
     chain,
@@ -75,7 +76,9 @@ impl DescriptionLoop {
                     (PAUSE_FACTOR * started_at.elapsed())
                         .clamp(REFRESH_INTERVAL, REFRESH_INTERVAL_MAX)
                 }
-                Err(error @ ExecutorError::DriverUnreachable(_)) => {
+                Err(
+                    error @ (ExecutorError::DriverUnreachable(_) | ExecutorError::Unsupported(_)),
+                ) => {
                     if send_if_changed(&self.driver_fault, error.to_string()) {
                         tracing::error!(error = %chain(&error), "this node is not ready for tasks");
                     }

@@ -3,7 +3,8 @@
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's or the engine's")]
 
 use super::{
-    disk_usage::find_largest_user, docker_swarm::check_swarm_mode, helpers::check_helpers,
+    disk_usage::find_largest_user, docker_swarm::check_swarm_mode, engine_settings::check_settings,
+    helpers::check_helpers,
 };
 use crate::{
     backend::BackendError,
@@ -26,6 +27,7 @@ use std::{
 };
 use swarm_dataplane::{HostForwarding, KernelFeatures, Underlay, UnexplainedForwarding};
 use swarm_engine::{Engine, EngineError, Patience};
+use swarm_engine_settings::{UnsupportedEngine, require_docker};
 use swarm_pki::ClockFault;
 use swarm_template::human;
 use swarm_types::{Finding, NodeId, Severity};
@@ -74,7 +76,10 @@ impl HostChecks {
         let set_aside = run_blocking(move || manager_dir.check_set_aside()).await;
 
         let swarm_mode = Vec::from_iter(info.as_ref().ok().and_then(check_swarm_mode));
-        let engine = vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))];
+        let engine = match info {
+            Ok(info) => [vec![check_engine(&info)], check_settings(&self.engine, &info)].concat(),
+            Err(finding) => vec![*finding],
+        };
         let forwarding = self.check_forwarding().await;
         [engine, swarm_mode, kernel, forwarding, disks, manager, helpers, set_aside].concat()
     }
@@ -185,6 +190,10 @@ impl HostChecks {
 }
 
 fn check_engine(info: &Value) -> Finding {
+    if let Err(other) = require_docker(info) {
+        return Finding::error("engine", other.to_string(), UnsupportedEngine::ADVICE);
+    }
+
     let version = info["ServerVersion"].as_str().unwrap_or_default();
     let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
     if major.is_some_and(|major| major < ENGINE_MAJOR_MIN) {
@@ -406,6 +415,16 @@ mod tests {
     fn an_old_engine_is_an_error() {
         let check = |version| check_engine(&serde_json::json!({"ServerVersion": version})).severity;
         assert_eq!(["20.10.24+dfsg1", "29.0.1", "dev", "19.03.15"].map(check), [Ok, Ok, Ok, Error]);
+    }
+
+    #[test]
+    fn podman_is_called_by_its_name() {
+        let info = serde_json::json!({"ServerVersion": "5.8.2", "BuildahVersion": "1.43.1"});
+
+        let finding = check_engine(&info);
+
+        assert_eq!(finding.severity, Error);
+        assert_eq!(finding.message, "the engine is Podman 5.8.2, which cannot run tasks");
     }
 
     #[test]

@@ -11,6 +11,7 @@
 
 mod disk_usage;
 mod docker_swarm;
+mod engine_settings;
 mod helpers;
 mod host;
 mod managers;

@@ -433,7 +433,8 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         Box::pin(async move { Ok(!self.connect()?.lost_files.contains(&task)) })
     }
 
-    fn write_files<'a>(&'a self, task: TaskId, _files: &'a [TaskFile]) -> ExecutorFuture<'a, ()> {
+    fn write_files<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
+        let task = config.task_id;
         Box::pin(async move {
             self.connect().map(|mut state| state.lost_files.retain(|lost| *lost != task))
         })

@@ -164,7 +164,7 @@ pub trait Executor: Send + Sync + 'static {
     fn has_files(&self, task: TaskId) -> ExecutorFuture<'_, bool>;
 
     /// Restores the files of an existing container.
-    fn write_files<'a>(&'a self, task: TaskId, files: &'a [TaskFile]) -> ExecutorFuture<'a, ()>;
+    fn write_files<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()>;
 
     /// Overwrites the files that differ, and then sends `signal` to its container. A container that
     /// has not started needs none.

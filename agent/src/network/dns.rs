@@ -31,7 +31,6 @@ use tokio::sync::watch;
 
 const DNS_PORT: u16 = 53;
 
-#[derive(Debug)]
 pub(super) struct DnsService {
     pub(super) server: Server,
     prefix: Prefix,
@@ -39,6 +38,16 @@ pub(super) struct DnsService {
     /// Changes only under the lock of `zones`.
     avoided: watch::Sender<AvoidedPeers>,
     servers: NameServers,
+    engine_servers: EngineServers,
+}
+
+/// Returns the current name servers of dockerd, which change with its restart.
+type EngineServers = Box<dyn Fn() -> Vec<IpAddr> + Send + Sync>;
+
+impl std::fmt::Debug for DnsService {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DnsService").field("server", &self.server).finish_non_exhaustive()
+    }
 }
 
 /// Caches each zone with the table that it was built from.
@@ -52,7 +61,13 @@ impl DnsService {
             zones: Mutex::default(),
             avoided: watch::Sender::default(),
             servers,
+            engine_servers: Box::new(Vec::new),
         }
+    }
+
+    /// Makes the name servers of dockerd the default, in place of those of the host.
+    pub(super) fn with_engine_servers(self, engine_servers: EngineServers) -> Self {
+        Self { engine_servers, ..self }
     }
 
     /// Takes effect with the next [`Self::publish`].
@@ -78,7 +93,10 @@ impl DnsService {
             }
             NetworkConfig::Member(member) => {
                 refresh_zones(&mut zones, &member.view, &self.avoided.borrow());
-                tables(member, &zones, &self.servers.lock().unwrap_or_else(PoisonError::into_inner))
+
+                let of_engine = (self.engine_servers)();
+                let of_containers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+                tables(member, &zones, &of_containers, &of_engine)
             }
         };
 
@@ -247,7 +265,12 @@ fn reachable_addresses<'a>(
         .collect()
 }
 
-fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<IpAddr>>) -> Tables {
+fn tables(
+    member: &MemberConfig,
+    zones: &Zones,
+    servers: &BTreeMap<String, Vec<IpAddr>>,
+    engine_servers: &[IpAddr],
+) -> Tables {
     let mut clients = HashMap::<String, HashMap<IpAddr, Arc<Client>>>::new();
     let mut served = ServedNames::new();
     for (client_id, endpoints) in local_clients(member.node, &member.view) {
@@ -255,7 +278,7 @@ fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<I
             ClientId::Task(task) => member.name_servers.get(&task),
             ClientId::Container(name) => servers.get(name),
         };
-        let forward = forward(&endpoints, servers);
+        let forward = forward(&endpoints, servers, engine_servers);
 
         // Tasks do not reach each other on the ingress network, so its names would only hide those
         // of the upstream servers.
@@ -369,17 +392,21 @@ fn local_clients(
 }
 
 /// Chooses the upstream servers of a client. A client that has only internal networks gets none.
-fn forward(endpoints: &[ClientEndpoint<'_>], servers: Option<&Vec<IpAddr>>) -> Forward {
+fn forward(
+    endpoints: &[ClientEndpoint<'_>],
+    servers: Option<&Vec<IpAddr>>,
+    engine_servers: &[IpAddr],
+) -> Forward {
     let servers = servers.filter(|servers| !servers.is_empty());
     if endpoints.iter().all(|endpoint| endpoint.table.network.internal) {
         return Forward::Disabled(servers.is_some());
     }
 
-    match servers {
-        Some(servers) => Forward::Servers(
+    match servers.map_or(engine_servers, Vec::as_slice) {
+        [] => Forward::Host,
+        servers => Forward::Servers(
             servers.iter().map(|server| SocketAddr::new(*server, DNS_PORT)).collect(),
         ),
-        None => Forward::Host,
     }
 }
 

@@ -18,6 +18,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use swarm_engine_settings::DnsDefaults;
 use swarm_protocol::NodeNetwork;
 use swarm_types::NetworkId;
 use tokio::{
@@ -52,6 +53,8 @@ pub trait EngineNetworks: Send + Sync + 'static {
     ) -> ExecutorFuture<'a, bool>;
     /// Creates the dockerd network for a cluster network unless it exists, and returns its name.
     fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> ExecutorFuture<'a, String>;
+    /// Returns the resolver that dockerd gives a plain container. Sends no request.
+    fn dns_defaults(&self) -> DnsDefaults;
     /// Returns the path of a file with this content, to be mounted as a container's `resolv.conf`.
     fn ensure_resolv_conf<'a>(&'a self, content: &'a str) -> ExecutorFuture<'a, PathBuf>;
 }
@@ -307,6 +310,10 @@ mod tests {
 
         fn ensure_network<'a>(&'a self, _: &'a NodeNetwork) -> ExecutorFuture<'a, String> {
             unreachable!("the test creates no containers")
+        }
+
+        fn dns_defaults(&self) -> DnsDefaults {
+            DnsDefaults::default()
         }
 
         fn ensure_resolv_conf<'a>(&'a self, _: &'a str) -> ExecutorFuture<'a, PathBuf> {

@@ -251,8 +251,10 @@ impl Networks {
 
         let dns_standby = Arc::new(DnsStandby::adopt(state_dir));
         let servers = NameServers::default();
-        let dns =
-            Arc::new(DnsService::new(prefix, PathBuf::from(RESOLV_CONF), Arc::clone(&servers)));
+        let dns = DnsService::new(prefix, PathBuf::from(RESOLV_CONF), Arc::clone(&servers));
+        let dns_engine = Arc::clone(&engine);
+        let engine_servers = Box::new(move || dns_engine.dns_defaults().servers);
+        let dns = Arc::new(dns.with_engine_servers(engine_servers));
 
         let tunnel = TunnelSettings { key: KeyFile::new(state_dir), port: tunnel_port };
         if let Err(error) = tunnel.key.remove_temp_file() {

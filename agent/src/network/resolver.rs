@@ -11,11 +11,12 @@
 //!   query, and answers SERVFAIL. The agent's server forwards none of such a container either.
 
 use std::{fmt::Write as _, net::IpAddr};
+use swarm_engine_settings::DnsDefaults;
 use swarm_types::ContainerSpec;
 
 pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// A container's DNS settings. An empty list selects the host's setting.
+/// A container's DNS settings. An empty list selects the engine's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolver {
     /// The upstream servers of the embedded resolver.
@@ -27,18 +28,22 @@ pub struct Resolver {
 }
 
 /// Derives the DNS settings. `gateway` belongs to any of the container's networks and serves the
-/// names of all of them. `host_file` is the content of the host's `resolv.conf` and supplies the
-/// defaults. `is_internal` says that each network of the container is an internal overlay.
+/// names of all of them. `is_internal` says that each network of the container is an internal
+/// overlay.
+///
+/// As in dockerd, each list comes from the spec, or else from `of_engine`, or else from
+/// `host_file`, the content of the host's `resolv.conf`.
 #[must_use]
 pub fn resolver(
     spec: &ContainerSpec,
     gateway: IpAddr,
     is_internal: bool,
+    of_engine: &DnsDefaults,
     host_file: &str,
 ) -> Resolver {
     let dns = spec.dns_config.clone().unwrap_or_default();
     let host = HostResolvConf::read(host_file);
-    let options = if dns.options.is_empty() { host.options } else { dns.options.clone() };
+    let options = first_given([&dns.options, &of_engine.options, &host.options]);
     let servers = vec![gateway.to_string()];
 
     let needs_bypass =
@@ -47,14 +52,17 @@ pub fn resolver(
         return Resolver { servers, search: dns.search, options: dns.options, file: None };
     }
 
-    let search = match dns.search.as_slice() {
-        [] => host.search,
+    let search = match first_given([&dns.search, &of_engine.search, &host.search]) {
         // `--dns-search .` means no search domains.
         [none] if none == "." => Vec::new(),
         given => given.to_vec(),
     };
-    let file = Some(file(gateway, &search, &options));
+    let file = Some(file(gateway, &search, options));
     Resolver { servers, search: dns.search, options: Vec::new(), file }
+}
+
+fn first_given(lists: [&[String]; 3]) -> &[String] {
+    lists.into_iter().find(|list| !list.is_empty()).unwrap_or_default()
 }
 
 fn is_ndots(option: &str) -> bool {
@@ -123,10 +131,17 @@ mod tests {
             &ContainerSpec::default(),
             GATEWAY,
             false,
+            &DnsDefaults::default(),
             "nameserver 192.0.2.2\nsearch host.example\n",
         );
         assert_eq!(plain, Resolver { servers: vec!["10.0.1.1".into()], ..Resolver::default() });
-        let given = resolver(&spec("", &["a.example"], &["timeout:1"]), GATEWAY, false, "");
+        let given = resolver(
+            &spec("", &["a.example"], &["timeout:1"]),
+            GATEWAY,
+            false,
+            &DnsDefaults::default(),
+            "",
+        );
         assert_eq!(
             (given.servers, given.search),
             (vec!["10.0.1.1".into()], vec!["a.example".into()])
@@ -140,14 +155,20 @@ mod tests {
             &spec("", &["a.example", "b.example"], &["ndots:2", "timeout:1"]),
             GATEWAY,
             false,
+            &DnsDefaults::default(),
             "search host.example\n",
         );
         let expected =
             "nameserver 10.0.1.1\nsearch a.example b.example\noptions ndots:2 timeout:1\n";
         assert_eq!(given.file.as_deref(), Some(expected));
         assert!(given.options.is_empty(), "the engine must not receive ndots");
-        let host =
-            resolver(&spec("", &[], &[]), GATEWAY, false, "search host.example\noptions ndots:5\n");
+        let host = resolver(
+            &spec("", &[], &[]),
+            GATEWAY,
+            false,
+            &DnsDefaults::default(),
+            "search host.example\noptions ndots:5\n",
+        );
         assert_eq!(
             host.file.as_deref(),
             Some("nameserver 10.0.1.1\nsearch host.example\noptions ndots:5\n")
@@ -156,9 +177,26 @@ mod tests {
 
     #[test]
     fn a_container_on_internal_networks_asks_the_gateway_directly() {
-        let internal = resolver(&ContainerSpec::default(), GATEWAY, true, "");
+        let internal =
+            resolver(&ContainerSpec::default(), GATEWAY, true, &DnsDefaults::default(), "");
 
         assert_eq!(internal.file.as_deref(), Some("nameserver 10.0.1.1\noptions ndots:0\n"));
+    }
+
+    #[test]
+    fn the_engine_comes_between_the_service_and_the_host() {
+        let of_engine = DnsDefaults {
+            search: vec!["corp".into()],
+            options: vec!["ndots:2".into()],
+            ..DnsDefaults::default()
+        };
+        let file = |spec| resolver(&spec, GATEWAY, false, &of_engine, "search host\n").file;
+
+        let inherited = file(spec("", &[], &[])).unwrap();
+        let overridden = file(spec("web", &["own"], &["rotate"])).unwrap();
+
+        assert_eq!(inherited, "nameserver 10.0.1.1\nsearch corp\noptions ndots:2\n");
+        assert_eq!(overridden, "nameserver 10.0.1.1\nsearch own\noptions rotate ndots:0\n");
     }
 
     #[test]
@@ -167,6 +205,7 @@ mod tests {
             &spec("web", &["."], &[]),
             GATEWAY,
             false,
+            &DnsDefaults::default(),
             "search host.example\noptions rotate\n",
         );
         assert_eq!(given.file.as_deref(), Some("nameserver 10.0.1.1\noptions rotate ndots:0\n"));

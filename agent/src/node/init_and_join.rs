@@ -85,6 +85,17 @@ impl NodeLoop {
         }
     }
 
+    /// The setting of the agent comes before that of dockerd. Returns an empty text without both.
+    fn default_advertise_addr(&self) -> String {
+        let of_agent = &self.host.config.default_advertise_addr;
+        if !of_agent.is_empty() {
+            return of_agent.clone();
+        }
+
+        let of_engine = self.host.engine.observe_config().config;
+        of_engine.default_advertise_addr().unwrap_or_default().to_owned()
+    }
+
     pub(super) fn require_member(&mut self) -> Result<&mut Member, InitError> {
         match &mut self.state {
             State::Inactive { .. } | State::Joining(_) => Err(InitError::NoSwarm),
@@ -105,7 +116,7 @@ impl NodeLoop {
             return Err(InitError::AlreadyInSwarm);
         }
 
-        let default = &self.host.config.default_advertise_addr;
+        let default = &self.default_advertise_addr();
         let interfaces = interfaces()?;
         let advertise_name =
             host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
@@ -237,7 +248,7 @@ impl NodeLoop {
             return Err(JoinError::AlreadyInSwarm);
         }
 
-        let default = &self.host.config.default_advertise_addr;
+        let default = &self.default_advertise_addr();
         let interfaces = interfaces()?;
         let advertise_name =
             host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;

@@ -459,9 +459,14 @@ impl Actor {
             return Ok(());
         }
 
-        let config = self.container_config()?;
-        let files = self.files(&config)?;
-        self.context.executor.write_files(self.id, &files).await.map_err(StepError::classify)
+        let config = self.config_with_files()?;
+        self.context.executor.write_files(&config).await.map_err(StepError::classify)
+    }
+
+    fn config_with_files(&mut self) -> Result<ContainerConfig, StepError> {
+        let mut config = self.container_config()?;
+        config.files = self.files(&config)?;
+        Ok(config)
     }
 
     async fn stop(&mut self, id: ContainerId, since: Instant) -> Result<(), StepError> {
@@ -644,15 +649,15 @@ impl Actor {
             return;
         }
 
-        let files = self.container_config().and_then(|config| self.files(&config)).ok();
-        let has_payloads = files.is_some();
+        let config = self.config_with_files().ok();
+        let has_payloads = config.is_some();
         if progress.has_restart_files == Some(has_payloads) {
             return;
         }
         progress.has_restart_files = Some(has_payloads);
 
-        let Some(files) = files else { return self.remove_files().await };
-        if let Err(error) = self.context.executor.write_files(self.id, &files).await {
+        let Some(config) = config else { return self.remove_files().await };
+        if let Err(error) = self.context.executor.write_files(&config).await {
             tracing::warn!(
                 task = %self.id,
                 error = %crate::error_chain::chain(&error),

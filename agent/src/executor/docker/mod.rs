@@ -46,7 +46,9 @@ use crate::{
 use anonymous_volumes::{may_remove_volumes, observe_image_volumes};
 use create_request::{create_from_image, is_name_taken};
 use futures_util::{future::BoxFuture, stream::BoxStream};
-use mounts::socket_mounts::ApiSockets;
+use mounts::{
+    bind_source::ensure_bind_source, owners::files_with_host_owners, socket_mounts::ApiSockets,
+};
 use networks::driver_check::EngineDriver;
 use restricted::images::{ConfirmedImages, ImageSources, RestrictedImage};
 use std::{
@@ -59,8 +61,9 @@ use std::{
 use swarm_dataplane::{Prefix, count_transit_connections};
 use swarm_engine::{
     Connection, ContainerListing, Engine, EngineError, InvalidEngineAddress, Patience, Removal,
-    models::{ContainerSummary, Mount},
+    models::{ContainerSummary, Mount, SystemInfo},
 };
+use swarm_engine_settings::require_docker;
 use swarm_protocol::{LogOptions, StartPriority, images::ImageName, proxy::RoutedTask};
 use swarm_types::{
     MountType, NodeDescription, NodeId, TaskId, access::PlainVolumes, hooks::StopHook,
@@ -234,7 +237,8 @@ impl DockerExecutor {
         match &self.files {
             _ if config.files.is_empty() => Ok(Vec::new()),
             Some(files) if self.engine.is_local() => {
-                files.write(config.task_id, &config.files).await
+                let owned = files_with_host_owners(&self.engine, config).await?;
+                files.write(config.task_id, &owned).await
             }
             _ => Err(ExecutorError::Rejected(
                 "secrets and configs need an engine on the agent's own host".into(),
@@ -250,12 +254,7 @@ impl DockerExecutor {
         }
 
         for mount in config.spec.mounts.iter().filter(|mount| mount.kind == MountType::Bind) {
-            let may_create = mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint);
-            let source = mount.source.clone();
-            crate::blocking::run_blocking(move || {
-                mounts::bind_source::ensure_bind_source(&source, may_create)
-            })
-            .await?;
+            ensure_bind_source(&self.engine, config, mount).await?;
         }
         Ok(())
     }
@@ -405,7 +404,10 @@ impl DockerExecutor {
 impl Executor for DockerExecutor {
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription> {
         Box::pin(async {
-            let info = self.engine.system_info().await?;
+            let info = self.engine.system_info().json().await?;
+            require_docker(&info)?;
+
+            let info: SystemInfo = serde_json::from_value(info).map_err(EngineError::from)?;
             self.live_restore.record(info.live_restore_enabled == Some(true));
 
             let devices =
@@ -586,12 +588,12 @@ impl Executor for DockerExecutor {
         })
     }
 
-    fn write_files<'a>(&'a self, task: TaskId, files: &'a [TaskFile]) -> ExecutorFuture<'a, ()> {
+    fn write_files<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
-            match &self.files {
-                Some(directory) => directory.restore(task, files).await,
-                None => Ok(()),
-            }
+            let Some(directory) = &self.files else { return Ok(()) };
+
+            let owned = files_with_host_owners(&self.engine, config).await?;
+            directory.restore(config.task_id, &owned).await
         })
     }
 

@@ -1,7 +1,7 @@
 //! Serves the requests that change this host's membership: init, restore, join, reconnect, leave
 //! and unlock.
 
-use super::{HostApi, engine_swarm::reject_engine_in_swarm_mode};
+use super::{HostApi, engine_check::require_usable_engine};
 use crate::gateway::http::{
     body,
     reply::{self, Body},
@@ -34,7 +34,7 @@ impl HostApi {
         let is_adoption = is_adoption(&request);
         let params = body::read_json(request.into_body()).await?;
         if !is_adoption {
-            reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+            require_usable_engine(&self.engine, &self.membership.view()).await?;
         }
 
         let node_id = self.membership.init(params, None).await?;
@@ -93,7 +93,7 @@ impl HostApi {
         }
         let params: InitRequest = body::decode(fields.to_string().as_bytes())?;
 
-        reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+        require_usable_engine(&self.engine, &self.membership.view()).await?;
         let node_id = self.membership.init(params, Some(backup)).await?;
         Ok(reply::json(StatusCode::OK, &node_id))
     }
@@ -113,7 +113,7 @@ impl HostApi {
         let is_adoption = is_adoption(&request);
         let params = body::read_json(request.into_body()).await?;
         if !is_adoption {
-            reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+            require_usable_engine(&self.engine, &self.membership.view()).await?;
         }
 
         self.membership.join(params).await?;

@@ -2,7 +2,7 @@
 
 mod build;
 mod doctor;
-mod engine_swarm;
+mod engine_check;
 mod events;
 mod image_pinning;
 mod info;

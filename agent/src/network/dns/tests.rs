@@ -95,7 +95,7 @@ fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> MemberConfi
 fn tables_of(member: &MemberConfig) -> Tables {
     let mut zones = Zones::new();
     refresh_zones(&mut zones, &member.view, &AvoidedPeers::default());
-    tables(member, &zones, &BTreeMap::new())
+    tables(member, &zones, &BTreeMap::new(), &[])
 }
 
 /// The only client on a network.

@@ -167,7 +167,8 @@ impl Networks {
 
         // A missing file only means that the host contributes no settings.
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
-        let resolver = resolver(spec, gateway, is_internal, &host_file);
+        let resolver =
+            resolver(spec, gateway, is_internal, &self.engine.dns_defaults(), &host_file);
         let file = match &resolver.file {
             Some(content) => Some(self.engine.ensure_resolv_conf(content).await?),
             None => None,

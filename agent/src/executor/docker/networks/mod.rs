@@ -39,6 +39,7 @@ use swarm_engine::{
         NetworkDisconnectRequest,
     },
 };
+use swarm_engine_settings::DnsDefaults;
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::NodeNetwork;
 use swarm_types::{NetworkId, SCOPE_SWARM, TaskId};
@@ -80,7 +81,13 @@ impl DockerExecutor {
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let is_internal = config.node_local.is_empty()
             && config.attachments.iter().all(|attachment| attachment.internal);
-        let resolver = resolver(&config.spec, first.gateway.into(), is_internal, &host_file);
+        let resolver = resolver(
+            &config.spec,
+            first.gateway.into(),
+            is_internal,
+            &self.dns_defaults(),
+            &host_file,
+        );
         let resolv_conf = match &resolver.file {
             Some(content) => Some(self.write_resolv_conf(content).await?),
             None => None,
@@ -492,6 +499,10 @@ impl EngineNetworks for DockerExecutor {
             };
             self.ensure_one(desired, &present).await
         })
+    }
+
+    fn dns_defaults(&self) -> DnsDefaults {
+        self.engine.observe_config().config.dns()
     }
 
     fn ensure_resolv_conf<'a>(&'a self, content: &'a str) -> ExecutorFuture<'a, PathBuf> {

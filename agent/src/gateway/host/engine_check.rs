@@ -1,17 +1,18 @@
-//! Keeps a host out of a swarm while its dockerd is in swarm mode. Both swarms would claim the same
-//! ports. Only `swarm adopt` skips the check, because it hands those ports over.
+//! Keeps a host out of a swarm if its engine is Podman, or a dockerd in swarm mode. Both swarms
+//! would claim the same ports. Only `swarm adopt` skips the check, because it hands those ports over.
 
 use crate::gateway::http::status::ApiError;
 use crate::{error_chain::chain, membership::NodeView};
 use http::StatusCode;
 use serde_json::Value;
 use swarm_engine::{Engine, Patience};
+use swarm_engine_settings::{UnsupportedEngine, require_docker};
 
 const INFO_BYTES_MAX: usize = 16 << 20;
 
 /// Succeeds on a member, so that `--force-new-cluster` always works. Succeeds without an engine
 /// too, because a node may join before its engine starts.
-pub(super) async fn reject_engine_in_swarm_mode(
+pub(super) async fn require_usable_engine(
     engine: &Engine,
     view: &NodeView,
 ) -> Result<(), ApiError> {
@@ -21,7 +22,10 @@ pub(super) async fn reject_engine_in_swarm_mode(
 
     let engine = engine.with_patience(Patience::WhileResponsive).with_size_limit(INFO_BYTES_MAX);
     match engine.system_info().json().await {
-        Ok(info) => check_swarm_mode(&info["Swarm"], &engine.to_string()),
+        Ok(info) => {
+            check_product(&info)?;
+            check_swarm_mode(&info["Swarm"], &engine.to_string())
+        }
         Err(error) => {
             tracing::warn!(
                 error = %chain(&error),
@@ -30,6 +34,13 @@ pub(super) async fn reject_engine_in_swarm_mode(
             Ok(())
         }
     }
+}
+
+fn check_product(info: &Value) -> Result<(), ApiError> {
+    require_docker(info).map_err(|other| {
+        let message = format!("{other}. {}.", UnsupportedEngine::ADVICE);
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    })
 }
 
 /// The command in the error names the engine's socket, because `DOCKER_HOST` may point to the
