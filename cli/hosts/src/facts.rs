@@ -2,8 +2,9 @@
 
 use crate::error::HostError;
 use crate::host::Host;
-use crate::membership::{read_info, read_settled_info};
+use crate::membership::{get, read_settled_info};
 use ipnet::IpNet;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -42,11 +43,13 @@ pub struct HostFacts {
     pub(crate) has_agent_socket: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct EngineFacts {
     pub version: String,
     /// Whether dockerd is in Docker's swarm mode.
     pub is_in_swarm: bool,
+    /// The response to `GET /info`.
+    pub(crate) info: Value,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,13 +123,15 @@ pub async fn observe_system(host: &Host) -> Result<HostFacts, HostError> {
 }
 
 pub(crate) async fn observe_engine(host: &Host) -> Result<EngineFacts, HostError> {
-    let info = read_info(host.engine())
+    let info: Value = get(host.engine(), "/info")
         .await
         .map_err(|error| host.error(format!("dockerd does not respond: {error}")))?;
 
+    let swarm_state = info["Swarm"]["LocalNodeState"].as_str().unwrap_or_default();
     Ok(EngineFacts {
-        version: info.server_version,
-        is_in_swarm: info.swarm.local_node_state != LocalNodeState::Inactive,
+        version: info["ServerVersion"].as_str().unwrap_or_default().to_owned(),
+        is_in_swarm: !matches!(swarm_state, "" | "inactive"),
+        info,
     })
 }
 

@@ -21,7 +21,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct DaemonInfo {
     pub(crate) name: String,
-    pub(crate) server_version: String,
     pub(crate) swarm: SwarmInfo,
 }
 
@@ -161,7 +160,7 @@ pub(crate) async fn retry<T>(attempt: impl AsyncFn() -> io::Result<T>) -> io::Re
     }
 }
 
-async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> io::Result<T> {
+pub(crate) async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> io::Result<T> {
     let request = async { client.get(path).unversioned().send().await?.bytes().await };
     let body =
         with_timeout(SCRIPT_TIMEOUT, async { request.await.map_err(io::Error::other) }).await?;

@@ -1,6 +1,7 @@
 //! Decides from its facts whether a host can become a node.
 
 use crate::facts::{EngineFacts, HostFacts};
+use swarm_engine_settings::{UnsupportedEngine, require_docker};
 
 /// Two hosts then differ by at most a minute, which the managers tolerate.
 const CLOCK_OFFSET_SECONDS_MAX: u64 = 30;
@@ -41,6 +42,10 @@ pub(crate) fn find_engine_problem(
     engine: &EngineFacts,
     beside_docker_swarm: bool,
 ) -> Option<String> {
+    if let Err(other) = require_docker(&engine.info) {
+        return Some(format!("{other}. {}", UnsupportedEngine::ADVICE));
+    }
+
     let version: Vec<u32> =
         engine.version.split('.').take(2).map_while(|part| part.parse().ok()).collect();
     if version.len() == 2 && version.as_slice() < OLDEST_ENGINE.as_slice() {
@@ -122,9 +127,21 @@ mod tests {
     }
 
     #[test]
+    fn podman_is_refused_by_its_name() {
+        let info = serde_json::json!({"ServerVersion": "5.8.2", "BuildahVersion": "1.43.1"});
+        let engine = EngineFacts { version: "5.8.2".into(), is_in_swarm: false, info };
+
+        let problem = find_engine_problem(&engine, false).unwrap();
+
+        assert!(problem.starts_with("the engine is Podman 5.8.2"), "{problem}");
+    }
+
+    #[test]
     fn the_engine_must_be_recent_and_outside_swarm_mode() {
         let check = |version: &str, is_in_swarm, beside| {
-            find_engine_problem(&EngineFacts { version: version.into(), is_in_swarm }, beside)
+            let engine =
+                EngineFacts { version: version.into(), is_in_swarm, ..EngineFacts::default() };
+            find_engine_problem(&engine, beside)
         };
         assert!(check("19.03.15", false, false).unwrap().contains("too old"));
         assert!(check("28.5.2", true, false).unwrap().contains("swarm adopt"));

@@ -75,7 +75,12 @@ pub(super) fn all_problems_are_reported(cluster: &Cluster) -> Result<()> {
     }
     cluster.host(2).sh(&RULES.replace("-A", "-D"))?.ok()?;
 
-    let plan = on_laptop(cluster, "swarm host add --dry-run ops@h1")?.ok()?;
+    std::fs::write(cluster.host(1).docker_config(), r#"{"ip": "127.0.0.1"}"#)?;
+    let plan = on_laptop(cluster, "swarm host add --dry-run ops@h1")?;
+    std::fs::write(cluster.host(1).docker_config(), "{}")?;
+    ensure!(plan.stderr.contains(r#"WARNING: ops@h1: dockerd's setting "ip" "#), "{plan}");
+
+    let plan = plan.ok()?;
     ensure!(
         plan.contains("Plan for a new swarm") && plan.contains("add ops to the group docker; init"),
         "{plan}"

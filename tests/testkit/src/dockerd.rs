@@ -32,8 +32,10 @@ impl Dockerd {
     /// binaries of another engine version.
     pub(crate) fn start(host: &Host, binaries: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
         let dir = host.dir();
-        let config = dir.join("daemon.json");
-        fs::write(&config, "{}")?;
+        let config = host.docker_config();
+        if !config.exists() {
+            fs::write(&config, "{}")?;
+        }
         // A killed dockerd leaves its PID file behind, and another process may have that PID by
         // now.
         drop(fs::remove_file(dir.join("run/docker.pid")));

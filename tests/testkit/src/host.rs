@@ -250,6 +250,17 @@ impl Host {
         self.start_dockerd_with(&[])
     }
 
+    /// The `daemon.json` that the next start of dockerd reads.
+    #[must_use]
+    pub fn docker_config(&self) -> PathBuf {
+        self.dir().join("daemon.json")
+    }
+
+    /// Loads the test images again, because `userns-remap` gives dockerd an empty directory.
+    pub fn load_test_images(&self) -> Result<()> {
+        self.load_images(&images::build()?)
+    }
+
     /// Like [`Host::start_dockerd`], with extra flags such as `--live-restore`.
     pub fn start_dockerd_with(&self, extra_args: &[&str]) -> Result<()> {
         self.start_dockerd_from(None, extra_args)

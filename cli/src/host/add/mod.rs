@@ -15,7 +15,10 @@ use crate::doctor;
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print, print_line, warn};
 use plan::{ContextPlan, HostPlan, Plan, build_plan};
-use swarm_hosts::{Candidate, ensure_ready_with_labels, for_each_host, init_swarm, join_swarm};
+use swarm_hosts::{
+    Candidate, ensure_ready_with_labels, for_each_host, init_swarm, join_swarm,
+    observe_engine_caveats,
+};
 use swarm_types::Role;
 use target::TargetSwarm;
 
@@ -40,6 +43,7 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
             ));
         }
     }
+    name_engine_caveats(&hosts).await;
     if args.dry_run == Some(true) {
         return Ok(());
     }
@@ -73,6 +77,25 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
             .trim_start()
             .into()
     })
+}
+
+/// A file that dockerd has not read yet may be invalid, and does not keep its host out.
+async fn name_engine_caveats(hosts: &[HostPlan]) {
+    let observed =
+        for_each_host(hosts, async |plan| observe_engine_caveats(&plan.checked.candidate).await);
+
+    for (plan, caveats) in hosts.iter().zip(observed.await) {
+        let host = plan.checked.candidate.host.name();
+        match caveats {
+            Ok(caveats) => {
+                for caveat in caveats {
+                    let level = if caveat.is_harmful { "WARNING" } else { "NOTE" };
+                    warn(&format!("{level}: {host}: {caveat}. {}.", caveat.advice));
+                }
+            }
+            Err(error) => warn(&escape_control(&format!("WARNING: {error}"))),
+        }
+    }
 }
 
 /// A host that fails does not stop the others, unless it was to create the swarm.
