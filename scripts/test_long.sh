@@ -6,13 +6,14 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds endurance compose traefik chaos data databases backups upgrades acme containerd wireguard packages guests arm64"
+all_parts="test seeds endurance compose traefik chaos data databases backups upgrades acme engines containerd wireguard packages guests arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 life_seeds=${SWARM_LIFE_SEEDS:-}
+engine_seeds=${SWARM_ENGINE_SEEDS:-0..8}
 # Each commit gets other random operations. A second run repeats them, so it cannot hide a failure behind another seed.
 seed=$(git log --max-count 1 --format=%ct)
 # The options of a partial run must not weaken this one.
-unset ONLY AFTER_TEST ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_LIFE_SEEDS SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
+unset ONLY AFTER_TEST ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_ENGINE_SEEDS SWARM_LIFE_SEEDS SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
 
 run_test() {
 	CHECK=yes sh scripts/test.sh test-all
@@ -107,6 +108,13 @@ run_upgrades() {
 run_acme() {
 	sh scripts/fetch.sh newest-pebble && run_checks "SWARM_NEWER_PEBBLE=$target/tools/newest-pebble/pebble" "ACME renewal:"
 }
+
+run_engines() (
+	prefix=$target/tools/podman-5.8.2
+	[ -x "$prefix/bin/podman" ] || micromamba create -q -y -p "$prefix" -c conda-forge podman=5.8.2 || return
+	export SWARM_PODMAN_DIR="$prefix/bin"
+	sh scripts/fetch.sh oldest-docker newest-docker && run_checks "SWARM_ENGINE_SEEDS=$engine_seeds" "other engines:"
+)
 
 run_containerd() {
 	sh scripts/fetch.sh newest-docker && run_checks SWARM_ISOLATION_ON_NEWER_ENGINE=yes "access: the nodes isolate a restricted stack"

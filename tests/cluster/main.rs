@@ -87,6 +87,7 @@ fn list_scenarios() -> Vec<Scenario> {
         faults::agents::scenarios,
         services::jobs::scenarios,
         compatibility::newer_engine::scenarios,
+        compatibility::engine_settings::scenarios,
         hosts::single_host::scenarios,
         compatibility::docker_py::scenarios,
         compatibility::compose_app::scenarios,
