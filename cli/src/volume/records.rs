@@ -1,11 +1,12 @@
 //! `volume forget` and `volume adopt`: correct the swarm's record of a volume.
 
 use crate::cli::Cli;
-use crate::command_line::Invocation;
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
-use crate::output::print_line;
+use crate::output::{print_line, warn};
 use crate::query::escape;
 use swarm_client::paths;
+use swarm_types::volumes::AdoptedVolume;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct ForgetArgs {
@@ -21,6 +22,9 @@ pub(crate) struct AdoptArgs {
     /// Node whose copy is replaced, if several nodes have the volume
     #[arg(long, value_name = "node")]
     from: Option<String>,
+    /// Accept a copy that is older than the current data
+    #[arg(short = 'f', long, boolean_flag())]
+    force: Option<bool>,
     #[arg(hide = true)]
     names: Vec<String>,
 }
@@ -40,8 +44,16 @@ pub(super) async fn adopt(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) 
     };
 
     let from = args.from.as_deref().unwrap_or_default();
-    let path =
-        format!("{}?node={}&from={}", paths::adopt_volume(volume), escape(node), escape(from));
-    cli.api.post_empty(&path, None::<&()>).await?;
+    let force = args.force.unwrap_or_default().to_string();
+    let query = [("node", node.as_str()), ("from", from), ("force", force.as_str())];
+    let request = cli.api.client().post(&paths::adopt_volume(volume)).queries(query);
+    let response = request.send().await?.text().await?;
+
+    // A manager of 0.2.0 sends no body.
+    if !response.is_empty() {
+        let AdoptedVolume { warnings } = serde_json::from_str(&response)
+            .map_err(|error| format!("could not read the response: {error}"))?;
+        warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
+    }
     print_line(volume)
 }

@@ -213,8 +213,9 @@ declare_endpoints! {
     /// - `node`: The node that has the data.
     /// - `from`: The node of the copy, if several nodes have the volume.
     /// - `slot`: Binds only this slot, such as `db.2`, and ignores `from`.
+    /// - `force` (boolean): Accepts a copy that is older than the current data.
     endpoint("POST", "/swarm/volumes/{id}/adopt", "volume.adopt", Cluster, Write(|c, r| records::adopt(c, r).boxed()))
-        => adopt_volume() -> 200;
+        => adopt_volume() -> 200 AdoptedVolume;
     /// List the stored logins to registries. Serves `swarm registry ls`. The response has no
     /// passwords.
     endpoint("GET", "/swarm/registries", "registry.list", Right::Read, LeaderRead(registries::list))

@@ -33,7 +33,7 @@ impl MoveProgress {
 
 pub fn add_volume_metrics(out: &mut Exposition, state: &State) {
     let mut counts = BTreeMap::from([("available", 0_u64), ("kept", 0), ("unreachable", 0)]);
-    counts.extend([("lost", 0_u64), ("outdated", 0), ("left behind", 0)]);
+    counts.extend([("lost", 0_u64), ("outdated", 0), ("left behind", 0), ("newer copy", 0)]);
 
     let volumes = state.volumes().iter().filter(|volume| !is_bind_path(&volume.name));
     for (node, copy) in volumes.flat_map(|volume| &volume.copies) {

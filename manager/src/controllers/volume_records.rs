@@ -1,15 +1,16 @@
-//! Asks the nodes for the volumes that tasks wait for, and deletes surplus records.
+//! Asks the nodes for the volumes that tasks wait for and for the newer copies of a host that has
+//! joined again, and deletes surplus records.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_nodes::streams::volumes::orders::{CopyError, VolumeCopier};
 use swarm_planner::volumes::{
-    awaits_volume_search, prune_volume_records, record_search, release_unused_copies,
-    volumes_to_search,
+    awaits_volume_search, confirm_copies, derive_missing_replacements, list_copies_to_confirm,
+    prune_volume_records, record_search, release_unused_copies, volumes_to_search,
 };
 use swarm_state::{Event, Object};
-use swarm_store::Store;
+use swarm_store::{ProposeError, Store};
 use swarm_types::{Actor, NodeId, NodeState};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -17,6 +18,8 @@ const CONCURRENT_NODES_MAX: usize = 64;
 /// A node that is silent for this long counts as one without the volumes. Otherwise one worker
 /// could block every new volume.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Shorter than [`NODE_TIMEOUT`], because the question is repeated, and delays the next search.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay after an interrupted request.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -24,11 +27,43 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct VolumeRecords {
     copier: Arc<dyn VolumeCopier>,
     pruned_at: Instant,
+    /// What each node was last asked, so that a new host with an old name is asked only once.
+    checked_copies: BTreeMap<NodeId, Vec<String>>,
 }
 
 impl VolumeRecords {
     pub(super) fn new(copier: Arc<dyn VolumeCopier>) -> Self {
-        Self { copier, pruned_at: Instant::now() }
+        Self { copier, pruned_at: Instant::now(), checked_copies: BTreeMap::new() }
+    }
+
+    /// A node that does not respond is asked again in the next pass.
+    async fn find_returned_copies(&mut self, store: &Store) -> Result<(), ProposeError> {
+        let unconfirmed = list_copies_to_confirm(&store.state());
+        self.checked_copies.retain(|node, names| unconfirmed.get(node) == Some(names));
+
+        for (node, names) in unconfirmed {
+            if self.checked_copies.contains_key(&node) {
+                continue;
+            }
+
+            let response =
+                timeout(CONFIRMATION_TIMEOUT, ask_node(store, &*self.copier, node, &names));
+            let present = match response.await.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
+                Ok(present) => present,
+                Err(error) => {
+                    tracing::warn!(%node, ?names, error, "could not search a node for newer copies");
+                    continue;
+                }
+            };
+
+            let changes = confirm_copies(&store.state(), node, &present);
+            if !changes.is_empty() {
+                store.propose_in_parts(Actor::Planner, changes).await?;
+            }
+            self.checked_copies.insert(node, names);
+        }
+
+        Ok(())
     }
 }
 
@@ -39,7 +74,17 @@ impl Controller for VolumeRecords {
         let task = event.new.as_ref().and_then(Object::as_task);
         let is_service_removed =
             matches!((&event.old, &event.new), (Some(Object::Service(_)), None));
-        task.is_some_and(|task| awaits_volume_search(task)) || is_service_removed
+        let has_node_registered = match (&event.old, &event.new) {
+            (Some(Object::Node(old)), Some(Object::Node(new))) => {
+                old.api.status.state == NodeState::Unknown
+                    && new.api.status.state == NodeState::Ready
+            }
+            _ => false,
+        };
+
+        task.is_some_and(|task| awaits_volume_search(task))
+            || is_service_removed
+            || has_node_registered
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
@@ -51,13 +96,16 @@ impl Controller for VolumeRecords {
             }
         }
 
-        let changes = release_unused_copies(&store.state());
-        if !changes.is_empty() {
-            store.propose_in_parts(Actor::Planner, changes).await?;
+        for plan in [release_unused_copies, derive_missing_replacements] {
+            let changes = plan(&store.state());
+            if !changes.is_empty() {
+                store.propose_in_parts(Actor::Planner, changes).await?;
+            }
         }
 
         let names = volumes_to_search(&store.state());
         if names.is_empty() {
+            self.find_returned_copies(store).await?;
             return Ok(Some(PRUNE_INTERVAL.saturating_sub(self.pruned_at.elapsed())));
         }
 

@@ -102,7 +102,9 @@ pub(super) fn a_move_brings_a_left_volume(cluster: &Cluster) -> Result<()> {
         host.docker_data().display()
     ))?
     .ok()?;
-    wait_for_doctor(cluster, |report| !report.contains(CAUSE))
+    wait_for_doctor(cluster, |report| {
+        !report.contains(CAUSE) && report.contains("volume forget --node h3 left_data.replaced.")
+    })
 }
 
 pub(super) fn a_bind_stays_on_its_host(cluster: &Cluster) -> Result<()> {
@@ -177,6 +179,7 @@ pub(super) fn a_restore_avoids_the_outdated_copy(cluster: &Cluster) -> Result<()
         cluster.containers("saved_db")?.iter().all(|(host, _)| *host == 3),
         "a task runs without the newest data"
     );
+    stack.swarm("volume adopt saved_data h2")?.fails_with("is older than the current data")?;
     stack.swarm("volume adopt saved_data h3")?.ok()?;
     expect_rows(cluster, &wait_for_replacement(cluster, "saved_db", &moved)?, 3, "first\nsecond")
 }

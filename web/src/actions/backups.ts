@@ -55,7 +55,7 @@ export async function restoreVolume({ ID, Name, Node, NodeID }: BackupSourceStat
       return {
         effect: beside
           ? `The new volume ${beside} gets the files. No task stops.`
-          : "Its tasks restart on the files of the backup. Their other volumes return to the same time. The present data becomes a kept copy.",
+          : "Its tasks restart on the files of the backup. Their other volumes return to the same time. The present data stays as a newer copy.",
         warning: beside ? "" : "The tasks no longer see what they have written since this backup.",
         command: command("volume restore --from", Node, "--at", at, ...flags, Name),
         apply: () => call("post", "/swarm/volumes/{id}/restore", { id: Name, query: { from: NodeID ?? Node, at, node, as: beside } }),

@@ -35,15 +35,34 @@ export function cancelMove({ Volumes: [name], Source, Restore }: VolumeMoveStatu
   };
 }
 
+export function adoptCopy({ Name, Node }: VolumeRow): Action {
+  return {
+    title: `Return to ${Name} on ${Node.Name}`,
+    verb: "Adopt",
+    isDestructive: true,
+    preview: () => ({
+      effect: `Its services must be scaled to 0. They then start on ${Node.Name}. The present data stays on its node.`,
+      warning: "The tasks no longer see what they have written since this copy was replaced.",
+      command: command("volume adopt --force", Name, Node.Name),
+      apply: () => call("post", "/swarm/volumes/{id}/adopt", { id: Name, query: { node: Node.ID, force: true } }),
+    }),
+  };
+}
+
 export function forgetVolume({ Name, Node, State }: VolumeRow): Action {
   const isAwaited = State === "lost" || State === "unreachable";
+
+  let warning = "";
+  if (isAwaited) warning = "They start without the data. To start them from a backup, use Restore on the page Backups instead.";
+  if (State === "newer copy") warning = "This copy may have writes that exist nowhere else. It becomes a kept copy, which can be removed.";
+
   return {
     title: `Forget ${Name} on ${Node.Name}`,
     verb: "Forget",
     isDestructive: true,
     preview: () => ({
       effect: `Tasks no longer ${isAwaited ? "wait for" : "need the data on"} ${Node.Name}. This deletes nothing on that host.`,
-      warning: isAwaited ? "They start without the data. To start them from a backup, use Restore on the page Backups instead." : "",
+      warning,
       command: command("volume forget --node", Node.Name, Name),
       apply: () => call("post", "/swarm/volumes/{id}/forget", { id: Name, query: { node: Node.ID } }),
     }),

@@ -29,6 +29,7 @@
       "skipped",
       "suspended",
       "left behind",
+      "newer copy",
       "warning",
       "shrunk",
       "prune failed",

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { openAction } from "../actions/action.svelte";
-  import { forgetVolume, moveVolume, removeKeptCopy } from "../actions/volumes";
+  import { adoptCopy, forgetVolume, moveVolume, removeKeptCopy } from "../actions/volumes";
   import { can, live } from "../api/connection.svelte";
   import { call } from "../api/http";
   import Heading from "../components/Heading.svelte";
@@ -33,6 +33,7 @@
     isMeasuring = false;
   }
   const isPath = (name: string) => name.startsWith("/");
+  const isSetAside = (name: string) => name.includes(".replaced.");
 </script>
 
 <Heading title="Volumes" text="A local volume stays on its node until you move it. The same name on two nodes is two volumes.">
@@ -61,8 +62,10 @@
             <button class="button" onclick={() => openAction(moveVolume(volume))}>Move</button>
           {:else if !isPath(volume.Name) && volume.State === "kept copy"}
             <button class="button bad" onclick={() => openAction(removeKeptCopy(volume))}>Remove</button>
+          {:else if volume.State === "newer copy" && !isSetAside(volume.Name)}
+            <button class="button" onclick={() => openAction(adoptCopy(volume))}>Adopt</button>
           {/if}
-          {#if isPath(volume.Name) || ["unreachable", "lost", "left behind"].includes(volume.State ?? "")}
+          {#if isPath(volume.Name) || ["unreachable", "lost", "left behind", "newer copy"].includes(volume.State ?? "")}
             <button class="button bad" onclick={() => openAction(forgetVolume(volume))}>Forget</button>
           {/if}
         </td>

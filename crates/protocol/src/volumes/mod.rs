@@ -17,4 +17,5 @@ pub use messages::{
     CHUNK_BYTES, CopyMessage, Digest, DumpRequest, FileVersion, ListedVolume, MESSAGE_FRAMING,
     Message, Pass, Request, RestoreRequest, STREAM_PATH, StagedState,
 };
-pub use names::{check_name, replaced_volume_name, replaced_volume_origin};
+pub use names::check_name;
+pub use swarm_types::volumes::{replaced_volume_name, replaced_volume_origin};

@@ -13,15 +13,3 @@ pub fn check_name(name: &str) -> Result {
         Err(refused(format!("{name:?} is not a valid name for a local volume")))
     }
 }
-
-/// Names the volume that keeps the files which a move or a restore has replaced.
-#[must_use]
-pub fn replaced_volume_name(volume: &str, attempt: u64) -> String {
-    format!("{volume}.replaced.{attempt}")
-}
-
-/// The inverse of [`replaced_volume_name`].
-#[must_use]
-pub fn replaced_volume_origin(name: &str) -> Option<&str> {
-    name.rsplit_once(".replaced.").map(|(volume, _)| volume)
-}

@@ -32,6 +32,18 @@ pub fn is_generated_name(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Names the volume that keeps the files which a move or a restore has replaced.
+#[must_use]
+pub fn replaced_volume_name(volume: &str, attempt: u64) -> String {
+    format!("{volume}.replaced.{attempt}")
+}
+
+/// The inverse of [`replaced_volume_name`].
+#[must_use]
+pub fn replaced_volume_origin(name: &str) -> Option<&str> {
+    name.rsplit_once(".replaced.").map(|(volume, _)| volume)
+}
+
 /// Returns the value of [`STICKY_LABEL`].
 #[must_use]
 pub fn sticky_label(labels: &Labels) -> Option<bool> {
@@ -153,6 +165,13 @@ pub struct StartedVolumeMove {
     pub uses: Vec<VolumeUse>,
     /// Names the binds that stay behind, and the volumes that get the present files of the target.
     #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct AdoptedVolume {
+    /// Names the replaced copies that may have writes which the adopted one lacks.
     pub warnings: Vec<String>,
 }
 

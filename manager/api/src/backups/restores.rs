@@ -3,6 +3,7 @@
 
 use crate::Context;
 use http::StatusCode;
+use std::collections::BTreeSet;
 use swarm_access::{
     ClientGroup, Denial, View,
     proofs::{RestoreProof, check_restored_name, requester_of},
@@ -17,7 +18,7 @@ use swarm_admission::{
 use swarm_planner::{
     orchestrator::predict_file_losses,
     volume_moves::{RestoreRequest, StartedRestore, start_restore},
-    volumes::{VolumeError, has_backup_name, move_status, volume_uses},
+    volumes::{VolumeError, has_backup_name, move_status, volume_uses, warn_of_cut_off_node},
 };
 use swarm_protocol::volumes::{check_name, replaced_volume_name};
 use swarm_state::{BackupSource, DataLocation, RestoreKind, State, VolumeMove};
@@ -203,9 +204,39 @@ fn describe_start(
         }
     }
 
+    warnings.extend(parts.iter().flat_map(|part| warn_of_former_writers(state, part)));
     warnings.extend(parts.iter().flat_map(|part| describe_replaced_files(state, part)));
     warnings.extend(predict_file_losses(state, &uses));
     StartedVolumeMove { status, uses, warnings }
+}
+
+/// The slots have written on the node of the backup, and on the one where they have started empty.
+fn warn_of_former_writers(state: &State, moving: &VolumeMove) -> Vec<String> {
+    let Some(restore) = &moving.restore else { return Vec::new() };
+    if restore.kind == RestoreKind::Beside {
+        return Vec::new();
+    }
+
+    let mut warnings = Vec::new();
+    for node in BTreeSet::from([restore.origin, moving.source]) {
+        // Only a record still has the name of a removed node.
+        let mut records = moving.volumes.iter().filter_map(|name| state.volumes().named(name));
+        let host = match records.find_map(|record| record.copies.get(&node)) {
+            Some(copy) => copy.hostname.clone(),
+            None => state.hostname(node),
+        };
+
+        match warn_of_cut_off_node(state, node, &host) {
+            Some(warning) => warnings.push(warning),
+            // A node stays ready for some seconds after it is cut off.
+            None if node == moving.source && node != moving.target => warnings.push(format!(
+                "if {host} is cut off before its tasks have stopped, the restore continues, and a \
+                 database there may still accept writes"
+            )),
+            None => {}
+        }
+    }
+    warnings
 }
 
 fn describe_replaced_files(state: &State, moving: &VolumeMove) -> Vec<String> {

@@ -12,12 +12,12 @@ use swarm_admission::{
     status::{ApiResult, empty},
 };
 use swarm_nodes::streams::volumes::{ProvenRequest, VolumeStream, list_volumes};
-use swarm_planner::volumes::{volume_users, volume_uses};
+use swarm_planner::volumes::{record_replacement, volume_users, volume_uses};
 use swarm_protocol::{
     Subject,
     volumes::{VolumeError, check_name},
 };
-use swarm_state::{Change, CopyState, Node, Object, State, Volume, VolumeCopy};
+use swarm_state::{Change, CopyState, Node, Object, ReplacingData, State, Volume, VolumeCopy};
 use swarm_types::access::AuditRecord;
 
 /// The record changes last, so a repetition completes an interrupted request.
@@ -31,6 +31,7 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
     let proof = MountProof::for_admin(&view, name, node.id())?;
     require_unused(&view.state, name, node)?;
     require_not_awaited(&view.state, name, node)?;
+    require_not_newer(&view.state, name, node)?;
 
     let find_record = |state: &State| {
         state.volumes().named(name).filter(|record| record.copies.contains_key(&node.id())).cloned()
@@ -109,6 +110,19 @@ fn require_not_awaited(state: &State, name: &str, node: &Node) -> Result<(), Vol
     )))
 }
 
+/// The same command removes the leftover of a move, so it is no decision on the only copy of some
+/// writes. The name of files that were set aside leaves no such doubt.
+fn require_not_newer(state: &State, name: &str, node: &Node) -> ApiResult<()> {
+    match state.volumes().named(name).and_then(|record| record.copies.get(&node.id())) {
+        Some(copy) if copy.is_newer() && copy.state == CopyState::Kept => {
+            let volume = name.to_owned();
+            let node = copy.hostname.clone();
+            Err(swarm_planner::volumes::VolumeError::NewerCopy { volume, node }.into())
+        }
+        _ => Ok(()),
+    }
+}
+
 /// A volume without a record has no other write that the audit log could show.
 fn plan_audit_record(state: &State, request: &ApiRequest, detail: &str) -> WritePlan<()> {
     let is_on = state
@@ -134,6 +148,18 @@ pub(crate) async fn record_import(context: &Context, request: &ApiRequest) -> Ap
         let stored = view.state.volumes().named(name);
         let mut record = stored.map_or_else(|| Volume::new(name), |record| (**record).clone());
         record.is_pinned = true;
+
+        // The archive may be older than the source of an earlier move.
+        let archive = ReplacingData::OtherFiles;
+        record_replacement(
+            &view.state,
+            &mut record,
+            node.id(),
+            archive,
+            Some(node.id()),
+            crate::now(),
+        );
+
         let slots = record.copies.remove(&node.id()).map(|copy| copy.slots).unwrap_or_default();
         record.copies.insert(
             node.id(),

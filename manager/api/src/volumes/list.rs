@@ -46,8 +46,8 @@ struct VolumeCopy {
     /// The bytes of all files.
     size: Option<u64>,
     services: BTreeSet<String>,
-    /// Empty, `moving`, `incomplete`, `missing`, `lost`, `outdated`, `left behind`, `unreachable`
-    /// or `kept copy`. A kept copy may also be missing or unreachable.
+    /// Empty, `moving`, `incomplete`, `missing`, `lost`, `outdated`, `left behind`, `unreachable`,
+    /// `kept copy` or `newer copy`. The last two may also be missing or unreachable.
     state: &'static str,
 }
 
@@ -207,6 +207,8 @@ fn describe_unlisted(view: &View, lists: &NodeLists) -> Vec<VolumeCopy> {
             {
                 return None;
             }
+            (Some(Ok(_)), _) if copy.is_newer() => "newer copy, missing",
+            _ if copy.is_newer() => "newer copy, unreachable",
             (Some(Ok(_)), CopyState::Kept) => "kept copy, missing",
             _ if copy.problem() == Some("lost") => "lost",
             (Some(Ok(_)), _) => "missing",
@@ -258,6 +260,8 @@ fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
     let volume_move = record.and_then(|record| state.volumes().volume_move(record.move_id?));
     let text = match copy.map(|copy| copy.state) {
         _ if is_staging => "incomplete",
+        _ if copy.is_some_and(swarm_state::VolumeCopy::is_newer) => "newer copy",
+        _ if copy.is_some_and(|copy| copy.replacement.is_some()) => "kept copy",
         Some(CopyState::Kept) => "kept copy",
         None if swarm_protocol::volumes::replaced_volume_origin(&name).is_some() => "kept copy",
         _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",

@@ -16,14 +16,15 @@ use swarm_planner::{
     orchestrator::predict_file_losses,
     volume_moves::{cancel_move, start_move},
     volumes::{
-        VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, volume_uses,
+        VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, newer_copies,
+        require_not_older, volume_uses, warn_of_cut_off_node,
     },
 };
 use swarm_protocol::volumes::replaced_volume_name;
 use swarm_state::{Node, State, VolumeMove};
 use swarm_types::{
     claims::is_bind_path,
-    volumes::{StartedVolumeMove, VolumeUse},
+    volumes::{AdoptedVolume, StartedVolumeMove, VolumeUse},
 };
 use tokio::time::timeout;
 
@@ -134,7 +135,7 @@ pub(crate) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult
     let plan_write = |view: &View| {
         Ok(WritePlan {
             detail: node.to_owned(),
-            ..WritePlan::new(forget_volume(&view.state, &request.target, node)?, ())
+            ..WritePlan::new(forget_volume(&view.state, &request.target, node, crate::now())?, ())
         })
     };
 
@@ -147,6 +148,10 @@ pub(crate) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult 
 
     let plan_write = |view: &View| {
         let node = optional_node(view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?;
+        if !request.query.lenient_flag("force") {
+            require_not_older(&view.state, &request.target, node)?;
+        }
+
         let changes = match request.query.get("slot") {
             "" => adopt_volume(
                 &view.state,
@@ -168,7 +173,20 @@ pub(crate) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult 
     };
 
     commit(&context.committer, request, plan_write).await?;
-    Ok(empty(StatusCode::OK))
+
+    let warnings = warn_of_newer_copies(&context.store.state(), &request.target);
+    json(StatusCode::OK, &AdoptedVolume { warnings })
+}
+
+fn warn_of_newer_copies(state: &State, name: &str) -> Vec<String> {
+    let Some(volume) = state.volumes().named(name) else { return Vec::new() };
+
+    let mut warnings = Vec::new();
+    for newer in newer_copies(state, volume) {
+        warnings.push(format!("{}: {}", newer.cause, newer.advice));
+        warnings.extend(warn_of_cut_off_node(state, newer.node, &state.hostname(newer.node)));
+    }
+    warnings
 }
 
 /// A wrong node would turn the real data into a kept copy. The operator decides for a node that

@@ -85,6 +85,7 @@ pub use stacks::*;
 pub use tables::State;
 pub use task_table::TaskClass;
 pub use volumes::{
-    AnonymousMount, CopyRecovery, CopyState, Departure, MemberRestore, RestoreKind, RestorePart,
-    RestoredSnapshot, Volume, VolumeCopy, VolumeMove, VolumeRestore, VolumeTables,
+    AnonymousMount, CopyRecovery, CopyReplacement, CopyState, Departure, MemberRestore,
+    ReplacingData, RestoreKind, RestorePart, RestoredSnapshot, Volume, VolumeCopy, VolumeMove,
+    VolumeRestore, VolumeTables,
 };

@@ -76,6 +76,34 @@ pub struct VolumeCopy {
     /// The time of the snapshot that a restore has given a member, until that member may start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_snapshot_time: Option<Timestamp>,
+    /// Set for a kept copy, and for a volume with the files that a restore or a move has set aside.
+    /// A copy that release 0.2.0 has kept may lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replacement: Option<CopyReplacement>,
+}
+
+/// Relates a copy to the data that has taken its place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyReplacement {
+    /// The time at which the copy lost its slots.
+    pub at: Timestamp,
+    pub by: ReplacingData,
+    /// The node that has these slots now. `None` if they have started empty.
+    pub successor: Option<NodeId>,
+    /// Whether the operator has given the copy up, or it had nothing to lose.
+    pub is_settled: bool,
+}
+
+/// What the slots of a replaced copy have continued with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplacingData {
+    /// All its files. Only this makes the replaced copy the older one.
+    Move,
+    /// A snapshot of this time.
+    Backup(Timestamp),
+    EmptyVolume,
+    /// Files that the operator has chosen, and whose age the cluster cannot know.
+    OtherFiles,
 }
 
 /// The leader's attempts to bring a copy back. They end when its node returns, or with a restore,
@@ -111,7 +139,7 @@ pub enum CopyState {
     Planned,
     /// The volume has existed on the node.
     InUse,
-    /// The outdated source of a move. No task may mount it.
+    /// Other data has taken its place, as [`VolumeCopy::replacement`] tells. No task may mount it.
     Kept,
 }
 
@@ -287,13 +315,24 @@ impl VolumeCopy {
             left_by: None,
             recovery: None,
             held_snapshot_time: None,
+            replacement: None,
         }
+    }
+
+    /// Whether the copy may have writes that the current data lacks, and the operator has yet to
+    /// decide on them.
+    #[must_use]
+    pub fn is_newer(&self) -> bool {
+        self.replacement.is_some_and(|replacement| {
+            replacement.by != ReplacingData::Move && !replacement.is_settled
+        })
     }
 
     /// Returns the word with which the lists mark a copy that needs the operator.
     #[must_use]
     pub fn problem(&self) -> Option<&'static str> {
         match self.condition {
+            _ if self.is_newer() => Some("newer copy"),
             _ if self.state == CopyState::Kept => None,
             _ if self.recovery.is_some() => Some("lost"),
             CopyCondition::Lost => Some("lost"),

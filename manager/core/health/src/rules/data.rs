@@ -1,7 +1,10 @@
-//! Finds the data that is lost, superseded or left behind.
+//! Finds the data that is lost, superseded or left behind, and the copies that are newer than the
+//! current one.
 
 use crate::{Kind, Observations, Problem, Reference, reasons::describe_age};
-use swarm_planner::volumes::{UnsettledCopy, advise_restore, backup_of, unsettled_copies};
+use swarm_planner::volumes::{
+    NewerCopy, UnsettledCopy, advise_restore, backup_of, newer_copies, unsettled_copies,
+};
 use swarm_state::{Service, State, Task};
 use swarm_types::{Severity, TaskState, Timestamp, claims::CopyCondition};
 
@@ -46,6 +49,25 @@ pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) ->
         Problem { severity, service: Some(service.id), node: Some(node), ..problem }
     });
     problems.collect()
+}
+
+/// A newer copy stays a problem after the removal of its services.
+pub(super) fn check_newer_copies(Observations { view, .. }: &Observations<'_>) -> Vec<Problem> {
+    let volumes = view.state.volumes().iter();
+    let mut problems = Vec::new();
+
+    for volume in volumes.filter(|volume| view.principal.rights.covers(Some(&volume.stack))) {
+        let name = &volume.name;
+        for NewerCopy { node, replaced_at, cause, advice } in newer_copies(&view.state, volume) {
+            let subject = Reference::new(Kind::Volume, &format!("{name}@{node}"), name);
+            let title = format!("Node {} has a newer copy", view.state.hostname(node));
+
+            let problem = Problem::warning(subject, replaced_at, title, &cause, &advice);
+            problems.push(Problem { node: Some(node), ..problem });
+        }
+    }
+
+    problems
 }
 
 /// Reports the containers that should have restarted in place, and were replaced after all.

@@ -36,6 +36,7 @@ const RULES: &[(&str, Rule)] = &[
     ("device", Rule::Node(workloads::check_devices)),
     ("volume", Rule::Node(workloads::check_moves)),
     ("data", Rule::Cluster(data::check_copies)),
+    ("data", Rule::Cluster(data::check_newer_copies)),
     ("files", Rule::Service(data::check_container_files)),
     (Finding::TASKS, Rule::Service(service::check_tasks)),
     ("members", Rule::Service(quorum::check_held_stops)),

@@ -13,10 +13,13 @@ use crate::{
         commands::{VolumeError, idle_volume, require_no_sibling, select_copy, transfer_slots},
         mounts::{group_users, slot_data},
         records::VolumeRecords,
+        replaced_copies::{record_replacement, record_set_aside},
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Change, CopyState, Node, Object, State, Task, VolumeCopy, VolumeMove};
+use swarm_state::{
+    Change, CopyState, Node, Object, ReplacingData, State, Task, VolumeCopy, VolumeMove,
+};
 use swarm_types::{
     IdSource, NodeId, NodeState, TaskId, Timestamp, Version, VolumeMoveId, claims::is_bind_path,
     limits::printable, volumes::MovePhase,
@@ -240,6 +243,11 @@ fn check_target(
 ) -> Result<(), VolumeError> {
     let node = target.api.description.hostname.clone();
     for volume in volumes.iter().filter_map(|name| state.volumes().named(name)) {
+        // The move would overwrite it.
+        if volume.copies.get(&target.id()).is_some_and(VolumeCopy::is_newer) {
+            return Err(VolumeError::NewerCopy { volume: volume.name.clone(), node });
+        }
+
         let Some(present) =
             volume.copies.get(&target.id()).filter(|copy| copy.state != CopyState::Kept)
         else {
@@ -333,7 +341,7 @@ pub fn end_copy_pass(
         // The tasks have stopped, and the target has all their changes.
         (Ok(target), MovePhase::Finishing) => {
             for name in &next.volumes {
-                transfer_slots(records.edit(name), &[next.source], target, now);
+                switch_copy(&mut records, state, &next, name, target, now);
                 changes.extend(follow_data(state, name, next.source, next.target));
             }
             MovePhase::Completed
@@ -350,4 +358,26 @@ pub fn end_copy_pass(
     records.put_move(next);
     changes.extend(records.changes());
     changes
+}
+
+fn switch_copy(
+    records: &mut VolumeRecords<'_>,
+    state: &State,
+    moving: &VolumeMove,
+    name: &str,
+    target: &Node,
+    now: Timestamp,
+) {
+    let successor = Some(target.id());
+    let volume = records.edit(name);
+
+    // A task has started on the target without its data, and may have written there.
+    if volume.current_copies().any(|(node, _)| node == target.id()) {
+        record_replacement(state, volume, target.id(), ReplacingData::OtherFiles, successor, now);
+        record_set_aside(records, name, target, moving.attempt, now);
+    }
+
+    let volume = records.edit(name);
+    record_replacement(state, volume, moving.source, ReplacingData::Move, successor, now);
+    transfer_slots(volume, &[moving.source], target, now);
 }

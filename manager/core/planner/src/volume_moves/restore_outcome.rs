@@ -10,11 +10,16 @@ use super::restore_group::RestoreGroup;
 use crate::{
     backups::follow_data,
     predicates::is_node_gone,
-    volumes::{commands::transfer_slots, records::VolumeRecords},
+    volumes::{
+        commands::transfer_slots,
+        records::VolumeRecords,
+        replaced_copies::{record_replacement, record_set_aside},
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{
-    BackupSource, Change, CopyRecovery, Node, Object, RestoreKind, State, VolumeMove,
+    BackupSource, Change, CopyRecovery, CopyState, Node, Object, ReplacingData, RestoreKind, State,
+    Volume, VolumeCopy, VolumeMove,
 };
 use swarm_types::{Timestamp, volumes::MovePhase};
 
@@ -94,6 +99,11 @@ fn complete_part(
             continue;
         }
 
+        record_replaced_copies(records.edit(name), group, target, snapshot.taken_at, now);
+        if restore.kind == RestoreKind::Replace {
+            record_set_aside(records, name, target, part.attempt, now);
+        }
+
         switch_copy(records, group, name, target, now);
         changes.extend(follow_data(state, name, restore.origin, part.target));
 
@@ -107,6 +117,25 @@ fn complete_part(
 
     mark_missing_data(records, group, &part.volumes);
     changes
+}
+
+fn record_replaced_copies(
+    volume: &mut Volume,
+    group: RestoreGroup<'_>,
+    target: &Node,
+    taken_at: Timestamp,
+    now: Timestamp,
+) {
+    // The data of a global service has no record yet.
+    if group.home == target.id() {
+        let present = volume.copies.entry(target.id());
+        present.or_insert_with(|| VolumeCopy::new(target, CopyState::InUse, now));
+    }
+
+    let backup = ReplacingData::Backup(taken_at);
+    for node in [target.id(), group.home, group.origin] {
+        record_replacement(group.state, volume, node, backup, Some(target.id()), now);
+    }
 }
 
 fn switch_copy(

@@ -206,6 +206,9 @@ impl VolumeRecords<'_> {
                     node: node.id(),
                 });
             }
+            Some(_) if outdated.is_newer() => {
+                return Some(VolumeObstacle::NewerCopy { volume: name.clone(), host });
+            }
             Some(_) if !is_bind_path(name) => "rm",
             Some(_) | None => "forget",
         };

@@ -9,12 +9,17 @@ use super::{
     missing_data::backup_of,
     mounts::{slot_data, volume_users},
     records::{VolumeRecords, release_slot},
+    replaced_copies::{is_forgotten_while_away, record_replacement, settle_copy},
 };
 use crate::predicates::{is_desired, is_node_gone, is_on_node};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use swarm_state::{Change, CopyState, Node, Object, State, Task, Volume, VolumeCopy};
+use swarm_state::{
+    Change, CopyState, Node, Object, ReplacingData, State, Task, Volume, VolumeCopy,
+};
 use swarm_types::{
-    NodeId, NodeState, TaskState, Timestamp, claims::CopyCondition, members::MemberSettings,
+    NodeId, NodeState, TaskState, Timestamp,
+    claims::{CopyCondition, is_bind_path},
+    members::MemberSettings,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +50,16 @@ pub enum VolumeError {
          copy it yourself, and run `swarm volume adopt {0} NODE`"
     )]
     Bind(String),
+    #[error(
+        "volume {volume} on node {node} is older than the current data, and lacks its writes \
+         since {since}: to start its tasks without them, add --force"
+    )]
+    OlderCopy { volume: String, node: String, since: String },
+    #[error(
+        "volume {volume} on node {node} is a newer copy, which may have writes that exist nowhere \
+         else: to give them up, run `swarm volume forget --node {node} {volume}` first"
+    )]
+    NewerCopy { volume: String, node: String },
     /// The copy is lost or superseded.
     #[error("{cause}: {advice}")]
     Unusable { cause: String, advice: String },
@@ -103,24 +118,31 @@ pub enum VolumeError {
 /// empty for the only current copy.
 ///
 /// A member whose node is gone also gives up its other data there, so that it can start elsewhere.
-pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change>, VolumeError> {
+pub fn forget_volume(
+    state: &State,
+    name: &str,
+    node: &str,
+    now: Timestamp,
+) -> Result<Vec<Change>, VolumeError> {
     let stored = idle_volume(state, name)?;
     let node = match select_copy(state, stored, node, "node") {
         Ok(current) => current,
         // The node may still have an outdated copy.
         Err(error @ VolumeError::NotOnNode { .. }) => {
-            let outdated = stored.copies.iter().find(|(id, copy)| {
+            let kept = stored.copies.iter().filter(|(id, copy)| {
                 copy.state == CopyState::Kept && names_copy(state, node, **id, copy)
             });
-            outdated.map(|(id, _)| *id).ok_or(error)?
+
+            // A host that has joined again has the name of its former node.
+            kept.map(|(id, _)| *id).min_by_key(|id| is_node_gone(state, *id)).ok_or(error)?
         }
         Err(error) => return Err(error),
     };
 
     let mut records = VolumeRecords::new(state);
-    let mut absent_users = forget_copy(&mut records, stored, node)?;
+    let mut absent_users = forget_copy(&mut records, stored, node, now)?;
     for other in list_other_member_data(state, stored, node) {
-        for change in forget_copy(&mut records, idle_volume(state, &other)?, node)? {
+        for change in forget_copy(&mut records, idle_volume(state, &other)?, node, now)? {
             if !absent_users.contains(&change) {
                 absent_users.push(change);
             }
@@ -173,6 +195,7 @@ fn forget_copy(
     records: &mut VolumeRecords<'_>,
     stored: &Volume,
     node: NodeId,
+    now: Timestamp,
 ) -> Result<Vec<Change>, VolumeError> {
     let state = records.state;
     let name = &stored.name;
@@ -182,9 +205,20 @@ fn forget_copy(
         return Ok(Vec::new());
     }
 
-    // A repeated command leaves the record, which keeps the slots off the files of that node.
+    // The record stays, because it keeps the slots off the files of that node. A repeated command
+    // must not silence the report of the node's return.
     let is_down = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
     if is_down && copy.state == CopyState::Kept {
+        if !is_forgotten_while_away(state, node, copy) {
+            settle_copy(records.edit(name), node);
+        }
+        return Ok(Vec::new());
+    }
+
+    // A newer copy becomes an ordinary leftover, which `volume rm` can remove.
+    let is_removable = state.node(node).is_some() && !is_bind_path(name);
+    if copy.is_newer() && is_removable {
+        settle_copy(records.edit(name), node);
         return Ok(Vec::new());
     }
 
@@ -196,14 +230,26 @@ fn forget_copy(
     let is_bound = stored.is_pinned
         || users.any(|service| records.is_sticky_data(name, &service.current.spec));
     // The files of a member hold its identity, and it often has no other node to start on.
+    let members = MemberVolume::of_copy(state, name, node);
     let has_member_files = state.node(node).is_some()
         && !matches!(copy.condition, CopyCondition::Lost | CopyCondition::Empty)
-        && MemberVolume::of_copy(state, name, node).is_some();
+        && members.is_some();
+
+    // Another replica gives the slot all data back, as a move would.
+    let has_replica = members.is_some_and(|members| members.has_replica_beside(node));
+    let by = if has_replica { ReplacingData::Move } else { ReplacingData::EmptyVolume };
 
     let volume = records.edit(name);
+    record_replacement(state, volume, node, by, None, now);
+
+    // The operator gives up files that are within reach, so no later decision is needed.
+    if !is_down {
+        settle_copy(volume, node);
+    }
+
     if is_bound && (is_down || has_member_files) && copy.state == CopyState::InUse {
-        // The node has the files, or may return with them. The copy stays as an outdated one,
-        // because a slot would otherwise start on it.
+        // The node has the files, or may return with them. The copy stays as a kept one, because a
+        // slot would otherwise start on it.
         volume.copies.insert(
             node,
             VolumeCopy {
@@ -211,7 +257,7 @@ fn forget_copy(
                 slots: [].into(),
                 left_by: None,
                 recovery: None,
-                ..copy.clone()
+                ..volume.copies[&node].clone()
             },
         );
         volume.is_pinned = true;
@@ -242,6 +288,15 @@ pub fn adopt_volume(
 
     let mut records = VolumeRecords::new(state);
     let volume = records.edit(name);
+    for &id in &replaced {
+        record_replacement(state, volume, id, ReplacingData::OtherFiles, Some(node.id()), now);
+
+        // A search has found the copy, and no task has written it.
+        let copy = &volume.copies[&id];
+        if copy.slots.is_empty() && copy.left_by.is_none() {
+            settle_copy(volume, id);
+        }
+    }
     transfer_slots(volume, &replaced, node, now);
 
     // The copy of a host that joined again is not outdated.
@@ -329,7 +384,8 @@ pub fn adopt_slot_volume(
     Ok([records.changes(), absent_users].concat())
 }
 
-/// Gives the slots of the `sources` to `target`, and keeps the sources as outdated.
+/// Gives the slots of the `sources` to `target`, and makes the sources kept copies. Call
+/// [`record_replacement`] for each of them first.
 pub(crate) fn transfer_slots(
     volume: &mut Volume,
     sources: &[NodeId],

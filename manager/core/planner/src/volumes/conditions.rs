@@ -7,6 +7,7 @@
 use super::{
     mounts::{accepts_loss, own_data, owner_of, slot_data},
     records::VolumeRecords,
+    replaced_copies::record_unknown_move,
 };
 use crate::predicates::awaits_container_start;
 use std::{
@@ -36,7 +37,8 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
         let is_protected = has_user || awaits_first_user || volume.move_id.is_some();
 
         let mut add = |node, role, recorded_at, condition| {
-            let is_protected = is_protected && condition != CopyCondition::Exempt;
+            let is_newer = volume.copies.get(&node).is_some_and(VolumeCopy::is_newer);
+            let is_protected = (is_protected || is_newer) && condition != CopyCondition::Exempt;
             by_node.entry(node).or_default().push(ClaimedCopy {
                 name: volume.name.clone(),
                 recorded_at,
@@ -131,6 +133,10 @@ pub fn record_conditions(
             continue;
         }
 
+        if matches!(condition, CopyCondition::Superseded(_)) {
+            record_unknown_move(records.edit(name), node);
+        }
+
         let is_forgotten = *condition == CopyCondition::Lost
             && judge_loss(&records, volume, copy) == LossVerdict::Forget;
 
@@ -164,7 +170,8 @@ fn judge_loss(records: &VolumeRecords<'_>, volume: &Volume, copy: &VolumeCopy) -
     let is_spare = copy.slots.is_empty()
         && copy.left_by.is_none()
         && volume.homes().any(|(_, other)| !other.slots.is_empty());
-    if is_spare || copy.condition == CopyCondition::Exempt {
+    let is_set_aside = copy.replacement.is_some() && copy.slots.is_empty();
+    if is_spare || is_set_aside || copy.condition == CopyCondition::Exempt {
         return LossVerdict::Forget;
     }
 

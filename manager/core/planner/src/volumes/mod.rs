@@ -9,7 +9,8 @@
 //! records with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends
 //! a move, and `orchestrator/causes/volume_move.rs` replaces its tasks. `missing_data` holds a task
 //! until its data is back from a backup. `obstacle` lists why a task waits. `members` relates the
-//! copies of a service that replicates itself.
+//! copies of a service that replicates itself. `replaced_copies` tells a harmless leftover from a
+//! copy with writes that the current one lacks.
 //!
 //! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
 //! nodes.
@@ -31,6 +32,7 @@ pub(crate) mod mounts;
 pub(crate) mod obstacle;
 pub(crate) mod queries;
 pub(crate) mod records;
+pub(crate) mod replaced_copies;
 pub(crate) mod stack_files;
 pub(crate) mod upkeep;
 mod users;
@@ -50,6 +52,10 @@ pub use mounts::{
     awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks, volume_users,
 };
 pub use queries::{move_status, volume_uses};
+pub use replaced_copies::{
+    NewerCopy, confirm_copies, derive_missing_replacements, list_copies_to_confirm, newer_copies,
+    record_replacement, require_not_older, warn_of_cut_off_node,
+};
 pub use stack_files::{accept_listed_writers, awaits_unlisted_writer, track_writers};
 pub use upkeep::{
     UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search,

@@ -34,6 +34,11 @@ pub(crate) enum VolumeObstacle {
          drop it with `swarm volume {command} --node {host} {volume}`"
     )]
     OutdatedReplica { volume: String, host: String, command: &'static str },
+    #[error(
+        "volume {volume} has a newer copy on node {host}: \
+         `swarm doctor` tells how to return to it or to give it up"
+    )]
+    NewerCopy { volume: String, host: String },
     /// Names the id, because a new host may have taken the name.
     #[error(
         "volume {volume} has an outdated copy on node {host}, which is down: \

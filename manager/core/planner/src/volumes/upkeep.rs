@@ -90,8 +90,11 @@ pub fn prune_volume_records(state: &State) -> Vec<Change> {
     let (empty, mut unused): (Vec<&Arc<Volume>>, Vec<_>) =
         unused.partition(|volume| volume.copies.is_empty());
 
-    // Within its stack, a pinned record ranks first, and then a newer one.
-    unused.sort_by_key(|volume| (&volume.stack, !volume.is_pinned, Reverse(volume.version)));
+    // Within its stack, a record with a newer copy ranks first, then a pinned one, then a recent one.
+    unused.sort_by_key(|volume| {
+        let has_newer_copy = volume.copies.values().any(VolumeCopy::is_newer);
+        (&volume.stack, !has_newer_copy, !volume.is_pinned, Reverse(volume.version))
+    });
     let mut ranked: Vec<_> = unused
         .chunk_by(|a, b| a.stack == b.stack)
         .flat_map(|of_stack| of_stack.iter().enumerate())

@@ -132,7 +132,10 @@ fn advance_to(world: &mut World, phase: MovePhase) {
 #[test]
 fn a_sticky_task_waits_for_its_node_until_the_operator_forgets_the_volume() {
     let mut world = database();
-    assert!(matches!(forget_volume(&world.state, "data", ""), Err(VolumeError::InUse { .. })));
+    assert!(matches!(
+        forget_volume(&world.state, "data", "", world.now),
+        Err(VolumeError::InUse { .. })
+    ));
     assert!(matches!(
         preview_drain(&world.state, world.node_id("n1"))[..],
         [(_, DrainOutcome::Waits(_))]
@@ -148,7 +151,7 @@ fn a_sticky_task_waits_for_its_node_until_the_operator_forgets_the_volume() {
     assert_eq!(location(&mut world, "db.1"), "n1");
     world.down("n1");
     assert_waits(&mut world, "db.1", "volume data is on node n1, which is down");
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1", world.now).unwrap());
     assert_eq!(world.step(), "stop db.1 on n1\nassign db.1 to n2 and start it\n");
     assert!(existing_volumes(&world.state, &world.newest("db.1")).is_empty());
 }
@@ -364,10 +367,15 @@ fn a_moved_volume_binds_every_service_and_its_source_is_never_chosen() {
     advance_to(&mut world, MovePhase::Completed);
     world.down("n2");
     assert_waits(&mut world, "db.1", "volume data is on node n2, which is down");
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "", world.now).unwrap());
     assert_eq!(location(&mut world, "db.1"), "n3");
     world.drain("n3");
     world.settle();
+
+    // The task has started empty, so the move would overwrite the last copy of the old data.
+    assert!(start(&mut world, "data", "n1").unwrap_err().contains("is a newer copy"));
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1", world.now).unwrap());
+
     start(&mut world, "data", "n1").unwrap();
     advance_to(&mut world, MovePhase::Completed);
     assert_eq!(location(&mut world, "db.1"), "n1");
@@ -523,7 +531,7 @@ fn no_slot_starts_on_a_forgotten_copy_whose_node_returns() {
     let mut world = database();
     world.down("n1");
     world.settle();
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "", world.now).unwrap());
     assert_eq!(location(&mut world, "db.1"), "n2");
     world.node_state("n1", NodeState::Ready);
     world.scale("db", 3);
@@ -540,13 +548,13 @@ fn the_kept_copy_of_a_replaced_host_is_named_and_can_be_forgotten() {
     world.edit_node("n3", |node| node.api.description.hostname = "n1".into());
     world.down("n2");
     world.settle();
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "", world.now).unwrap());
     assert_waits(
         &mut world,
         "db.1",
         "volume data has an outdated copy on node n1: drop it with `swarm volume forget --node n1 data`",
     );
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1", world.now).unwrap());
     assert_eq!(location(&mut world, "db.1"), "n1");
 }
 
@@ -561,7 +569,7 @@ fn the_kept_copy_of_a_down_node_asks_for_the_removal_of_that_node() {
     world.edit_node("n3", |node| node.api.description.hostname = "n1".into());
     world.settle();
 
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "", world.now).unwrap());
 
     assert_waits(
         &mut world,

@@ -38,7 +38,7 @@ struct VolumeRow {
     node: Reference,
     used_by: Page<String>,
     /// `None` if the cluster has no record of the volume on this node.
-    #[schemars(extend("enum" = ["current", "moving", "kept copy", "unreachable", "lost", "outdated", "left behind", null]))]
+    #[schemars(extend("enum" = ["current", "moving", "kept copy", "newer copy", "unreachable", "lost", "outdated", "left behind", null]))]
     state: Option<&'static str>,
 }
 
@@ -197,7 +197,8 @@ fn describe_volume(
                 .map(|service| service.current.spec.name.as_str()),
         ),
         state: record.map(|(volume, _)| match volume.move_id {
-            _ if is_kept => "kept copy",
+            _ if volume.copies[&id].is_newer() => "newer copy",
+            _ if is_kept || volume.copies[&id].replacement.is_some() => "kept copy",
             _ if node.is_none_or(|node| node.api.status.state == NodeState::Down) => "unreachable",
             Some(_) => "moving",
             None => volume.copies[&id].problem().unwrap_or("current"),

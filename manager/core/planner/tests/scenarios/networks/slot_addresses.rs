@@ -200,7 +200,10 @@ fn a_slot_adopts_other_addresses_while_its_old_task_may_run() {
 
 fn forget_data(world: &mut World) {
     world.settle_for(2);
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1").expect("n1 is gone"));
+    world.commit(
+        Actor::Operator,
+        forget_volume(&world.state, "data", "n1", world.now).expect("n1 is gone"),
+    );
 }
 
 #[test]

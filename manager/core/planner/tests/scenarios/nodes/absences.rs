@@ -151,7 +151,12 @@ fn a_leader_without_the_mark_starts_no_successor_beside_the_task() {
 #[test]
 fn a_command_makes_the_stop_final_without_another_node() {
     let commands: [fn(&mut World); 4] = [
-        |world| world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap()),
+        |world| {
+            world.commit(
+                Actor::Operator,
+                forget_volume(&world.state, "data", "", world.now).unwrap(),
+            )
+        },
         |world| world.drain("n1"),
         |world| world.scale("db", 0),
         |world| world.image("db", "image:2"),
@@ -171,7 +176,7 @@ fn a_command_makes_the_stop_final_without_another_node() {
 #[test]
 fn a_return_and_a_command_that_gives_up_the_data_exclude_each_other() {
     let commands: [fn(&World) -> Vec<Change>; 3] = [
-        |world| forget_volume(&world.state, "data", "").unwrap(),
+        |world| forget_volume(&world.state, "data", "", world.now).unwrap(),
         |world| adopt_volume(&world.state, "data", world.node("n2"), "", world.now).unwrap(),
         |world| {
             adopt_slot_volume(&world.state, "data", world.node("n2"), "db", 1, world.now).unwrap()

@@ -154,7 +154,7 @@ fn a_replica_never_joins_its_sibling_unless_the_mount_is_shared() {
         adopt_volume(&world.state, "data", world.node("n1"), "n3", world.now),
         Err(VolumeError::Sibling { .. })
     ));
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n3").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n3", world.now).unwrap());
     assert_waits(&mut world, "db.3", "volume data has another replica as its writer");
     assert_eq!(preview_placement(&world.state, &[world.get("db").id]).failures.len(), 1);
     world.update("db", label(SHARED_LABEL, "/data"));
@@ -276,7 +276,7 @@ fn a_copy_that_is_empty_or_forgotten_is_no_problem() {
         report(&mut world, "n1", condition);
         assert_eq!(problems(&world).len(), count);
     }
-    world.commit(Actor::Operator, forget_volume(&world.state, "/srv/db", "n1").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "/srv/db", "n1", world.now).unwrap());
     assert_eq!(problems(&world), [""; 0]);
 }
 

@@ -71,7 +71,7 @@ fn one_command_starts_the_member_of_a_dead_host_empty() {
         "volume data is on node n2, which is down: start it, or start",
     );
 
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n2").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n2", world.now).unwrap());
 
     assert_eq!(locations(&mut world), ["n1", "n4", "n3"]);
 }
@@ -83,22 +83,23 @@ fn a_repeated_forget_lets_no_member_start_on_the_forgotten_files() {
     world.settle();
 
     for _ in 0..2 {
-        world.commit(Actor::Operator, forget_volume(&world.state, "data", "n2").unwrap());
+        world
+            .commit(Actor::Operator, forget_volume(&world.state, "data", "n2", world.now).unwrap());
     }
     world.node_state("n2", NodeState::Ready);
     world.advance(60);
 
-    assert_waits(&mut world, "db.2", "volume data has an outdated copy on node n2");
+    assert_waits(&mut world, "db.2", "volume data has a newer copy on node n2");
 }
 
 #[test]
 fn one_member_gives_up_its_files_on_a_drained_node() {
     let mut world = peers("data");
-    let refusal = forget_volume(&world.state, "data", "n2").unwrap_err().to_string();
+    let refusal = forget_volume(&world.state, "data", "n2", world.now).unwrap_err().to_string();
     world.drain("n2");
     world.settle();
 
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n2").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n2", world.now).unwrap());
     world.activate("n2");
     world.advance(60);
 

@@ -1,6 +1,7 @@
 //! Tests that a restore deletes nothing, and that no task of a restored cluster starts without its
 //! data.
 
+mod newer_copies;
 mod replication;
 
 use super::*;
@@ -262,7 +263,7 @@ fn a_dead_host_that_returns_is_no_second_home() {
     complete(&mut world);
     recover(&mut world);
     assert_waits(&mut world, "db.1", "volume cache was on node n1, and has no backup");
-    world.commit(Actor::Operator, forget_volume(&world.state, "cache", "n1").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "cache", "n1", world.now).unwrap());
     assert_eq!(location(&mut world, "db.1"), "n3");
     world.node_state("n1", NodeState::Ready);
     world.down("n3");
@@ -374,7 +375,7 @@ fn only_a_label_lets_a_task_start_without_data_that_has_no_backup() {
     complete(&mut world);
     assert_eq!(["web.1", "proxy.1"].map(|slot| location(&mut world, slot)), ["n2"; 2]);
     assert_waits(&mut world, "db.1", "volume data was on node n1, and has no backup");
-    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1", world.now).unwrap());
     assert_eq!(location(&mut world, "db.1"), "n2");
 }
 
@@ -415,7 +416,7 @@ fn a_forgotten_volume_does_not_hold_back_the_others_of_its_task() {
     let mut world = saved(World::with_nodes(2).service_with("db", 1, sticky("data damaged")));
     world.down("n1");
     world.settle();
-    world.commit(Actor::Operator, forget_volume(&world.state, "damaged", "").unwrap());
+    world.commit(Actor::Operator, forget_volume(&world.state, "damaged", "", world.now).unwrap());
     assert_eq!(restore(&mut world, of("data"), ""), "data@n1#1 to n2");
     complete(&mut world);
     assert_eq!(location(&mut world, "db.1"), "n2");

@@ -1,0 +1,341 @@
+//! Decides whether a replaced copy is older or newer than the data that has taken its place.
+//!
+//! For example, n1 dies at noon, and `data` returns on n2 from the backup of the night. The copy on
+//! n1 is *newer*: only it has the writes of the morning. It is a problem, and no prune, move or
+//! removal deletes it, until the operator adopts it or gives it up.
+//!
+//! | Its slots continue with | The copy is |
+//! |---|---|
+//! | all its files, after a move | older |
+//! | a backup, an empty volume, or files that the operator has adopted | newer |
+//!
+//! An older copy becomes a newer one if its successor is lost, and no later backup replaces that.
+
+use super::{commands::VolumeError, records::VolumeRecords};
+use crate::predicates::is_node_gone;
+use std::collections::BTreeMap;
+use swarm_state::{
+    Change, CopyReplacement, CopyState, Node, ReplacingData, State, Volume, VolumeCopy,
+};
+use swarm_types::{
+    NodeId, NodeState, Timestamp,
+    claims::{CopyCondition, is_bind_path},
+    volumes::{MovePhase, replaced_volume_name},
+};
+
+/// Notes what takes the place of the current copy on `node`. Every command that replaces a copy
+/// calls this while that copy is still current.
+pub fn record_replacement(
+    state: &State,
+    volume: &mut Volume,
+    node: NodeId,
+    by: ReplacingData,
+    successor: Option<NodeId>,
+    now: Timestamp,
+) {
+    let Some(copy) = volume.copies.get_mut(&node) else { return };
+    if copy.state == CopyState::Kept {
+        return;
+    }
+
+    let replacement = CopyReplacement { at: now, by, successor, is_settled: false };
+    copy.replacement = Some(match copy.condition {
+        CopyCondition::Unchecked | CopyCondition::Present => replacement,
+        // Its node has seen a move that the restored state lacks.
+        CopyCondition::Superseded(at) => {
+            CopyReplacement { at, by: ReplacingData::Move, ..replacement }
+        }
+        // It has no files.
+        CopyCondition::Lost | CopyCondition::Empty | CopyCondition::Exempt => {
+            CopyReplacement { is_settled: true, ..replacement }
+        }
+    });
+
+    // The sources of earlier moves were harmless only because this copy had all their writes.
+    let is_lost = copy.condition == CopyCondition::Lost || is_node_gone(state, node);
+    let replacements = volume.copies.values_mut().filter_map(|copy| copy.replacement.as_mut());
+    for earlier in replacements.filter(|earlier| earlier.successor == Some(node)) {
+        earlier.successor = successor;
+
+        let is_in_backup = matches!(by, ReplacingData::Backup(taken_at) if taken_at >= earlier.at);
+        if is_lost && earlier.by == ReplacingData::Move && !is_in_backup {
+            earlier.by = by;
+        }
+    }
+}
+
+/// Handles the report that the copy on `node` has moved away after the backup of a restored state.
+/// It may have moved back to one of its sources, which this state takes for a leftover.
+pub(super) fn record_unknown_move(volume: &mut Volume, node: NodeId) {
+    for earlier in volume.copies.values_mut().filter_map(|copy| copy.replacement.as_mut()) {
+        if earlier.successor == Some(node) && earlier.by == ReplacingData::Move {
+            earlier.by = ReplacingData::OtherFiles;
+        }
+    }
+}
+
+/// Ends the problem of the copy on `node`, and its protection.
+pub(super) fn settle_copy(volume: &mut Volume, node: NodeId) {
+    if let Some(copy) = volume.copies.get_mut(&node)
+        && let Some(replacement) = &mut copy.replacement
+    {
+        replacement.is_settled = true;
+    }
+}
+
+/// Gives a record to `NAME.replaced.ATTEMPT`, if `target` has put a newer copy there. A service may
+/// mount that volume to fetch its data. The record ends when the node reports it as missing.
+pub(crate) fn record_set_aside(
+    records: &mut VolumeRecords<'_>,
+    name: &str,
+    target: &Node,
+    attempt: u64,
+    now: Timestamp,
+) {
+    let state = records.state;
+    let Some(volume) = records.get(name) else { return };
+    let present =
+        volume.copies.get(&target.id()).or_else(|| find_copy_of_former_node(state, volume, target));
+    let Some(present) = present.filter(|copy| copy.is_newer()) else { return };
+
+    let stack = volume.stack.clone();
+    let copy = VolumeCopy {
+        replacement: present.replacement,
+        ..VolumeCopy::new(target, CopyState::InUse, now)
+    };
+
+    let set_aside = records.edit(&replaced_volume_name(name, attempt));
+    set_aside.stack = stack;
+    set_aside.copies.insert(target.id(), copy);
+}
+
+/// Refuses to return to a copy that is older than the current data. The operator may overrule that.
+///
+/// # Errors
+/// [`VolumeError::OlderCopy`] says since when the copy lacks the writes.
+pub fn require_not_older(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
+    let Some(volume) = state.volumes().named(name) else { return Ok(()) };
+    let copy =
+        volume.copies.get(&node.id()).or_else(|| find_copy_of_former_node(state, volume, node));
+    let Some(copy) = copy.filter(|copy| needs_consent(volume, copy)) else { return Ok(()) };
+
+    let since = match (copy.replacement, copy.condition) {
+        (Some(CopyReplacement { at, .. }), _) | (None, CopyCondition::Superseded(at)) => {
+            to_whole_seconds(at).to_string()
+        }
+        (None, _) => "it was replaced".to_owned(),
+    };
+    Err(VolumeError::OlderCopy { volume: name.to_owned(), node: copy.hostname.clone(), since })
+}
+
+fn needs_consent(volume: &Volume, copy: &VolumeCopy) -> bool {
+    if copy.state != CopyState::Kept {
+        return matches!(copy.condition, CopyCondition::Superseded(_));
+    }
+
+    match copy.replacement {
+        // The operator has preferred other files once, and they may be the newer ones.
+        Some(own) if own.by == ReplacingData::OtherFiles => true,
+        // Of several copies that are newer than the current one, only the last is the newest.
+        Some(own) if copy.is_newer() => {
+            let mut others = volume.copies.values().filter_map(|other| other.replacement);
+            others.any(|other| {
+                other.successor == own.successor && other.at > own.at && other.by == own.by
+            })
+        }
+        _ => true,
+    }
+}
+
+/// A host that joins again is a new node with the former host name. Returns its latest copy.
+fn find_copy_of_former_node<'v>(
+    state: &State,
+    volume: &'v Volume,
+    node: &Node,
+) -> Option<&'v VolumeCopy> {
+    let of_host = volume.copies.iter().filter(|(id, copy)| {
+        copy.hostname == node.api.description.hostname && !is_connected(state, **id)
+    });
+    of_host.map(|(_, copy)| copy).max_by_key(|copy| copy.recorded_at)
+}
+
+/// Returns the newer copies that each ready node has if its host has joined again. Only the node
+/// can tell, because a new host may have taken the name.
+#[must_use]
+pub fn list_copies_to_confirm(state: &State) -> BTreeMap<NodeId, Vec<String>> {
+    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+
+    for volume in state.volumes().iter() {
+        if is_bind_path(&volume.name) || !volume.copies.values().any(VolumeCopy::is_newer) {
+            continue;
+        }
+
+        for node in state.nodes().filter(|node| node.api.status.state == NodeState::Ready) {
+            if find_unconfirmed_copy(state, volume, node).is_some() {
+                by_node.entry(node.id()).or_default().push(volume.name.clone());
+            }
+        }
+    }
+
+    by_node
+}
+
+/// Records that `node` has these of its [copies to confirm](list_copies_to_confirm). The record of
+/// the former node stays, so a node with a false name cannot hide a copy.
+#[must_use]
+pub fn confirm_copies(state: &State, node: NodeId, names: &[String]) -> Vec<Change> {
+    let Some(node) = state.node(node) else { return Vec::new() };
+
+    let mut records = VolumeRecords::new(state);
+    for volume in names.iter().filter_map(|name| state.volumes().named(name)) {
+        if let Some(copy) = find_unconfirmed_copy(state, volume, node) {
+            records.edit(&volume.name).copies.insert(node.id(), copy.clone());
+        }
+    }
+
+    records.changes()
+}
+
+fn find_unconfirmed_copy<'v>(
+    state: &State,
+    volume: &'v Volume,
+    node: &Node,
+) -> Option<&'v VolumeCopy> {
+    // The files of the node are known, or may be those that a move has just installed.
+    if volume.copies.contains_key(&node.id()) || volume.move_id.is_some() {
+        return None;
+    }
+
+    find_copy_of_former_node(state, volume, node).filter(|copy| copy.is_newer())
+}
+
+/// Marks the copies that a restore of release 0.2.0 has replaced, if the state still lists it.
+#[must_use]
+pub fn derive_missing_replacements(state: &State) -> Vec<Change> {
+    let mut records = VolumeRecords::new(state);
+
+    let completed = state.volumes().moves().filter(|moving| moving.phase == MovePhase::Completed);
+    for moving in completed {
+        for (name, snapshot) in moving.restore.iter().flat_map(|restore| &restore.snapshots) {
+            let source = records.get(name).and_then(|volume| volume.copies.get(&moving.source));
+            let is_unmarked = source.is_some_and(|copy| {
+                copy.state == CopyState::Kept
+                    && copy.replacement.is_none()
+                    && copy.condition != CopyCondition::Lost
+                    && copy.recorded_at < moving.started_at
+            });
+            if !is_unmarked {
+                continue;
+            }
+
+            let replacement = CopyReplacement {
+                at: moving.phase_since,
+                by: ReplacingData::Backup(snapshot.taken_at),
+                successor: Some(moving.target),
+                is_settled: false,
+            };
+            let source = records.edit(name).copies.entry(moving.source);
+            source.and_modify(|copy| copy.replacement = Some(replacement));
+        }
+    }
+
+    records.changes()
+}
+
+/// A newer copy on which the operator must decide.
+pub struct NewerCopy {
+    pub node: NodeId,
+    pub replaced_at: Timestamp,
+    pub cause: String,
+    pub advice: String,
+}
+
+/// Omits the copies that the operator has declared lost, until their host returns.
+#[must_use]
+pub fn newer_copies(state: &State, volume: &Volume) -> Vec<NewerCopy> {
+    let mut newer = Vec::new();
+
+    for (&node, copy) in volume.copies.iter().filter(|(_, copy)| copy.is_newer()) {
+        let Some(replacement) = copy.replacement else { continue };
+        let is_removed = state.node(node).is_none();
+        if is_removed || is_forgotten_while_away(state, node, copy) {
+            continue;
+        }
+
+        let current = match replacement.by {
+            ReplacingData::Backup(at) => format!("the backup of {}", to_whole_seconds(at)),
+            ReplacingData::EmptyVolume => "an empty volume".to_owned(),
+            ReplacingData::Move | ReplacingData::OtherFiles => "other files".to_owned(),
+        };
+        let cause = format!(
+            "{} on node {} may have writes that exist nowhere else, \
+             because its tasks have continued with {current}",
+            volume.name, copy.hostname
+        );
+
+        let advice = advise_settlement(state, volume, node);
+        newer.push(NewerCopy { node, replaced_at: replacement.at, cause, advice });
+    }
+
+    newer
+}
+
+/// Whether `volume forget` has let the slots start empty, and the node has not returned since.
+pub(super) fn is_forgotten_while_away(state: &State, node: NodeId, copy: &VolumeCopy) -> bool {
+    is_node_gone(state, node)
+        && copy.replacement.is_some_and(|replacement| replacement.by == ReplacingData::EmptyVolume)
+}
+
+fn advise_settlement(state: &State, volume: &Volume, node: NodeId) -> String {
+    let name = &volume.name;
+    let copy = &volume.copies[&node];
+
+    // A host that has joined again has its name twice.
+    let namesakes = volume.copies.values().filter(|other| other.hostname == copy.hostname).count();
+    let host = if namesakes > 1 { node.as_str() } else { &copy.hostname };
+
+    let give_up = format!("give them up with `swarm volume forget --node {host} {name}`");
+    if is_node_gone(state, node) {
+        return format!("start that host to get these writes, or {give_up}");
+    }
+
+    let save = if is_bind_path(name) {
+        "copy the writes that you need".to_owned()
+    } else {
+        format!("save these writes with `swarm volume export --node {host} -o FILE {name}`")
+    };
+
+    // Files that were set aside have another name than the mount of the service.
+    if copy.state != CopyState::Kept {
+        return format!("{save}, and then {give_up}");
+    }
+
+    let force = if needs_consent(volume, copy) { " --force" } else { "" };
+    format!(
+        "{save}, and then {give_up}; or scale its services to 0, \
+         and return to this copy with `swarm volume adopt{force} {name} {host}`"
+    )
+}
+
+/// Returns a warning unless the managers can stop the tasks of the node, whose name is `host`.
+#[must_use]
+pub fn warn_of_cut_off_node(state: &State, node: NodeId, host: &str) -> Option<String> {
+    if is_connected(state, node) {
+        return None;
+    }
+
+    Some(format!(
+        "if {host} is only cut off, its tasks still run, and a database there may still accept \
+         writes that the new copy never gets: switch that host off"
+    ))
+}
+
+/// After a restore of the swarm, a former node is neither connected nor down for a while.
+fn is_connected(state: &State, node: NodeId) -> bool {
+    state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready)
+}
+
+fn to_whole_seconds(at: Timestamp) -> Timestamp {
+    const SECOND_NANOS: i64 = 1_000_000_000;
+    Timestamp::from_nanos(at.as_nanos() / SECOND_NANOS * SECOND_NANOS)
+}

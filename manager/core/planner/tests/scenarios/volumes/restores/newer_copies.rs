@@ -1,0 +1,173 @@
+//! Tests that each way to replace a copy tells whether that copy is the newer one.
+
+use super::*;
+use swarm_planner::volumes::{
+    confirm_copies, derive_missing_replacements, list_copies_to_confirm, newer_copies,
+    require_not_older,
+};
+
+/// Returns the reported copies, without the number of one that was set aside.
+fn list_newer(world: &World) -> String {
+    let mut names = Vec::new();
+    for volume in world.state.volumes().iter() {
+        let name = volume.name.trim_end_matches(|last: char| last.is_ascii_digit() || last == '.');
+        for newer in newer_copies(&world.state, volume) {
+            names.push(format!("{name}@{}", world.state.hostname(newer.node)));
+        }
+    }
+
+    names.sort();
+    names.join(" ")
+}
+
+fn needs_force(world: &World, node: &str) -> bool {
+    require_not_older(&world.state, "data", world.node(node)).is_err()
+}
+
+fn forget(world: &mut World, node: &str) {
+    let changes = forget_volume(&world.state, "data", node, world.now).expect("no task runs there");
+    world.commit(Actor::Operator, changes);
+}
+
+fn move_to_n2(world: &mut World) {
+    start(world, "data", "n2").expect("n2 fits");
+    advance_to(world, MovePhase::Completed);
+    world.settle();
+    world.advance(1);
+}
+
+fn lose_and_restore(world: &mut World, lost: &str, target: &str) {
+    world.down(lost);
+    world.settle();
+    restore(world, of("data"), target);
+    complete(world);
+}
+
+fn with_returned_host() -> World {
+    let mut world = saved(database());
+    lose_and_restore(&mut world, "n1", "n2");
+    world.node_state("n1", NodeState::Ready);
+    world.settled()
+}
+
+#[test]
+fn a_returned_copy_is_reported_and_protected_until_it_is_given_up() {
+    let mut world = with_returned_host();
+    let is_protected =
+        |world: &World| claimed_copies(&world.state)[&world.node_id("n1")][0].is_protected;
+
+    world.remove("db");
+    world.settle();
+    assert_eq!(list_newer(&world), "data@n1");
+    assert!(is_protected(&world));
+    assert!(start(&mut world, "data", "n1").unwrap_err().contains("is a newer copy"));
+
+    forget(&mut world, "n1");
+    assert_eq!(list_newer(&world), "");
+    assert!(!is_protected(&world));
+    assert!(needs_force(&world, "n1"));
+}
+
+#[test]
+fn a_return_to_the_newer_copy_reports_the_writes_since_the_restore() {
+    let mut world = with_returned_host();
+    world.scale("db", 0);
+    world.settle();
+    assert!(!needs_force(&world, "n1"));
+
+    let changes = adopt_volume(&world.state, "data", world.node("n1"), "", world.now).unwrap();
+    world.commit(Actor::Operator, changes);
+
+    assert_eq!(list_newer(&world), "data@n2");
+    assert!(needs_force(&world, "n2"));
+}
+
+#[test]
+fn the_source_of_a_move_is_older_unless_an_earlier_backup_replaces_the_target() {
+    for (has_later_backup, expected) in [(true, "data@n2"), (false, "data@n1 data@n2")] {
+        let mut world = saved(database());
+        move_to_n2(&mut world);
+        assert_eq!(list_newer(&world), "");
+        assert!(needs_force(&world, "n1"));
+
+        if has_later_backup {
+            back_up(&mut world);
+        }
+        lose_and_restore(&mut world, "n2", "n3");
+
+        assert_eq!(list_newer(&world), expected);
+        assert!(needs_force(&world, "n1"), "the copy on n2 is the newest");
+    }
+}
+
+#[test]
+fn a_restore_in_place_sets_a_newer_copy_aside() {
+    let mut world = saved(database());
+
+    restore(&mut world, of("data"), "");
+    complete(&mut world);
+
+    assert_eq!(list_newer(&world), "data.replaced@n1");
+}
+
+#[test]
+fn a_forgotten_copy_is_reported_when_its_node_returns() {
+    let mut world = database();
+    world.down("n1");
+    world.settle();
+
+    forget(&mut world, "n1");
+    forget(&mut world, "n1");
+    assert_eq!(list_newer(&world), "");
+
+    world.node_state("n1", NodeState::Ready);
+    assert_eq!(list_newer(&world), "data@n1");
+}
+
+#[test]
+fn a_removed_host_brings_its_newer_copy_back_to_a_restored_swarm() {
+    let mut world = restored(saved(database()));
+    world.add_node("n4");
+    world.remove_node("n1");
+    recover(&mut world);
+    complete(&mut world);
+    assert_eq!(list_newer(&world), "");
+
+    world.add_node("n5");
+    world.edit_node("n5", |node| node.api.description.hostname = "n1".into());
+    for (node, names) in list_copies_to_confirm(&world.state) {
+        world.commit(Actor::Planner, confirm_copies(&world.state, node, &names));
+    }
+
+    assert_eq!(list_newer(&world), "data@n1");
+    assert!(list_copies_to_confirm(&world.state).is_empty());
+}
+
+#[test]
+fn a_restore_of_the_last_release_has_left_a_newer_copy_too() {
+    let mut world = with_returned_host();
+    let mut record = Volume::clone(world.state.volumes().named("data").unwrap());
+    record.copies.values_mut().for_each(|copy| copy.replacement = None);
+    world.commit(Actor::Operator, vec![Change::update(Object::Volume(Arc::new(record)))]);
+
+    world.commit(Actor::Planner, derive_missing_replacements(&world.state));
+
+    assert_eq!(list_newer(&world), "data@n1");
+    assert!(derive_missing_replacements(&world.state).is_empty());
+}
+
+#[test]
+fn a_restored_state_takes_no_possible_target_of_a_later_move_for_a_leftover() {
+    let mut world = database();
+    move_to_n2(&mut world);
+    let node = world.node_id("n2");
+    let report = swarm_types::claims::CopyReport {
+        name: "data".into(),
+        recorded_at: claimed_copies(&world.state)[&node][0].recorded_at,
+        condition: swarm_types::claims::CopyCondition::Superseded(world.now),
+    };
+
+    world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
+
+    assert_eq!(list_newer(&world), "data@n1");
+}
