@@ -21,6 +21,9 @@ pub(crate) struct RestoreArgs {
     /// Start a separate copy that contacts no original node and changes no backup
     #[arg(long)]
     rehearsal: bool,
+    /// Do not wait for the former nodes: start their tasks and restore their data at once
+    #[arg(long)]
+    hosts_gone: bool,
     /// Start this stack in the rehearsal
     #[arg(long, value_name = "list")]
     stack: Vec<String>,
@@ -33,12 +36,15 @@ pub(crate) struct RestoreArgs {
 pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let path = invocation.one_arg(&args.args)?;
     let listen_addr = args.node.listen_addr();
-    let query = [
+    let mut query = vec![
         ("ListenAddr", listen_addr.as_str()),
         ("AdvertiseAddr", args.node.advertise_addr.as_deref().unwrap_or_default()),
         ("DataPathAddr", args.node.data_path_addr.as_deref().unwrap_or_default()),
         ("Availability", args.node.availability()?.as_str()),
     ];
+    if args.hosts_gone {
+        query.push(("HostsGone", "true"));
+    }
 
     let request = target_request(args, path)?;
     let node = match &request {
@@ -72,7 +78,12 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         ));
     }
 
-    if request.is_some() {
+    if args.hosts_gone {
+        warn(
+            "WARNING: the former nodes count as down. A host that is only cut off keeps its \
+             tasks, and a database there may still accept writes: switch it off.",
+        );
+    } else if request.is_some() {
         print_recovery_instructions(cli, node).await?;
     }
     warn_of_lost_revocations(cli).await

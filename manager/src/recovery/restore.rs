@@ -27,6 +27,7 @@ use std::{
 };
 use swarm_dispatcher::epoch_choice;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
+use swarm_planner::restored_nodes::{FormerHosts, plan_restored_nodes};
 use swarm_protocol::{Call as _, calls};
 use swarm_raft::{Member, RaftNode, StateSnapshot};
 use swarm_raftlog::{Vote, log_id};
@@ -38,7 +39,7 @@ use swarm_store::{
 };
 use swarm_types::{
     Actor, NodeId, Role, Timestamp,
-    backups::{BackupHeader, ClusterRestore, TRAILER},
+    backups::{BackupHeader, ClusterRestore, HOSTS_GONE, TRAILER},
 };
 
 /// A busy manager or a lost packet can make one probe time out. A refused probe is not repeated.
@@ -49,7 +50,7 @@ const PROBES_MAX: u32 = 3;
 pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) -> Result<State> {
     let stream =
         UnixStream::connect(socket).context("could not receive the backup from the agent")?;
-    let (mut state, request) =
+    let (mut state, request, hosts) =
         blocking::run(move || read_backup(BufReader::with_capacity(64 << 10, stream))).await??;
 
     let peers =
@@ -59,6 +60,7 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
         require_managers_gone(&state, &peers).await?;
     }
 
+    apply(&mut state, |state| plan_restored_nodes(state, hosts, crate::now()))?;
     start_epoch(&mut state, node.id(), request, crate::now())?;
     let roots = trusted_roots(&state)?;
 
@@ -87,13 +89,18 @@ fn trusted_roots(state: &State) -> Result<RootBundle> {
 
 /// The agent appends the request to a backup from a target. An older manager rejects that, so it
 /// never mistakes a rehearsal for a restore.
-fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>)> {
+fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>, FormerHosts)> {
     const DAMAGED: &str = "the backup is damaged or incomplete";
     let header = BackupHeader::read(&mut input)?;
     let state = State::read_from(&mut input).context(DAMAGED)?;
 
     let mut rest = Vec::new();
     input.read_to_end(&mut rest)?;
+    let (rest, hosts) = match rest.strip_suffix(HOSTS_GONE) {
+        Some(rest) => (rest, FormerHosts::Gone),
+        None => (&rest[..], FormerHosts::MayReturn),
+    };
+
     let request = match rest.strip_prefix(TRAILER).context(DAMAGED)? {
         [] => None,
         // The error of the decoder may quote a secret.
@@ -106,7 +113,7 @@ fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>
         index = header.index,
         "restoring a backup"
     );
-    Ok((state, request))
+    Ok((state, request, hosts))
 }
 
 /// Prepares the state for the node `own`, which it does not contain yet. With a `request`, the

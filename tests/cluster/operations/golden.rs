@@ -40,6 +40,11 @@ fn backups_are_restored(cluster: &Cluster) -> Result<()> {
                 "restore --passphrase-file '{dir}/passphrase' --advertise-addr {ip} '{dir}/backup'"
             ),
         )?;
+
+        // The nodes of the backup never report.
+        let states = swarm_stdout(cluster, "node ps --format {{.CurrentState}} h2")?;
+        ensure!(states.contains("Assigned") && !states.contains("Running"), "{states}");
+
         // The agent's socket would add the host's own networks.
         let socket = cluster.agent(1).state_dir().join("manager.sock");
         // Nodes and tasks change as soon as the restored cluster runs.

@@ -22,7 +22,7 @@ use swarm_engine_api::Query;
 use swarm_protocol::{CLUSTER_PORT, UnlockRequest, volumes::VolumeError};
 use swarm_types::{
     InitRequest,
-    backups::{BackupHeader, ClusterRestore},
+    backups::{BackupHeader, ClusterRestore, HOSTS_GONE},
     limits::STATE_BACKUP_BYTES_MAX,
 };
 
@@ -81,11 +81,15 @@ impl HostApi {
 
     async fn restore_stream(
         &self,
-        backup: Vec<u8>,
+        mut backup: Vec<u8>,
         query: &str,
     ) -> Result<Response<Body>, ApiError> {
         BackupHeader::read(&mut &backup[..])
             .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+
+        if Query::parse(query.trim_start_matches('?')).lenient_flag("HostsGone") {
+            backup.extend_from_slice(HOSTS_GONE);
+        }
 
         let mut fields = serde_json::json!({"ListenAddr": format!("0.0.0.0:{CLUSTER_PORT}")});
         for (name, value) in query_pairs(query).into_iter().filter(|(_, value)| !value.is_empty()) {

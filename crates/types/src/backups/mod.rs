@@ -6,5 +6,7 @@ mod state_stream;
 pub mod status;
 mod target;
 
-pub use state_stream::{BackupHeader, BackupHeaderError, ClusterRestore, FORMAT, TRAILER, VERSION};
+pub use state_stream::{
+    BackupHeader, BackupHeaderError, ClusterRestore, FORMAT, HOSTS_GONE, TRAILER, VERSION,
+};
 pub use target::{BackupKey, BackupLocation, BackupTarget, InvalidBackupKey, InvalidBackupTarget};

@@ -13,6 +13,8 @@ pub const FORMAT: u32 = 1;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Ends a complete stream, so that a client can detect truncation without decoding the state.
 pub const TRAILER: &[u8] = b"\nend of swarm backup\n";
+/// The agent appends it to all input of a restoring manager, for `swarm restore --hosts-gone`.
+pub const HOSTS_GONE: &[u8] = b"\nthe former hosts are gone\n";
 /// A longer first line is not a header.
 const HEADER_BYTES_MAX: u64 = 64 << 10;
 

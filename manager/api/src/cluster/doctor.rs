@@ -73,6 +73,10 @@ fn describe_silent_node(node: &Node) -> Option<Finding> {
             "the node sent no results",
             "Run `swarm doctor --local` on that host",
         )),
+        // A node that has only joined has no host name yet.
+        NodeState::Unknown if !node.api.description.hostname.is_empty() => {
+            Some(Finding::warning("node", "the node has not connected since the restore", advice))
+        }
         NodeState::Unknown => {
             Some(Finding::warning("node", "the node has joined and never connected", advice))
         }

@@ -290,6 +290,10 @@ fn explain_phase(state: &State, task: &Task, now: Timestamp) -> Reason {
             Reason::new("the container runs, but fails its health check", CHECK_HEALTH)
         }
         Phase::Lost => Reason::new("the node of the task is down or was removed", ""),
+        Phase::Waiting if task.is_unreported() => Reason::new(
+            "the node has not reported the task since the restore of the swarm",
+            "Start the node, or remove it if its host is gone.",
+        ),
         Phase::Starting if task.status.is_restarting() => {
             Reason::new("the node starts the container again", READ_LOG)
         }

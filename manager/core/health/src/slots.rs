@@ -65,7 +65,7 @@ impl Phase {
                 .is_none_or(|node| node.api.status.state == NodeState::Down)
         };
 
-        match task.status.current_state() {
+        match task.observed_state() {
             TaskState::Failed | TaskState::Rejected => Self::Failed,
             TaskState::Complete => Self::Complete,
             TaskState::Orphaned => Self::Lost,
@@ -74,6 +74,7 @@ impl Phase {
             _ if !is_desired(task) && is_on_node(task) && is_node_down() => Self::Lost,
             _ if !is_desired(task) => Self::Stopping,
             TaskState::Running => Self::Running,
+            _ if task.is_unreported() => Self::Waiting,
             _ if task.is_failing_check() => Self::Unhealthy,
             _ if !is_on_node(task)
                 || (task.has_restart_delay() && task.desired_state < TaskState::Running) =>

@@ -94,6 +94,7 @@ pub mod cron;
 pub mod payloads;
 pub mod quorum;
 pub mod rebalance;
+pub mod restored_nodes;
 pub mod revisions;
 pub mod rollbacks;
 pub mod rotations;

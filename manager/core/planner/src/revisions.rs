@@ -161,8 +161,9 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
         (None, Some(_)) => status.completed_tasks > 0 && status.desired_tasks == 0,
         (None, None) => {
             status.desired_tasks == 0
-                || tasks()
-                    .any(|task| task.is_running() && is_desired(task) && is_up_to_date(state, task))
+                || tasks().any(|task| {
+                    task.is_observed_running() && is_desired(task) && is_up_to_date(state, task)
+                })
         }
     };
 

@@ -81,6 +81,10 @@ fn record(
     let from = stored.status.state;
     let to = status.state;
     if from == to && (stored.status == status || is_overtaken(&status, &stored.status)) {
+        // A task that has outlived the restore of the swarm has nothing new to report.
+        if stored.is_unreported() {
+            return Ok(Some(Task::clone(stored).with(Task::confirm_status)));
+        }
         return Ok(None);
     }
 

@@ -23,7 +23,7 @@ impl TaskClass {
     pub fn of(task: &Task) -> Self {
         Self {
             job_iteration: task.job_iteration,
-            observed: task.status.current_state(),
+            observed: task.observed_state(),
             desired: task.effective_desired_state(),
             is_in_service: task.is_in_service(),
             is_fallback: task.is_fallback(),

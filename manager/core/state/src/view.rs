@@ -52,7 +52,7 @@ impl Task {
                 self.slot
             },
             node_id: self.node_id,
-            status: self.status.to_api(),
+            status: self.api_status(),
             desired_state: self.effective_desired_state(),
             networks_attachments: Vec::new(),
             generic_resources: self.generic_resources.to_vec(),
@@ -216,7 +216,7 @@ impl State {
             })
         });
         api_task.networks_attachments = attached.collect();
-        api_task.is_primary = crate::primary::is_primary(self, task);
+        api_task.is_primary = crate::primary::is_primary(self, task) && !task.is_unreported();
         Some(api_task)
     }
 }

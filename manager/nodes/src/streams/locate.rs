@@ -64,7 +64,7 @@ fn find_by_name<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     // In a crash loop the newest task waits for its start, and the one before it has the logs.
     in_slot.max_by_key(|task| {
         (
-            task.is_running(),
+            task.is_observed_running(),
             task.is_unhealthy(),
             task.status.state >= TaskState::Starting,
             task.created_at,

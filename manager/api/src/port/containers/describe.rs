@@ -62,7 +62,7 @@ pub(in crate::port) async fn list(call: PortRequest) -> ApiResult {
 
 /// Returns `None` until the container has a result of its health check.
 fn health_of(container: &TaskContainer<'_>) -> Option<&'static str> {
-    let status = container.task.status.to_api();
+    let status = container.task.api_status();
     if status.is_failing_check() {
         Some("unhealthy")
     } else if status.container_status?.healthy {
@@ -182,6 +182,7 @@ fn state_of(container: &TaskContainer<'_>) -> &'static str {
     let has_process = status.container_status.as_ref().is_some_and(|container| container.pid != 0);
 
     match status.state {
+        _ if container.task.is_unreported() => "created",
         _ if status.is_restarting() && !has_process => "restarting",
         TaskState::Starting | TaskState::Running => "running",
         state if state.is_terminal() => "exited",

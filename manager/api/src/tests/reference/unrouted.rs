@@ -22,6 +22,7 @@ declare_endpoints! {
     ///   optional port. The default is detected.
     /// - `DataPathAddr`: The address or interface for VXLAN. The default is the advertised address.
     /// - `Availability`: The availability of this node. The default is `active`.
+    /// - `HostsGone` (boolean): Counts the nodes of the backup as down, without a wait for them.
     /// - 200: The id of this node.
     /// - 400: The body is not a backup, a newer version wrote it, or a parameter is invalid.
     /// - 413: The body is larger than 16 GiB.
@@ -37,6 +38,7 @@ declare_endpoints! {
     ///   optional port. The default is detected.
     /// - `DataPathAddr`: The address or interface for VXLAN. The default is the advertised address.
     /// - `Availability`: The availability of this node. The default is `active`.
+    /// - `HostsGone` (boolean): Counts the nodes of the backup as down, without a wait for them.
     /// - 200: The id of this node.
     /// - 400: The request is invalid, the key is wrong, or the target has no intact backup.
     /// - 500: The manager did not start with this backup, or the agent could not save its state.

@@ -136,7 +136,11 @@ impl<'a> Observation<'a> {
 
         let is_complete = |task: &Task| task.status.has_exited_cleanly() && may_exit;
         let runs = |task: &Task| {
-            !is_job && is_desired(task) && task.is_in_service() && !task.status.has_failed_reload()
+            !is_job
+                && is_desired(task)
+                && task.is_observed_running()
+                && task.is_in_service()
+                && !task.status.has_failed_reload()
         };
 
         let desired = tasks.iter().filter(|task| is_desired(task)).max_by_key(|task| runs(task));
@@ -364,7 +368,7 @@ pub(super) fn may_execute(task: &Task) -> bool {
 fn has_started(task: &Task) -> bool {
     let has_process =
         task.status.container_status.as_ref().is_some_and(|container| container.pid != 0);
-    task.is_running() || task.status.current_state() == TaskState::Starting && has_process
+    task.is_observed_running() || task.observed_state() == TaskState::Starting && has_process
 }
 
 /// Returns the number of nodes that must have a task. A node that reconnects after an election

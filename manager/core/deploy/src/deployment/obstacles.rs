@@ -195,7 +195,8 @@ fn judge_dependency(
     };
     let needs_health = dependency.condition == DependencyCondition::Healthy;
     let works = |task: &Task| task.can_serve() || task.is_fallback() && !needs_health;
-    if state.tasks_of_service(service.id).any(|task| works(task) && is_steady(task)) {
+    let mut reported = state.tasks_of_service(service.id).filter(|task| !task.is_unreported());
+    if reported.any(|task| works(task) && is_steady(task)) {
         return None;
     }
 

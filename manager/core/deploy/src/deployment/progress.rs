@@ -113,7 +113,7 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
 fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) -> ServiceProgress {
     let desired = canary_count(service);
     let running = canary_tasks(state, service)
-        .filter(|task| is_desired(task) && task.is_running())
+        .filter(|task| is_desired(task) && task.is_observed_running())
         .count() as u64;
 
     let troubled = canary_tasks(state, service)

@@ -68,7 +68,7 @@ pub fn canary_tasks<'a>(
 /// A task with a health check runs only after it has passed the check, and ends when it is
 /// unhealthy.
 fn is_running(task: &Task) -> bool {
-    is_desired(task) && task.is_running()
+    is_desired(task) && task.is_observed_running()
 }
 
 fn count_running_slots<'a>(tasks: impl Iterator<Item = &'a Task>) -> u64 {

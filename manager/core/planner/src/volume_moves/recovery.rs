@@ -17,10 +17,8 @@ use crate::{
         mounts::accepts_loss, records::VolumeRecords,
     },
 };
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
-use swarm_state::{
-    Change, CopyRecovery, CopyState, Node, Object, RestoreKind, State, VolumeCopy, VolumeMove,
-};
+use std::{cmp::Reverse, collections::BTreeSet};
+use swarm_state::{Change, CopyRecovery, CopyState, RestoreKind, State, VolumeCopy, VolumeMove};
 use swarm_types::{
     IdSource, NodeId, NodeState, Timestamp, claims::CopyCondition, volumes::MovePhase,
 };
@@ -30,7 +28,7 @@ use swarm_types::{
 const CONCURRENT_RESTORES_MAX: usize = 4;
 
 /// Marks all data in the state of a backup as missing. Apply it once, before that state gets a new
-/// node.
+/// node, and together with [`plan_restored_nodes`](crate::restored_nodes::plan_restored_nodes).
 #[must_use]
 pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
@@ -105,14 +103,7 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
         }
     }
 
-    // A node counts as returned once it is ready.
-    let unconfirmed =
-        state.nodes().filter(|node| node.api.status.state == NodeState::Ready).map(|stored| {
-            let mut node = Node { state_since: now, ..(**stored).clone() };
-            node.api.status.state = NodeState::Unknown;
-            Change::update(Object::Node(Arc::new(node)))
-        });
-    records.changes().into_iter().chain(unconfirmed).collect()
+    records.changes()
 }
 
 /// Each task of a global service gets a record. Its successor would otherwise start empty, and

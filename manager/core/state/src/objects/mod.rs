@@ -10,6 +10,7 @@ mod task;
 mod task_crashes;
 mod task_health;
 mod task_marks;
+mod task_restore;
 
 pub use cluster::*;
 pub use network::*;

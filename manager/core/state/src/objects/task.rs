@@ -73,6 +73,9 @@ pub struct Task {
     /// Read it with [`Task::is_absent`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) absent: bool,
+    /// Read it with [`Task::is_unreported`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) unreported: bool,
     /// Read it with [`Task::is_unfit`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) unfit: bool,
@@ -183,6 +186,7 @@ impl Task {
             canary: false,
             awaits_sidecar: false,
             absent: false,
+            unreported: false,
             unfit: false,
             deferred_stop: None,
             lost_files_until: None,

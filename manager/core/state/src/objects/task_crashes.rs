@@ -90,6 +90,7 @@ impl Task {
         }
         let earlier = std::mem::replace(&mut self.status, status);
         self.updated_at = now;
+        self.confirm_status();
         self.record_health(earlier.check, now);
 
         // The report of the first run may have been replaced by that of its crash.

@@ -146,7 +146,9 @@ fn classify_working(planning: &PlanningPass<'_>, owner: &Service, task: &Task) -
 
     if planning.reboots.keeps(task) {
         Condition::Rebooting
-    } else if planning.node(task.node_id).is_none_or(|node| !reports_health(node)) {
+    } else if task.is_unreported()
+        || planning.node(task.node_id).is_none_or(|node| !reports_health(node))
+    {
         Condition::Unconfirmed
     } else if sidecars.any(|sidecar| awaits_new_sidecar(planning, sidecar, task)) {
         Condition::Unhealthy

@@ -6,6 +6,8 @@ mod replication;
 
 use super::*;
 use swarm_planner::backups::{self, Coverage};
+use swarm_planner::restored_nodes::{FormerHosts, plan_restored_nodes};
+use swarm_planner::{service_status::service_status, task_reports::record_statuses};
 use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, Cluster};
 use swarm_types::backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL};
 use swarm_types::backups::{BackupKey, BackupTarget};
@@ -109,13 +111,18 @@ fn end_pass(world: &mut World, result: Result<(), &str>) {
 }
 
 /// Restores the state of the world. Its nodes have yet to return.
-fn restored(mut world: World) -> World {
+fn restored(world: World) -> World {
+    restored_with(world, FormerHosts::MayReturn)
+}
+
+fn restored_with(mut world: World, hosts: FormerHosts) -> World {
     world.history_limit(5);
     let cluster = Cluster {
         restored_at: Some(world.now),
         ..Cluster::clone(world.state.cluster().expect("the cluster exists"))
     };
     world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
+    world.commit(Actor::Planner, plan_restored_nodes(&world.state, hosts, world.now));
     world.commit(Actor::Operator, plan_data_recovery(&world.state, world.now));
     world
 }
@@ -330,6 +337,34 @@ fn new_hosts_get_the_data_as_they_join() {
     assert_waits(&mut world, "agent.n4", "volume spool is being restored");
     complete(&mut world);
     assert_eq!(["db.2", "fast.1", "agent.n4"].map(|slot| location(&mut world, slot)), ["n4"; 3]);
+}
+
+#[test]
+fn a_restored_task_counts_once_its_node_has_reported_it() {
+    let mut world = restored(saved(database()));
+    let task = world.newest("db.1");
+    let observe = |world: &World| {
+        let status = service_status(&world.state, world.state.service_named("db").unwrap());
+        (status.running_tasks, world.newest("db.1").api_status().state)
+    };
+
+    world.node_state("n1", NodeState::Ready);
+    assert_eq!(observe(&world), (0, TaskState::Assigned));
+    assert!(task.is_in_service(), "a survivor keeps its connections");
+
+    let unchanged = [(task.id, task.status.clone())];
+    let outcome = record_statuses(&world.state, world.node_id("n1"), &unchanged, world.now);
+    world.commit(Actor::Agent, outcome.changes);
+    assert_eq!(observe(&world), (1, TaskState::Running));
+}
+
+#[test]
+fn the_data_of_hosts_that_are_gone_returns_without_a_wait() {
+    let mut world = restored_with(saved(database()), FormerHosts::Gone);
+
+    world.add_node("n4");
+
+    assert_eq!(recover(&mut world), "data@n1#1 to n4");
 }
 
 #[test]

@@ -1,0 +1,46 @@
+//! Withdraws what a backup says about the nodes and their tasks.
+//!
+//! For example, `swarm restore` runs at a new site. The backup lists n1 as ready, and `web.1` as
+//! running there. Neither holds until n1 has connected and reported.
+
+use crate::predicates::is_on_node;
+use std::sync::Arc;
+use swarm_state::{Change, Node, Object, State, Task};
+use swarm_types::{NodeState, TaskState, Timestamp};
+
+/// What the operator knows about the hosts of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FormerHosts {
+    /// The leader waits for them, because a survivor has newer data.
+    MayReturn,
+    /// Their nodes are down at once. They stay members, so a host that returns after all stops its
+    /// tasks and shows its newer data.
+    Gone,
+}
+
+/// Apply it once to the state of a backup, before that gets a new node.
+#[must_use]
+pub fn plan_restored_nodes(state: &State, hosts: FormerHosts, now: Timestamp) -> Vec<Change> {
+    let (node_state, message) = match hosts {
+        FormerHosts::MayReturn => (NodeState::Unknown, ""),
+        FormerHosts::Gone => (NodeState::Down, "declared gone at the restore"),
+    };
+
+    let mut changes = Vec::new();
+    for stored in state.nodes().filter(|node| node.api.status.state != NodeState::Down) {
+        let mut node = Node { state_since: now, ..Node::clone(stored) };
+        node.api.status.state = node_state;
+        message.clone_into(&mut node.api.status.message);
+        changes.push(Change::update(Object::Node(Arc::new(node))));
+    }
+
+    // An earlier state claims no process.
+    let started =
+        state.tasks().filter(|task| is_on_node(task) && task.status.state >= TaskState::Starting);
+    for stored in started.filter(|task| task.service_id.is_some()) {
+        let task = Task::clone(stored).with(Task::await_report);
+        changes.push(Change::update(Object::Task(Arc::new(task))));
+    }
+
+    changes
+}
