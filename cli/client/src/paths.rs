@@ -156,6 +156,8 @@ pub const LOGIN: &str = "/swarm/login";
 pub fn move_volume(id: &str) -> String {
     format!("/swarm/volumes/{}/move", percent_encode(id))
 }
+/// `GET`: List the restores that bring back all data of a lost node.
+pub const PLAN_NODE_RESTORE: &str = "/swarm/volume-restore-plan";
 /// `GET`: Plan a rebalance and change nothing.
 pub const PLAN_REBALANCE: &str = "/swarm/rebalance/plan";
 /// `POST`: Show what an update of a service would change.

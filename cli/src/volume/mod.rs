@@ -43,7 +43,7 @@ pub(crate) enum VolumeCommand {
     /// Move a local volume and its tasks to another node
     #[command(override_usage = "[OPTIONS] VOLUME NODE")]
     Move(moves::MoveArgs),
-    /// Restore a volume from a backup, and keep its present files
+    /// Restore a volume or all data of a node from a backup, and keep the present files
     #[command(override_usage = "[OPTIONS] VOLUME")]
     Restore(restore::RestoreArgs),
     /// Give up the data of a volume, so that its tasks start on an empty one

@@ -200,6 +200,11 @@ declare_endpoints! {
     /// - `as`: Names a new volume that gets the files. No task stops.
     endpoint("POST", "/swarm/volumes/{id}/restore", "volume.restore", Deploy, Write(|c, r| backups::restores::start(c, r).boxed()))
         => restore_volume() -> 200 swarm_types::volumes::StartedVolumeMove;
+    /// List the restores that bring back all data of a lost node. Serves
+    /// `swarm volume restore --all`, which starts them.
+    /// - `from` (required): The host name or the id of the node, which may be removed.
+    endpoint("GET", "/swarm/volume-restore-plan", "volume.restore-plan", Cluster, Read(backups::restores::plan_for_node))
+        => plan_node_restore() -> 200 NodeRestorePlan;
     /// Cancel the move of a volume. Serves `swarm volume move --cancel`. A deployer may cancel only
     /// a restore.
     endpoint("POST", "/swarm/volumes/{id}/cancel-move", "volume.cancel-move", Deploy, Write(|c, r| records::cancel(c, r).boxed()))

@@ -185,11 +185,16 @@ fn a_dead_host_returns(site: &ClusterWithBucket) -> Result<()> {
     .ok()?;
     cluster.host(WORKER).power_off()?;
     wait_for_success(site, 1, "swarm doctor | grep 'swarm volume restore'")?;
-    site.shell(1, "swarm volume restore --node h1 rows")?.ok()?;
+    let restore = site.shell(1, "swarm volume restore --node h1 rows")?;
+    ensure!(restore.stderr.contains("may still accept writes"), "{restore}");
+    restore.ok()?;
     cluster.host(WORKER).power_on()?;
     cluster.agent(WORKER).start_again()?;
     cluster.wait_ready(3, 1)?;
     site.shell(1, "swarm service update --force db; swarm service exec db test ! -e /data/newer; swarm backup run rows")?.ok()?;
+    site.shell(1, "swarm volume ls | grep 'rows .*newer copy'")?.ok()?;
+    site.shell(1, &format!("swarm volume rm --node h{WORKER} rows"))?
+        .fails_with("is a newer copy")?;
     let containers = cluster.containers("db")?;
     ensure!(matches!(containers[..], [(1, _)]), "{containers:?}");
     let files = site.restic(&site.find_repository("rows")?, "ls latest")?;

@@ -1,6 +1,6 @@
 import { can } from "../api/connection.svelte";
 import { call } from "../api/http";
-import type { BackupSourceStatus } from "../api/schema";
+import type { BackupSourceStatus, VolumeRow } from "../api/schema";
 import { bytes } from "../lib/format";
 import type { Action } from "./action.svelte";
 import { command } from "./edit";
@@ -61,5 +61,36 @@ export async function restoreVolume({ ID, Name, Node, NodeID }: BackupSourceStat
         apply: () => call("post", "/swarm/volumes/{id}/restore", { id: Name, query: { from: NodeID ?? Node, at, node, as: beside } }),
       };
     },
+  };
+}
+
+export async function restoreNode({ Node }: VolumeRow): Promise<Action> {
+  const { Restores, Obstacles, Omissions } = await call("get", "/swarm/volume-restore-plan", { query: { from: Node.ID } });
+  const cutOff = `If ${Node.Name} is only cut off, a database there may still accept writes. Switch that host off first.`;
+
+  /** One refusal holds back no other volume. */
+  async function startAll(node: string) {
+    const refusals: string[] = [];
+    for (const { Volume, From } of Restores) {
+      await call("post", "/swarm/volumes/{id}/restore", { id: Volume, query: { from: From, node } }).catch((error: Error) =>
+        refusals.push(`${Volume} is not restored: ${error.message}.`),
+      );
+    }
+
+    if (refusals.length === Restores.length) throw new Error(refusals.join(" "));
+    return { Warnings: refusals };
+  }
+
+  return {
+    title: `Restore all data of ${Node.Name}`,
+    verb: "Restore",
+    fields: { node: { label: "On the node", isOptional: true } },
+    preview: ({ node }) => ({
+      changes: Restores.map(({ Volumes }) => ({ name: Volumes.join(", "), from: Node.Name, to: node || "a node that fits" })),
+      effect: "The tasks start on the files of the last backup, without the writes since.",
+      warning: [cutOff, ...Obstacles, ...Omissions].join("\n"),
+      command: command("volume restore --all --from", Node.Name, ...(node ? ["--node", node] : [])),
+      apply: () => startAll(node),
+    }),
   };
 }

@@ -1,5 +1,6 @@
 <script lang="ts">
   import { openAction } from "../actions/action.svelte";
+  import { restoreNode } from "../actions/backups";
   import { adoptCopy, forgetVolume, moveVolume, removeKeptCopy } from "../actions/volumes";
   import { can, live } from "../api/connection.svelte";
   import { call } from "../api/http";
@@ -62,6 +63,8 @@
             <button class="button" onclick={() => openAction(moveVolume(volume))}>Move</button>
           {:else if !isPath(volume.Name) && volume.State === "kept copy"}
             <button class="button bad" onclick={() => openAction(removeKeptCopy(volume))}>Remove</button>
+          {:else if volume.State === "unreachable"}
+            <button class="button" onclick={() => openAction(restoreNode(volume))}>Restore node</button>
           {:else if volume.State === "newer copy" && !isSetAside(volume.Name)}
             <button class="button" onclick={() => openAction(adoptCopy(volume))}>Adopt</button>
           {/if}

@@ -1,7 +1,9 @@
 //! Names the local volumes of a task, and defines the API's views of their records and moves.
 
 use super::claims::{Storage, is_bind_path};
-use crate::{Labels, Mount, ServiceId, TaskSpec, Timestamp, VolumeMoveId, text_enum::text_enum};
+use crate::{
+    Labels, Mount, NodeId, ServiceId, TaskSpec, Timestamp, VolumeMoveId, text_enum::text_enum,
+};
 use serde::{Deserialize, Serialize};
 
 /// Keeps each slot of a service on the node that has its local volumes. Overrides the default of
@@ -173,6 +175,31 @@ pub struct StartedVolumeMove {
 pub struct AdoptedVolume {
     /// Names the replaced copies that may have writes which the adopted one lacks.
     pub warnings: Vec<String>,
+}
+
+/// How the data of a lost node returns.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeRestorePlan {
+    /// The restores to start. No two of them have a volume in common.
+    pub restores: Vec<PlannedRestore>,
+    /// The restores that an earlier request has started, and that have not ended.
+    pub running: Vec<StartedVolumeMove>,
+    /// One sentence for each volume that needs a decision of the operator.
+    pub obstacles: Vec<String>,
+    /// One sentence for each saved volume that no task misses.
+    pub omissions: Vec<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct PlannedRestore {
+    /// The volume or the bind that the request names.
+    pub volume: String,
+    /// The node whose backups count.
+    pub from: NodeId,
+    /// All data that returns with this request.
+    pub volumes: Vec<String>,
 }
 
 /// Something that a drain leaves on its node or deletes.

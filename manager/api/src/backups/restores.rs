@@ -17,7 +17,7 @@ use swarm_admission::{
 };
 use swarm_planner::{
     orchestrator::predict_file_losses,
-    volume_moves::{RestoreRequest, StartedRestore, start_restore},
+    volume_moves::{RestoreRequest, StartedRestore, plan_node_restore, start_restore},
     volumes::{VolumeError, has_backup_name, move_status, volume_uses, warn_of_cut_off_node},
 };
 use swarm_protocol::volumes::{check_name, replaced_volume_name};
@@ -69,6 +69,13 @@ pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult 
     };
 
     json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
+}
+
+pub(crate) fn plan_for_node(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    match request.query.get("from") {
+        "" => Err(VolumeError::NoNode.into()),
+        node => json(StatusCode::OK, &plan_node_restore(&view.state, node)?),
+    }
 }
 
 /// Only an admin of the cluster sees a move that is no restore.

@@ -54,6 +54,7 @@ const EXPECTATIONS: &str = "
     GET /swarm/volume-moves viewer 200 200
     POST /swarm/volumes/{id}/move root 404 403
     POST /swarm/volumes/{id}/restore deployer 404 404
+    GET /swarm/volume-restore-plan root 400 403
     POST /swarm/volumes/{id}/cancel-move deployer 400 400
     POST /swarm/volumes/{id}/forget root 404 403
     POST /swarm/volumes/{id}/adopt root 400 403

@@ -3,7 +3,8 @@
 //! `moves` and `restores` serve the operator, and `recovery` starts the restores of a restored
 //! cluster. `restore_group` chooses their volumes and snapshots, and `restore_outcome` stores their
 //! results. `orchestrator/causes/volume_move.rs` stops the tasks. `member_restore` and
-//! `start_order` bring back a service that replicates itself.
+//! `start_order` bring back a service that replicates itself. `node_restore` lists the restores
+//! for all data of a node.
 //!
 //! Invariants:
 //! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.
@@ -13,6 +14,7 @@
 
 mod member_restore;
 pub(crate) mod moves;
+mod node_restore;
 pub(crate) mod recovery;
 mod restore_group;
 pub(crate) mod restore_outcome;
@@ -20,5 +22,6 @@ pub(crate) mod restores;
 mod start_order;
 
 pub use moves::{cancel_move, end_copy_pass, start_move};
+pub use node_restore::plan_node_restore;
 pub use recovery::{advance_data_recovery, plan_data_recovery};
 pub use restores::{RestoreRequest, StartedRestore, start_restore};

@@ -77,6 +77,13 @@ pub enum VolumeError {
     MalformedSlot,
     #[error("node {0} is not ready")]
     NotReady(String),
+    #[error("node {0} not found")]
+    UnknownNode(String),
+    #[error(
+        "node {0} is not down, and has lost no data: \
+         wait until `swarm node ls` shows it as down, or name the volume to restore"
+    )]
+    NodeNotLost(String),
     #[error("node {0} does not accept tasks")]
     Unavailable(String),
     #[error("node {node} cannot run service {service}: {reason}")]

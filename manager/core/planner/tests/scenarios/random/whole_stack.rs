@@ -28,7 +28,9 @@ use swarm_planner::{
     rebalance::{cancel_rebalance, plan_rebalance, rebalance_status},
     service_status::{replicas, service_status},
     specs::is_up_to_date,
-    volume_moves::{RestoreRequest, cancel_move, end_copy_pass, start_move, start_restore},
+    volume_moves::{
+        RestoreRequest, cancel_move, end_copy_pass, plan_node_restore, start_move, start_restore,
+    },
     volumes::{record_search, volumes_to_search},
 };
 use swarm_state::{Change, Object, Task};
@@ -71,6 +73,7 @@ enum Command {
     MoveVolume(u8),
     BackUp,
     RestoreVolume(u8),
+    RestoreNode(u8),
     CancelMove,
     RunJob,
     EndTask(u8),
@@ -130,6 +133,7 @@ fn command() -> impl Strategy<Value = Command> {
         2 => any::<u8>().prop_map(MoveVolume),
         1 => Just(BackUp),
         2 => any::<u8>().prop_map(RestoreVolume),
+        1 => any::<u8>().prop_map(RestoreNode),
         1 => Just(CancelMove),
         1 => Just(RunJob),
         3 => any::<u8>().prop_map(EndTask),
@@ -340,6 +344,17 @@ fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
             let started = start_restore(&state, request, now, &mut chaos.world.ids)?;
             chaos.world.commit(Actor::Operator, started.changes);
         }
+        Command::RestoreNode(which) => {
+            let node = format!("n{}", which % 4 + 1);
+            for planned in plan_node_restore(&state, &node)?.restores {
+                let from = planned.from.as_str();
+                let request =
+                    RestoreRequest { volume: &planned.volume, from, ..RestoreRequest::default() };
+                let started =
+                    start_restore(&chaos.world.state, request, now, &mut chaos.world.ids)?;
+                chaos.world.commit(Actor::Operator, started.changes);
+            }
+        }
         Command::CancelMove => {
             chaos.world.commit(Actor::Operator, cancel_move(&state, VOLUME, now)?.1)
         }
@@ -478,6 +493,11 @@ fn check_stack(chaos: &Chaos) {
 
     let named = list_named_members(state, world.get(MEMBERS));
     assert!(named.len() <= 1, "the name leads to several members: {named:?}");
+
+    for copy in state.volumes().iter().flat_map(|volume| volume.copies.values()) {
+        let is_kept = copy.state == swarm_state::CopyState::Kept;
+        assert!(!is_kept || copy.replacement.is_some(), "a kept copy has no age: {copy:?}");
+    }
 
     let copies = Vec::from_iter(
         state

@@ -3,6 +3,7 @@
 
 mod newer_copies;
 mod replication;
+mod whole_node;
 
 use super::*;
 use swarm_planner::backups::{self, Coverage};
