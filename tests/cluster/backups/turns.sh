@@ -82,6 +82,8 @@ check_silent_dumps() {
 	enable_backups
 	set_dump 'echo rows; sleep 2; echo no disk >&2; exit 3'
 	expect_failure 'exited with 3: no disk' swarm backup run shop_data
+	set_dump '(echo rows; exit 4) | gzip'
+	expect_failure 'exited with 4' swarm backup run shop_data
 	set_dump 'seq 500000; sleep 2; echo end'
 	swarm backup run shop_data
 	test "$(run_restic dump latest /dump | tail -n 1)" = end

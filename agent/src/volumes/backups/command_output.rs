@@ -5,6 +5,7 @@
 //! command, and then waits until the agent closes its input. The engine cannot kill a command, so
 //! that shell also ends one that still runs then (`end_command.sh`).
 
+use super::pipelines::guard_pipelines;
 use crate::chain;
 use bytes::{Buf as _, BytesMut};
 use futures_util::StreamExt as _;
@@ -50,7 +51,8 @@ impl CommandOutput {
         create_exec: impl FnOnce(&[&str]) -> Result<String, VolumeError>,
     ) -> Result<Self, VolumeError> {
         let marker = format!("{:032x}", rand::random::<u128>());
-        let arguments = ["sh", "-c", SCRIPT, "sh", command, &marker];
+        let guarded = guard_pipelines(command).unwrap_or_default();
+        let arguments = ["sh", "-c", SCRIPT, "sh", command, &marker, &guarded];
         let id = create_exec(&arguments)?;
 
         let stream = Handle::current().block_on(engine.start_exec(&id).into_future());

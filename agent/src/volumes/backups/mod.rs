@@ -2,4 +2,5 @@
 //! node's part.
 
 pub(super) mod command_output;
+mod pipelines;
 pub(super) mod processes;

@@ -25,6 +25,7 @@ use swarm_protocol::volumes::{CHUNK_BYTES, DumpRequest, Message};
 
 /// This much of the output decides whether it is an archive of the volume.
 const HEAD_BYTES: usize = 1 << 20;
+const EMPTY_GZIP_BYTES: usize = 20;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn save_dump(
@@ -97,6 +98,12 @@ pub(super) fn classify_dump(
 ) -> Result<SnapshotContents> {
     if head.is_empty() {
         return Err(refused("the dump command printed nothing"));
+    }
+
+    // The failed pipeline may be inside a script, which no option of the outer shell reaches. The
+    // last bytes of a gzip file are the checksum and the length of its contents.
+    if head.len() == EMPTY_GZIP_BYTES && head.starts_with(b"\x1f\x8b") && head.ends_with(&[0; 8]) {
+        return Err(refused("the dump command printed an empty gzip file"));
     }
 
     let tree = location.tree();
