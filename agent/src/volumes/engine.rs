@@ -52,11 +52,17 @@ impl swarm_volumes::Engine for VolumeHost {
         inspected.map(decode).transpose()
     }
 
-    fn create_volume(&self, name: &str, labels: &Labels) -> Result<EngineVolume, VolumeError> {
+    fn create_volume_with(
+        &self,
+        name: &str,
+        labels: &Labels,
+        options: &Labels,
+    ) -> Result<EngineVolume, VolumeError> {
         let request = VolumeCreateRequest {
             name: Some(name.to_owned()),
             driver: Some("local".to_owned()),
             labels: Some(labels.clone().into_iter().collect()),
+            driver_opts: Some(options.clone().into_iter().collect()),
             ..VolumeCreateRequest::default()
         };
 

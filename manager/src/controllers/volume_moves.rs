@@ -8,6 +8,7 @@ use futures_util::{
 };
 use std::{
     collections::BTreeSet,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -194,8 +195,13 @@ impl MoveJob {
 
         let mut interruptions = 0;
         let mut interrupted_at = None;
-        for volume in &moving.volumes {
-            while let Err(error) = self.copy_volume(moving, volume).await {
+        for (volume, is_nested) in order_volumes(&self.store.state(), moving) {
+            // Its staging directory would lie inside the path that the restore replaces first.
+            if is_nested && !is_final {
+                continue;
+            }
+
+            while let Err(error) = self.copy_volume(moving, volume, is_nested).await {
                 interruptions += 1;
                 let is_late = is_final
                     && interrupted_at.get_or_insert_with(Instant::now).elapsed()
@@ -215,7 +221,12 @@ impl MoveJob {
 
     /// Each attempt gets a new proof, because the client of a restore may have lost its rights
     /// meanwhile.
-    async fn copy_volume(&self, moving: &VolumeMove, volume: &str) -> Result<(), CopyError> {
+    async fn copy_volume(
+        &self,
+        moving: &VolumeMove,
+        volume: &str,
+        is_nested: bool,
+    ) -> Result<(), CopyError> {
         let state = self.store.state();
         let is_final = moving.phase == MovePhase::Finishing;
 
@@ -233,7 +244,9 @@ impl MoveJob {
                 self.copier.stage_snapshot(&order, &self.copied_bytes).await
             }
             (Some(restore), true) => {
-                let order = restore_order(&state, moving, restore, volume)?;
+                let mut order = restore_order(&state, moving, restore, volume)?;
+                // The snapshot of the outer path has brought files, which may be older.
+                order.sets_aside |= is_nested;
                 self.copier.install_snapshot(&order).await
             }
         }
@@ -284,6 +297,26 @@ impl MoveJob {
             }
         }
     }
+}
+
+/// Puts `/srv/shop` before `/srv/shop/data`, and says of each volume whether it lies inside an
+/// earlier one.
+fn order_volumes<'a>(state: &State, moving: &'a VolumeMove) -> Vec<(&'a str, bool)> {
+    // A move has no such proof. The copy reports the refusal of a restore.
+    let path_of =
+        |volume| RestoreProof::new(state, moving, volume).ok()?.host_path().map(PathBuf::from);
+    let mut paths =
+        Vec::from_iter(moving.volumes.iter().map(|name| (path_of(name.as_str()), name)));
+    paths.sort();
+
+    let mut ordered = Vec::new();
+    for (index, (path, name)) in paths.iter().enumerate() {
+        let mut earlier = paths[..index].iter().filter_map(|(other, _)| other.as_ref());
+        let is_nested =
+            path.as_ref().is_some_and(|path| earlier.any(|outer| path.starts_with(outer)));
+        ordered.push((name.as_str(), is_nested));
+    }
+    ordered
 }
 
 fn copy_order(state: &State, moving: &VolumeMove, volume: &str) -> Result<CopyOrder, Denial> {

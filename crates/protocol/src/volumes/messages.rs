@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 use swarm_types::{
-    Labels,
+    Labels, VolumeOptions,
     access::{MountScope, PauseScope},
     deploy::{NodeSurvey, SurveyRequest},
     framing::Framing,
@@ -102,6 +102,10 @@ pub struct RestoreRequest {
     /// another name.
     #[serde(default)]
     pub is_for_tasks: bool,
+    /// The options of the tasks' mount, if they bind a path of the host. The node creates a missing
+    /// volume with them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bound_volume: Option<VolumeOptions>,
 }
 
 /// One pass of a move over the files of a volume.

@@ -172,6 +172,14 @@ pub fn is_bind_path(name: &str) -> bool {
     name.starts_with('/')
 }
 
+/// Returns the path of the host that these options of a local volume bind.
+#[must_use]
+pub fn bound_device(options: &Labels) -> Option<&str> {
+    let is_bind = options.get("o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
+    let device = options.get("device")?.as_str();
+    (is_bind && is_bind_path(device)).then_some(device)
+}
+
 /// What a node has last reported about its copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyCondition {

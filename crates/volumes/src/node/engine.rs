@@ -16,7 +16,16 @@ pub trait Engine: Send + Sync {
     fn list_volumes(&self, filters: &str) -> Result<Vec<EngineVolume>>;
     fn inspect_volume(&self, name: &str) -> Result<Option<EngineVolume>>;
     /// Returns an existing volume unchanged.
-    fn create_volume(&self, name: &str, labels: &Labels) -> Result<EngineVolume>;
+    fn create_volume(&self, name: &str, labels: &Labels) -> Result<EngineVolume> {
+        self.create_volume_with(name, labels, &Labels::new())
+    }
+    /// `options` are those of the local driver.
+    fn create_volume_with(
+        &self,
+        name: &str,
+        labels: &Labels,
+        options: &Labels,
+    ) -> Result<EngineVolume>;
     /// Succeeds if the volume does not exist.
     fn remove_volume(&self, name: &str) -> Result;
     /// Includes stopped containers.

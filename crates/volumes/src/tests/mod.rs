@@ -48,7 +48,12 @@ impl Engine for Arc<FakeEngine> {
         Ok(self.volumes.lock().unwrap().get(name).cloned())
     }
 
-    fn create_volume(&self, name: &str, labels: &Labels) -> Result<EngineVolume> {
+    fn create_volume_with(
+        &self,
+        name: &str,
+        labels: &Labels,
+        options: &Labels,
+    ) -> Result<EngineVolume> {
         let create = || {
             let mountpoint = self.root.path().join(name).join("_data");
             fs::create_dir_all(&mountpoint).unwrap();
@@ -57,6 +62,7 @@ impl Engine for Arc<FakeEngine> {
                 driver: "local".into(),
                 mountpoint,
                 labels: Some(labels.clone()),
+                options: Some(options.clone()),
                 ..EngineVolume::default()
             }
         };

@@ -22,7 +22,7 @@ use swarm_files::{
     Durability, FileMode, Format, OnDamage, beneath::Directory, declare_record, ignore_not_found,
 };
 use swarm_protocol::volumes::RestoreRequest;
-use swarm_types::{Labels, claims::is_bind_path};
+use swarm_types::{Labels, VolumeOptions, claims::is_bind_path};
 
 /// Takes the place of the source node in a receipt.
 const ORIGIN: &str = "backup";
@@ -52,6 +52,15 @@ pub(crate) fn restore(
 ) -> Result {
     engine.require_local()?;
     let RestoreRequest { volume: name, attempt, .. } = request;
+
+    // The engine ignores the options of a mount once its volume exists. A plain volume would so
+    // hide the files from the path at which the host and other services expect them.
+    if let Some(VolumeOptions { labels, driver_config: Some(driver), .. }) = &request.bound_volume
+        && engine.inspect_volume(name)?.is_none()
+    {
+        engine.create_volume_with(name, labels, &driver.options)?;
+    }
+
     if is_host_path(engine, name)?
         && let Some(location) = DataPath::find(engine, name)?
     {

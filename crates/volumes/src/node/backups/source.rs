@@ -15,7 +15,10 @@ use swarm_files::{
     ignore_not_found,
 };
 use swarm_protocol::volumes::check_name;
-use swarm_types::{Labels, claims::is_bind_path};
+use swarm_types::{
+    Labels,
+    claims::{bound_device, is_bind_path},
+};
 
 /// Where the data with one name is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,10 +120,7 @@ pub(super) fn bound_path(volume: &EngineVolume) -> Option<&str> {
         return None;
     }
 
-    let options = volume.options.as_ref()?;
-    let is_bind = options.get("o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
-    let device = options.get("device")?.as_str();
-    (is_bind && is_bind_path(device)).then_some(device)
+    bound_device(volume.options.as_ref()?)
 }
 
 pub(super) fn is_mount_point(path: &Path) -> Result<bool> {

@@ -9,11 +9,15 @@ use super::{
     refusal::ProofRefusal,
     requester::current_principal,
 };
-use crate::{Denial, Principal, StackNames, View};
+use crate::{Denial, Principal, StackNames, View, grants::Field};
 use std::collections::BTreeSet;
 use swarm_planner::{backups::SpecAuthor, volumes::mounting_tasks};
 use swarm_state::{DataLocation, Requester, RestoreKind, State, VolumeMove, VolumeRestore};
-use swarm_types::access::{GrantKind, MountScope, Right};
+use swarm_types::{
+    VolumeOptions,
+    access::{GrantKind, MountScope, Right},
+    claims::{Storage, bound_device, is_bind_path},
+};
 
 /// Allows to copy one volume of a move. Only an admin of the cluster starts a move, also for a
 /// drain.
@@ -65,6 +69,7 @@ impl MountProof<Undoing> {
 pub struct RestoreProof {
     destination: MountProof<Writing>,
     origin_scope: MountScope,
+    bound_volume: Option<VolumeOptions>,
 }
 
 impl RestoreProof {
@@ -75,6 +80,10 @@ impl RestoreProof {
             .as_ref()
             .ok_or_else(|| ProofRefusal::UnknownBackup(volume.to_owned()))?;
         let prove = |scope, origin_scope| Self {
+            bound_volume: match scope {
+                MountScope::Any => find_bound_volume(state, restore, volume),
+                _ => None,
+            },
             destination: MountProof::new(volume, moving.target, scope),
             origin_scope,
         };
@@ -106,6 +115,50 @@ impl RestoreProof {
     pub fn origin_scope(&self) -> &MountScope {
         &self.origin_scope
     }
+
+    /// Returns the options of a volume whose mount binds a path of the host.
+    #[must_use]
+    pub fn bound_volume(&self) -> Option<&VolumeOptions> {
+        self.bound_volume.as_ref()
+    }
+
+    /// Returns the path of the host that gets the files, if a spec names one.
+    #[must_use]
+    pub fn host_path(&self) -> Option<&str> {
+        let name = self.destination.name();
+        if is_bind_path(name) { Some(name) } else { path_of(self.bound_volume.as_ref()?) }
+    }
+}
+
+/// The options make root write to a path. So they come from a spec whose author may choose them
+/// now, and never from the snapshot, which a worker has written.
+fn find_bound_volume(
+    state: &State,
+    restore: &VolumeRestore,
+    volume: &str,
+) -> Option<VolumeOptions> {
+    let origin = find_origin(state, restore, volume).ok()?;
+    let primaries = origin.slots.keys().filter_map(|name| state.service_named(name));
+    let users =
+        primaries.flat_map(|primary| state.sidecars_of(&primary.current.spec).chain([primary]));
+
+    let trusted = users.filter(|service| match SpecAuthor::of(state, &service.current) {
+        SpecAuthor::Admin => true,
+        SpecAuthor::Deployer { stack, .. } => {
+            has_grant(state, &stack, GrantKind::Field, Field::VOLUME_DRIVER.name)
+        }
+    });
+
+    trusted
+        .flat_map(|service| &service.current.spec.task_template.container_spec)
+        .flat_map(|container| &container.mounts)
+        .filter(|mount| mount.source == volume && Storage::of(mount) == Some(Storage::Volume))
+        .filter_map(|mount| mount.volume_options.clone())
+        .find(|options| path_of(options).is_some_and(|path| !path.contains("{{")))
+}
+
+fn path_of(options: &VolumeOptions) -> Option<&str> {
+    bound_device(&options.driver_config.as_ref()?.options)
 }
 
 /// Whose rights a restore has.

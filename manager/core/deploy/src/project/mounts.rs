@@ -3,7 +3,7 @@
 use swarm_state::Volume;
 use swarm_types::{
     Mount, ServiceSpec,
-    claims::{DataClaim, Storage, is_bind_path},
+    claims::{DataClaim, Storage, bound_device, is_bind_path},
     deploy::StackSpec,
     validate::PAYLOAD_NAME_CHARS_MAX,
 };
@@ -37,11 +37,10 @@ pub(super) fn driver_option<'a>(mount: &'a Mount, key: &str) -> Option<&'a str> 
 
 /// Returns the folder of the host that holds the files of a volume with `o: bind`.
 pub(super) fn bound_path(mount: &Mount) -> Option<&str> {
-    let is_bind =
-        driver_option(mount, "o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
-    let path = driver_option(mount, "device")?.trim_end_matches('/');
+    let driver = mount.volume_options.as_ref()?.driver_config.as_ref()?;
+    let path = bound_device(&driver.options)?.trim_end_matches('/');
 
-    (is_bind && is_bind_path(path) && Storage::of(mount) == Some(Storage::Volume)).then_some(path)
+    (is_bind_path(path) && Storage::of(mount) == Some(Storage::Volume)).then_some(path)
 }
 
 pub(super) fn creates_source(mount: &Mount) -> bool {

@@ -117,6 +117,7 @@ impl ProvenRequest {
             scope: destination.scope().clone(),
             origin_scope: order.proof.origin_scope().clone(),
             is_for_tasks: order.is_for_tasks,
+            bound_volume: order.proof.bound_volume().cloned(),
         };
 
         let needs_check =
