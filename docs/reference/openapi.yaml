@@ -2885,6 +2885,22 @@ components:
       - Settings
       - Sources
       type: object
+    BackupOmission:
+      description: Something that a service needs, that does not come back, and that no label excludes.
+      properties:
+        Message:
+          description: Names the mount or the image, and the remedy.
+          type: string
+        Service:
+          type: string
+        Stack:
+          description: Empty for a service outside stacks.
+          type: string
+      required:
+      - Service
+      - Stack
+      - Message
+      type: object
     BackupPage:
       properties:
         Rows:
@@ -2916,6 +2932,10 @@ components:
           type: string
         IsVerification:
           type: boolean
+        Omissions:
+          items:
+            $ref: '#/components/schemas/BackupOmission'
+          type: array
         StartedAt:
           format: date-time
           type: string
@@ -3040,6 +3060,8 @@ components:
           type:
           - string
           - 'null'
+        IsMissing:
+          type: boolean
         Kind:
           enum:
           - state

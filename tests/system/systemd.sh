@@ -68,7 +68,7 @@ check_volume_backup() {
 	expect "both processes of a backup run in scopes with a low weight" inside sh -c '[ "$(for pid in $(pidof swarm-backup); do
 		systemctl show --value --property CPUWeight "$(ps -o unit:99= "$pid")"; done | xargs)" = "10 10" ]'
 	inside docker --host unix:///run/swarm/swarm.sock exec db.1 /busybox touch /proceed
-	inside sh -c 'swarm backup run && swarm backup verify && swarm backup disable && swarm service rm db' >/dev/null ||
+	inside sh -c 'swarm backup run rows && swarm backup verify && swarm backup disable && swarm service rm db' >/dev/null ||
 		fail "the manager does not save to a directory that was mounted after its start"
 	expect "the task of the backup is gone" inside sh -c '! docker ps --all | grep -F db.1'
 }

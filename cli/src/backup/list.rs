@@ -93,12 +93,13 @@ fn describe_settings(settings: Option<BackupSettingsStatus>) -> String {
 }
 
 fn to_source_row(status: &BackupSourceStatus) -> Row {
-    let BackupSourceStatus { condition, reason, .. } = status;
+    let BackupSourceStatus { condition, reason, is_missing, .. } = status;
+    let condition = if *is_missing { "missing" } else { condition.as_str() };
     let format_age = |time| ago(time, Timestamp::from_system(SystemTime::now()));
     let newest = status.snapshots.first();
     let last_backup = newest.map_or_else(|| "never".to_owned(), |newest| format_age(newest.time));
     let status_text =
-        if reason.is_empty() { condition.to_string() } else { format!("{condition}: {reason}") };
+        if reason.is_empty() { condition.to_owned() } else { format!("{condition}: {reason}") };
 
     to_common_row(status, newest)
         .column("LastBackup", last_backup)

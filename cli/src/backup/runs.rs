@@ -7,6 +7,7 @@ use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use swarm_client::paths;
 use swarm_types::BackupRunId;
@@ -46,17 +47,30 @@ pub(super) async fn start(path: &str, args: &RunArgs, cli: &Cli) -> CliResult {
     let run = follow_run(id, args.quiet.unwrap_or_default(), cli).await?;
     run.warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
 
-    let (noun, success) = if run.is_verification {
-        ("verification", "The backups are intact.")
-    } else {
-        ("backup", "The backup is complete.")
-    };
+    let is_selected = |stack: &str| selection.stack.is_empty() || selection.stack == stack;
+    let mut incomplete = BTreeSet::new();
+    for omission in run.omissions.iter().filter(|omission| is_selected(&omission.stack)) {
+        warn(&format!("WARNING: {}", omission.message));
+        incomplete.insert(omission.service.as_str());
+    }
+
+    let noun = if run.is_verification { "verification" } else { "backup" };
     let failed = run.steps.iter().filter(|step| step.state != BackupStepState::Succeeded);
     let failures = failed
         .map(|step| CliError::new(format!("the {noun} of {} failed: {}", step.source, step.error)));
     CliError::join(failures.collect())?;
 
-    print_line(success)
+    if run.is_verification {
+        print_line("The backups are intact.")
+    } else if incomplete.is_empty() {
+        print_line("The backup is complete.")
+    } else if selection.names.is_empty() {
+        let services = Vec::from_iter(incomplete).join(", ");
+        Err(CliError::new(format!("the backup is incomplete for {services}; all else is saved")))
+    } else {
+        // The client has asked for some data, and not for whole services.
+        print_line("The named data is saved.")
+    }
 }
 
 async fn follow_run(id: BackupRunId, is_quiet: bool, cli: &Cli) -> CliResult<BackupRunStatus> {

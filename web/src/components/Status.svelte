@@ -33,7 +33,7 @@
       "warning",
       "shrunk",
       "prune failed",
-      "not covered",
+      "missing",
     ],
     bad: [
       "down",

@@ -2,6 +2,7 @@
   import { openAction } from "../actions/action.svelte";
   import { acceptLoss, restoreVolume, runBackup, verifyBackups } from "../actions/backups";
   import { can, live } from "../api/connection.svelte";
+  import type { BackupSourceStatus } from "../api/schema";
   import Heading from "../components/Heading.svelte";
   import Prose from "../components/Prose.svelte";
   import Status from "../components/Status.svelte";
@@ -16,6 +17,11 @@
   const source = live("backups", tableParams);
   const settings = $derived(source.value?.Settings);
   const columns = { Data: "name", State: "state", "Last backup": "", Size: "", Verified: "", ...(can("deploy") && { Actions: "" }) };
+
+  function describeKind({ ID, Kind, Node, Stack }: BackupSourceStatus) {
+    if (Kind === "images" && !ID) return Stack ? `Image of ${Stack}` : "Image";
+    return KINDS[Kind] ?? `${capitalize(Kind)} on ${Node}`;
+  }
 </script>
 
 <Heading title="Backups" text="Encrypted and incremental. A restore deletes nothing.">
@@ -41,8 +47,8 @@
 <Table {source} {columns} noun="backups" hint="A volume appears here once a task has mounted it.">
   {#snippet row(data, newest = data.Snapshots.at(0))}
     <tr>
-      <td><strong>{data.Name}</strong><small>{KINDS[data.Kind] ?? `${capitalize(data.Kind)} on ${data.Node}`}</small></td>
-      <td><Status state={data.Condition} /><small><Prose text={data.Reason} /></small></td>
+      <td><strong>{data.Name}</strong><small>{describeKind(data)}</small></td>
+      <td><Status state={data.IsMissing ? "missing" : data.Condition} /><small><Prose text={data.Reason} /></small></td>
       <td class="nowrap" data-label="Last backup">
         {#if newest}<Time time={newest.Time} /><small>{count(data.SnapshotCount, "snapshot")}</small>{:else}<span class="muted">Never</span
           >{/if}

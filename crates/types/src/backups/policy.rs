@@ -4,7 +4,7 @@ use crate::Labels;
 use serde::{Deserialize, Serialize};
 use std::{fmt, path::Path, str::FromStr, time::Duration};
 
-/// Lists the targets of the volumes that get no backup.
+/// Lists the targets of the mounts that get no backup.
 pub const EXCLUDE_LABEL: &str = "swarm.backup.exclude";
 /// Lists the targets of the binds that get a backup.
 pub const INCLUDE_LABEL: &str = "swarm.backup.include";

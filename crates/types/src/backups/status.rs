@@ -93,7 +93,7 @@ text_enum! {
 #[serde(rename_all = "PascalCase")]
 pub struct BackupSourceName {
     pub kind: BackupSourceKind,
-    /// `state`, `images`, the name of a volume or the path of a bind.
+    /// `state`, `images`, the name of a volume or of an image, or the path of a bind.
     pub name: String,
     /// A host name. Empty for the state and the images.
     pub node: String,
@@ -113,6 +113,9 @@ pub struct BackupSourceStatus {
     pub condition: BackupCondition,
     /// Explains the condition. May be empty.
     pub reason: String,
+    /// Whether the row is not covered, and so makes the backups incomplete.
+    #[serde(default)]
+    pub is_missing: bool,
     /// The argument of `restic -r`. Empty for a client of named stacks.
     pub repository: String,
     pub snapshot_count: usize,
@@ -153,6 +156,21 @@ pub struct BackupRunStatus {
     pub steps: Vec<BackupStepStatus>,
     /// After the end, the problems of the sources whose step has succeeded.
     pub warnings: Vec<String>,
+    /// After the end of a backup, what a restore would lack. Covers all services that the client
+    /// sees, also those without data in this run.
+    #[serde(default)]
+    pub omissions: Vec<BackupOmission>,
+}
+
+/// Something that a service needs, that does not come back, and that no label excludes.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupOmission {
+    pub service: String,
+    /// Empty for a service outside stacks.
+    pub stack: String,
+    /// Names the mount or the image, and the remedy.
+    pub message: String,
 }
 
 text_enum! {

@@ -1,12 +1,23 @@
 //! Marks the services that were deployed with `--compose`.
 
-use crate::{Labels, Release};
+use crate::{Labels, NodeId, Release, TaskSpec};
 
 /// The revisions of a stack hold the label, so a plan shows a change of the mode, and a rollback
 /// restores it.
 pub const COMPOSE_LABEL: &str = "swarm.compose";
 /// Sets [`Extensions::min_release`](crate::Extensions::min_release).
 pub const MIN_RELEASE_LABEL: &str = "swarm.min-release";
+
+/// Starts a *tie*: the constraint that keeps a service with its binds or its host. A worker chooses
+/// its host name, but not its id.
+pub const NODE_CONSTRAINT: &str = "node.id==";
+
+/// Returns the node that the constraints name by its id.
+#[must_use]
+pub fn tied_node(template: &TaskSpec) -> Option<NodeId> {
+    let constraints = &template.placement.as_ref()?.constraints;
+    constraints.iter().find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
+}
 
 /// The minimum makes a leader of release 0.1 reject the service. It would ignore the labels that
 /// keep data in place and ports closed.

@@ -129,8 +129,8 @@ pub struct SavedImage {
     pub config_digest: String,
     /// The bytes of the archive that describe the image.
     pub description: std::ops::Range<u64>,
-    /// Set if the archive lacks the image, because the tag of the worker with this host name does
-    /// not count.
+    /// Set if the archive lacks the image, because the tag of the node with this host name does
+    /// not count. That node is a worker, unless image sharing is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_on_worker: Option<String>,
 }

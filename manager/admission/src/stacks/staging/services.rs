@@ -14,14 +14,15 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::{View, user_data::describe_takeover};
-use swarm_deploy::{NODE_CONSTRAINT, needs_retry};
+use swarm_deploy::needs_retry;
 use swarm_planner::{commands::update_service, cron::runs_on_update, revisions::canonical_spec};
 use swarm_state::{Change, Object, RevisionService, Service, State, StoredSpec};
 use swarm_types::{
     ADDRESS_LABEL, ConfigId, ContainerSpec, PortConfig, RegistryAuth, SecretId, ServiceId,
     ServiceSpec,
+    backups::policy::INCLUDE_LABEL,
     bound_ports::BoundPort,
-    deploy::{COMPOSE_LABEL, PayloadVersions},
+    deploy::{COMPOSE_LABEL, NODE_CONSTRAINT, PayloadVersions},
     members::UNHEALTHY_LABEL,
     validate::{ImageReference, PortHolder, check_ports_free},
 };
@@ -238,7 +239,7 @@ fn find_postponed_settings(state: &State, stored: &Service, new: &StoredSpec) ->
     let mut rest = new.clone();
     let ServiceSpec { labels, task_template, .. } = Arc::make_mut(&mut rest.spec);
     let mut added = Vec::new();
-    for label in [ADDRESS_LABEL, UNHEALTHY_LABEL] {
+    for label in [ADDRESS_LABEL, INCLUDE_LABEL, UNHEALTHY_LABEL] {
         if !old.spec.labels.contains_key(label) && labels.remove(label).is_some() {
             added.push(format!("the label {label}"));
         }

@@ -73,7 +73,7 @@ fn list_alerts(world: &World) -> Vec<String> {
     let problems = survey_for_alerts(&world.context.problems, &world.store.state())
         .0
         .into_iter()
-        .filter(|it| it.check.starts_with("backup"));
+        .filter(|it| it.check.starts_with("backup") && it.check != "backup-coverage");
     problems
         .filter(|it| it.service.is_some())
         .map(|it| format!("{}. {}", it.title, it.cause))

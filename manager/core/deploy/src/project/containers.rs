@@ -7,7 +7,7 @@
 
 use super::{
     ProjectPlan,
-    inventory::{Inventory, owner_name, tied_node},
+    inventory::{Inventory, owner_name},
 };
 use std::path::Path;
 use swarm_planner::volumes::{has_anonymous_data, take_over_volumes};
@@ -18,7 +18,7 @@ use swarm_types::{
         ANONYMOUS_LABEL, AnonymousOwner, VolumesByTarget, anonymous_label, has_other_mount,
     },
     claims::{DISPOSABLE_LABEL, DataClaim, declared_targets},
-    deploy::StackSpec,
+    deploy::{StackSpec, tied_node},
     restart::{NODE_WAIT_LABEL, RESTART_LABEL, RestartRules},
     sidecar::is_sidecar,
 };
@@ -142,7 +142,11 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
 
         let has_home = spec.mode.is_global() || DataClaim::of_spec(spec).any(DataClaim::has_home);
         let is_replaced = rules.condition != RestartCondition::None;
-        if is_replaced && !has_home && tied_node(spec).is_none() && owner_name(spec) == spec.name {
+        if is_replaced
+            && !has_home
+            && tied_node(&spec.task_template).is_none()
+            && owner_name(spec) == spec.name
+        {
             movable.push(spec.name.as_str());
         }
     }

@@ -21,13 +21,13 @@ use swarm_types::{
     access::stack_of,
     anonymous_volumes::{AnonymousOwner, VolumesByTarget, anonymous_label},
     claims::{Storage, is_bind_path},
-    deploy::{ComposeMount, ComposeProject, NodeSurvey, SourceContent, StackSpec, SurveyRequest},
+    deploy::{
+        ComposeMount, ComposeProject, NodeSurvey, SourceContent, StackSpec, SurveyRequest,
+        tied_node,
+    },
     sidecar::primary_name,
 };
 
-/// Starts the constraint that keeps a service with its binds or its host. A worker chooses its host
-/// name, but not its id.
-pub const NODE_CONSTRAINT: &str = "node.id==";
 /// Bounds the work of each node, and the comparisons of all mounts with each other.
 const ITEMS_MAX: usize = 1000;
 const PATH_BYTES_MAX: usize = 1024;
@@ -379,7 +379,7 @@ impl<'a> Inventory<'a> {
 
     /// Returns the node to which an earlier deployment has tied the service.
     pub(super) fn deployed_node(&self, service: &ServiceSpec) -> Option<NodeId> {
-        tied_node(self.deployed.get(&*owner_name(service))?)
+        tied_node(&self.deployed.get(&*owner_name(service))?.task_template)
     }
 
     /// Returns the node that a service with a use of the host should join. Returns `None` for
@@ -419,17 +419,12 @@ impl<'a> Inventory<'a> {
 
 fn find_deployed_host(uses: &HostUses, deployed: &BTreeMap<&str, &ServiceSpec>) -> Option<NodeId> {
     let mut counts = BTreeMap::<NodeId, usize>::new();
-    for node in uses.tied.keys().filter_map(|owner| tied_node(deployed.get(owner.as_str())?)) {
+    let specs = uses.tied.keys().filter_map(|owner| deployed.get(owner.as_str()));
+    for node in specs.filter_map(|spec| tied_node(&spec.task_template)) {
         *counts.entry(node).or_default() += 1;
     }
 
     counts.into_iter().max_by_key(|(_, count)| *count).map(|(node, _)| node)
-}
-
-/// Returns the node that the constraints of the spec name by its id.
-pub(super) fn tied_node(spec: &ServiceSpec) -> Option<NodeId> {
-    let constraints = &spec.task_template.placement.as_ref()?.constraints;
-    constraints.iter().find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
 }
 
 /// A primary chooses the node for its sidecars.

@@ -32,7 +32,7 @@ mod route_ports;
 mod sources;
 
 pub use images::plan_images;
-pub use inventory::{NODE_CONSTRAINT, Surveys, survey_request};
+pub use inventory::{Surveys, survey_request};
 pub use plan::{ProjectPlan, replaces_task};
 pub use route_ports::{ExposedPorts, add_route_ports, list_routed_images};
 

@@ -4,20 +4,21 @@ use super::{
     faults::{find_faults, takes_backups},
     visibility::{name_data, name_source, shows_backup_source},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
 use swarm_planner::{
-    backups::{Coverage, CoverageGap, next_run_at},
+    backups::{Coverage, UncoveredImage, list_uncovered_images, next_run_at},
     volumes::has_backup_name,
 };
 use swarm_state::{
-    BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, BackupSubject, DataLocation, State,
+    BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, DataLocation, State,
 };
 use swarm_types::{
-    Finding, ImageSharing, NodeId, Timestamp,
+    Finding, NodeId, Timestamp,
+    access::stack_of,
     backups::status::{
         BackupCondition, BackupListing, BackupSettingsStatus, BackupSnapshotStatus,
-        BackupSourceStatus,
+        BackupSourceKind, BackupSourceName, BackupSourceStatus,
     },
 };
 
@@ -54,11 +55,12 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
             .map(key_of),
     );
     let cluster_gap = if takes_backups(state) { None } else { Some(DISABLED.to_owned()) };
-    let covered = coverage.covered.iter().map(|data| (&data.location, cluster_gap.clone()));
-    let uncovered =
-        coverage.uncovered.iter().map(|data| (&data.location, Some(data.gap.to_string())));
+    let covered = coverage.covered.iter().map(|data| (&data.location, cluster_gap.clone(), false));
+    let uncovered = coverage.uncovered.iter().map(|data| {
+        (&data.location, Some(data.gap.to_string()), data.gap.is_omission() && takes_backups(state))
+    });
 
-    for (location, gap) in covered.chain(uncovered) {
+    for (location, gap, is_missing) in covered.chain(uncovered) {
         if !view.principal.rights.covers(Some(&location.stack))
             || !matches(&location.name)
             || active.contains(&key_of(location))
@@ -74,14 +76,19 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
             .iter_mut()
             .find(|row| row.condition == BackupCondition::Retired && row.source == source)
         {
-            Some(row) => *row = BackupSourceStatus { condition, reason, ..row.clone() },
+            Some(row) => *row = BackupSourceStatus { condition, reason, is_missing, ..row.clone() },
             None => sources.push(BackupSourceStatus {
                 source,
                 condition,
                 reason,
+                is_missing,
                 ..BackupSourceStatus::default()
             }),
         }
+    }
+
+    if name.is_none() && takes_backups(state) {
+        sources.extend(describe_uncovered_images(view));
     }
 
     sources.sort_by(|a, b| a.source.cmp(&b.source));
@@ -142,10 +149,7 @@ fn describe_source(
         None if !takes_backups(&view.state) => (BackupCondition::NotCovered, DISABLED.to_owned()),
         None if is_running => (BackupCondition::Running, String::new()),
         None if source.snapshots.is_empty() => (BackupCondition::Pending, String::new()),
-        None => match find_image_gap(&view.state, source) {
-            Some(gap) => (BackupCondition::NotCovered, gap),
-            None => (BackupCondition::Ok, String::new()),
-        },
+        None => (BackupCondition::Ok, String::new()),
     };
 
     let settings = if view.principal.rights.cluster { backups.settings() } else { None };
@@ -154,6 +158,7 @@ fn describe_source(
         source: name_source(source),
         condition,
         reason,
+        is_missing: false,
         repository: settings
             .map(|settings| settings.target.restic_url(&source.repository))
             .unwrap_or_default(),
@@ -173,31 +178,30 @@ fn describe_source(
     }
 }
 
-/// A backup has only the images that the nodes share.
-fn find_image_gap(state: &State, source: &BackupSource) -> Option<String> {
-    if source.subject != BackupSubject::Images {
-        return None;
+/// Returns one row for each stack and image.
+fn describe_uncovered_images(view: &View) -> Vec<BackupSourceStatus> {
+    let mut gaps = BTreeMap::new();
+    for UncoveredImage { service, image, gap } in list_uncovered_images(&view.state) {
+        let stack = stack_of(&service.current.spec.labels);
+        if view.principal.rights.covers(stack) {
+            let without_digest = image.split_once('@').map_or(image, |(name, _)| name);
+            gaps.insert((without_digest, stack.unwrap_or_default()), gap);
+        }
     }
 
-    let cluster = state.cluster()?;
-    if cluster.api.spec.image_sharing == Some(ImageSharing::Off) {
-        return Some("image sharing is off".to_owned());
-    }
-    if let Some((image, worker)) =
-        source.images.iter().find_map(|image| Some((&image.name, image.only_on_worker.as_ref()?)))
-    {
-        return Some(format!("only the worker {worker} has {image}; load it on a manager"));
-    }
-
-    let is_id = |image: &str| {
-        image.len() >= 12
-            && image.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit())
-    };
-    let mut specs = state.services().map(|service| &service.current.spec);
-    let spec = specs.find(|spec| {
-        spec.task_template.container_spec.as_ref().is_some_and(|container| is_id(&container.image))
-    })?;
-    Some(format!("service {} names its image by an id", spec.name))
+    let rows = gaps.into_iter().map(|((name, stack), gap)| BackupSourceStatus {
+        source: BackupSourceName {
+            kind: BackupSourceKind::Images,
+            name: name.to_owned(),
+            stack: stack.to_owned(),
+            ..BackupSourceName::default()
+        },
+        condition: BackupCondition::NotCovered,
+        reason: gap.to_string(),
+        is_missing: gap.is_omission(),
+        ..BackupSourceStatus::default()
+    });
+    rows.collect()
 }
 
 fn describe_snapshot(
@@ -220,10 +224,13 @@ pub fn check_missing_backups(state: &State) -> Option<Finding> {
             .map(key_of),
     );
 
-    let is_intended =
-        |gap| matches!(gap, CoverageGap::Excluded | CoverageGap::Disposable | CoverageGap::Unused);
-    let uncovered =
-        coverage.uncovered.iter().filter(|data| !is_intended(data.gap)).map(|data| &data.location);
+    // With backups, an omission is a problem of its own.
+    let omitted = coverage.uncovered.iter().filter(|data| data.gap.is_omission());
+    let uncovered = if takes_backups(state) {
+        Vec::new()
+    } else {
+        Vec::from_iter(omitted.map(|data| &data.location))
+    };
     let keys = coverage.covered.iter().map(|data| &data.location).chain(uncovered).map(key_of);
     let names = BTreeSet::from_iter(keys.filter(|key| !saved.contains(key)).map(|(name, _)| name));
     if names.is_empty() {

@@ -3,11 +3,13 @@
 
 mod faults;
 mod listing;
+mod omissions;
 mod runs;
 mod visibility;
 
 pub(crate) use faults::{BackupFault, find_faults, takes_backups};
 pub use listing::{check_missing_backups, describe_backup_settings, list_backups};
+pub(crate) use omissions::{IncompleteService, find_incomplete_services};
 pub use runs::describe_backup_run;
 pub(crate) use visibility::name_source;
 pub use visibility::{redact_backup_error, shows_backup_source};

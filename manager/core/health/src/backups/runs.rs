@@ -2,6 +2,7 @@
 
 use super::{
     faults::find_faults,
+    omissions::{IncompleteService, find_incomplete_services},
     visibility::{name_source, redact_backup_error, shows_backup_source},
 };
 use crate::reasons::to_sentence;
@@ -10,7 +11,8 @@ use swarm_planner::backups::Coverage;
 use swarm_state::{BackupRun, BackupRunKind};
 use swarm_types::{
     BackupSourceId, Timestamp,
-    backups::status::{BackupRunStatus, BackupStepState, BackupStepStatus},
+    access::stack_of,
+    backups::status::{BackupOmission, BackupRunStatus, BackupStepState, BackupStepStatus},
 };
 
 /// Returns `None` if the client sees none of its sources. `progress_of` returns the done and the
@@ -78,5 +80,20 @@ pub fn describe_backup_run(
 
     let BackupRun { id, started_at, ended_at, kind, .. } = *run;
     let is_verification = kind != BackupRunKind::Backup;
-    Some(BackupRunStatus { id, is_verification, started_at, ended_at, steps, warnings })
+    let is_ended_backup = ended_at.is_some() && !is_verification;
+    let omissions = if is_ended_backup { list_omissions(view) } else { Vec::new() };
+    Some(BackupRunStatus { id, is_verification, started_at, ended_at, steps, warnings, omissions })
+}
+
+fn list_omissions(view: &View) -> Vec<BackupOmission> {
+    let mut listed = Vec::new();
+    for IncompleteService { service, omissions } in find_incomplete_services(view) {
+        let spec = &service.current.spec;
+        listed.extend(omissions.into_iter().map(|omission| BackupOmission {
+            service: spec.name.clone(),
+            stack: stack_of(&spec.labels).unwrap_or_default().to_owned(),
+            message: format!("A restore of service {} would lack {omission}.", spec.name),
+        }));
+    }
+    listed
 }

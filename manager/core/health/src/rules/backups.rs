@@ -2,7 +2,10 @@
 
 use crate::{
     Kind, Observations, Problem, Reference,
-    backups::{BackupFault, find_faults, name_source, shows_backup_source, takes_backups},
+    backups::{
+        BackupFault, IncompleteService, find_faults, find_incomplete_services, name_source,
+        shows_backup_source, takes_backups,
+    },
 };
 use std::{cell::LazyCell, time::Duration};
 use swarm_planner::backups::{Coverage, list_shares, pause_between_backups};
@@ -12,6 +15,7 @@ use swarm_types::{
     ServiceId, Severity,
     access::{BackupShare, stack_of},
     backups::status::BackupCondition,
+    deploy::COMPOSE_LABEL,
     schedule::format_duration,
 };
 
@@ -41,6 +45,30 @@ pub(super) fn check_sources(&Observations { view, now, .. }: &Observations<'_>) 
         }
     }
 
+    problems
+}
+
+pub(super) fn check_coverage(&Observations { view, .. }: &Observations<'_>) -> Vec<Problem> {
+    const ADVICE: &str = "Change that, and run `swarm backup run`";
+    const COMPOSE_ADVICE: &str = "Change that, and run `swarm backup run`. \
+        `swarm stack deploy --compose` includes the relative binds by itself";
+
+    let enabled_at = view.state.backups().settings().and_then(|settings| settings.enabled_at);
+
+    let mut problems = Vec::new();
+    for IncompleteService { service, omissions } in find_incomplete_services(view) {
+        let spec = &service.current.spec;
+        let object = Reference::new(Kind::Service, service.id.as_str(), &spec.name);
+        let since = service.updated_at.max(enabled_at.unwrap_or_default());
+        let title = format!("The backup of service {} is incomplete", spec.name);
+        let cause = format!("a restore would lack {}", Vec::from_iter(omissions).join(", and "));
+        let advice = if spec.labels.contains_key(COMPOSE_LABEL) { COMPOSE_ADVICE } else { ADVICE };
+
+        problems.push(Problem {
+            service: Some(service.id),
+            ..Problem::warning(object, since, title, &cause, advice)
+        });
+    }
     problems
 }
 

@@ -54,6 +54,7 @@ const RULES: &[(&str, Rule)] = &[
     ("names", Rule::Cluster(stacks::check_names)),
     ("route", Rule::Cluster(routes::check_routes)),
     ("backup", Rule::Cluster(backups::check_sources)),
+    ("backup-coverage", Rule::Cluster(backups::check_coverage)),
     ("backup-slow", Rule::Cluster(backups::check_slow_steps)),
     ("backup-share", Rule::Cluster(backups::check_shares)),
     ("alert", Rule::Cluster(alerts::check_channels)),

@@ -1,6 +1,6 @@
 //! Tests the checks whose names start with `backup`, and the list of backups.
 
-use crate::world::{DAY, HOUR, START, World};
+use crate::world::{DAY, HOUR, START, World, container_of};
 use std::time::Duration;
 use swarm_health::{SlowBackup, list_backups};
 use swarm_state::{
@@ -8,7 +8,7 @@ use swarm_state::{
     DataLocation, Object,
 };
 use swarm_types::{
-    BackupSourceId, Version,
+    BackupSourceId, Mount, MountType, TaskState, Version,
     backups::{BackupKey, BackupTarget, status::BackupCondition},
 };
 
@@ -125,4 +125,42 @@ fn a_source_whose_backups_pause_is_a_problem() {
         world_with_source(|source| source.snapshots = vec![source.snapshots[0].clone(); 500]);
 
     assert_eq!(world.report(0), "Warning backup-share: The backups of db on n1 are too frequent");
+}
+
+#[test]
+fn a_mount_that_does_not_come_back_is_a_problem_until_a_label_decides() {
+    for (source, label, is_missing) in [
+        ("/srv/site", "other", true),
+        ("/srv/site", "swarm.backup.include", false),
+        ("/srv/site", "swarm.backup.exclude", false),
+        ("/var/log/shop", "other", true),
+        ("/var/log", "other", false),
+        ("/proc", "other", false),
+        ("/srv/app.sock", "other", false),
+        ("", "other", true),
+        ("", "swarm.volume.disposable", false),
+        ("files", "other", false),
+        ("files", "swarm.volume.shared", true),
+        ("files-{{.Node.Hostname}}", "other", true),
+    ] {
+        let mut world = world_with_source(|_| {});
+        let service = world.add_service("web", |spec| {
+            spec.labels.insert(label.into(), "/files".into());
+            container_of(spec).mounts.push(Mount {
+                kind: if source.starts_with('/') { MountType::Bind } else { MountType::Volume },
+                source: source.into(),
+                target: "/files".into(),
+                read_only: true,
+                ..Mount::default()
+            });
+        });
+
+        world.add_task(&service, TaskState::Running, |_| {});
+
+        let rows = list_backups(&world.admin(), None, START).sources;
+        assert!(rows.len() > 1, "{source} is not listed");
+        assert_eq!(rows.iter().any(|row| row.is_missing), is_missing, "{source} {label}");
+        assert_eq!(world.report(0).contains("backup-coverage"), is_missing, "{source} {label}");
+        assert!(world.problems(&world.viewer("bank"), 0).is_empty());
+    }
 }

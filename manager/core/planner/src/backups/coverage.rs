@@ -1,32 +1,30 @@
-//! Lists the data of all services, and decides from their labels which of it gets a backup, and
-//! how.
+//! Lists the data of all services, and decides from their labels how it is saved.
+//! `needs` says which mounts get a backup.
 //!
 //! For example, `db` mounts the volume `data` and binds `/srv/import`. The volume is covered. The
 //! bind is listed as a gap until a label includes it.
 
 use super::{
     members::{MemberBackup, choose_members},
+    needs::{BackupDemand, CoverageGap, MountNeed},
     pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause},
 };
 use crate::{
-    predicates::{is_desired, may_run_tasks},
-    volumes::mounts::resolve_on_node,
+    predicates::{is_desired, is_node_gone, may_run_tasks},
+    volumes::{anonymous::has_lasting_slot, mounts::resolve_on_node},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     path::Path,
     time::Duration,
 };
 use swarm_state::{BackupSource, CopyState, DataLocation, Service, State, Task};
 use swarm_types::{
-    Labels, Mount, NodeId, SpecId, TaskId, TaskState,
+    Labels, Mount, NodeId, ServiceId, SpecId, TaskId, TaskState,
     access::stack_of,
-    backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, Retention, dump_label},
-    claims::{
-        CopyCondition, DISPOSABLE_LABEL, DataClaim, SHARED_LABEL, Storage, declared_targets,
-        is_bind_path,
-    },
+    backups::policy::{KEEP_LABEL, Retention, dump_label},
+    claims::{CopyCondition, DataClaim, Storage, is_bind_path},
+    deploy::tied_node,
 };
 
 /// Also exists while backups are disabled. It then says what they would cover.
@@ -92,43 +90,8 @@ pub struct UncoveredData {
     /// The name of an anonymous volume is `SERVICE:TARGET`.
     pub location: DataLocation,
     pub gap: CoverageGap,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CoverageGap {
-    Bind,
-    Anonymous,
-    Template,
-    Network,
-    Shared,
-    Unused,
-    Disposable,
-    Excluded,
-}
-
-impl fmt::Display for CoverageGap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Bind => write!(f, "a bind needs the label {INCLUDE_LABEL}"),
-            Self::Anonymous => f.write_str("the volume has no name"),
-            Self::Template => f.write_str("the template of the name is not a plain field"),
-            Self::Network => f.write_str("it is not on a disk of the node"),
-            Self::Shared => write!(f, "shared data needs the label {INCLUDE_LABEL}"),
-            Self::Unused => f.write_str("no service uses it"),
-            Self::Disposable => write!(f, "the label {DISPOSABLE_LABEL} names it"),
-            Self::Excluded => write!(f, "the label {EXCLUDE_LABEL} names it"),
-        }
-    }
-}
-
-/// `labels` are those of the service.
-#[must_use]
-pub fn is_excluded(labels: &Labels, mount: &Mount) -> bool {
-    declares(labels, EXCLUDE_LABEL, mount)
-}
-
-fn declares(labels: &Labels, label: &str, mount: &Mount) -> bool {
-    declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
+    /// The services whose mounts have this gap.
+    pub services: BTreeSet<ServiceId>,
 }
 
 impl Coverage {
@@ -148,14 +111,25 @@ impl Coverage {
                 )
             });
 
-            match common_demand(&uses) {
-                BackupDemand::Gap(gap) => uncovered
-                    .push(UncoveredData { location: locate(state, name, node, &uses), gap }),
+            let (gap, affected) = match common_demand(&uses) {
+                BackupDemand::Gap(gap) => {
+                    let demand = BackupDemand::Gap(gap.clone());
+                    (gap, services_of(uses.iter().filter(|used| used.demand == demand)))
+                }
                 BackupDemand::Backup => {
                     uses.retain(|used| used.demand == BackupDemand::Backup);
-                    wanted.push((name, node, uses));
+                    wanted.push((name.clone(), node, uses.clone()));
+
+                    let affected = services_of(uses.iter().filter(|used| used.has_node_name));
+                    if affected.is_empty() {
+                        continue;
+                    }
+                    (CoverageGap::NodeName, affected)
                 }
-            }
+            };
+
+            let location = locate(state, name, node, &uses);
+            uncovered.push(UncoveredData { location, gap, services: affected });
         }
 
         // The data of one slot is frozen together, so each group agrees on one pause.
@@ -187,7 +161,7 @@ impl Coverage {
             // The stack that owns a source starts its backups, so it must be one of those that
             // decide.
             let deciding = Vec::from_iter(
-                uses.iter().copied().filter(|used| claims.heeds(&used.claim(state))),
+                uses.iter().filter(|used| claims.heeds(&used.claim(state))).cloned(),
             );
             let stack = owning_stack(state, name, &deciding);
             let retentions = label_values(uses, &stack, KEEP_LABEL)
@@ -253,19 +227,13 @@ struct DataUser<'a> {
     task: Option<&'a Task>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct DataUse<'a> {
     user: DataUser<'a>,
     target: &'a str,
     is_reader: bool,
+    has_node_name: bool,
     demand: BackupDemand,
-}
-
-/// What one mount asks for. Among several, the least wins.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum BackupDemand {
-    Backup,
-    Gap(CoverageGap),
 }
 
 type UsesByCopy<'a> = BTreeMap<(String, NodeId), Vec<DataUse<'a>>>;
@@ -276,6 +244,7 @@ fn find_uses(state: &State) -> UsesByCopy<'_> {
     let mut uses = find_recorded_uses(state);
     add_global_uses(state, &mut uses);
     add_task_uses(state, &mut uses);
+    add_idle_uses(state, &mut uses);
 
     // An outdated copy gets no backup.
     uses.retain(|(name, node), _| {
@@ -338,18 +307,97 @@ fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
         let mut own = user.uses(state, task.spec);
 
         // A `VOLUME` of the image appears in no spec.
+        let prefix = format!("{}:", service.current.spec.name);
         let anonymous = BackupDemand::Gap(CoverageGap::Anonymous);
         if crate::volumes::mounts::has_anonymous_data(state, task)
-            && own.iter().all(|(_, used)| used.demand != anonymous)
+            && own.iter().all(|(name, _)| !name.starts_with(&prefix))
         {
-            let of_image = DataUse { user, target: "", is_reader: false, demand: anonymous };
-            own.push((format!("{}:VOLUME", service.current.spec.name), of_image));
+            let demand = anonymous.clone();
+            let of_image =
+                DataUse { user, target: "", is_reader: false, has_node_name: false, demand };
+            own.push((format!("{prefix}VOLUME"), of_image));
+        }
+
+        // No later task needs the anonymous volume of a job or a canary.
+        if !has_lasting_slot(state, task) {
+            own.retain(|(_, used)| used.demand != anonymous);
         }
 
         for (name, used) in own {
             uses.entry((name, node)).or_default().push(used);
         }
     }
+}
+
+/// A read-only bind and shared data have no record. A service that runs no task now, such as a job,
+/// still needs them for its next one.
+fn add_idle_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
+    let runs = |task: &Task| task.status.state == TaskState::Running && is_desired(task);
+
+    for service in state.services() {
+        let unrecorded = Vec::from_iter(
+            DataClaim::of_spec(&service.current.spec)
+                .filter(|claim| !claim.has_home() && claim.storage != Storage::Anonymous),
+        );
+        if unrecorded.is_empty() || state.tasks_of_service(service.id).any(|task| runs(task)) {
+            continue;
+        }
+
+        for claim in unrecorded {
+            for user in find_idle_users(state, service, claim) {
+                if let Some((name, used)) = user.classify(state, claim.mount) {
+                    uses.entry((name, user.node)).or_default().push(used);
+                }
+            }
+        }
+    }
+}
+
+/// Finds the nodes that have the files of a mount without a record.
+fn find_idle_users<'a>(
+    state: &'a State,
+    service: &'a Service,
+    claim: DataClaim<'a>,
+) -> Vec<DataUser<'a>> {
+    let owner =
+        &state.primary_of(&service.current.spec).map_or(service, |primary| primary).current.spec;
+    let only_slot = u64::from(!owner.mode.is_global());
+    let user_on = |node, slot| DataUser { service, slot, node, task: None };
+
+    // The last task that has started with the mount shows where it is.
+    let started =
+        state.tasks_of_service(service.id).filter(|task| has_mounted(state, task, claim.mount));
+    if let Some(last) = started.max_by_key(|task| (task.created_at, task.id))
+        && let Some(node) = last.node_id
+        && !is_node_gone(state, node)
+    {
+        return vec![user_on(node, last.slot)];
+    }
+
+    // The node is lost, or the service is scaled to 0. A restore needs the source.
+    let mut users = Vec::new();
+    for (source, location) in state.backups().sources_of(claim.source()) {
+        if !source.is_retired
+            && let Some(slots) = location.slots.get(&owner.name)
+        {
+            let implied = slots.is_empty().then_some(only_slot);
+            let numbers = slots.iter().copied().chain(implied);
+            users.extend(numbers.map(|slot| user_on(location.node, slot)));
+        }
+    }
+
+    // No task has run yet. `--compose` has found the path on the node, unless a task creates it.
+    let is_created = claim.mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint);
+    if users.is_empty() && claim.storage == Storage::Bind && !is_created {
+        users.extend(tied_node(&owner.task_template).map(|node| user_on(node, only_slot)));
+    }
+    users
+}
+
+fn has_mounted(state: &State, task: &Task, mount: &Mount) -> bool {
+    let has_started = task.running_since.is_some() || task.status.state == TaskState::Complete;
+    let container = state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref());
+    has_started && container.is_some_and(|container| container.mounts.contains(mount))
 }
 
 fn listed_uses<'a>(
@@ -389,47 +437,33 @@ impl<'a> DataUser<'a> {
 
     /// Returns the name of the mount's data and its use, if the mount holds data.
     fn classify(self, state: &State, mount: &'a Mount) -> Option<(String, DataUse<'a>)> {
-        use BackupDemand::{Backup, Gap};
-
-        let storage = Storage::of(mount).filter(|storage| *storage != Storage::Device)?;
-        let source = DataClaim { storage, mount }.source();
+        let source = DataClaim { storage: Storage::Bind, mount }.source();
         let service = &self.service.current.spec.name;
         let identity = (Some(self.service.id), service.as_str());
         let name = resolve_on_node(state, source, identity, self.slot, Some(self.node));
 
         let copy =
             name.as_ref().and_then(|name| state.volumes().named(name)?.copies.get(&self.node));
-        let has = |label| declares(self.labels(), label, mount);
-        let is_exempt = copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt);
-
-        let demand = match storage {
-            _ if has(EXCLUDE_LABEL) => Gap(CoverageGap::Excluded),
-            _ if has(DISPOSABLE_LABEL) && !has(INCLUDE_LABEL) => Gap(CoverageGap::Disposable),
-            // `/srv/config:ro` holds nothing that the service has written.
-            Storage::Bind if mount.read_only && !has(INCLUDE_LABEL) => return None,
-
-            // No label gives these four cases a backup.
-            Storage::Network => Gap(CoverageGap::Network),
-            Storage::Anonymous => Gap(CoverageGap::Anonymous),
-            _ if name.is_none() => Gap(CoverageGap::Template),
-            _ if is_exempt => Gap(CoverageGap::Network),
-
-            // A bind and shared data need the label.
-            _ if has(INCLUDE_LABEL) => Backup,
-            Storage::Bind => Gap(CoverageGap::Bind),
-            _ if has(SHARED_LABEL) => Gap(CoverageGap::Shared),
-
-            // A named local volume needs none.
-            _ => Backup,
+        let need = MountNeed {
+            mount,
+            labels: self.labels(),
+            has_name: name.is_some(),
+            is_exempt: copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt),
         };
+        let demand = need.judge()?;
 
         let name = if source.is_empty() {
             format!("{service}:{}", mount.target)
         } else {
             name.unwrap_or_else(|| source.to_owned())
         };
-        let used =
-            DataUse { user: self, target: &mount.target, is_reader: mount.read_only, demand };
+        let used = DataUse {
+            user: self,
+            target: &mount.target,
+            is_reader: mount.read_only,
+            has_node_name: need.has_node_name(),
+            demand,
+        };
         Some((name, used))
     }
 
@@ -483,18 +517,22 @@ impl<'a> DataUse<'a> {
     }
 }
 
+fn services_of<'a>(uses: impl Iterator<Item = &'a DataUse<'a>>) -> BTreeSet<ServiceId> {
+    uses.map(|used| used.user.service.id).collect()
+}
+
 /// One user that wants a backup suffices. A reader does not overrule the labels of all writers.
 fn common_demand(uses: &[DataUse<'_>]) -> BackupDemand {
-    let Some(of_all) = uses.iter().map(|used| used.demand).min() else {
+    let Some(of_all) = uses.iter().map(|used| &used.demand).min() else {
         return BackupDemand::Gap(CoverageGap::Unused);
     };
-    let of_writers = uses.iter().filter(|used| !used.is_reader).map(|used| used.demand).min();
+    let of_writers = uses.iter().filter(|used| !used.is_reader).map(|used| &used.demand).min();
 
     match of_writers {
         // The data has no writer, or one that binds it without a label. The readers then count.
-        None | Some(BackupDemand::Gap(CoverageGap::Bind)) => of_all,
+        None | Some(BackupDemand::Gap(CoverageGap::Bind | CoverageGap::Host)) => of_all.clone(),
         // `app` excludes its cache, which `web` reads without a label.
-        Some(demand) => demand,
+        Some(demand) => demand.clone(),
     }
 }
 

@@ -3,6 +3,7 @@
 //! For example, the nightly run finds `shop_db` on n1. One step saves that volume, and a later one
 //! the state. A prune then deletes the snapshot that the new one has pushed out.
 //!
+//! `needs` judges each mount and each image of a task.
 //! `coverage` lists the data of the services, and `sources` gives each copy a repository.
 //! `schedule` and `commands` start runs. `steps` divides them into work for the leader, `turns`
 //! orders it, `bounds` ends it, and `results` stores its outcome after `retention`. `expiry` dates
@@ -30,6 +31,7 @@ mod commands;
 mod coverage;
 mod expiry;
 mod members;
+pub(crate) mod needs;
 mod pace;
 mod pauses;
 mod results;
@@ -46,8 +48,9 @@ pub use commands::{
     BackupError, accept_shrinkage, check_backup_spec, disable, enable, forget_damaged_sources,
     plan_after_restore, request_run,
 };
-pub use coverage::{Coverage, CoverageGap, CoveredData, DumpCommand, UncoveredData, is_excluded};
+pub use coverage::{Coverage, CoveredData, DumpCommand, UncoveredData};
 pub use expiry::may_shorten_retention;
+pub use needs::{CoverageGap, UncoveredImage, is_excluded, list_uncovered_images};
 pub use pace::pause_between_backups;
 pub use pauses::{PauseTerms, SpecAuthor};
 pub use results::{StepOutput, record_step};

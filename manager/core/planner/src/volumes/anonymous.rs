@@ -144,7 +144,7 @@ fn records_of<'a>(
 }
 
 /// The tasks of a job or a canary have no successors that would need their files.
-pub(super) fn has_lasting_slot(state: &State, task: &Task) -> bool {
+pub(crate) fn has_lasting_slot(state: &State, task: &Task) -> bool {
     let primary = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
     primary.job_iteration.is_none() && !primary.is_canary()
 }

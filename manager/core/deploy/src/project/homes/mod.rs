@@ -10,7 +10,7 @@ mod this_host;
 use super::{
     ProjectPlan,
     host_uses::HostUse,
-    inventory::{Inventory, NODE_CONSTRAINT, owner_name},
+    inventory::{Inventory, owner_name},
     mounts::{
         bound_path, creates_source, driver_option, mounts_mut, mounts_of, source_of, stack_mounts,
     },
@@ -24,7 +24,7 @@ use swarm_planner::volumes::record_search;
 use swarm_types::{
     Availability, BindOptions, NodeId, NodeState, ServiceSpec,
     claims::{DataClaim, SHARED_LABEL, Storage, is_bind_path},
-    deploy::{SourceContent, StackSpec},
+    deploy::{NODE_CONSTRAINT, SourceContent, StackSpec},
     volumes::sticky_label,
 };
 use this_host::{GroupOptions, choose_nodes, describe_spread, describe_untied, fits_node};

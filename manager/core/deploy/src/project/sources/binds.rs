@@ -7,12 +7,13 @@
 use super::file_source::{ExistingData, FileSource, SourceError, replace_source};
 use crate::project::{
     files::{TravelObstacle, config_name, replace_with_configs},
-    mounts::{creates_source, object_name},
+    mounts::{creates_source, mounts_of, object_name, source_of},
 };
 use std::path::Path;
 use swarm_types::{
-    NodeId,
-    claims::is_bind_path,
+    NodeId, ServiceSpec,
+    backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
+    claims::{DISPOSABLE_LABEL, Storage, declared_targets, is_bind_path},
     deploy::{ProjectFile, RelativeBind, StackSpec},
 };
 
@@ -95,6 +96,10 @@ impl<'a> FileSource<'a> {
         replace_source(stack, spec, self.name, &chosen);
 
         if is_bind_path(&chosen) {
+            for service in &mut spec.services {
+                include_in_backups(&mut service.spec, &chosen);
+            }
+
             if chosen != self.name {
                 note(format!("uses the existing path {chosen}, and not the files of this folder"));
             }
@@ -323,6 +328,29 @@ impl<'a> FileSource<'a> {
         let warning = if self.is_written() { "; the tasks cannot write there" } else { "" };
 
         format!("travels read-only as {count} config{plural}{warning}")
+    }
+}
+
+/// The spec has only the absolute path, so a label tells the backups that it is a part of the
+/// project. The labels of the file win.
+fn include_in_backups(spec: &mut ServiceSpec, path: &str) {
+    let labels = [INCLUDE_LABEL, EXCLUDE_LABEL, DISPOSABLE_LABEL];
+    let declared =
+        Vec::from_iter(labels.into_iter().flat_map(|label| declared_targets(&spec.labels, label)));
+
+    let mut targets = Vec::from_iter(spec.labels.get(INCLUDE_LABEL).map(String::as_str));
+    for mount in mounts_of(spec).filter(|mount| source_of(mount) == path) {
+        // A label cannot list a target with a comma. Each run then names that bind as missing.
+        let is_listable = mount.target.starts_with('/') && !mount.target.contains(',');
+        let has_files = Storage::of(mount) == Some(Storage::Bind);
+        if has_files && is_listable && !declared.contains(&Path::new(&mount.target)) {
+            targets.push(&mount.target);
+        }
+    }
+
+    let value = targets.join(",");
+    if !value.is_empty() {
+        spec.labels.insert(INCLUDE_LABEL.to_owned(), value);
     }
 }
 

@@ -16,6 +16,7 @@ use crate::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
+    collections::BTreeSet,
     io::{self, Write as _},
     sync::atomic::AtomicU64,
 };
@@ -23,12 +24,12 @@ use swarm_backup_job::{
     Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path,
 };
 use swarm_protocol::{
-    images::{ImageManifest, ImageName, ImagePart, ImageRequest, SearchMethod},
+    images::{ImageManifest, ImageName, ImagePart, ImageRequest, ImageSource, SearchMethod},
     volumes::VolumeError,
 };
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
 use swarm_state::{SavedImage, State};
-use swarm_types::{Labels, Timestamp};
+use swarm_types::{Labels, NodeId, Timestamp};
 use tokio::{sync::mpsc, task::spawn_blocking};
 
 const ARCHIVE_NAME: &str = "images.tar";
@@ -99,34 +100,60 @@ pub(super) async fn select_images<'a>(
     stream::iter(searches).buffered(CONCURRENT_SEARCHES_MAX).try_concat().await
 }
 
-/// Returns the tags that no backup has, because a worker has built or loaded them. Asks only the
-/// nodes whose tasks have the name.
+/// Returns the tags that no backup has, because a node whose tags do not count has built or loaded
+/// them. A node learns a name only if its tasks or its engine have it.
 pub(super) async fn find_worker_tags(
     streams: &NodeStreams,
     state: &State,
     selected: &[SelectedImage<'_>],
 ) -> Vec<SavedImage> {
-    let mut omitted = Vec::new();
-    for (name, nodes) in list_unselected_tags(state, selected) {
-        let request = SearchImage {
-            query: query_for(&name),
-            method: SearchMethod::ByName,
-            time_limit: NODE_TIMEOUT,
-        };
-        let sources =
-            streams.nodes.ask::<SearchImage>(Selection::Only(nodes), &request).await.sources;
+    let tags = list_unselected_tags(state, selected).into_iter();
+    let searches =
+        Vec::from_iter(tags.map(|(name, nodes)| find_worker_tag(streams, state, name, nodes)));
 
-        if let Some(source) =
-            sources.iter().find(|source| source.copy.has_name && !source.copy.is_in_registry)
-        {
-            omitted.push(SavedImage {
-                name: name.to_string(),
-                only_on_worker: Some(state.hostname(source.node)),
-                ..SavedImage::default()
-            });
-        }
+    let omitted: Vec<_> = stream::iter(searches).buffered(CONCURRENT_SEARCHES_MAX).collect().await;
+    omitted.into_iter().flatten().collect()
+}
+
+async fn find_worker_tag(
+    streams: &NodeStreams,
+    state: &State,
+    name: ImageName,
+    mut nodes: BTreeSet<NodeId>,
+) -> Option<SavedImage> {
+    let request =
+        |method| SearchImage { query: query_for(&name), method, time_limit: NODE_TIMEOUT };
+
+    // The service is scaled to 0, or its job has yet to run.
+    if nodes.is_empty() {
+        let all = Selection::Only(state.nodes().map(|node| node.id()).collect());
+        nodes = streams.nodes.ask::<SearchImage>(all, &request(SearchMethod::ByList)).await.holders;
     }
-    omitted
+
+    let node_count = nodes.len();
+    let search = streams
+        .nodes
+        .ask::<SearchImage>(Selection::Only(nodes), &request(SearchMethod::ByName))
+        .await;
+
+    // The containerd store does not tell a pull from a build, so the name decides there.
+    let built = search.sources.iter().find(|ImageSource { copy, .. }| {
+        let is_pulled =
+            copy.is_in_registry || (name.has_registry() && copy.manifest_digest.is_some());
+        copy.has_name && !is_pulled
+    });
+
+    let name = name.to_string();
+    if let Some(source) = built {
+        let only_on_worker = Some(state.hostname(source.node));
+        Some(SavedImage { name, only_on_worker, ..SavedImage::default() })
+    } else if search.sources.is_empty() && search.response_count < node_count {
+        // The loss of the worker must not make the backup complete.
+        let mut recorded = state.backups().sources().flat_map(|source| &source.images);
+        recorded.find(|image| image.name == name && image.only_on_worker.is_some()).cloned()
+    } else {
+        None
+    }
 }
 
 /// Reads no layer. An error counts as a change, and the new archive then reports it.

@@ -70,24 +70,23 @@ pub(super) fn list_used_images(state: &State) -> BTreeMap<ImageName, ImageUse> {
     images
 }
 
-/// Returns the workers that run each tag without a registry's host, unless it is among the
-/// `selected` images.
+/// Returns the used tags that are not among the `selected` images, each with the nodes that have or
+/// had a task with it.
 pub(super) fn list_unselected_tags(
     state: &State,
     selected: &[SelectedImage<'_>],
 ) -> BTreeMap<ImageName, BTreeSet<NodeId>> {
-    let tasks = state.tasks().filter(|task| swarm_planner::predicates::is_desired(task));
-    let placements = BTreeSet::from_iter(tasks.filter_map(|task| Some((task.spec, task.node_id?))));
+    let unselected = list_used_images(state)
+        .into_keys()
+        .filter(|name| name.digest().is_none() && selected.iter().all(|image| image.name != *name));
+    let mut tags = BTreeMap::from_iter(unselected.map(|tag| (tag, BTreeSet::new())));
 
-    let mut tags = BTreeMap::<_, BTreeSet<_>>::new();
-    for (spec, node) in placements {
-        let Some(tag) = state.spec(spec).and_then(|spec| image_of(spec)) else { continue };
-        if tag.digest().is_some() || tag.has_registry() {
-            continue;
-        }
-
-        if role_of(state, node) == Role::Worker && selected.iter().all(|image| image.name != tag) {
-            tags.entry(tag).or_default().insert(node);
+    let placements = state.tasks().filter_map(|task| Some((task.spec, task.node_id?)));
+    for (spec, node) in BTreeSet::from_iter(placements) {
+        if let Some(tag) = state.spec(spec).and_then(|spec| image_of(spec))
+            && let Some(nodes) = tags.get_mut(&tag)
+        {
+            nodes.insert(node);
         }
     }
     tags

@@ -1,0 +1,243 @@
+//! Decides for each thing that a task needs whether a backup has it.
+//!
+//! For example, `db` mounts the volume `data`, `/proc` and `/srv/import`. The volume is saved, and
+//! each host has its own `/proc`. Nothing brings `/srv/import` back, so the backups are incomplete
+//! until a label includes or excludes it.
+//!
+//! A task needs its spec, its mounts and its image. The state has the spec, with its secrets,
+//! configs and networks.
+//!
+//! Invariant: whatever is not saved has a [`CoverageGap`]. Only [`CoverageGap::is_omission`] decides
+//! that a backup is complete without it.
+
+use std::{collections::BTreeSet, path::Path};
+use swarm_state::{BackupSource, BackupSubject, Service, State};
+use swarm_types::{
+    ImageSharing, Labels, Mount, MountType,
+    backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
+    claims::{DISPOSABLE_LABEL, SHARED_LABEL, Storage, declared_targets},
+    validate::ImageReference,
+};
+
+/// Monitors bind these paths to see their host. A path below one may be an application's.
+const HOST_PATHS: [&str; 13] = [
+    "/",
+    "/etc/group",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/machine-id",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/resolv.conf",
+    "/etc/ssl/certs",
+    "/tmp",
+    "/var/lib/docker",
+    "/var/lib/docker/volumes",
+    "/var/log",
+];
+/// All files below these paths are those of the system or of the engine.
+const HOST_TREES: [&str; 6] = [
+    "/boot",
+    "/lib/modules",
+    "/usr/lib/modules",
+    "/usr/share/zoneinfo",
+    "/var/lib/docker/containers",
+    "/var/log/journal",
+];
+
+/// Why a restore does not bring a mount or an image back. The text has the remedy.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum CoverageGap {
+    #[error("a bind needs its target in the label {INCLUDE_LABEL} or {EXCLUDE_LABEL}")]
+    Bind,
+    #[error("the volume needs a name, or its target in the label {DISPOSABLE_LABEL}")]
+    Anonymous,
+    #[error("the name needs a template with plain fields, or the label {EXCLUDE_LABEL}")]
+    Template,
+    /// The files are saved, but a task on another node looks for another name.
+    #[error(
+        "the name changes with the node, so a new host needs `swarm volume restore --as`; \
+         the label {INCLUDE_LABEL} accepts that"
+    )]
+    NodeName,
+    #[error("no backup reads a mount of this type; the label {EXCLUDE_LABEL} accepts that")]
+    MountType,
+    #[error("it is not on a disk of the node")]
+    Network,
+    #[error("shared data needs its target in the label {INCLUDE_LABEL} or {EXCLUDE_LABEL}")]
+    Shared,
+    #[error("each host has its own")]
+    Host,
+    #[error("no service uses it")]
+    Unused,
+    #[error("the label {DISPOSABLE_LABEL} names it")]
+    Disposable,
+    #[error("the label {EXCLUDE_LABEL} names it")]
+    Excluded,
+    #[error("it comes from a registry")]
+    Registry,
+    #[error("only the worker {0} has it; load it on a manager, or push it to a registry")]
+    WorkerImage(String),
+    #[error("image sharing is off; turn it on, or push the image to a registry")]
+    UnsharedImage,
+    #[error("no node can fetch an image by its id; give it a tag")]
+    ImageId,
+}
+
+impl CoverageGap {
+    /// Whether the gap makes the backups incomplete.
+    #[must_use]
+    pub fn is_omission(&self) -> bool {
+        match self {
+            // A new host finds it without a backup.
+            Self::Network | Self::Host | Self::Registry => false,
+            // A client has chosen to do without it.
+            Self::Unused | Self::Disposable | Self::Excluded => false,
+            Self::Bind
+            | Self::Anonymous
+            | Self::Template
+            | Self::NodeName
+            | Self::MountType
+            | Self::Shared
+            | Self::WorkerImage(_)
+            | Self::UnsharedImage
+            | Self::ImageId => true,
+        }
+    }
+}
+
+/// What one mount asks for. Among several, the least wins.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum BackupDemand {
+    Backup,
+    Gap(CoverageGap),
+}
+
+/// One mount of a task on its node.
+pub(super) struct MountNeed<'a> {
+    pub(super) mount: &'a Mount,
+    /// The labels of the service.
+    pub(super) labels: &'a Labels,
+    /// Whether the manager can expand the templates of the source.
+    pub(super) has_name: bool,
+    /// The node has found a socket or network storage at the source.
+    pub(super) is_exempt: bool,
+}
+
+impl MountNeed<'_> {
+    /// Returns `None` for a mount with which each task starts empty.
+    pub(super) fn judge(&self) -> Option<BackupDemand> {
+        use BackupDemand::{Backup, Gap};
+
+        let mount = self.mount;
+        let has = |label| declares(self.labels, label, mount);
+
+        Some(match Storage::of(mount) {
+            // Memory, or a scratch volume with the id of its task.
+            None if matches!(mount.kind, MountType::Tmpfs | MountType::Volume) => return None,
+
+            _ if has(EXCLUDE_LABEL) => Gap(CoverageGap::Excluded),
+            _ if has(DISPOSABLE_LABEL) && !has(INCLUDE_LABEL) => Gap(CoverageGap::Disposable),
+
+            // No label gives these cases a backup.
+            None if mount.kind != MountType::Bind => Gap(CoverageGap::MountType),
+            None | Some(Storage::Device) => Gap(CoverageGap::Host),
+            Some(Storage::Network) => Gap(CoverageGap::Network),
+            Some(Storage::Anonymous) => Gap(CoverageGap::Anonymous),
+            _ if !self.has_name => Gap(CoverageGap::Template),
+            _ if self.is_exempt => Gap(CoverageGap::Network),
+
+            // A bind and shared data may be of any size, so they need the label. `--compose` writes
+            // it for the binds of the project.
+            _ if has(INCLUDE_LABEL) => Backup,
+            Some(Storage::Bind) if is_host_path(&mount.source) => Gap(CoverageGap::Host),
+            Some(Storage::Bind) => Gap(CoverageGap::Bind),
+            Some(Storage::Volume) if has(SHARED_LABEL) => Gap(CoverageGap::Shared),
+            Some(Storage::Volume) => Backup,
+        })
+    }
+
+    /// Whether [`CoverageGap::NodeName`] applies to the saved files.
+    pub(super) fn has_node_name(&self) -> bool {
+        let mut templates = self.mount.source.split("{{").skip(1);
+        templates.any(|template| template.contains(".Node."))
+            && !declares(self.labels, INCLUDE_LABEL, self.mount)
+    }
+}
+
+/// `labels` are those of the service.
+#[must_use]
+pub fn is_excluded(labels: &Labels, mount: &Mount) -> bool {
+    declares(labels, EXCLUDE_LABEL, mount)
+}
+
+fn declares(labels: &Labels, label: &str, mount: &Mount) -> bool {
+    declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
+}
+
+/// Whether a new host has its own files at the path of this bind.
+pub(crate) fn is_host_path(source: &str) -> bool {
+    let path = Path::new(source);
+    HOST_PATHS.iter().any(|known| path == Path::new(known))
+        || HOST_TREES.iter().any(|tree| path.starts_with(tree))
+}
+
+/// The image of a service that the backups lack.
+#[derive(Debug, Clone)]
+pub struct UncoveredImage<'a> {
+    pub service: &'a Service,
+    pub image: &'a str,
+    pub gap: CoverageGap,
+}
+
+/// Judges by the last backup of the images, because only the nodes know where an image came from.
+#[must_use]
+pub fn list_uncovered_images(state: &State) -> Vec<UncoveredImage<'_>> {
+    let source = state.backups().sources().find(|source| source.subject == BackupSubject::Images);
+    let Some(source) = source else { return Vec::new() };
+
+    let mut uncovered = Vec::new();
+    for service in state.services() {
+        let containers =
+            service.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec);
+        for image in BTreeSet::from_iter(containers.map(|container| container.image.as_str())) {
+            if let Some(gap) = find_image_gap(state, source, service, image) {
+                uncovered.push(UncoveredImage { service, image, gap });
+            }
+        }
+    }
+
+    uncovered
+}
+
+/// Returns `None` if the image is saved, or if no backup has looked for it yet.
+fn find_image_gap(
+    state: &State,
+    source: &BackupSource,
+    service: &Service,
+    image: &str,
+) -> Option<CoverageGap> {
+    let digits = image.trim_start_matches("sha256:");
+    if digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Some(CoverageGap::ImageId);
+    }
+
+    // A snapshot names an image by its digest alone, if it has one.
+    let mut reference = ImageReference::parse(image).ok()?.with_default_tag();
+    if reference.digest.is_some() {
+        reference.tag = None;
+    }
+    let name = reference.familiar();
+
+    let is_sharing_off = state.cluster()?.api.spec.image_sharing == Some(ImageSharing::Off);
+    let changed_at = service.created_at.max(service.revision.created_at);
+    let was_searched = source.snapshots.last().is_some_and(|last| last.time >= changed_at);
+
+    match source.images.iter().find(|saved| saved.name == name) {
+        // No node may fetch it, not even from the backup.
+        Some(_) if is_sharing_off => Some(CoverageGap::UnsharedImage),
+        Some(saved) => saved.only_on_worker.clone().map(CoverageGap::WorkerImage),
+        None if was_searched => Some(CoverageGap::Registry),
+        None => None,
+    }
+}
