@@ -21,8 +21,11 @@ impl Controller for DataRecovery {
     const PAUSE: Duration = Duration::from_millis(200);
 
     fn wakes_on(&self, event: &Event) -> bool {
-        let misses_data =
-            matches!(&event.new, Some(Object::Volume(volume)) if has_missing_copy(volume));
+        let misses_data = match &event.new {
+            Some(Object::Volume(volume)) => has_missing_copy(volume),
+            Some(Object::Cluster(cluster)) => !cluster.lost_hosts.is_empty(),
+            _ => false,
+        };
         let affects_restores =
             matches!(event.key, Key::Node(_) | Key::Service(_) | Key::VolumeMove(_));
         misses_data || (self.is_data_missing && affects_restores)
@@ -30,7 +33,8 @@ impl Controller for DataRecovery {
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
         let state = store.state();
-        self.is_data_missing = state.volumes().iter().any(|volume| has_missing_copy(volume));
+        self.is_data_missing = state.volumes().iter().any(|volume| has_missing_copy(volume))
+            || state.cluster().is_some_and(|cluster| !cluster.lost_hosts.is_empty());
 
         let batches = advance_data_recovery(&state, crate::now(), &mut rand::random::<[u8; 16]>);
         for changes in batches {

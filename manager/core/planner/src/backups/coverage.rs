@@ -11,7 +11,9 @@ use super::{
 };
 use crate::{
     predicates::{is_desired, is_node_gone, may_run_tasks},
-    volumes::{anonymous::has_lasting_slot, mounts::resolve_on_node},
+    volumes::{
+        anonymous::has_lasting_slot, missing_data::find_restored_mount, mounts::resolve_on_node,
+    },
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -364,12 +366,14 @@ fn find_idle_users<'a>(
     let only_slot = u64::from(!owner.mode.is_global());
     let user_on = |node, slot| DataUser { service, slot, node, task: None };
 
-    // The last task that has started with the mount shows where it is.
+    // The last task that has started with the mount shows where it is, unless a restore has since
+    // taken it to another node.
     let started =
         state.tasks_of_service(service.id).filter(|task| has_mounted(state, task, claim.mount));
     if let Some(last) = started.max_by_key(|task| (task.created_at, task.id))
         && let Some(node) = last.node_id
         && !is_node_gone(state, node)
+        && find_restored_mount(state, last).is_none_or(|(home, _)| home == node)
     {
         return vec![user_on(node, last.slot)];
     }

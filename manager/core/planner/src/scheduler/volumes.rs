@@ -24,7 +24,7 @@ use std::{
 };
 use swarm_state::{Node, State, Task};
 use swarm_types::{
-    NodeId, ServiceId, TaskId, TaskState,
+    NodeId, ServiceId, SharedSpec, TaskId, TaskState,
     claims::DataClaim,
     status_text::{Filter, SEARCHING},
 };
@@ -298,6 +298,11 @@ impl<'a> TargetCheck<'a> {
         state.tasks().for_each(|task| loads.replace(None, Some(task), &templates));
 
         Self { state, templates, loads }
+    }
+
+    /// Checks the tasks with the id of this template against it, in place of the stored one.
+    pub(crate) fn replace_template(&mut self, template: SharedSpec) {
+        self.templates.insert(&Arc::new(template));
     }
 
     /// The node with the fewest tasks comes first.

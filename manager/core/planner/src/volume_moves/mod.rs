@@ -4,7 +4,8 @@
 //! cluster. `restore_group` chooses their volumes and snapshots, and `restore_outcome` stores their
 //! results. `orchestrator/causes/volume_move.rs` stops the tasks. `member_restore` and
 //! `start_order` bring back a service that replicates itself. `node_restore` lists the restores
-//! for all data of a node.
+//! for all data of a node. `ties` takes the constraints of a Compose project along, and
+//! `lost_hosts` does so for a project without data.
 //!
 //! Invariants:
 //! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.
@@ -12,6 +13,7 @@
 //! - So do the members of a service, unless the operator names one shard.
 //! - The leader restores only data that a restored cluster lacks, and replaces no files with it.
 
+mod lost_hosts;
 mod member_restore;
 pub(crate) mod moves;
 mod node_restore;
@@ -20,6 +22,7 @@ mod restore_group;
 pub(crate) mod restore_outcome;
 pub(crate) mod restores;
 mod start_order;
+mod ties;
 
 pub use moves::{cancel_move, end_copy_pass, start_move};
 pub use node_restore::plan_node_restore;

@@ -6,7 +6,7 @@
 //! Invariant: the plan omits the data that is back, so a repeated command continues an interrupted
 //! one, and takes nothing back in time.
 
-use super::restore_group::RestoreGroup;
+use super::{restore_group::RestoreGroup, ties::ProjectTie};
 use crate::{
     predicates::is_node_gone,
     volumes::{commands::VolumeError, members::MemberVolume, move_status, volume_uses},
@@ -36,6 +36,7 @@ pub fn plan_node_restore(state: &State, node: &str) -> Result<NodeRestorePlan, V
         let names = list_lost_data(state, id);
         has_loss |= is_node_gone(state, id) || !names.is_empty();
         add_restores(&mut plan, state, id, host, &names);
+        plan.omissions.extend(describe_staying_ties(state, id, host, &names));
     }
 
     if has_loss { Ok(plan) } else { Err(VolumeError::NodeNotLost(node.to_owned())) }
@@ -136,6 +137,27 @@ fn add_restores(
     }
 }
 
+/// A tie follows only data.
+fn describe_staying_ties(
+    state: &State,
+    node: NodeId,
+    host: &str,
+    names: &BTreeSet<&str>,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    for tie in ProjectTie::list(state).into_iter().filter(|tie| tie.node == node) {
+        let has_data = tie.list_data(state).iter().any(|name| names.contains(name.as_str()));
+        if !has_data && is_node_gone(state, node) {
+            notes.push(format!(
+                "services of stack {} have no data, and stay tied to {host}: \
+                 remove that node, and deploy the stack again",
+                tie.stack
+            ));
+        }
+    }
+    notes
+}
+
 fn describe_running(state: &State, moving: &VolumeMove) -> StartedVolumeMove {
     let services = state.services().map(|service| &**service);
     let mut uses = volume_uses(state, services, Some(moving.source));
@@ -170,7 +192,7 @@ fn list_restored_data(group: RestoreGroup<'_>, name: &str) -> Result<Vec<String>
     }
 
     let related =
-        if is_node_gone(state, home) { group.mounted_with(name) } else { group.written_with(name) };
+        if is_node_gone(state, home) { group.leaving_with(name) } else { group.written_with(name) };
     let mut of_members = related.iter().filter_map(|name| MemberVolume::of_copy(state, name, home));
     if of_members.any(|members| members.has_peer_beside(origin)) {
         return Err(Omission::HasPeers);

@@ -5,12 +5,13 @@
 //! n1 may return. Once n1 is down or removed, the leader restores `data` on another node.
 
 use super::{
+    lost_hosts::{advance_lost_hosts, mark_lost_hosts},
     restore_group::{RestoreGroup, UsingSlot},
     restores::{RestoreRequest, plan_restore},
     start_order::release_members,
 };
 use crate::{
-    backups::is_excluded,
+    backups::{is_excluded, needs::is_host_path},
     predicates::{is_node_gone, is_ready},
     volumes::{
         commands::VolumeError, members::MemberVolume, missing_data::format_restore_command,
@@ -103,7 +104,7 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
         }
     }
 
-    records.changes()
+    records.changes().into_iter().chain(mark_lost_hosts(state)).collect()
 }
 
 /// Each task of a global service gets a record. Its successor would otherwise start empty, and
@@ -171,7 +172,7 @@ enum RecoveryObstacle<'a> {
 }
 
 /// Returns the batches that start the next restore, or else those that update the missing and the
-/// held copies.
+/// held copies, and the ties to lost nodes.
 #[must_use]
 pub fn advance_data_recovery(
     state: &State,
@@ -222,7 +223,8 @@ pub fn advance_data_recovery(
     }
 
     release_members(state, &mut records, now);
-    records.changes().into_iter().map(|change| vec![change]).collect()
+    let of_copies = records.changes().into_iter().map(|change| vec![change]);
+    of_copies.chain(advance_lost_hosts(state)).collect()
 }
 
 struct MissingCopy<'a> {
@@ -330,6 +332,11 @@ impl<'a> MissingCopy<'a> {
     /// without it.
     fn is_dispensable(&self, records: &VolumeRecords<'_>, users: &[UsingSlot<'_>]) -> bool {
         if self.copy.condition == CopyCondition::Empty {
+            return true;
+        }
+
+        // A monitor binds `/var/log`, and finds that of its new host.
+        if is_host_path(self.name) && !self.group.has_current_backup(self.name) {
             return true;
         }
 

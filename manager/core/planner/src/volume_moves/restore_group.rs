@@ -3,6 +3,7 @@
 //! For example, `db.1` writes `data` and `wal`. A restore of `data` alone would leave the two with
 //! different ages. So both return, from the newest time at which each has a snapshot.
 
+use super::ties::{ProjectTie, model_task};
 use crate::{
     predicates::is_node_gone,
     service_status::replicas,
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{
     BackupSnapshot, BackupSource, RestoredSnapshot, Service, State, Task, VolumeCopy,
 };
-use swarm_types::{NodeId, SpecId, TaskId, Timestamp, claims::is_bind_path};
+use swarm_types::{NodeId, SpecId, Timestamp, claims::is_bind_path};
 
 /// The data that one node has backed up.
 #[derive(Clone, Copy)]
@@ -115,18 +116,50 @@ impl<'a> RestoreGroup<'a> {
         self.connected_data(name, |_, _| true)
     }
 
+    /// Returns the data that leaves a lost node together. A tie takes all its services along, so
+    /// they need their data too.
+    pub(super) fn leaving_with(self, name: &str) -> BTreeSet<String> {
+        let mut names = self.mounted_with(name);
+
+        // The node may refuse a dump, which must not fail the restore of other services.
+        if self.needs_dump(name) {
+            return names;
+        }
+
+        for other in self.ties(&names).into_iter().flat_map(|tie| tie.list_data(self.state)) {
+            // A read-only bind has no record. A record without the copy says that it is given up.
+            let is_here = match self.state.volumes().named(&other) {
+                Some(_) => self.copy(&other).is_some(),
+                None => self.has_current_backup(&other),
+            };
+            if is_here && !names.contains(&other) && !self.needs_dump(&other) {
+                names.extend(self.mounted_with(&other));
+            }
+        }
+
+        names
+    }
+
+    pub(super) fn has_current_backup(self, name: &str) -> bool {
+        self.backup(name).is_some_and(|source| !source.is_retired)
+    }
+
+    /// Whether the tasks of this data can return only with a dump.
+    pub(super) fn needs_dump(self, name: &str) -> bool {
+        self.mounted_with(name).iter().any(|other| self.is_dump(other))
+    }
+
+    fn is_dump(self, name: &str) -> bool {
+        let newest = self.backup(name).and_then(|source| source.snapshots.last());
+        newest.is_some_and(|snapshot| snapshot.is_dump)
+    }
+
     /// Returns the data that must have one age. A job or a reader connects no volumes, because it
     /// often mounts those of many services.
     pub(super) fn written_with(self, name: &str) -> BTreeSet<String> {
         // A dump is not frozen with other volumes, and may not be restorable in place.
-        let is_dump = |name: &str| {
-            self.backup(name)
-                .and_then(|source| source.snapshots.last())
-                .is_some_and(|last| last.is_dump)
-        };
-
         self.connected_data(name, |user, data| {
-            !data.mount.read_only && user.service.job.is_none() && !is_dump(&data.name)
+            !data.mount.read_only && user.service.job.is_none() && !self.is_dump(&data.name)
         })
     }
 
@@ -255,16 +288,18 @@ impl<'a> RestoreGroup<'a> {
     pub(super) fn successors(self, names: &BTreeSet<String>) -> Vec<Task> {
         let users =
             names.iter().flat_map(|name| self.users(name)).filter(UsingSlot::is_within_replicas);
-        let slots =
-            BTreeMap::from_iter(users.map(|user| ((user.service.id, user.number), user.spec)));
+        let of_users = users.map(|user| model_task(user.service, user.spec, user.number));
+        let tied = self.ties(names).into_iter().flat_map(|tie| tie.model_tasks(self.state));
 
-        let model = |((service, slot), spec)| {
-            Task::new(TaskId::from_random([0; 16]), spec, Timestamp::default()).with(|task| {
-                task.service_id = Some(service);
-                task.slot = slot;
-            })
-        };
-        slots.into_iter().map(model).collect()
+        let by_slot = of_users.chain(tied).map(|model| ((model.service_id, model.slot), model));
+        BTreeMap::from_iter(by_slot).into_values().collect()
+    }
+
+    /// Returns the ties that keep the users of the data on its node.
+    pub(super) fn ties(self, names: &BTreeSet<String>) -> BTreeSet<ProjectTie<'a>> {
+        let users = names.iter().flat_map(|name| self.users(name));
+        let ties = users.filter_map(|user| ProjectTie::of_spec(&user.service.current.spec));
+        ties.filter(|tie| tie.node == self.home).collect()
     }
 }
 

@@ -81,7 +81,7 @@ fn request_verification(state: &State, moving: &VolumeMove) -> Vec<Change> {
         .collect()
 }
 
-/// Returns the changes of the sources.
+/// Returns the changes of the sources and of the ties.
 fn complete_part(
     records: &mut VolumeRecords<'_>,
     state: &State,
@@ -112,6 +112,12 @@ fn complete_part(
             && let Some(copy) = records.edit(name).copies.get_mut(&part.target)
         {
             copy.held_snapshot_time = Some(snapshot.taken_at);
+        }
+    }
+
+    if part.source != part.target {
+        for tie in group.ties(&part.volumes) {
+            changes.extend(tie.plan_move(state, part.target));
         }
     }
 

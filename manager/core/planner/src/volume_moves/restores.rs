@@ -9,6 +9,7 @@ use super::{
     },
     moves::{new_move, require_no_global_user, store_new_move},
     restore_group::RestoreGroup,
+    ties::ProjectTie,
 };
 use crate::{
     predicates::{is_node_gone, is_on_node, is_ready},
@@ -198,13 +199,13 @@ impl<'a> RestoreDraft<'a> {
             // The files go into a new volume, which no task mounts.
             RestoreKind::Beside => BTreeSet::from([name.to_owned()]),
             // The tasks change their node, so they also need the data that they only read.
-            _ if is_node_gone(state, home) => group.mounted_with(name),
+            _ if is_node_gone(state, home) => group.leaving_with(name),
             // The node is up, so only the data that must have one age goes back in time.
             _ => group.written_with(name),
         };
 
         // A label has excluded such a volume since its last backup.
-        let is_retired = |name: &str| group.backup(name).is_none_or(|source| source.is_retired);
+        let is_retired = |name: &str| !group.has_current_backup(name);
         let is_current = |other: &&String| {
             !is_retired(other) || is_retired(name) || group.was_last_frozen_with(name, other)
         };
@@ -385,6 +386,12 @@ impl TargetChoice<'_> {
             return Err(VolumeError::Unavailable(node));
         }
 
+        // Another restore is taking the project to its new host.
+        let ties = self.group.ties(self.volumes).into_iter();
+        if ties.filter_map(|tie| find_tie_target(state, tie)).any(|other| other != target.id()) {
+            return Err(VolumeError::Restoring(self.name.to_owned()));
+        }
+
         let is_occupied = |name: &&String| {
             let copy =
                 state.volumes().named(name).and_then(|volume| volume.copies.get(&target.id()));
@@ -411,9 +418,28 @@ impl TargetChoice<'_> {
     }
 }
 
-/// Includes the tasks that will follow the running restores.
-fn count_loads(state: &State) -> TargetCheck<'_> {
+/// Returns the node to which a running restore will move the tie.
+pub(super) fn find_tie_target(state: &State, tie: ProjectTie<'_>) -> Option<NodeId> {
+    let mut parts = state.volumes().active_moves().flat_map(|moving| moving.parts());
+    parts.find_map(|part| {
+        let group =
+            RestoreGroup { state, origin: part.restore.as_ref()?.origin, home: part.source };
+        group.ties(&part.volumes).contains(&tie).then_some(part.target)
+    })
+}
+
+/// Includes the tasks that will follow the running restores. A tie to a lost node excludes no node,
+/// because it follows too.
+pub(super) fn count_loads(state: &State) -> TargetCheck<'_> {
     let mut placement = TargetCheck::new(state);
+    for template in state.specs() {
+        if let Some(tie) = ProjectTie::of_template(template)
+            && is_node_gone(state, tie.node)
+        {
+            placement.replace_template(tie.lift(template));
+        }
+    }
+
     let parts = state.volumes().active_moves().flat_map(|moving| moving.parts());
     for moving in parts.filter(|moving| moving.source != moving.target) {
         if let Some(restore) = &moving.restore

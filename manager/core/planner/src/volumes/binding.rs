@@ -5,7 +5,9 @@
 
 use super::{
     members::MemberVolume,
-    missing_data::{advise_restore, backup_of, find_blocking_restore, find_missing_data},
+    missing_data::{
+        advise_restore, backup_of, find_blocking_restore, find_missing_data, find_restored_mount,
+    },
     mounts::{
         accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims,
         written,
@@ -121,8 +123,14 @@ impl VolumeRecords<'_> {
             return Binding::Blocked(obstacle);
         }
 
-        // The task has no data, or a move brings the data to its node.
         let names = slot_data(self.state, task.spec, task.slot);
+        if names.is_empty()
+            && let Some((node, volume)) = find_restored_mount(self.state, task)
+        {
+            return Binding::Home { node, volume };
+        }
+
+        // The task has no data, or a move brings the data to its node.
         if names.is_empty() || awaits_volumes(self.state, task) {
             return Binding::Unbound;
         }

@@ -136,6 +136,28 @@ pub(super) fn find_missing_data(
         .find_map(|volume| find_missing_copy(records, volume, task, claimed.contains(&volume.name)))
 }
 
+/// Returns the node and the name of a mount without a claim that a restore has brought back for the
+/// task's slot. The other new hosts lack such a read-only bind.
+pub(crate) fn find_restored_mount(state: &State, task: &Task) -> Option<(NodeId, String)> {
+    state.backups().settings()?;
+    let owner = &owner_of(state, task.service_id?)?.current.spec.name;
+
+    for mount in slot_mounts(state, task.spec, task.slot, None) {
+        let Some(volume) = state.volumes().named(&mount.name) else { continue };
+
+        // A restore pins the record, and takes the source to its target.
+        for (_, DataLocation { node, slots, .. }) in state.backups().sources_of(&volume.name) {
+            let is_own =
+                slots.get(owner).is_some_and(|own| own.is_empty() || own.contains(&task.slot));
+            if is_own && volume.is_pinned && volume.homes().any(|(home, _)| home == *node) {
+                return Some((*node, mount.name));
+            }
+        }
+    }
+
+    None
+}
+
 /// A member that gets no files also waits during the download. It would otherwise copy the present
 /// data from the others, and bring it back after the restore.
 fn find_member_restore(state: &State, task: &Task) -> Option<VolumeObstacle> {

@@ -46,6 +46,10 @@ pub struct Cluster {
     /// The time of the last `swarm restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<Timestamp>,
+    /// The nodes that a restore replaces. An entry ends when its node returns, or when no Compose
+    /// project is tied to it any more.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_hosts: Vec<NodeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<Rehearsal>,
     /// The time at which a client last reported a saved backup. Only the metrics use it, so an
@@ -150,6 +154,7 @@ impl Cluster {
             former_managers: Vec::new(),
             superseded_by: None,
             restored_at: None,
+            lost_hosts: Vec::new(),
             rehearsal: None,
             backed_up_at: None,
             route_ca: None,

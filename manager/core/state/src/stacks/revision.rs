@@ -16,7 +16,8 @@ pub struct RevisionEntry {
     pub bytes: usize,
 }
 
-/// All services of a stack. It is never edited, and holds no data of a secret.
+/// All services of a stack. It holds no data of a secret. Only a restore edits it, to replace the
+/// id of a lost node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StackRevision {
     pub id: StackRevisionId,

@@ -17,7 +17,8 @@ use crate::{
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::{Node, State, Task};
 use swarm_types::{
-    Extensions, NodeId, TaskId, TaskState, schedule::format_duration, status_text::NO_NODE,
+    Extensions, NodeId, TaskId, TaskState, deploy::tied_node, schedule::format_duration,
+    status_text::NO_NODE,
 };
 
 /// Runs before the scheduler, and tells it which successors get no node yet.
@@ -36,6 +37,12 @@ pub(crate) fn hold_successors(planning: &mut PlanningPass<'_>) {
         let Some(wait) = waits.get(&absent.id).copied() else { continue };
         let until = node.state_since.after(wait);
         if until <= planning.now || is_of_former_site(state, absent, node) {
+            continue;
+        }
+
+        // A restore has tied the task's project to another node, so the container cannot return.
+        let tie = state.spec(absent.spec).and_then(|spec| tied_node(&spec.template));
+        if tie.is_some_and(|tied| tied != node.id()) {
             continue;
         }
 

@@ -3,6 +3,7 @@
 
 mod newer_copies;
 mod replication;
+mod ties;
 mod whole_node;
 
 use super::*;

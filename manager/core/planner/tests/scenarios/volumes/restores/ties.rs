@@ -1,0 +1,145 @@
+//! Tests that the tie of a Compose project follows its data, and that no rollback undoes that.
+
+use super::*;
+use swarm_state::Task;
+use swarm_types::{STACK_LABEL, deploy::COMPOSE_LABEL, restart::RESTART_LABEL};
+
+/// `path` is empty, or a bind with a backup. It is read-only if it is `/site`.
+fn bind(spec: &mut ServiceSpec, path: &str) {
+    if path.is_empty() {
+        return;
+    }
+
+    label(INCLUDE_LABEL, "/files")(spec);
+    spec.task_template.container_spec.get_or_insert_default().mounts.push(Mount {
+        kind: MountType::Bind,
+        source: path.into(),
+        target: "/files".into(),
+        read_only: path == "/site",
+        ..Mount::default()
+    });
+}
+
+/// Ties the services to n1, each with its bind.
+fn project(services: &[(&str, &str)]) -> World {
+    let mut world = World::with_nodes(1);
+    let tie = format!("node.id=={}", world.node_id("n1"));
+
+    for (name, path) in services {
+        world = world.service_with(name, 1, |spec| {
+            label(COMPOSE_LABEL, "true")(spec);
+            label(STACK_LABEL, "shop")(spec);
+            label(RESTART_LABEL, "in-place")(spec);
+            constrain(&[&tie])(spec);
+            bind(spec, path);
+        });
+    }
+    saved(world)
+}
+
+const SHOP: [(&str, &str); 3] = [("db", "/data"), ("web", "/site"), ("port", "")];
+
+#[test]
+fn a_project_returns_on_one_new_host_and_stays_after_a_rollback() {
+    let mut world = project(&SHOP);
+    world.update("db", |spec| spec.task_template.force_update += 1);
+    world.settle_for(30);
+    let mut world = restored(world);
+    world.add_node("n2");
+    world.add_node("n3");
+    world.remove_node("n1");
+
+    assert_eq!(recover(&mut world), "/data@n1#1 /site@n1#1 to n2");
+    complete(&mut world);
+    assert_eq!(recover(&mut world), "");
+    let rollback = swarm_planner::commands::rollback_service(world.get("db"), world.now).unwrap();
+    world.commit(Actor::Operator, rollback);
+    world.settle_for(30);
+
+    assert_eq!(["db.1", "web.1", "port.1"].map(|slot| location(&mut world, slot)), ["n2"; 3]);
+    assert!(world.state.cluster().unwrap().lost_hosts.is_empty());
+}
+
+#[test]
+fn a_dead_host_that_returns_gets_no_task_of_its_restored_project() {
+    let mut world = project(&SHOP);
+    world.add_node("n2");
+    world.down("n1");
+    assert_eq!(recover(&mut world), "");
+
+    assert_eq!(restore(&mut world, of("/data"), ""), "/data@n1#1 /site@n1#1 to n2");
+    complete(&mut world);
+    world.settle_for(30);
+    assert_eq!(location(&mut world, "port.1"), "n2");
+    world.node_state("n1", NodeState::Ready);
+    world.settle_for(30);
+
+    assert_eq!(["db.1", "web.1", "port.1"].map(|slot| location(&mut world, slot)), ["n2"; 3]);
+}
+
+#[test]
+fn a_tie_without_data_moves_unless_its_node_has_returned_since_the_restore() {
+    for has_returned in [false, true] {
+        let mut world = restored(project(&[("port", "")]));
+        world.add_node("n2");
+        if has_returned {
+            world.node_state("n1", NodeState::Ready);
+        }
+        recover(&mut world);
+
+        world.down("n1");
+        recover(&mut world);
+        world.settle_for(30);
+
+        assert_eq!(location(&mut world, "port.1") == "n2", !has_returned);
+    }
+}
+
+#[test]
+fn a_read_only_bind_keeps_its_backup_without_a_task() {
+    let mut world = project(&[("web", "/site")]);
+
+    world.scale("web", 0);
+    world.settle_for(30);
+
+    assert_eq!(Coverage::of(&world.state).covered[0].location.name, "/site");
+}
+
+#[test]
+fn a_reader_without_a_tie_starts_where_its_bind_has_returned() {
+    let world = World::with_nodes(1).service_with("web", 1, |spec| bind(spec, "/site"));
+    let mut world = restored(saved(world));
+    world.add_node("n2");
+    world.remove_node("n1");
+    assert_eq!(recover(&mut world), "/site@n1#1 to n2");
+
+    let mut world = world.service_with("load", 2, |_| {}).settled();
+    world.add_node("n3");
+    complete(&mut world);
+
+    assert_eq!(location(&mut world, "web.1"), "n2");
+}
+
+#[test]
+fn the_backups_of_a_job_stay_with_its_restored_bind() {
+    let job = |spec: &mut ServiceSpec| {
+        spec.mode = swarm_types::ServiceMode {
+            replicated_job: Some(Default::default()),
+            ..Default::default()
+        };
+        bind(spec, "/site");
+    };
+    let mut world = saved(World::with_nodes(1).service_with("migrate", 1, job));
+    let task = Task::clone(world.state.tasks().next().unwrap());
+    let completed = task.with(|task| task.status.state = TaskState::Complete);
+    world.commit(Actor::Agent, vec![Change::update(Object::Task(Arc::new(completed)))]);
+    world.add_node("n2");
+    world.down("n1");
+
+    assert_eq!(restore(&mut world, of("/site"), ""), "/site@n1#1 to n2");
+    complete(&mut world);
+    world.node_state("n1", NodeState::Ready);
+
+    let covered = Coverage::of(&world.state).covered;
+    assert_eq!(Vec::from_iter(covered.iter().map(|data| &data.location.hostname)), ["n2"]);
+}
