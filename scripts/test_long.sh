@@ -90,6 +90,7 @@ run_backups() {
 	prefix=$target/tools/garage-2.2.0-minio-2025.01
 	[ -x "$prefix/bin/minio" ] || micromamba create -q -y -p "$prefix" -c conda-forge garage=2.2.0 minio-server=2025.01 || return
 	sh scripts/fetch.sh oldest-docker newest-docker restic || return
+	for seeds in ${SWARM_ROUND_TRIP_SEEDS:-0..4 4..8 8..12}; do run_checks "SWARM_ROUND_TRIP_SEEDS=$seeds" "round trip:" || return; done
 	for server in garage minio; do
 		for scenario in "disaster:" "of a backup:"; do run_checks "SWARM_S3_SERVER=$prefix/bin/$server" "$scenario" || return; done
 	done

@@ -4,6 +4,7 @@ mod disaster;
 mod faults;
 mod freezes;
 mod members;
+mod round_trip;
 mod shares;
 mod turns;
 
@@ -18,6 +19,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     if std::env::var_os("SWARM_S3_SERVER").is_some() {
         scenarios.extend([faults::scenario(), freezes::scenario()]);
     }
+    scenarios.extend(round_trip::scenario());
     scenarios
 }
 
