@@ -33,7 +33,8 @@ pub(crate) struct Volumes {
 impl Volumes {
     pub(crate) fn new(engine: Engine, state_dir: PathBuf) -> Self {
         let journal = FreezeJournal::new(&state_dir);
-        let node = Arc::new(NodeVolumes::new(VolumeHost { engine, state_dir }));
+        let host = VolumeHost { engine, state_dir: state_dir.clone() };
+        let node = Arc::new(NodeVolumes::new(host, &state_dir));
         Self {
             journal,
             node,
@@ -58,10 +59,10 @@ impl Volumes {
 
     /// Removes and thaws what a crash has left. Never returns.
     pub(crate) async fn run_clean_up(self) {
-        tokio::join!(self.remove_abandoned_staging(), self.thaw_abandoned_containers());
+        tokio::join!(self.remove_abandoned_files(), self.thaw_abandoned_containers());
     }
 
-    async fn remove_abandoned_staging(&self) {
+    async fn remove_abandoned_files(&self) {
         loop {
             tokio::time::sleep(CLEAN_UP_INTERVAL).await;
 
@@ -70,6 +71,13 @@ impl Volumes {
                 run_blocking(move || node.remove_abandoned_staging(SystemTime::now())).await
             {
                 tracing::warn!(%error, "could not remove the incomplete copies of volumes");
+            }
+
+            let node = Arc::clone(&self.node);
+            if let Err(error) =
+                run_blocking(move || node.remove_unused_caches(SystemTime::now())).await
+            {
+                tracing::warn!(%error, "could not remove the unused caches of backups");
             }
         }
     }

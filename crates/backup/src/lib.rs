@@ -5,8 +5,11 @@
 //! frozen copy, and sends the chunks that the repository lacks. The one on the leader checks them,
 //! stores them in the bucket, and writes the snapshot.
 //!
-//! `node` turns files into packs with `rustic_core`. `server` runs on the leader, and alone reaches
-//! the target.
+//! Before the freeze, two such processes run the *preload*: they store the chunks of the files that
+//! have no writer, and no snapshot.
+//!
+//! `node` turns files and streams into packs. `server` runs on the leader, and alone reaches the
+//! target.
 //!
 //! Invariants:
 //! - A node adds only verified blobs that the repository lacks. The server writes each index and

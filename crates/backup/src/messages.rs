@@ -31,6 +31,8 @@ pub(crate) enum Request {
 
         labels: Labels,
     },
+    /// Takes the place of `Commit` in a preload.
+    EndPreload,
     /// The range selects a part of a stream.
     BeginRestore(Option<Range<u64>>),
     /// It has no response, and precedes the first `ReadItems`. The node sends it only to a server

@@ -40,8 +40,12 @@ fn manager_job(dir: &TempDir, operation: Operation) -> Job {
 /// Returns the processes of the leader and of the node.
 fn start_backup(dir: &TempDir) -> [BackupProcess; 2] {
     let (server_end, node_end) = UnixStream::pair().unwrap();
-    let access =
-        Access::Append { time: Timestamp::from_nanos(1), hostname: "h1".to_owned(), limit: None };
+    let access = Access::Append {
+        time: Timestamp::from_nanos(1),
+        hostname: "h1".to_owned(),
+        limit: None,
+        preloaded_bytes: 0,
+    };
     let transfer = Transfer::SaveStream { name: "dump".to_owned(), labels: Labels::new() };
     [
         start(&manager_job(dir, Operation::Serve(access)), Some(server_end)),

@@ -49,9 +49,12 @@ mod tests;
 pub use archive::read_archive;
 pub use node::last_exchange_attempt;
 pub use node::{
+    ChunkId, ChunkStore, FileContents, FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles,
+    Preload,
+};
+pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
     import_staging_name, last_sent_attempt, measure_volume, unfinished_import,
 };
 pub use node::{ContainerMounts, ContainerState, FreezeJournal, had_driver_options, run_freezer};
-pub use node::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
-pub use tree::{TreeBuilder, data_between, require_space, whole_blocks};
+pub use tree::{TreeBuilder, require_space};

@@ -70,7 +70,13 @@ pub enum Access {
         hostname: String,
         #[serde(default)]
         limit: Option<GrowthLimit>,
+        /// What the preload for this snapshot has added.
+        #[serde(default)]
+        preloaded_bytes: u64,
     },
+    /// Add chunks for a later snapshot. Creates a missing repository. The reported snapshot does
+    /// not exist yet, and has only its `added_bytes`.
+    Preload { limit: Option<GrowthLimit> },
     /// Restore the snapshot with this ID, or [`LATEST_SNAPSHOT`].
     Read { snapshot: String },
 }
@@ -86,6 +92,9 @@ pub struct GrowthLimit {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Transfer {
+    /// Adds the chunks of the files that have no writer. The next chunk cache is the output of the
+    /// process.
+    Preload(PreloadOrder),
     /// Saves the files below `/data` in the snapshot.
     SaveTree { copy: FrozenCopy, labels: Labels },
     /// Saves the input of the process as the file `/NAME` in the snapshot.
@@ -110,11 +119,24 @@ pub enum Transfer {
     RestoreRange(Range<u64>),
 }
 
+/// A directory or a single file, whose writers still run.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PreloadOrder {
+    /// Has no symbolic link.
+    pub path: PathBuf,
+    pub is_file: bool,
+    /// The output of the previous preload.
+    pub cache: Option<PathBuf>,
+}
+
 /// Names the descriptors of the process that holds the frozen copy of a tree.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FrozenCopy {
     pub manifest: PathBuf,
     pub contents: PathBuf,
+    /// The output of the preload. It lists the chunks of the files that `contents` lacks.
+    #[serde(default)]
+    pub cache: Option<PathBuf>,
     /// The number of regular files. Each hard link counts.
     pub files: u64,
     pub bytes: u64,

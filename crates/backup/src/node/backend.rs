@@ -3,7 +3,6 @@
 
 use super::connection::ServerConnection;
 use crate::{
-    error::{Result, refused},
     messages::{Request, Response},
     repository::{Cipher, visit_packed_nodes},
 };
@@ -11,49 +10,16 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustic_core::{
     BytesList, DataId, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult,
-    WriteBackend, repofile::Node,
+    WriteBackend,
 };
-use std::{
-    collections::{HashSet, VecDeque},
-    sync::Arc,
-};
-use swarm_protocol::volumes::VolumeError;
+use std::{collections::HashSet, sync::Arc};
 
 /// What the listings of a snapshot need.
 #[derive(Default)]
 pub(super) struct BlobCatalog {
     pub(super) stored_trees: HashSet<Id>,
-    pub(super) chunk_lists: ChunkLists,
-}
-
-/// The chunks of each file, in the order of the files. A file that `rustic_core` has skipped is an
-/// error.
-#[derive(Default)]
-pub(super) struct ChunkLists {
-    ids: VecDeque<DataId>,
-    lengths: VecDeque<u32>,
-}
-
-impl ChunkLists {
-    fn add_node(&mut self, node: Node) -> Result {
-        let Some(ids) = node.content else { return Ok(()) };
-        if node.name.parse() != Ok(self.lengths.len()) {
-            return Err(skipped_file());
-        }
-
-        self.lengths.push_back(ids.len() as u32);
-        self.ids.extend(ids);
-        Ok(())
-    }
-
-    pub(super) fn take_next(&mut self) -> Result<Vec<DataId>> {
-        let length = self.lengths.pop_front().ok_or_else(skipped_file)?;
-        Ok(self.ids.drain(..length as usize).collect())
-    }
-}
-
-fn skipped_file() -> VolumeError {
-    refused("could not pack all files")
+    /// Those of the stream. `None` if `rustic_core` has skipped it.
+    pub(super) chunks: Option<Vec<DataId>>,
 }
 
 pub(super) struct ServerBackend {
@@ -121,7 +87,8 @@ impl WriteBackend for ServerBackend {
         let pack = content.into_vec().concat();
         if has_trees {
             let outcome = visit_packed_nodes(&self.cipher, &pack, &mut |node| {
-                self.catalog.lock().chunk_lists.add_node(node)
+                self.catalog.lock().chunks = node.content;
+                Ok(())
             });
             outcome.unwrap_or_else(|error| self.server.abort(error));
         } else {

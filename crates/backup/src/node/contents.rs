@@ -1,7 +1,7 @@
-//! Makes `rustic_core` split, deduplicate, compress, encrypt and pack the contents of files.
+//! Makes `rustic_core` split, deduplicate, compress, encrypt and pack a stream.
 //!
-//! It gets numbered files in small directories. Its listings stay in this process, and only reveal
-//! the chunks of each file.
+//! It gets the stream as the only file. Its listing stays in this process, and only reveals the
+//! chunks.
 
 use super::{
     backend::{BlobCatalog, ServerBackend},
@@ -19,45 +19,37 @@ use rustic_core::{
 };
 use std::{
     io::{self, Read},
+    iter,
     mem::take,
     path::PathBuf,
     sync::Arc,
 };
 
-const FILES_PER_DIRECTORY: usize = 1000;
+/// The contents of a stream shift, so they define the boundaries. This is the least size of a
+/// chunk, and half the average.
+const STREAM_CHUNK_BYTES: usize = 256 << 10;
 
-type SourceFiles = Box<dyn Iterator<Item = Result<SourceFile>> + Send>;
-
-pub(super) struct SourceFile {
-    /// For errors.
-    pub(super) name: String,
-    /// Zero if it is unknown.
-    pub(super) bytes: u64,
-    pub(super) contents: Box<dyn Read + Send>,
-}
-
-pub(super) fn send_contents(
+pub(super) fn send_stream(
     server: &Arc<ServerConnection>,
     cipher: &Cipher,
     index_parts: u32,
-    (chunker, chunk_bytes): (Chunker, usize),
-    files: SourceFiles,
+    name: &str,
+    contents: Box<dyn Read + Send>,
 ) -> Result<BlobCatalog> {
     let config = ConfigFile {
-        chunker: Some(chunker),
-        chunk_size: Some(chunk_bytes),
-        chunk_min_size: Some(chunk_bytes),
-        chunk_max_size: Some(8 * chunk_bytes),
+        chunker: Some(Chunker::Rabin),
+        chunk_size: Some(STREAM_CHUNK_BYTES),
+        chunk_min_size: Some(STREAM_CHUNK_BYTES),
+        chunk_max_size: Some(8 * STREAM_CHUNK_BYTES),
         compression: Some(COMPRESSION_LEVEL),
         datapack_size_limit: Some(PACK_BYTES),
-        // Each listing arrives at once.
-        treepack_size_limit: Some(1),
         // The server checks each blob.
         extra_verify: Some(false),
         ..new_config()
     };
 
-    let source = Source { server: server.clone(), files: Mutex::new(Some(files)) };
+    let reader = SourceReader { server: server.clone(), name: name.to_owned(), contents };
+    let source = Source(Mutex::new(Some(reader)));
     let backend = Arc::new(ServerBackend {
         server: server.clone(),
         cipher: cipher.clone(),
@@ -81,59 +73,42 @@ pub(super) fn send_contents(
     .and_then(|repository| {
         repository.archive(&options, &source, SnapshotFile::default(), &[PathBuf::new()])
     })
-    .map_err(|error| refused(format!("could not pack the files: {}", error.display_log())))?;
+    .map_err(|error| refused(format!("could not pack {name}: {}", error.display_log())))?;
 
     Ok(take(&mut backend.catalog.lock()))
 }
 
-struct Source {
-    server: Arc<ServerConnection>,
-    files: Mutex<Option<SourceFiles>>,
-}
+struct Source(Mutex<Option<SourceReader>>);
 
 impl ReadSource for Source {
     type Open = SourceReader;
-    type Iter = Box<dyn Iterator<Item = RusticResult<ReadSourceEntry<SourceReader>>> + Send>;
+    type Iter = iter::Once<RusticResult<ReadSourceEntry<SourceReader>>>;
 
     fn size(&self) -> RusticResult<Option<u64>> {
         Ok(None)
     }
 
     fn entries(&self) -> Self::Iter {
-        let server = self.server.clone();
-        // With a random value in it, no listing has the ID of a chunk.
-        let inode = rand::random();
+        // With a random value in it, the listing does not have the ID of a chunk.
+        let metadata = Metadata { inode: rand::random(), ..Metadata::default() };
+        let node = Node::new_node("stream".as_ref(), NodeType::File, metadata);
 
-        Box::new(self.files.lock().take().into_iter().flatten().enumerate().map(
-            move |(number, file)| {
-                let file = file.unwrap_or_else(|error| server.abort(error));
-                let node = Node::new_node(
-                    number.to_string().as_ref(),
-                    NodeType::File,
-                    Metadata { size: file.bytes, inode, ..Metadata::default() },
-                );
-                let path = format!("{}/{number}", number / FILES_PER_DIRECTORY).into();
-                Ok(ReadSourceEntry {
-                    path,
-                    node,
-                    open: Some(SourceReader { server: server.clone(), file }),
-                })
-            },
-        ))
+        iter::once(Ok(ReadSourceEntry { path: "stream".into(), node, open: self.0.lock().take() }))
     }
 }
 
 /// Counts the progress, and fails the transfer at the first error.
 struct SourceReader {
     server: Arc<ServerConnection>,
-    file: SourceFile,
+    name: String,
+    contents: Box<dyn Read + Send>,
 }
 
 impl Read for SourceReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.contents.read(buffer);
+        let count = self.contents.read(buffer);
         let count = count.unwrap_or_else(|error| {
-            self.server.abort(refused(format!("could not read {}: {error}", self.file.name)))
+            self.server.abort(refused(format!("could not read {}: {error}", self.name)))
         });
 
         self.server.progress.lock().done_bytes += count as u64;

@@ -1,9 +1,9 @@
 //! The side of a transfer that has the data. It reaches the repository only through the server.
 
 mod backend;
+mod chunks;
 mod connection;
 mod contents;
-mod holes;
 mod listings;
 mod restore;
 mod save;

@@ -1,12 +1,9 @@
-//! Saves a frozen copy or a stream: first the contents, then the listings.
-//!
-//! Each backup reads all contents except holes, because the times of a file do not reveal every
-//! write.
+//! Preloads a tree, and saves a frozen copy or a stream.
 
 use super::{
+    chunks::{ChunkWriter, FILE_CHUNK_BYTES, StoredBlobs},
     connection::ServerConnection,
-    contents::{SourceFile, send_contents},
-    holes::ChunkLayout,
+    contents::send_stream,
     listings::ListingWriter,
 };
 use crate::{
@@ -16,17 +13,42 @@ use crate::{
 };
 use rustic_core::{
     Id,
-    repofile::{Chunker, Metadata, Node, NodeType},
+    repofile::{Metadata, Node, NodeType},
 };
-use std::{ffi::OsStr, io::Read, os::unix::ffi::OsStrExt as _, path::Path, sync::Arc};
-use swarm_backup_job::{FrozenCopy, Progress, Snapshot};
+use std::{
+    ffi::OsStr,
+    io::{Read, Write},
+    os::unix::ffi::OsStrExt as _,
+    path::Path,
+    sync::Arc,
+};
+use swarm_backup_job::{FrozenCopy, PreloadOrder, Progress, Snapshot};
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::Labels;
-use swarm_volumes::{FrozenEntries, FrozenEntry};
+use swarm_volumes::{
+    ChunkId, ChunkStore as _, FrozenContents, FrozenEntries, FrozenEntry, Preload,
+};
 
-/// The contents of a stream shift, so they define the boundaries. This is the least size of a
-/// chunk, and half the average.
-const STREAM_CHUNK_BYTES: usize = 256 << 10;
+/// Writes the next chunk cache to `output`.
+pub(super) fn preload_tree(
+    server: &Arc<ServerConnection>,
+    order: &PreloadOrder,
+    output: &mut dyn Write,
+) -> Result<Snapshot> {
+    let Response::Backup { cipher, index_parts } = server.call(&Request::BeginBackup)? else {
+        return Err(VolumeError::unexpected_message());
+    };
+    let stored = StoredBlobs::read(server, &cipher, index_parts)?;
+
+    let preload = Preload::prepare(order)?;
+    server.progress.lock().total_bytes = preload.changed_bytes;
+
+    let mut chunks = ChunkWriter::new(server, cipher, stored.chunks, preload.data_bytes)?;
+    preload.run(&mut chunks, output)?;
+    chunks.finish()?;
+
+    server.call(&Request::EndPreload)?.into_snapshot()
+}
 
 pub(super) fn save_tree(
     server: &Arc<ServerConnection>,
@@ -47,26 +69,13 @@ fn send_tree(server: &Arc<ServerConnection>, response: Response, copy: &FrozenCo
         return Err(VolumeError::unexpected_message());
     };
 
-    let layout = Arc::new(ChunkLayout::of(copy)?);
-    *server.progress.lock() = Progress { done_bytes: 0, total_bytes: layout.data_bytes };
-    layout.send_zero_chunks(server, &cipher, index_parts)?;
+    let stored = StoredBlobs::read(server, &cipher, index_parts)?;
+    let DataBytes { copied, preloaded } = DataBytes::of(copy)?;
+    *server.progress.lock() = Progress { done_bytes: 0, total_bytes: copied };
 
-    let files = FrozenEntries::open(copy)?.enumerate().filter_map({
-        let layout = Arc::clone(&layout);
-        move |(position, frozen)| {
-            frozen.map(|frozen| select_data(frozen, position, &layout)).transpose()
-        }
-    });
-    let mut catalog = send_contents(
-        server,
-        &cipher,
-        index_parts,
-        (Chunker::FixedSize, layout.chunk_bytes as usize),
-        Box::new(files),
-    )?;
-
-    let mut writer = ListingWriter::new(server, cipher, catalog.stored_trees);
-    for (position, frozen) in FrozenEntries::open(copy)?.enumerate() {
+    let mut chunks = ChunkWriter::new(server, cipher.clone(), stored.chunks, copied + preloaded)?;
+    let mut writer = ListingWriter::new(server, cipher, stored.trees);
+    for frozen in FrozenEntries::open(copy)? {
         let frozen = frozen?;
         let path = Path::new(OsStr::from_bytes(&frozen.entry.path));
         let node = node_of(path.file_name().unwrap_or(TREE_ROOT.as_ref()), &frozen.entry);
@@ -75,9 +84,9 @@ fn send_tree(server: &Arc<ServerConnection>, response: Response, copy: &FrozenCo
 
         if node.is_file() {
             node.meta.size = frozen.bytes;
-            let has_data = !layout.list_data(position, frozen.bytes).is_empty();
-            let data_chunks = if has_data { catalog.chunk_lists.take_next()? } else { Vec::new() };
-            node.content = Some(layout.insert_holes(position, data_chunks));
+            let ids = ensure_stored(&mut chunks, frozen.contents)
+                .map_err(|error| error.at(&frozen.entry.path))?;
+            node.content = Some(ids.into_iter().map(|id| Id::new(id).into()).collect());
             if frozen.links > 1 {
                 node.meta = Metadata {
                     links: frozen.links,
@@ -91,24 +100,45 @@ fn send_tree(server: &Arc<ServerConnection>, response: Response, copy: &FrozenCo
         writer.add_node(path.iter().count(), node)?;
     }
 
-    drop(catalog.chunk_lists);
+    chunks.finish()?;
     writer.finish()
 }
 
-/// Returns `None` for an entry without data.
-fn select_data(
-    mut frozen: FrozenEntry,
-    position: usize,
-    layout: &ChunkLayout,
-) -> Option<SourceFile> {
-    let extents = layout.list_data(position, frozen.bytes);
-    if extents.is_empty() {
-        return None;
-    }
+/// The size of the files of a copy, without their holes.
+#[derive(Default)]
+struct DataBytes {
+    copied: u64,
+    preloaded: u64,
+}
 
-    frozen.contents.select(&extents);
-    let bytes = extents.iter().map(|extent| extent.end - extent.start).sum();
-    Some(SourceFile { name: display_path(&frozen), bytes, contents: Box::new(frozen.contents) })
+impl DataBytes {
+    fn of(copy: &FrozenCopy) -> Result<Self> {
+        let mut bytes = Self::default();
+        for frozen in FrozenEntries::open(copy)? {
+            match frozen?.contents {
+                FrozenContents::Copied(contents) => {
+                    let holes = contents.find_holes(FILE_CHUNK_BYTES)?;
+                    let hole_bytes: u64 = holes.iter().map(|hole| hole.end - hole.start).sum();
+                    bytes.copied += contents.bytes() - hole_bytes;
+                }
+                FrozenContents::Preloaded { data_bytes, .. } => bytes.preloaded += data_bytes,
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+fn ensure_stored(writer: &mut ChunkWriter, contents: FrozenContents) -> Result<Vec<ChunkId>> {
+    match contents {
+        FrozenContents::Copied(contents) => writer.add_file(&contents),
+        FrozenContents::Preloaded { chunks, .. } if writer.has_chunks(&chunks) => Ok(chunks),
+        // The file may have changed since the freeze. The next attempt preloads it again.
+        FrozenContents::Preloaded { .. } => Err(lost_pack()),
+    }
+}
+
+fn lost_pack() -> VolumeError {
+    VolumeError::Interrupted("the repository lost a pack while the backup ran".to_owned())
 }
 
 fn display_path(frozen: &FrozenEntry) -> String {
@@ -125,14 +155,8 @@ pub(super) fn save_stream(
         return Err(VolumeError::unexpected_message());
     };
 
-    let files = std::iter::once(Ok(SourceFile { name: name.to_owned(), bytes: 0, contents }));
-    let mut catalog = send_contents(
-        server,
-        &cipher,
-        index_parts,
-        (Chunker::Rabin, STREAM_CHUNK_BYTES),
-        Box::new(files),
-    )?;
+    let catalog = send_stream(server, &cipher, index_parts, name, contents)?;
+    let chunks = catalog.chunks.ok_or_else(|| refused(format!("could not pack {name}")))?;
 
     let now = Some(jiff::Timestamp::now());
     let metadata = Metadata {
@@ -144,15 +168,13 @@ pub(super) fn save_stream(
     };
 
     let mut writer = ListingWriter::new(server, cipher, catalog.stored_trees);
-    let content = Some(catalog.chunk_lists.take_next()?);
-    let node = Node { content, ..Node::new_node(name.as_ref(), NodeType::File, metadata) };
+    let node =
+        Node { content: Some(chunks), ..Node::new_node(name.as_ref(), NodeType::File, metadata) };
     writer.add_node(0, node)?;
 
     match server.call(&Request::Commit { tree: writer.finish()?, labels })? {
         // The server asks for a second pass, but a stream can be read only once.
-        Response::Backup { .. } => Err(VolumeError::Interrupted(
-            "the repository lost a pack while the backup ran".to_owned(),
-        )),
+        Response::Backup { .. } => Err(lost_pack()),
         response => response.into_snapshot(),
     }
 }

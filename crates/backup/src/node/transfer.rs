@@ -3,7 +3,7 @@
 use super::{
     connection::ServerConnection,
     restore::{restore_stream, restore_tree},
-    save::{save_stream, save_tree},
+    save::{preload_tree, save_stream, save_tree},
 };
 use crate::{error::Result, messages::Request};
 use std::{
@@ -54,6 +54,7 @@ fn copy_data(
     mut streams: Streams,
 ) -> Result<Snapshot> {
     match transfer {
+        Transfer::Preload(order) => preload_tree(server, &order, &mut streams.output),
         Transfer::SaveTree { copy, labels } => save_tree(server, &copy, &labels),
         Transfer::SaveStream { name, labels } => save_stream(server, &name, streams.input, labels),
         Transfer::Describe => server.call(&Request::Describe)?.into_snapshot(),

@@ -137,6 +137,11 @@ pub(crate) fn id_of(digest: digest::Digest) -> Id {
     Id::new(digest.as_ref().try_into().expect("SHA-256 has 32 bytes"))
 }
 
+/// `Id` reveals its bytes only as text.
+pub(crate) fn bytes_of(id: Id) -> [u8; 32] {
+    hex::FromHex::from_hex(id.to_hex().as_str()).expect("an ID has 64 hexadecimal digits")
+}
+
 pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("a file of a repository is plain data")
 }

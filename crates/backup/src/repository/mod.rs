@@ -13,7 +13,7 @@ mod snapshots;
 mod trees;
 mod zeros;
 
-pub(crate) use cipher::{COMPRESSION_LEVEL, Cipher, hash, id_of};
+pub(crate) use cipher::{COMPRESSION_LEVEL, Cipher, bytes_of, hash, id_of};
 pub(crate) use files::{Folder, OpenRepository, new_config};
 pub(crate) use index::{
     INDEX_BLOBS_MAX, INDEX_JSON_BYTES_MAX, Index, IndexFile, IndexPack, IndexWriter, Pack,

@@ -1,7 +1,7 @@
 //! Checks and builds packs. A pack has encrypted blobs, an encrypted header that lists them, and
 //! the length of that header.
 
-use super::cipher::{Cipher, decompress, hash, id_of};
+use super::cipher::{Cipher, bytes_of, decompress, hash, id_of};
 use crate::error::damaged;
 use aws_lc_rs::digest;
 use rustic_core::{Id, repofile::BlobType};
@@ -176,10 +176,7 @@ impl PackBuilder {
         if let Some(bytes) = blob.uncompressed_length {
             self.header.extend(bytes.get().to_le_bytes());
         }
-
-        // `Id` reveals its bytes only as text.
-        let digits = blob.id.to_hex();
-        self.header.extend(hex::decode(digits.as_str()).expect("an ID is hexadecimal"));
+        self.header.extend(bytes_of(blob.id));
     }
 
     pub(crate) fn add_plain(&mut self, cipher: &Cipher, kind: BlobType, plain: &[u8]) -> Id {

@@ -19,7 +19,23 @@ use swarm_protocol::volumes::{VolumeError, check_name};
 /// Each listing of the snapshots reads their labels. A snapshot with more is refused.
 const LABEL_BYTES_MAX: usize = 64 << 10;
 
-/// `template` has the time and the hostname.
+/// Stores chunks for a later snapshot. Returns by how many bytes the repository grew.
+pub(super) fn receive_preload(
+    repository: &OpenRepository,
+    node: &NodeConnection<'_>,
+    limit: Option<&GrowthLimit>,
+) -> Result<u64> {
+    let mut writer = IndexWriter::new(repository);
+
+    let request = receive_packs(repository, node, &mut writer, limit);
+    // The next preload reuses the packs of a failed one.
+    let flushed = writer.flush();
+    let Request::EndPreload = request? else { return Err(VolumeError::unexpected_message()) };
+
+    flushed.map(|()| writer.written_bytes)
+}
+
+/// `template` has the time, the hostname, and the bytes that the preload has added.
 pub(super) fn receive_snapshot(
     repository: &OpenRepository,
     node: &NodeConnection<'_>,
@@ -45,7 +61,8 @@ pub(super) fn receive_snapshot(
             )));
         }
 
-        let unchecked = Snapshot { labels, added_bytes: writer.written_bytes, ..template.clone() };
+        let added_bytes = template.added_bytes + writer.written_bytes;
+        let unchecked = Snapshot { labels, added_bytes, ..template.clone() };
         match check_snapshot(repository, tree, unchecked) {
             Ok(snapshot) => return repository.add_snapshot(snapshot, tree),
             // A pack may have been retired or found damaged meanwhile. A second pass adds its blobs

@@ -1,7 +1,7 @@
 //! Serves one node, for one backup or one restore.
 
 use super::{
-    append::receive_snapshot,
+    append::{receive_preload, receive_snapshot},
     connection::{NodeConnection, ProgressReporter},
     restore::send_snapshot,
 };
@@ -34,9 +34,18 @@ fn run_session(
         || OpenRepository::open(&Repository { is_read_only: true, ..location.clone() });
 
     let snapshot = match (access, node.receive()?) {
-        (Access::Append { time, hostname, limit }, Request::BeginBackup) => {
-            let template =
-                Snapshot { time: *time, hostname: hostname.clone(), ..Snapshot::default() };
+        (Access::Preload { limit }, Request::BeginBackup) => {
+            let repository = OpenRepository::open_or_create(location)?;
+            let added_bytes = receive_preload(&repository, node, limit.as_ref())?;
+            Snapshot { added_bytes, ..Snapshot::default() }
+        }
+        (Access::Append { time, hostname, limit, preloaded_bytes }, Request::BeginBackup) => {
+            let template = Snapshot {
+                time: *time,
+                hostname: hostname.clone(),
+                added_bytes: *preloaded_bytes,
+                ..Snapshot::default()
+            };
             receive_snapshot(
                 &OpenRepository::open_or_create(location)?,
                 node,

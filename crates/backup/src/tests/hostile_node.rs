@@ -52,6 +52,9 @@ fn a_node_cannot_replace_a_blob_or_exceed_its_access() {
         serve(&fixture, &append_access(), &[Request::BeginRestore(None)]),
         "invalid message",
     );
+    assert_fails(append(Request::EndPreload), "invalid message");
+    let commit = [Request::BeginBackup, Request::Commit { tree: id, labels: Labels::new() }];
+    assert_fails(serve(&fixture, &Access::Preload { limit: None }, &commit), "invalid message");
     let read = Access::Read { snapshot: snapshot.id };
     assert_fails(serve(&fixture, &read, &[Request::BeginBackup]), "invalid message");
     assert_fails(

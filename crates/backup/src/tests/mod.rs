@@ -3,6 +3,7 @@
 mod cleanup;
 mod faults;
 mod hostile_node;
+mod preload;
 mod round_trip;
 mod share;
 mod size_limits;
@@ -29,7 +30,7 @@ use swarm_types::{
     Labels, Timestamp,
     backups::{BackupKey, BackupTarget},
 };
-use swarm_volumes::{FrozenEntries, FrozenFiles};
+use swarm_volumes::{FrozenContents, FrozenEntries, FrozenFiles};
 
 const CHUNK: usize = 64 << 10;
 
@@ -40,7 +41,10 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        Self::in_directory(tempfile::tempdir().unwrap())
+    }
+
+    fn in_directory(dir: tempfile::TempDir) -> Self {
         fs::create_dir(dir.path().join("volume")).unwrap();
         let target = BackupTarget {
             url: format!("file://{}/target", dir.path().display()),
@@ -87,7 +91,11 @@ impl Fixture {
     }
 
     fn save(&self) -> Result<Snapshot> {
-        let files = FrozenFiles::of_idle(&self.path("volume"))?;
+        let files = FrozenFiles::of_idle(&self.path("volume"), None)?;
+        self.save_copy(&files)
+    }
+
+    fn save_copy(&self, files: &FrozenFiles) -> Result<Snapshot> {
         let labels = Labels::from([("stack".to_owned(), "shop".to_owned())]);
         self.run(Operation::Local(
             append_access(),
@@ -145,6 +153,7 @@ fn append_access() -> Access {
         time: Timestamp::from_system(std::time::SystemTime::now()),
         hostname: "h1".to_owned(),
         limit: None,
+        preloaded_bytes: 0,
     }
 }
 
@@ -157,11 +166,12 @@ fn random_chunks(count: usize) -> Vec<u8> {
 
 /// Has a line for each entry, with all that a restore must keep.
 fn describe_tree(root: &Path) -> Vec<String> {
-    let files = FrozenFiles::of_idle(root).unwrap();
+    let files = FrozenFiles::of_idle(root, None).unwrap();
     let entries = FrozenEntries::open(&files.copy()).unwrap().map(|frozen| {
         let mut frozen = frozen.unwrap();
-        let mut contents = Vec::new();
-        frozen.contents.read_to_end(&mut contents).unwrap();
+        let FrozenContents::Copied(copied) = &frozen.contents else { panic!("no copy") };
+        let mut contents = vec![0; frozen.bytes as usize];
+        copied.read_at(&mut contents, 0).unwrap();
         frozen.entry.attributes.accessed = (0, 0);
         format!(
             "{:?} {} {:?}",

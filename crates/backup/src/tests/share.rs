@@ -23,6 +23,7 @@ fn a_stream_without_an_end_stops_at_the_limit_and_leaves_no_pack() {
         time: Timestamp::from_nanos(1),
         hostname: "h1".to_owned(),
         limit: Some(limit),
+        preloaded_bytes: 0,
     };
     let transfer = Transfer::SaveStream { name: "dump".to_owned(), labels: Labels::new() };
 

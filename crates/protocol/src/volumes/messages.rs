@@ -60,6 +60,9 @@ pub enum Request {
         scopes: BTreeMap<String, MountScope>,
         #[serde(default)]
         pause: PauseScope,
+        /// Whether the node may first send one `Preload` for each name, in their order.
+        #[serde(default)]
+        offers_preload: bool,
     },
     Dump(DumpRequest),
     Restore(RestoreRequest),
@@ -162,6 +165,8 @@ pub enum Message {
     Heartbeat,
     /// The node has started `swarm-backup`, and the manager starts its peer.
     Transfer,
+    /// Like `Transfer`, but before the freeze. It adds chunks, and no snapshot.
+    Preload,
     /// Bytes between those two processes. An empty part ends its direction.
     Relayed(#[serde(with = "serde_bytes")] Vec<u8>),
 }

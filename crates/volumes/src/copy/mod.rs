@@ -15,7 +15,7 @@ mod stamp;
 
 pub(crate) use receiver::receive_files;
 pub(crate) use sender::send_files;
-pub(crate) use stamp::is_reliable as is_stamp_reliable;
+pub(crate) use stamp::{SETTLE_TIME, boot_id, is_reliable as is_stamp_reliable, is_settled};
 
 /// The ranges of one comparison. The target refuses more.
 const WINDOW_BLOCKS: usize = 128;

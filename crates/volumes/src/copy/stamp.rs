@@ -8,13 +8,13 @@ use std::{
     fs::{File, Metadata},
     io,
     os::{fd::AsRawFd as _, unix::fs::MetadataExt as _},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use swarm_files::beneath::read_input_text;
 use swarm_protocol::volumes::FileVersion;
 
 /// The coarsest of the file systems below stores whole seconds.
-const SETTLE_SECONDS: i64 = 2;
+pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// ext4, XFS and Btrfs set the change time at the first store to a new mapping. tmpfs, for example,
 /// may not.
 const RELIABLE_FILE_SYSTEMS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
@@ -23,7 +23,7 @@ const F_SETSIG: libc::c_int = 10;
 
 /// Both nodes add it to a stamp, because a power cut may keep the metadata of a file and lose its
 /// data.
-pub(super) fn boot_id() -> io::Result<String> {
+pub(crate) fn boot_id() -> io::Result<String> {
     read_input_text("/proc/sys/kernel/random/boot_id")
 }
 
@@ -46,15 +46,18 @@ pub(crate) fn is_reliable(
     metadata: &Metadata,
     pass_started_at: SystemTime,
 ) -> io::Result<bool> {
-    let started_at =
-        pass_started_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
-    let is_settled = metadata.ctime() <= started_at - SETTLE_SECONDS;
-    if !is_settled {
+    if !is_settled(metadata, pass_started_at) {
         return Ok(false);
     }
 
     let file_system = rustix::fs::fstatfs(file)?.f_type as u32;
     Ok(RELIABLE_FILE_SYSTEMS.contains(&file_system) && has_no_writer(file)?)
+}
+
+/// Whether a write after `now` gets another change time than the file has.
+pub(crate) fn is_settled(metadata: &Metadata, now: SystemTime) -> bool {
+    let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    metadata.ctime() <= since_epoch.as_secs().cast_signed() - SETTLE_TIME.as_secs().cast_signed()
 }
 
 /// The kernel grants a read lease only if no descriptor and no mapping can write to the file.

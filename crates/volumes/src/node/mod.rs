@@ -12,8 +12,11 @@ mod receipt;
 mod scope;
 mod staging;
 
+pub use backups::{
+    ChunkId, ChunkStore, FileContents, FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles,
+    Preload,
+};
 pub use backups::{FreezeJournal, run_freezer};
-pub use backups::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
 pub use engine::{Container, ContainerMounts, ContainerState, Engine, EngineVolume};
 pub use exchange::last_exchange_attempt;
 pub use identity::{CopyMarker, VolumeDirectory};
@@ -28,12 +31,14 @@ use crate::{
     error::{Result, refused},
     tree::{Fingerprint, TreeBuilder},
 };
+use backups::CacheDirectory;
 use directories::open_data;
 use engine::{check_users, find_outgoing_ids, find_plain, remove_unused, require_volume};
 use staging::{IMPORT_ATTEMPT, Staging, TREE_NAME};
 use std::{
     collections::HashSet,
     io::{Read, Write},
+    path::Path,
     sync::{Condvar, Mutex},
     time::{Duration, SystemTime},
 };
@@ -47,13 +52,19 @@ const STAGING_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 pub struct NodeVolumes {
     engine: Box<dyn Engine>,
+    caches: CacheDirectory,
     locked: Mutex<HashSet<String>>,
     unlocked: Condvar,
 }
 
 impl NodeVolumes {
-    pub fn new(engine: impl Engine + 'static) -> Self {
-        Self { engine: Box::new(engine), locked: Mutex::default(), unlocked: Condvar::new() }
+    pub fn new(engine: impl Engine + 'static, state_dir: &Path) -> Self {
+        Self {
+            engine: Box::new(engine),
+            caches: CacheDirectory::new(state_dir),
+            locked: Mutex::default(),
+            unlocked: Condvar::new(),
+        }
     }
 
     /// Reads a request, runs it, and sends its outcome. The returned error is for the log.
@@ -108,6 +119,11 @@ impl NodeVolumes {
         outcomes.into_iter().collect()
     }
 
+    /// Removes the chunk caches of the data that has had no backup for weeks.
+    pub fn remove_unused_caches(&self, now: SystemTime) -> Result {
+        self.caches.remove_unused(now)
+    }
+
     fn run(&self, channel: &mut Duplex<'_>, request: &Request, now: SystemTime) -> Result {
         let engine = &*self.engine;
         scope::check_request(engine, request)?;
@@ -125,8 +141,10 @@ impl NodeVolumes {
             Request::Send(pass) => moves::send(engine, channel, pass, now),
             Request::Receive(pass) => moves::receive(engine, channel, pass),
             Request::Abort { volume, attempt } => backups::abort(engine, volume, *attempt),
-            Request::BackUp { names, freeze_limit, pause, .. } => {
-                backups::back_up(engine, channel, names, *freeze_limit, pause)
+            Request::BackUp { names, freeze_limit, pause, offers_preload, .. } => {
+                // A leader of 0.2.0 knows no preload, so the node copies all files.
+                let caches = offers_preload.then_some(&self.caches);
+                backups::back_up(engine, channel, names, *freeze_limit, pause, caches)
             }
             Request::Dump(request) => backups::save_dump(engine, channel, request),
             Request::Restore(request) => backups::restore(engine, request, &mut |staging| {

@@ -234,6 +234,7 @@ mod tests {
                 freeze_limit: Duration::ZERO,
                 scopes,
                 pause: PauseScope::Any,
+                offers_preload: true,
             },
             Request::Dump(dump),
             Request::Restore(RestoreRequest {

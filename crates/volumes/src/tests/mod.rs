@@ -146,7 +146,7 @@ impl Node {
             containers: Mutex::default(),
         });
         Self {
-            volumes: NodeVolumes::new(engine.clone()),
+            volumes: NodeVolumes::new(engine.clone(), engine.root.path()),
             engine,
             now: SystemTime::now() + Duration::from_secs(3600),
         }

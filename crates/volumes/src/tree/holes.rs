@@ -27,16 +27,14 @@ pub(crate) fn find_holes(
 
 /// Returns the largest part of `range` that starts and ends at a multiple of `block_bytes`, unless
 /// it is empty.
-#[must_use]
-pub fn whole_blocks(range: Range<u64>, block_bytes: u64) -> Option<Range<u64>> {
+fn whole_blocks(range: Range<u64>, block_bytes: u64) -> Option<Range<u64>> {
     let blocks = range.start.next_multiple_of(block_bytes)..range.end - range.end % block_bytes;
     if blocks.is_empty() { None } else { Some(blocks) }
 }
 
 /// Returns the data before each hole, and that after the last one. The first and the last range may
 /// be empty.
-#[must_use]
-pub fn data_between(holes: &[Range<u64>], file_bytes: u64) -> Vec<Range<u64>> {
+pub(crate) fn data_between(holes: &[Range<u64>], file_bytes: u64) -> Vec<Range<u64>> {
     let starts = std::iter::once(0).chain(holes.iter().map(|hole| hole.end));
     let ends = holes.iter().map(|hole| hole.start).chain([file_bytes]);
     starts.zip(ends).map(|(start, end)| start..end).collect()

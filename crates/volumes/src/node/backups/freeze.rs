@@ -16,7 +16,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     sync::mpsc,
     thread,
     time::{Duration, Instant, SystemTime},
@@ -34,6 +34,27 @@ pub(super) struct FreezeOrder {
     pub(super) locations: Vec<DataPath>,
     pub(super) limit: Duration,
     pub(super) pause: PauseScope,
+    /// The chunk cache of each location. It is empty without a preload.
+    #[serde(default)]
+    pub(super) caches: Vec<PathBuf>,
+}
+
+impl FreezeOrder {
+    /// Fails before any work if the freeze would pause a container outside its scope.
+    pub(super) fn check_pause(&self, engine: &dyn Engine) -> Result {
+        match find_forbidden_pause(&self.list_writers(engine)?, &self.pause) {
+            Some(reason) => Err(refused(reason)),
+            None => Ok(()),
+        }
+    }
+
+    fn list_writers(&self, engine: &dyn Engine) -> Result<Vec<ContainerMounts>> {
+        let mut containers = engine.list_mounts()?;
+        containers.retain(|container| {
+            self.locations.iter().any(|location| location.is_writable_by(container))
+        });
+        Ok(containers)
+    }
 }
 
 pub(super) struct Freeze<'a> {
@@ -46,16 +67,12 @@ pub(super) struct Freeze<'a> {
 
 impl Freeze<'_> {
     pub(super) fn copy_all(&self) -> Result<Vec<FrozenFiles>> {
-        if let Some(reason) = find_forbidden_pause(&self.list_writers()?, &self.order.pause) {
-            return Err(refused(reason));
+        let mut copies = Vec::new();
+        for (index, location) in self.order.locations.iter().enumerate() {
+            let cache = self.order.caches.get(index).map(PathBuf::as_path);
+            copies.push(FrozenFiles::create(location.tree(), cache, self.state_dir)?);
         }
 
-        let copies = self
-            .order
-            .locations
-            .iter()
-            .map(|location| FrozenFiles::create(location.tree(), self.state_dir));
-        let mut copies = copies.collect::<Result<Vec<_>>>()?;
         thread::scope(|scope| scope.spawn(|| self.copy_while_running(&mut copies)).join())
             .expect("a pass does not panic")?;
 
@@ -83,8 +100,8 @@ impl Freeze<'_> {
     /// The pass has a thread of its own, so that the freeze ends in time while a read hangs. The
     /// freeze never waits for the engine.
     fn copy_while_frozen(&self, copies: &mut [FrozenFiles]) -> Result {
-        let writers = self.list_writers()?;
-        // This writer has started during the first pass. The manager's next request covers it if it
+        let writers = self.order.list_writers(self.engine)?;
+        // This writer has started since the request. The manager's next request covers it if it
         // is a task of the stack.
         if let Some(reason) = find_forbidden_pause(&writers, &self.order.pause) {
             return Err(VolumeError::Interrupted(reason));
@@ -150,7 +167,9 @@ impl Freeze<'_> {
             Err(VolumeError::Interrupted(format!("container {name} started during the copy")))
         };
 
-        if let Some(writer) = self.list_writers()?.iter().find(|writer| !was_idle(writer)) {
+        if let Some(writer) =
+            self.order.list_writers(self.engine)?.iter().find(|writer| !was_idle(writer))
+        {
             return interrupted(&writer.name);
         }
 
@@ -170,14 +189,6 @@ impl Freeze<'_> {
             }
         }
         Ok(exits)
-    }
-
-    fn list_writers(&self) -> Result<Vec<ContainerMounts>> {
-        let mut containers = self.engine.list_mounts()?;
-        containers.retain(|container| {
-            self.order.locations.iter().any(|location| location.is_writable_by(container))
-        });
-        Ok(containers)
     }
 }
 

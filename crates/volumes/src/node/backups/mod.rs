@@ -7,6 +7,7 @@
 //!   freeze ends after any crash.
 //! - A restore deletes only files that it has written itself.
 
+mod cache_directory;
 mod cgroup;
 mod container_locks;
 mod contents;
@@ -25,10 +26,14 @@ mod source;
 #[cfg(test)]
 mod tests;
 
+pub(super) use cache_directory::CacheDirectory;
 pub(super) use download::download;
 pub(super) use dump::save_dump;
 pub use freeze_journal::FreezeJournal;
 pub use freezer::run_freezer;
-pub use frozen::{FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles};
+pub use frozen::{
+    ChunkId, ChunkStore, FileContents, FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles,
+    Preload,
+};
 pub(super) use restore::{abort, restore};
 pub(super) use save::back_up;

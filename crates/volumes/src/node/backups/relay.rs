@@ -22,10 +22,11 @@ pub(super) fn run_transfer<T>(
     transfer: Transfer,
     drive: impl FnOnce(BackupProcess) -> Result<T>,
 ) -> Result<T> {
+    let is_preload = matches!(transfer, Transfer::Preload(_));
     let (peer, child_peer) = UnixStream::pair()?;
     let process = BackupProcess::start(&program_path()?, &Job::Node(transfer), Some(child_peer))?;
     let cancel_guard = process.cancel_guard()?;
-    stream.send(Message::Transfer)?;
+    stream.send(if is_preload { Message::Preload } else { Message::Transfer })?;
 
     thread::scope(|scope| {
         let sender = scope.spawn(|| {

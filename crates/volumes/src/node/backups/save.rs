@@ -1,9 +1,12 @@
-//! Saves the frozen copies of a group of volumes and binds. The uploads begin after the thaw.
+//! Saves a group of volumes and binds: the preloads, one freeze, and then the snapshots. No upload
+//! runs during the freeze.
 
 use super::{
+    cache_directory::CacheDirectory,
     contents::SnapshotContents,
     freeze::FreezeOrder,
     freezer::FreezerProcess,
+    frozen::SourceTree,
     relay::{run_transfer, wait_for_snapshot},
     source::DataPath,
 };
@@ -12,8 +15,9 @@ use crate::{
     error::Result,
     node::engine::{Engine, find_outgoing_ids},
 };
-use std::time::Duration;
-use swarm_backup_job::Transfer;
+use std::{fs::File, time::Duration};
+use swarm_backup_job::{PreloadOrder, Transfer};
+use swarm_files::beneath::descriptor_path;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::access::PauseScope;
 
@@ -23,10 +27,25 @@ pub(crate) fn back_up(
     names: &[String],
     freeze_limit: Duration,
     pause: &PauseScope,
+    caches: Option<&CacheDirectory>,
 ) -> Result {
     let locate_all =
         || names.iter().map(|name| DataPath::require(engine, name)).collect::<Result<Vec<_>>>();
-    let order = FreezeOrder { locations: locate_all()?, limit: freeze_limit, pause: pause.clone() };
+    let mut order = FreezeOrder {
+        locations: locate_all()?,
+        limit: freeze_limit,
+        pause: pause.clone(),
+        caches: Vec::new(),
+    };
+    order.check_pause(engine)?;
+
+    let mut cache_files = Vec::new();
+    if let Some(caches) = caches {
+        for location in &order.locations {
+            cache_files.push(preload(stream, caches, location)?);
+        }
+    }
+    order.caches = cache_files.iter().map(descriptor_path).collect();
 
     let mut freezer = FreezerProcess::start(engine)?;
     let copies = freezer.copy_all(&order, stream)?;
@@ -50,4 +69,16 @@ pub(crate) fn back_up(
     }
 
     Ok(())
+}
+
+/// Returns the chunk cache for the freeze.
+fn preload(stream: &mut Duplex<'_>, caches: &CacheDirectory, location: &DataPath) -> Result<File> {
+    let SourceTree { path, is_file, .. } = location.tree();
+
+    caches.replace_cache(&location.path, |present, mut next| {
+        let order = PreloadOrder { path, is_file, cache: present.map(descriptor_path) };
+        run_transfer(stream, Transfer::Preload(order), |process| {
+            process.wait(&mut next, &mut |_| {}).map(drop)
+        })
+    })
 }

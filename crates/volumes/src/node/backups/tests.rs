@@ -20,7 +20,7 @@ use crate::{
 use std::{
     collections::HashMap,
     fs,
-    io::{self, Write as _},
+    io::Write as _,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Once,
     time::{Duration, SystemTime},
@@ -37,12 +37,15 @@ fn unpack(files: &FrozenFiles) -> Node {
     let (parent, name) = Directory::open_parent(&root, LinkPolicy::All).unwrap();
     let tree = TreeBuilder::create(&parent, name).unwrap();
     let mut paths = HashMap::new();
-    for mut file in FrozenEntries::open(&files.copy()).unwrap().map(Result::unwrap) {
+    for file in FrozenEntries::open(&files.copy()).unwrap().map(Result::unwrap) {
         match paths.insert(file.inode, file.entry.path.clone()) {
             Some(original) => tree.add_hard_link(&file.entry.path, &original).unwrap(),
-            None => tree
-                .add(&file.entry, |mut copy| Ok(io::copy(&mut file.contents, &mut copy).map(drop)?))
-                .unwrap(),
+            None => {
+                let FrozenContents::Copied(contents) = &file.contents else { panic!("no copy") };
+                let mut data = vec![0; file.bytes as usize];
+                contents.read_at(&mut data, 0).unwrap();
+                tree.add(&file.entry, |mut copy| Ok(copy.write_all(&data)?)).unwrap();
+            }
         }
     }
     node
@@ -84,7 +87,7 @@ fn freeze(
 ) -> Result<Vec<FrozenFiles>> {
     let locations =
         names.iter().map(|name| DataPath::require(&node.engine, name)).collect::<Result<_>>()?;
-    let order = FreezeOrder { locations, limit, pause: PauseScope::Any };
+    let order = FreezeOrder { locations, limit, pause: PauseScope::Any, caches: Vec::new() };
     let once = Once::new();
     let check = || {
         if states(node).first() == Some(&Paused) {
@@ -106,6 +109,7 @@ fn each_pass_makes_the_copy_equal_to_the_volume() {
     let node = Node::with_every_kind_of_file();
     let mut files = FrozenFiles::create(
         SourceTree { path: node.data().canonicalize().unwrap(), is_file: false },
+        None,
         &node.data(),
     )
     .unwrap();
@@ -159,8 +163,14 @@ fn a_stack_pauses_no_other_writer_whenever_that_starts() {
         add_container(&node, Running, NAME);
         node.engine.containers.lock().unwrap()[0].name = format!("shop_db.1.{task}");
         let locations = vec![DataPath::require(&node.engine, NAME).unwrap()];
-        let order = FreezeOrder { locations, limit: HOUR, pause: PauseScope::Tasks([task].into()) };
+        let order = FreezeOrder {
+            locations,
+            limit: HOUR,
+            pause: PauseScope::Tasks([task].into()),
+            caches: Vec::new(),
+        };
         let copy = |check: &(dyn Fn() -> Result + Sync)| {
+            order.check_pause(&node.engine)?;
             Freeze {
                 engine: &node.engine,
                 state_dir: node.engine.root.path(),
@@ -259,6 +269,26 @@ fn a_volume_with_too_many_holes_fails_before_the_freeze() {
     let outcome = freeze(&node, &[NAME], HOUR, || panic!("the task was frozen"));
 
     assert_refused(outcome.map(drop), "more than 8 TiB of holes");
+}
+
+#[test]
+fn a_cache_survives_a_failed_preload_and_expires_without_backups() {
+    let node = Node::with_files("");
+    let caches = CacheDirectory::new(&node.data());
+    let write = |text: &str, outcome: Result| {
+        caches.replace_cache("/photos".as_ref(), |_, mut next| {
+            next.write_all(text.as_bytes())?;
+            outcome
+        })
+    };
+
+    write("whole", Ok(())).unwrap();
+    write("partial", Err(refused("no bucket"))).unwrap_err();
+
+    for (days, expected) in [(31, "whole"), (36, "")] {
+        caches.remove_unused(SystemTime::now() + days * 24 * HOUR).unwrap();
+        assert_eq!(node.shell("find . -type f -exec cat {} +"), expected.as_bytes());
+    }
 }
 
 #[test]

@@ -110,6 +110,8 @@ impl ProgressWatch {
 
         let bounds = self.kind.bounds();
         let (idle, idle_max) = match self.progressed_after {
+            // The frozen copy follows a preload, or the work has started again.
+            Some(age) if done_bytes == 0 => (elapsed.saturating_sub(age), bounds.start),
             Some(age) => (elapsed.saturating_sub(age), bounds.stall),
             None => (elapsed, bounds.start),
         };

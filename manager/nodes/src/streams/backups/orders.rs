@@ -49,6 +49,18 @@ pub struct DataOrder {
     pub budget: Option<Arc<ShareBudget>>,
 }
 
+impl DataOrder {
+    pub(super) fn growth_limit(&self) -> Option<GrowthLimit> {
+        self.budget.as_ref().map(|budget| budget.limit())
+    }
+
+    pub(super) fn charge_budget(&self, added_bytes: u64) {
+        if let Some(budget) = &self.budget {
+            budget.charge(added_bytes);
+        }
+    }
+}
+
 /// What the backups of one order may still add for one stack. They run one after the other.
 #[derive(Debug)]
 pub struct ShareBudget {
@@ -70,8 +82,8 @@ impl ShareBudget {
         }
     }
 
-    pub fn charge(&self, snapshot: &Snapshot) {
-        self.added_bytes.fetch_add(snapshot.added_bytes, Relaxed);
+    pub fn charge(&self, added_bytes: u64) {
+        self.added_bytes.fetch_add(added_bytes, Relaxed);
     }
 }
 

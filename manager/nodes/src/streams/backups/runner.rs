@@ -1,6 +1,6 @@
 //! Runs the backups and the restores that the controllers order.
 
-use super::transfer::{run_process, serve_transfer, wait_for_transfer};
+use super::transfer::{NodeStep, run_process, serve_transfer, wait_for_step};
 use crate::streams::{
     NodeStreams,
     backups::{
@@ -19,7 +19,9 @@ use std::{
     },
     time::Duration,
 };
-use swarm_backup_job::{Access, BackupProcess, Operation, Report, Repository, Snapshot, Transfer};
+use swarm_backup_job::{
+    Access, BackupProcess, Operation, Progress, Report, Repository, Snapshot, Transfer,
+};
 use swarm_protocol::volumes::{CHUNK_BYTES, VolumeError};
 use swarm_state::{SavedImage, State};
 use swarm_types::{Labels, Timestamp};
@@ -84,7 +86,7 @@ impl BackupRunner for NodeStreams {
     ) -> BackupFuture<'a, Snapshot> {
         let transfer = Transfer::SaveStream { name: "state".to_owned(), labels: Labels::new() };
         let operation = Operation::Local(
-            Access::Append { time, hostname: String::new(), limit: None },
+            Access::Append { time, hostname: String::new(), limit: None, preloaded_bytes: 0 },
             transfer,
         );
         let write_state = move |process: &mut BackupProcess| {
@@ -114,24 +116,45 @@ async fn save_from_node(
 ) -> Result<Vec<Snapshot>, VolumeError> {
     let silence_max = if request.is_dump() { DUMP_TIMEOUT } else { STALL_TIMEOUT };
     let mut stream = VolumeStream::open(streams, request).await?;
+    let mut step = wait_for_step(&mut stream.reader, silence_max).await?;
+
+    let mut preloaded = vec![0; data.len()];
+    for (data, preloaded_bytes) in data.iter().zip(&mut preloaded) {
+        // A dump has no preload, and neither has an agent of 0.2.0.
+        if step != NodeStep::Preload {
+            break;
+        }
+
+        let access = Access::Preload { limit: data.growth_limit() };
+        *preloaded_bytes =
+            serve_transfer(streams, &mut stream, &data.destination, access).await?.added_bytes;
+        data.charge_budget(*preloaded_bytes);
+
+        // The frozen copy counts no bytes, so it needs the time limit of a start.
+        data.destination.progress_tx.send_replace(Progress::default());
+        step = wait_for_step(&mut stream.reader, silence_max).await?;
+    }
 
     let mut snapshots = Vec::new();
-    for data in data {
-        if !wait_for_transfer(&mut stream.reader, silence_max).await? {
+    for (data, preloaded_bytes) in data.iter().zip(preloaded) {
+        if step != NodeStep::Transfer {
             return Err(VolumeError::unexpected_message());
         }
 
-        let limit = data.budget.as_ref().map(|budget| budget.limit());
-        let access = Access::Append { time: order.time, hostname: order.hostname.clone(), limit };
+        let access = Access::Append {
+            time: order.time,
+            hostname: order.hostname.clone(),
+            limit: data.growth_limit(),
+            preloaded_bytes,
+        };
         let snapshot = serve_transfer(streams, &mut stream, &data.destination, access).await?;
-
-        if let Some(budget) = &data.budget {
-            budget.charge(&snapshot);
-        }
+        data.charge_budget(snapshot.added_bytes.saturating_sub(preloaded_bytes));
         snapshots.push(snapshot);
+
+        step = wait_for_step(&mut stream.reader, STALL_TIMEOUT).await?;
     }
 
-    stream.reader.wait_for_success().await.map(|()| snapshots)
+    if step == NodeStep::End { Ok(snapshots) } else { Err(VolumeError::unexpected_message()) }
 }
 
 impl VolumeRestorer for NodeStreams {
@@ -159,8 +182,10 @@ async fn restore_on_node(
     let earlier_bytes = copied_bytes.load(Relaxed);
 
     for _ in 0..TRANSFERS_PER_RESTORE {
-        if !wait_for_transfer(&mut stream.reader, STALL_TIMEOUT).await? {
-            return Ok(());
+        match wait_for_step(&mut stream.reader, STALL_TIMEOUT).await? {
+            NodeStep::Transfer => {}
+            NodeStep::End => return Ok(()),
+            NodeStep::Preload => return Err(VolumeError::unexpected_message()),
         }
 
         let source = RepositoryOrder {

@@ -47,17 +47,26 @@ pub(super) async fn run_process(
     work.await.map_err(io::Error::other)?
 }
 
-/// Returns `false` if the node reports its success in place of a transfer.
-pub(super) async fn wait_for_transfer(
+/// What the node does next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NodeStep {
+    Preload,
+    Transfer,
+    /// The request has succeeded.
+    End,
+}
+
+pub(super) async fn wait_for_step(
     reader: &mut MessageReader,
     silence_max: Duration,
-) -> Result<bool, VolumeError> {
+) -> Result<NodeStep, VolumeError> {
     loop {
         let received = timeout(silence_max, reader.next_frame()).await;
         match received.map_err(|_| silent(&reader.hostname))? {
             Ok((Message::Heartbeat, _)) => {}
-            Ok((Message::Transfer, _)) => return Ok(true),
-            Ok((Message::Outcome(outcome), _)) => return outcome.map(|()| false),
+            Ok((Message::Transfer, _)) => return Ok(NodeStep::Transfer),
+            Ok((Message::Preload, _)) => return Ok(NodeStep::Preload),
+            Ok((Message::Outcome(outcome), _)) => return outcome.map(|()| NodeStep::End),
             Ok(_) => return Err(VolumeError::unexpected_message()),
             Err(VolumeError::Refused(refusal))
                 if is_unknown_request(&refusal, &reader.hostname) =>

@@ -87,6 +87,7 @@ impl ProvenRequest {
                 .map(|mount| (mount.name().to_owned(), mount.scope().clone()))
                 .collect(),
             pause: freeze.scope().clone(),
+            offers_preload: true,
         };
 
         // An agent of 0.2.0 keeps its backups on the cluster's terms. They give a deployer nothing,

@@ -148,7 +148,7 @@ impl ContentStore {
     }
 }
 
-fn read_or_zero(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+pub(super) fn read_or_zero(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
     let mut filled = 0;
     while filled < buffer.len() {
         match file.read_at(&mut buffer[filled..], offset + filled as u64)? {

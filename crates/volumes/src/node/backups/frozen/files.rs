@@ -1,13 +1,14 @@
 //! Owns the files of a copy, and checks the space for them.
 
 use super::{
+    chunk_cache::ChunkCache,
     contents::{CancelCheck, ContentStore, LARGE_FILE_BYTES_MIN},
     manifest::ManifestReader,
-    pass::{CopyPass, FileTotals, SourceTree},
+    pass::{CopyPass, FileTotals, SourceTree, stored_bytes},
 };
 use crate::{
     error::{Result, refused},
-    tree::{usable_bytes, walk},
+    tree::usable_bytes,
 };
 use std::{
     collections::BTreeMap,
@@ -19,7 +20,7 @@ use std::{
 };
 use swarm_backup_job::FrozenCopy;
 use swarm_engine_settings::IdMapping;
-use swarm_files::beneath::{Directory, Inode, LinkPolicy, descriptor_path, real_path};
+use swarm_files::beneath::{Directory, LinkPolicy, descriptor_path, real_path};
 
 /// An estimate for one entry in the manifests of two passes.
 const RECORD_BYTES: u64 = 512;
@@ -31,15 +32,16 @@ pub struct FrozenFiles {
     directory: Directory,
     manifest: File,
     contents: ContentStore,
+    cache: ChunkCache,
     totals: FileTotals,
 }
 
 impl FrozenFiles {
-    /// Copies a directory that has no writer.
-    pub fn of_idle(directory: &Path) -> Result<Self> {
+    /// Copies a directory that has no writer. `cache` is the output of its preload.
+    pub fn of_idle(directory: &Path, cache: Option<&Path>) -> Result<Self> {
         let source =
             SourceTree { path: real_path(directory, LinkPolicy::Protected)?, is_file: false };
-        let mut files = Self::create(source, &std::env::temp_dir())?;
+        let mut files = Self::create(source, cache, &std::env::temp_dir())?;
 
         files.run_pass(SystemTime::now(), &|| Ok(()))?;
         Ok(files)
@@ -53,6 +55,7 @@ impl FrozenFiles {
         FrozenCopy {
             manifest,
             contents: descriptor_path(&self.contents.file),
+            cache: self.cache.file.as_ref().map(descriptor_path),
             files,
             bytes,
             disk_bytes,
@@ -62,7 +65,11 @@ impl FrozenFiles {
 
     /// Uses the file system of the source. If that is read-only or has no unnamed files, it uses
     /// that of `fallback`.
-    pub(crate) fn create(source: SourceTree, fallback: &Path) -> Result<Self> {
+    pub(crate) fn create(
+        source: SourceTree,
+        cache: Option<&Path>,
+        fallback: &Path,
+    ) -> Result<Self> {
         let nearby = open_nearby_directory(&source)?;
         let is_nearby = nearby.create_unnamed_file().is_ok();
         let directory =
@@ -77,6 +84,7 @@ impl FrozenFiles {
             source,
             manifest,
             contents: ContentStore::new(contents, has_reflinks),
+            cache: ChunkCache::open(cache)?,
             totals: FileTotals::default(),
         })
     }
@@ -91,6 +99,7 @@ impl FrozenFiles {
             previous,
             manifest,
             contents: &mut self.contents,
+            cache: &self.cache,
             started_at,
             check,
             totals: FileTotals::default(),
@@ -105,19 +114,16 @@ impl FrozenFiles {
     fn measure_needed_bytes(&self, check: CancelCheck<'_>) -> Result<u64> {
         let needed_for = |file: &Metadata| {
             let shares_blocks = self.contents.has_reflinks && file.len() >= LARGE_FILE_BYTES_MIN;
-            if !file.is_file() || shares_blocks {
+            let is_preloaded = self.cache.find_offset(file).is_some();
+            if !file.is_file() || shares_blocks || is_preloaded {
                 RECORD_BYTES
             } else {
-                RECORD_BYTES + file.len().min(file.blocks() * 512)
+                RECORD_BYTES + stored_bytes(file)
             }
         };
 
-        if self.source.is_file {
-            return Ok(needed_for(&Inode::resolve(&self.source.path, LinkPolicy::None)?.metadata));
-        }
-
         let mut bytes = 0;
-        walk(&self.source.open_directory()?, &mut |_, inode| {
+        self.source.walk(&mut |_, inode| {
             bytes += needed_for(&inode.metadata);
             check()
         })?;

@@ -45,6 +45,17 @@ pub(super) struct Description {
     pub(super) links: u64,
     pub(super) bytes: u64,
     pub(super) allocation: Allocation,
+    /// Such a file has no allocation.
+    #[serde(default)]
+    pub(super) preloaded: Option<PreloadedFile>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct PreloadedFile {
+    /// Of its record in the chunk cache.
+    pub(super) offset: u64,
+    /// Its size without holes.
+    pub(super) data_bytes: u64,
 }
 
 /// The description stays encoded, because a pass only copies that of an unchanged file.

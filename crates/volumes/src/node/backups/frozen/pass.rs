@@ -1,18 +1,21 @@
 //! One pass over the source of a copy. It spends one system call on an unchanged file.
 
 use super::{
+    chunk_cache::ChunkCache,
     contents::{Allocation, CancelCheck, ContentStore},
-    manifest::{Description, ManifestReader, Record, stamp_of_metadata, stamp_of_status},
+    manifest::{
+        Description, ManifestReader, PreloadedFile, Record, stamp_of_metadata, stamp_of_status,
+    },
 };
 use crate::{
     copy::is_stamp_reliable,
     error::{Result, refused},
-    tree::{DEPTH_MAX, Inode, describe_file},
+    tree::{DEPTH_MAX, Inode, describe_file, walk},
 };
 use serde::{Deserialize, Serialize};
 use std::{
     ffi::OsStr,
-    fs::File,
+    fs::{File, Metadata},
     io::{self, BufWriter},
     ops::Range,
     os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
@@ -45,6 +48,15 @@ impl SourceTree {
         }
     }
 
+    /// Visits the entries in any order, each with its path in the copy.
+    pub(super) fn walk(&self, visit: &mut dyn FnMut(&[u8], &Inode) -> Result) -> Result {
+        let root = self.open_directory()?;
+        match self.path.file_name() {
+            Some(name) if self.is_file => visit(name.as_bytes(), &root.pin(name)?),
+            _ => walk(&root, visit),
+        }
+    }
+
     pub(crate) fn open_directory(&self) -> Result<Directory> {
         match Directory::open(self.directory(), LinkPolicy::None) {
             Ok(directory) => Ok(directory),
@@ -63,6 +75,7 @@ pub(super) struct CopyPass<'a> {
     pub(super) previous: ManifestReader,
     pub(super) manifest: BufWriter<&'a File>,
     pub(super) contents: &'a mut ContentStore,
+    pub(super) cache: &'a ChunkCache,
     pub(super) started_at: SystemTime,
     pub(super) check: CancelCheck<'a>,
     pub(super) totals: FileTotals,
@@ -74,6 +87,31 @@ pub(super) struct FileTotals {
     pub(super) bytes: u64,
     pub(super) disk_bytes: u64,
     hole_bytes: u64,
+}
+
+impl FileTotals {
+    pub(super) fn add_file(&mut self, bytes: u64, sectors: u64, links: u64) -> Result {
+        let stored_bytes = bytes.min(sectors * 512);
+
+        self.hole_bytes += bytes - stored_bytes;
+        if self.hole_bytes > HOLE_BYTES_MAX {
+            return Err(refused(format!(
+                "the sparse files of the volume have more than {} TiB of holes, \
+                 which a backup cannot list; shorten them, or name a dump command",
+                HOLE_BYTES_MAX >> 40
+            )));
+        }
+
+        self.files += 1;
+        self.bytes += bytes;
+        self.disk_bytes += stored_bytes / links.max(1);
+        Ok(())
+    }
+}
+
+/// Returns the size of a file without its holes.
+pub(super) fn stored_bytes(file: &Metadata) -> u64 {
+    file.len().min(file.blocks() * 512)
 }
 
 impl CopyPass<'_> {
@@ -109,7 +147,8 @@ impl CopyPass<'_> {
                 && record.has_stamp(&stamp_of_status(&status))
             {
                 // The file is unchanged since the previous pass.
-                self.count_file(status.bytes, status.sectors, status.links)
+                self.totals
+                    .add_file(status.bytes, status.sectors, status.links)
                     .map_err(|error| error.at(&path))?;
                 record.write(&mut self.manifest)?;
                 continue;
@@ -138,44 +177,34 @@ impl CopyPass<'_> {
             links: metadata.nlink(),
             bytes: 0,
             allocation: Allocation::default(),
+            preloaded: None,
         };
 
-        let mut stamp = None;
-        if metadata.is_file() {
-            self.count_file(metadata.len(), metadata.blocks(), metadata.nlink())?;
-            let file = inode.open()?;
-            if is_stamp_reliable(&file, metadata, self.started_at)? {
-                stamp = Some(stamp_of_metadata(metadata));
-            }
-
-            let previous = match previous {
-                Some(record) => Some(record.describe()?.allocation),
-                None => None,
-            };
-            description.bytes = metadata.len();
-            description.allocation =
-                self.contents.store_file(&file, metadata.len(), previous, self.check)?;
+        if !metadata.is_file() {
+            return Record::new(&description, None).write(&mut self.manifest);
         }
 
-        Record::new(&description, stamp).write(&mut self.manifest)
-    }
+        self.totals.add_file(metadata.len(), metadata.blocks(), metadata.nlink())?;
+        description.bytes = metadata.len();
+        let stamp = stamp_of_metadata(metadata);
 
-    fn count_file(&mut self, bytes: u64, sectors: u64, links: u64) -> Result {
-        let stored_bytes = bytes.min(sectors * 512);
-
-        self.totals.hole_bytes += bytes - stored_bytes;
-        if self.totals.hole_bytes > HOLE_BYTES_MAX {
-            return Err(refused(format!(
-                "the sparse files of the volume have more than {} TiB of holes, \
-                 which a backup cannot list; shorten them, or name a dump command",
-                HOLE_BYTES_MAX >> 40
-            )));
+        // The file is unchanged since a preload has read it.
+        if let Some(offset) = self.cache.find_offset(metadata) {
+            description.preloaded =
+                Some(PreloadedFile { offset, data_bytes: stored_bytes(metadata) });
+            return Record::new(&description, Some(stamp)).write(&mut self.manifest);
         }
 
-        self.totals.files += 1;
-        self.totals.bytes += bytes;
-        self.totals.disk_bytes += stored_bytes / links.max(1);
-        Ok(())
+        let file = inode.open()?;
+        let is_reliable = is_stamp_reliable(&file, metadata, self.started_at)?;
+        let previous = match previous {
+            Some(record) => Some(record.describe()?.allocation),
+            None => None,
+        };
+        description.allocation =
+            self.contents.store_file(&file, metadata.len(), previous, self.check)?;
+
+        Record::new(&description, is_reliable.then_some(stamp)).write(&mut self.manifest)
     }
 }
 

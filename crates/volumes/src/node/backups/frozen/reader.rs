@@ -1,18 +1,15 @@
 //! Reads a finished copy, also in another process.
 
-use super::manifest::{Description, ManifestReader};
+use super::{
+    chunk_cache::{ChunkId, read_chunks},
+    contents::read_or_zero,
+    manifest::{Description, ManifestReader, PreloadedFile, Record},
+};
 use crate::{
     error::Result,
     tree::{find_holes, to_container_ids},
 };
-use std::{
-    collections::VecDeque,
-    fs::File,
-    io::{self, Read},
-    ops::Range,
-    os::unix::fs::FileExt as _,
-    sync::Arc,
-};
+use std::{fs::File, ops::Range, sync::Arc};
 use swarm_backup_job::FrozenCopy;
 use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::open_input;
@@ -22,6 +19,7 @@ pub struct FrozenEntries {
     manifest: ManifestReader,
     contents: Arc<File>,
     ids: IdMapping,
+    cache: Option<File>,
 }
 
 impl FrozenEntries {
@@ -32,7 +30,26 @@ impl FrozenEntries {
             manifest: ManifestReader::open(&copy.manifest)?,
             contents: Arc::new(open_input(&copy.contents)?),
             ids: copy.ids.clone(),
+            cache: copy.cache.as_ref().map(open_input).transpose()?,
         })
+    }
+
+    fn read_entry(&self, record: &Record) -> Result<FrozenEntry> {
+        let Description { mut entry, device, inode, links, bytes, allocation, preloaded } =
+            record.describe()?;
+        to_container_ids(&self.ids, &mut entry)?;
+
+        let contents = match preloaded {
+            Some(PreloadedFile { offset, data_bytes }) => {
+                let chunks = read_chunks(self.cache.as_ref(), offset)?;
+                FrozenContents::Preloaded { chunks, data_bytes }
+            }
+            None => FrozenContents::Copied(FileContents {
+                store: Arc::clone(&self.contents),
+                location: allocation.offset..allocation.offset + bytes,
+            }),
+        };
+        Ok(FrozenEntry { entry, device, inode, links, bytes, contents })
     }
 }
 
@@ -52,57 +69,49 @@ impl Iterator for FrozenEntries {
     type Item = Result<FrozenEntry>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let description = self.manifest.read_record().transpose()?.and_then(|record| {
-            let mut description = record.describe()?;
-            to_container_ids(&self.ids, &mut description.entry)?;
-            Ok(description)
-        });
-
-        Some(description.map(|Description { entry, device, inode, links, bytes, allocation }| {
-            let location = allocation.offset..allocation.offset + bytes;
-            let contents = FrozenContents {
-                store: Arc::clone(&self.contents),
-                unread: VecDeque::from([location.clone()]),
-                location,
-            };
-            FrozenEntry { entry, device, inode, links, bytes, contents }
-        }))
+        let record = self.manifest.read_record().transpose()?;
+        Some(record.and_then(|record| self.read_entry(&record)))
     }
 }
 
+/// What a file contained at the instant of the copy.
 #[derive(Debug)]
-pub struct FrozenContents {
+pub enum FrozenContents {
+    Copied(FileContents),
+    /// The repository had these chunks at the end of the preload. `data_bytes` counts no hole.
+    Preloaded {
+        chunks: Vec<ChunkId>,
+        data_bytes: u64,
+    },
+}
+
+/// The bytes of one file, in a copy or in the volume.
+#[derive(Debug)]
+pub struct FileContents {
     store: Arc<File>,
     /// The part of the store that has the file.
     location: Range<u64>,
-    /// Parts of `location`.
-    unread: VecDeque<Range<u64>>,
 }
 
-impl FrozenContents {
+impl FileContents {
+    pub(super) fn of_file(file: File, bytes: u64) -> Self {
+        Self { store: Arc::new(file), location: 0..bytes }
+    }
+
+    /// Includes the holes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.location.end - self.location.start
+    }
+
     /// Returns the holes of the file that cover whole blocks of `block_bytes`, in order.
     pub fn find_holes(&self, block_bytes: u64) -> Result<Vec<Range<u64>>> {
         Ok(find_holes(&self.store, self.location.clone(), block_bytes)?)
     }
 
-    /// Makes the reads return only these parts of the file, one after the other. They must lie
-    /// within the file.
-    pub fn select(&mut self, parts: &[Range<u64>]) {
-        let base = self.location.start;
-        self.unread = parts.iter().map(|part| base + part.start..base + part.end).collect();
-    }
-}
-
-impl Read for FrozenContents {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.unread.front().is_some_and(Range::is_empty) {
-            self.unread.pop_front();
-        }
-        let Some(part) = self.unread.front_mut() else { return Ok(0) };
-
-        let length = (part.end - part.start).min(buffer.len() as u64) as usize;
-        self.store.read_exact_at(&mut buffer[..length], part.start)?;
-        part.start += length as u64;
-        Ok(length)
+    /// Fills the buffer, which must end within [`Self::bytes`]. A file that has shrunk in the
+    /// volume ends with zeros.
+    pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result {
+        Ok(read_or_zero(&self.store, buffer, self.location.start + offset)?)
     }
 }

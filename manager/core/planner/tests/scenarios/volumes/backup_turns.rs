@@ -350,6 +350,11 @@ fn work_ends_when_it_is_silent_trickles_stalls_or_never_stops() {
         watch_until_end(WorkKind::Files, |minute| minute.min(10) << 30),
         (15, 70, stalled("backup", "1h"))
     );
+    // The frozen copy follows a preload of ten minutes.
+    assert_eq!(
+        watch_until_end(WorkKind::Files, |minute| if minute < 10 { minute << 30 } else { 0 }),
+        (40, 370, stalled("backup", "6h"))
+    );
     assert_eq!(
         watch_until_end(WorkKind::Files, |minute| minute << 30),
         (36 * 60, 72 * 60, endless("backup", "72h"))

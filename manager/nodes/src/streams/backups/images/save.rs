@@ -59,7 +59,8 @@ impl NodeStreams {
 
         let transfer =
             Transfer::SaveStream { name: ARCHIVE_NAME.to_owned(), labels: Labels::new() };
-        let access = Access::Append { time, hostname: String::new(), limit: None };
+        let access =
+            Access::Append { time, hostname: String::new(), limit: None, preloaded_bytes: 0 };
         let job = Job::Manager(Box::new(repository), Box::new(Operation::Local(access, transfer)));
 
         // Each origin that fails starts the archive again, with a new process.
