@@ -43,7 +43,7 @@ case " $* " in *" hosts "*)
 	;;
 esac
 
-case " $* " in *" volume-backup "* | *" backup-memory "*) sh scripts/fetch.sh restic moto ;; esac
+case " $* " in *" volume-backup "* | *" large-volume "* | *" backup-memory "*) sh scripts/fetch.sh restic moto ;; esac
 
 sh scripts/web.sh
 cargo build --release --locked --workspace

@@ -38,6 +38,7 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     services::alerts::BENCHMARK,
     services::primary::BENCHMARK,
     volume_backup::BENCHMARK,
+    volume_backup::LARGE_VOLUME,
     volume_backup::MEMORY,
     hosts::BENCHMARK,
     faults::crash::BENCHMARK,

@@ -15,6 +15,11 @@ use swarm_testkit::{
 
 pub(super) const BENCHMARK: Benchmark =
     Benchmark { name: "volume-backup", title: "Backups of PostgreSQL beside restic", run };
+pub(super) const LARGE_VOLUME: Benchmark = Benchmark {
+    name: "large-volume",
+    title: "Backups of many idle files beside restic",
+    run: run_large_volume,
+};
 pub(super) const MEMORY: Benchmark = Benchmark {
     name: "backup-memory",
     title: "Memory of backups of large volumes",
@@ -25,6 +30,8 @@ const MANAGER: u8 = 1;
 const WORKER: u8 = 2;
 const POSTGRES: &str = "swarm-example/postgres:1";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// What a node wrote for an increment of `large-volume` while each backup copied all files.
+const FULL_COPY_BYTES: u64 = 2_110_000_000;
 
 struct BackupCluster {
     server: S3Server,
@@ -45,9 +52,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     site.create_database(scale)?;
     let dir = data_dir(&site.cluster, WORKER, "db");
     let size = mb(site.shell(WORKER, &format!("du -sb '{dir}' | cut -f 1"))?.parse()?);
-    let restic =
-        format!("restic --quiet --repo {} --password-file ~/key", site.server.restic_url("restic"));
-    site.shell(WORKER, &format!("{restic} init"))?;
+    let restic = site.init_restic()?;
     let back_up = || site.measure_both("swarm backup run db", &format!("{restic} backup '{dir}'"));
     let first = back_up()?;
     let mut increments = Vec::new();
@@ -81,6 +86,35 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
             pauses.map(|time| (time.as_secs_f64(), seconds(time))),
             0.05,
         ),
+    ])
+}
+
+/// Each round has new hosts, one first backup and three increments.
+fn run_large_volume(options: Options) -> Result<Vec<Measurement>> {
+    let (rounds, files) = if options.quick { (1, 200) } else { (3, 2000) };
+    let mut first_backups = Vec::new();
+    let mut increments = Vec::new();
+    let mut written_bytes = Vec::new();
+
+    for _ in 0..rounds {
+        let site = BackupCluster::start()?;
+        let dir = site.create_crowded_volume(files)?;
+        let restic = format!("{} backup '{dir}'", site.init_restic()?);
+        first_backups.push(site.measure_both("swarm backup run db", &restic)?);
+
+        for _ in 0..3 {
+            site.write_random_files(&dir, 10)?;
+            let before = site.read_written_bytes()?;
+            increments.push(site.measure_both("swarm backup run db", &restic)?);
+            written_bytes.push(site.read_written_bytes()? - before);
+        }
+    }
+
+    let written = [median(&written_bytes), FULL_COPY_BYTES].map(|bytes| (bytes as f64, mb(bytes)));
+    Ok(vec![
+        compare_cpu(&format!("CPU of the first backup of {files} files"), &first_backups, 1.2),
+        compare_cpu("CPU after ten files have changed", &increments, 1.0),
+        compare("bytes that the node writes for that increment", "a full copy", written, 0.03),
     ])
 }
 
@@ -158,6 +192,54 @@ impl BackupCluster {
             "--no-resolve-image --constraint node.role==worker --label swarm.backup.max-freeze=60s";
         self.shell(MANAGER, &format!("swarm service create --name db {flags} --mount src=db,dst=/var/lib/postgresql {image_and_command}"))?;
         Ok(())
+    }
+
+    /// Returns the command without a subcommand.
+    fn init_restic(&self) -> Result<String> {
+        let url = self.server.restic_url("restic");
+        let restic = format!("restic --quiet --repo {url} --password-file ~/key");
+
+        self.shell(WORKER, &format!("{restic} init"))?;
+        Ok(restic)
+    }
+
+    /// Puts the volume on an ext4 disk whose free space is a tenth of the files. Returns its path.
+    fn create_crowded_volume(&self, files: u64) -> Result<String> {
+        let dir = data_dir(&self.cluster, WORKER, "db");
+        let disk = dir.trim_end_matches("/_data");
+        let disk_mebibytes = files * 3 / 2;
+        let mount = format!(
+            "mkfs.ext4 -q -b 4096 -m 0 ~/disk.img {disk_mebibytes}M
+            mkdir -p '{disk}'
+            mount -o loop ~/disk.img '{disk}'"
+        );
+        self.shell(WORKER, &mount)?;
+
+        self.start_service(&format!("{BUSYBOX} sleep infinity"))?;
+        self.write_random_files(&dir, files)?;
+
+        let free_bytes = (files << 20) / 10;
+        let fill = format!(
+            "available=$(df --block-size 1 --output=avail '{disk}' | tail -n 1)
+            fallocate --length $((available - {free_bytes})) '{disk}/ballast'"
+        );
+        self.shell(WORKER, &fill)?;
+        Ok(dir)
+    }
+
+    /// Creates or replaces the first files of the volume. Each has 1 MiB, and does not compress.
+    fn write_random_files(&self, dir: &str, count: u64) -> Result<()> {
+        let split = format!("split --bytes 1M --suffix-length 3 - '{dir}/'");
+        self.shell(WORKER, &format!("head -c {count}M /dev/urandom | {split}")).map(drop)
+    }
+
+    /// Counts the worker's agent and its ended children, also for files that never reach the disk.
+    fn read_written_bytes(&self) -> Result<u64> {
+        let agent = self.cluster.agent(WORKER).process().context("the agent has ended")?;
+        let counters = std::fs::read_to_string(format!("/proc/{}/io", agent.pid))?;
+
+        let written = counters.lines().find_map(|line| line.strip_prefix("write_bytes: "));
+        Ok(written.context("the kernel counts no writes")?.parse()?)
     }
 
     /// The rows get text, because those of `pgbench` would compress to almost nothing.
