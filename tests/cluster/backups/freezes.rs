@@ -20,6 +20,10 @@ const CHECKS: &[Check<Cluster>] = &[
         )
     }),
     ("only a complete dump is a backup", |cluster| run_script(cluster, "check_dumps")),
+    (
+        "writes through mmap and AIO return from an increment",
+        super::increments::databases_return_from_an_increment,
+    ),
 ];
 
 pub(super) fn scenario() -> Scenario {

@@ -3,6 +3,7 @@
 mod disaster;
 mod faults;
 mod freezes;
+mod increments;
 mod members;
 mod round_trip;
 mod shares;

@@ -15,6 +15,10 @@ const CHECKS: &[Check<Cluster>] = &[
         "the backup of a replica restores all members",
         super::members::the_backup_of_a_replica_restores_all_members,
     ),
+    (
+        "idle files need no space, and are read once",
+        super::increments::idle_files_need_no_space_and_one_read,
+    ),
 ];
 
 pub(super) fn scenario() -> Scenario {
