@@ -18,6 +18,7 @@ use crate::names::{Prefix, VXLAN};
 use crate::netfilter::isolation::Isolation;
 use crate::netfilter::load_balancer::{mesh_table, network_table};
 use crate::netfilter::table_loader::{LoadedTable, load};
+use crate::netfilter::tracking::ensure_liberal_tracking;
 use crate::port_reservation::{OpenPorts, PortReservations};
 use crate::reachability::PeerMonitor;
 use crate::report::Report;
@@ -300,10 +301,24 @@ impl Dataplane {
             unfinished.insert(MESH.to_owned(), problems);
         }
 
+        if scope == PassScope::Full || self.last.is_none() {
+            self.ensure_host_tracking(&mut report);
+        }
+
         self.remove_leftovers(desired, &mut report);
         self.last = Some(desired.clone());
         self.unfinished = unfinished;
         report
+    }
+
+    /// The host translates published ports, and the connections of tasks to the outside.
+    fn ensure_host_tracking(&self, report: &mut Report) {
+        const STEP: &str = "connection tracking";
+
+        if let Err(error) = self.host.enter(|| ensure_liberal_tracking(report)) {
+            report.warnings.push(chain(STEP, &error));
+        }
+        report.end_step(STEP, self.last.is_some());
     }
 
     /// Removes all objects with this agent's prefix. Continues after failures and returns all of
@@ -572,6 +587,11 @@ impl Dataplane {
 
             // No other software has rules in this namespace.
             let loaded = load(tables.into_iter().zip(before).collect(), false, report)?;
+            // A transit network tracks no connections.
+            if !matches!(network.transit, TransitRole::Transit(_)) {
+                ensure_liberal_tracking(report)?;
+            }
+
             if needs_conntrack_purge {
                 for family in &families {
                     report.purged += conntrack::purge(*family, network)?;

@@ -15,7 +15,7 @@ pub enum Error {
     },
     #[error("could not {what}: {source}")]
     Netlink { what: String, source: rtnetlink::Error },
-    #[error("could not write {path}")]
+    #[error("could not access {path}")]
     Setting {
         path: PathBuf,
         #[source]

@@ -20,6 +20,8 @@
 //!   rules, and needs the host's forwarding.
 //! - The agent turns the host's forwarding on only behind a chain that drops what the host does not
 //!   need (`forwarding`).
+//! - The host and each network track TCP liberally (`netfilter/tracking.rs`), so a segment beyond
+//!   the window ends no translated connection.
 //! - No route of the host is replaced or shadowed (`mesh_routes`).
 //! - The VNIs of this node are open only to other nodes (`netfilter/data_path_filter.rs`), so it
 //!   needs no firewall of the operator.
@@ -107,6 +109,7 @@ pub use netfilter::port_hold::PortHold;
 pub use netfilter::task_filter::{
     BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig,
 };
+pub use netfilter::tracking::TrackedConnections;
 pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};
 pub use reachability::{

@@ -13,19 +13,21 @@ use crate::{
     executor::Executor,
     helpers::HelperTable,
     identity::{address::system_address, interfaces::interfaces, manager_dir::ManagerDir},
+    network::kernel_prefix,
     supervisor,
 };
 use futures_util::future::join_all;
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 use std::{
-    fs,
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
-use swarm_dataplane::{HostForwarding, KernelFeatures, Underlay, UnexplainedForwarding};
+use swarm_dataplane::{
+    HostForwarding, KernelFeatures, Prefix, TrackedConnections, Underlay, UnexplainedForwarding,
+};
 use swarm_engine::{Engine, EngineError, Patience};
 use swarm_engine_settings::{UnsupportedEngine, require_docker};
 use swarm_pki::ClockFault;
@@ -57,9 +59,10 @@ pub(super) struct HostChecks {
 impl HostChecks {
     pub(super) async fn check(&self) -> Vec<Finding> {
         let deadline = Instant::now() + ENGINE_TIMEOUT;
+        let prefix = kernel_prefix(&self.state_dir);
         let (info, kernel, manager, helpers) = tokio::join!(
             self.fetch_engine_info(),
-            run_blocking(check_kernel),
+            run_blocking(move || check_kernel(prefix)),
             self.fetch_manager_warnings(),
             check_helpers(self.helpers, &self.state_dir)
         );
@@ -207,7 +210,7 @@ fn check_engine(info: &Value) -> Finding {
     Finding::ok("engine", format!("Docker Engine {version} responds"))
 }
 
-fn check_kernel() -> Vec<Finding> {
+fn check_kernel(prefix: Prefix) -> Vec<Finding> {
     let features = match KernelFeatures::observe() {
         Ok(features) => features,
         Err(error) => {
@@ -215,16 +218,13 @@ fn check_kernel() -> Vec<Finding> {
         }
     };
 
-    let read = |name| {
-        fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"))
-            .ok()?
-            .trim()
-            .parse::<u64>()
-            .ok()
-    };
-    let conntrack = match (read("count"), read("max")) {
-        (Some(count), Some(max)) => check_conntrack_usage(count, max),
-        _ => Finding::ok("conntrack", "the kernel tracks connections"),
+    let conntrack = match TrackedConnections::observe(prefix) {
+        Ok(tracked) => check_conntrack_usage(&tracked),
+        Err(error) => Finding::warning(
+            "conntrack",
+            format!("could not count the tracked connections: {}", chain(&error)),
+            "Check that `sysctl net.netfilter` works",
+        ),
     };
 
     let checks = [
@@ -315,11 +315,21 @@ fn check_engine_rules() -> Option<Finding> {
     if are_lost { Some(Finding::warning("firewall", LOST, ADVICE)) } else { None }
 }
 
-fn check_conntrack_usage(count: u64, max: u64) -> Finding {
+/// Judges the fullest namespace, because the limit applies to each one.
+fn check_conntrack_usage(tracked: &TrackedConnections) -> Finding {
     const ADVICE: &str = "Raise the sysctl net.netfilter.nf_conntrack_max, because a full table \
         drops new connections";
 
-    let message = format!("the kernel tracks {count} of at most {max} connections");
+    let in_networks: u64 = tracked.in_namespaces.iter().map(|(_, count)| count).sum();
+    let total = tracked.on_host + in_networks;
+    let (fullest, count) = match tracked.in_namespaces.iter().max_by_key(|(_, count)| count) {
+        Some((name, count)) if *count > tracked.on_host => (format!("namespace {name}"), *count),
+        _ => ("the host's namespace".to_owned(), tracked.on_host),
+    };
+
+    let max = tracked.count_max;
+    let message =
+        format!("the kernel tracks {total} connections; {fullest} has {count} of at most {max}");
     match (count * 100).checked_div(max) {
         Some(99..) => Finding::error("conntrack", message, ADVICE),
         Some(80..) => Finding::warning("conntrack", message, ADVICE),
@@ -429,11 +439,20 @@ mod tests {
 
     #[test]
     fn a_resource_is_a_warning_before_it_runs_out() {
+        let tracked = |count, count_max| TrackedConnections {
+            count_max,
+            on_host: 70,
+            in_namespaces: vec![("a".to_owned(), count), ("b".to_owned(), 1)],
+        };
         assert_eq!(
-            [79, 80, 100].map(|count| check_conntrack_usage(count, 100).severity),
+            check_conntrack_usage(&tracked(90, 100)).message,
+            "the kernel tracks 161 connections; namespace a has 90 of at most 100"
+        );
+        assert_eq!(
+            [79, 80, 100].map(|count| check_conntrack_usage(&tracked(count, 100)).severity),
             [Ok, Warning, Error]
         );
-        assert_eq!(check_conntrack_usage(5, 0).severity, Ok);
+        assert_eq!(check_conntrack_usage(&tracked(5, 0)).severity, Ok);
         assert_eq!(
             [2 << 30, 500 << 20, 1 << 20]
                 .map(|free| check_free_space(Path::new("/"), free).severity),

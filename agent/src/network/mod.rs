@@ -221,7 +221,12 @@ impl NetworkLoops {
 /// Returns the driver name under which dockerd knows this agent. It is unique per state directory.
 #[must_use]
 pub fn driver_name(state_dir: &Path) -> String {
-    Prefix::of(&state_dir.to_string_lossy()).to_string()
+    kernel_prefix(state_dir).to_string()
+}
+
+/// Returns the prefix of this agent's namespaces, devices and tables.
+pub(crate) fn kernel_prefix(state_dir: &Path) -> Prefix {
+    Prefix::of(&state_dir.to_string_lossy())
 }
 
 /// Whether `name` has the form of any agent's [`driver_name`].
@@ -243,7 +248,7 @@ impl Networks {
         tunnel_port: u16,
         engine: Arc<dyn EngineNetworks>,
     ) -> Result<(Self, NetworkLoops), NetworkError> {
-        let prefix = Prefix::of(&state_dir.to_string_lossy());
+        let prefix = kernel_prefix(state_dir);
         let (config, config_rx) = watch::channel(NetworkConfig::Unknown);
         let (status, status_rx) = watch::channel(NetworkStatus::default());
         let (applied_generation, applied_generation_rx) = watch::channel(Generation::default());

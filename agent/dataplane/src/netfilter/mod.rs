@@ -17,3 +17,4 @@ pub(crate) mod port_counters;
 pub(crate) mod port_hold;
 pub(crate) mod table_loader;
 pub(crate) mod task_filter;
+pub(crate) mod tracking;

@@ -13,20 +13,20 @@ use swarm_dataplane::{
     PublishedPort, Report, Subnet, Transit, transit_id,
 };
 
-const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
-const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
-const SERVER: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
+pub(crate) const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
+pub(crate) const SERVER: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn v6(last: u16) -> Ipv6Addr {
     Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, last)
 }
 
-fn plain_states() -> [DesiredState; 2] {
+pub(crate) fn plain_states() -> [DesiredState; 2] {
     [1, 2].map(|node| desired(node, &[(1, CLIENT), (2, SERVER)], &[(VIP, &[SERVER])]))
 }
 
-fn set_up(states: &[DesiredState; 2]) -> Testbed {
+pub(crate) fn set_up(states: &[DesiredState; 2]) -> Testbed {
     let mut bed = Testbed::new();
     for (plane, state) in bed.planes.iter_mut().zip(states) {
         assert_eq!(plane.ensure(state).errors, Vec::<String>::new());
@@ -34,18 +34,18 @@ fn set_up(states: &[DesiredState; 2]) -> Testbed {
     bed
 }
 
-fn start_server(bed: &mut Testbed) -> TcpListener {
+pub(crate) fn start_server(bed: &mut Testbed) -> TcpListener {
     let namespace = bed.container(2, SERVER);
     ip(&format!("-n {} route add default via 10.0.1.1", bed.full_name("c4")));
     listen(&namespace, SERVER.into())
 }
 
-fn listen(namespace: &Netns, address: IpAddr) -> TcpListener {
+pub(crate) fn listen(namespace: &Netns, address: IpAddr) -> TcpListener {
     namespace.enter(|| Ok(TcpListener::bind((address, 80)).expect("a port"))).expect("a namespace")
 }
 
 /// Returns the ends of the client and of the server.
-fn connect(client: &Netns, address: IpAddr, server: &TcpListener) -> [TcpStream; 2] {
+pub(crate) fn connect(client: &Netns, address: IpAddr, server: &TcpListener) -> [TcpStream; 2] {
     let address = SocketAddr::new(address, 80);
     let connected = client.enter(|| Ok(TcpStream::connect_timeout(&address, TIMEOUT)));
     let of_client = connected.expect("a namespace").expect("a connection");

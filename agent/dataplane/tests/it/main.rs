@@ -14,5 +14,6 @@ mod protocols;
 mod reachability;
 mod task_filter;
 mod testbed;
+mod tracking;
 mod transit;
 mod watch;
