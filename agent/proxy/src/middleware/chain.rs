@@ -119,7 +119,7 @@ impl Chain {
         let (mut head, body) = request.into_parts();
         let mut state = RequestState {
             body,
-            is_https: is_https(&head),
+            is_https: is_https(&head, client.is_tls),
             has_passed_https_redirect: false,
             has_replaced_path: false,
             edits: Vec::new(),
@@ -262,7 +262,7 @@ impl Step {
                 edits.push(ResponseEdit::Cors { policy, allowed_origin });
             }
             Self::RedirectScheme(settings) => {
-                redirect_to_scheme(settings, head)?;
+                redirect_to_scheme(settings, is_https(head, state.is_https), head)?;
                 state.has_passed_https_redirect = settings.to_https;
             }
             Self::RedirectRegex { pattern, replacement, is_permanent } => {

@@ -58,11 +58,12 @@ pub(super) fn list_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator
 }
 
 /// Whether the client used HTTPS, to this proxy or to a trusted one in front of it.
-pub(super) fn is_https(head: &Parts) -> bool {
-    let scheme = list_items(&head.headers, HeaderName::from_static("x-forwarded-proto"))
-        .next()
-        .unwrap_or_default();
-    scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("wss")
+/// `without_header` applies if `X-Forwarded-Proto` is missing or empty.
+pub(super) fn is_https(head: &Parts, without_header: bool) -> bool {
+    match list_items(&head.headers, HeaderName::from_static("x-forwarded-proto")).next() {
+        None | Some("") => without_header,
+        Some(scheme) => scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("wss"),
+    }
 }
 
 pub(super) fn path_and_query(head: &Parts) -> &str {

@@ -1,6 +1,6 @@
 //! Runs the middlewares `redirectscheme` and `redirectregex`.
 
-use super::headers::{header_text, is_https, path_and_query};
+use super::headers::{header_text, path_and_query};
 use crate::body::{Body, plain_page};
 use http::{
     Method, Response, StatusCode,
@@ -15,9 +15,9 @@ use swarm_routing::{
 
 pub(super) fn redirect_to_scheme(
     settings: &RedirectScheme,
+    is_https: bool,
     head: &Parts,
 ) -> ControlFlow<Response<Body>> {
-    let is_https = is_https(head);
     let (host, port) = split_authority(head);
     let port = port.unwrap_or(default_port(is_https));
 
