@@ -76,7 +76,7 @@ pub(crate) fn explain_global_plugin(driver: &str, refusal: &str) -> Option<Strin
     }
 
     Some(format!(
-        "the network plugin {driver} has the scope global, which is not supported; use the driver \
-         overlay"
+        "the network plugin {driver} has the scope global; use the driver overlay, because such a \
+         plugin is not supported in swarm mode"
     ))
 }

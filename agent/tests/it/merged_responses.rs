@@ -277,5 +277,6 @@ async fn a_network_plugin_of_global_scope_is_refused_by_name() {
             message(&body).starts_with("the network plugin weave has the scope global"),
             "{body}"
         );
+        assert!(message(&body).ends_with("not supported in swarm mode"), "{body}");
     }
 }
