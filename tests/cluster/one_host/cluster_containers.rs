@@ -2,6 +2,7 @@
 //! and none of the test images.
 
 use std::fs;
+use std::net::{TcpListener, UdpSocket};
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -14,6 +15,7 @@ use crate::one_host::image_sharing::{build, set_up};
 const CHECKS: &[Check<Cluster>] = &[
     ("docker run spreads containers", containers_are_spread),
     ("ports, memory and constraints decide the node", filters_apply),
+    ("a port of another program excludes its node", used_ports_are_avoided),
     ("volumes and binds stay on their node", data_decides_the_node),
     ("addresses and common paths tie a container to its host", hosts_do_not_change),
     ("lists and past events have the order of one host", lists_are_in_order),
@@ -104,6 +106,19 @@ fn filters_apply(cluster: &Cluster) -> Result<()> {
     sh(cluster, &format!("docker create $(on h2) {BUSYBOX}"))?
         .fails_with("1 node not available for new tasks")?;
     sh(cluster, "docker node update --availability active h2")?.ok()?;
+    remove_all(cluster)
+}
+
+fn used_ports_are_avoided(cluster: &Cluster) -> Result<()> {
+    let _tcp = cluster.host(2).run_in_netns(|| Ok(TcpListener::bind("0.0.0.0:8082")?))?;
+    let _udp = cluster.host(3).run_in_netns(|| Ok(UdpSocket::bind("0.0.0.0:8082")?))?;
+    // The load alone would choose one of those two hosts.
+    sh(cluster, &format!("docker create $(on h1) {BUSYBOX}"))?.ok()?;
+
+    let create = format!("docker create -p 8082:80 -p 8082:80/udp {BUSYBOX}");
+    expect_stdout(sh(cluster, &format!("node_of $({create})"))?, "h1")?;
+
+    sh(cluster, &create)?.fails_with("host-mode port already in use on 3 nodes")?;
     remove_all(cluster)
 }
 

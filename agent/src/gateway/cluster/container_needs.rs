@@ -1,5 +1,6 @@
 //! Derives from the request for a container what its node must offer. Performs no I/O.
 
+use super::host_ports::HostPortBinding;
 use crate::gateway::{http::status::ApiError, networks::networks_of};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -102,6 +103,7 @@ impl ComposeService {
 pub(super) struct ContainerNeeds {
     pub(super) constraints: Vec<String>,
     pub(super) reservation: ContainerReservation,
+    pub(super) ports: Vec<HostPortBinding>,
     pub(super) objects: BTreeSet<HostObject>,
     /// Names a setting that refers to the host itself, such as a port on its loopback.
     pub(super) host_setting: Option<&'static str>,
@@ -136,14 +138,15 @@ impl ContainerNeeds {
                     .and_then(|(_, protocol)| protocol.parse().ok())
                     .unwrap_or_default();
                 items(bindings).filter_map(move |binding| {
-                    let host_port =
+                    let port =
                         binding["HostPort"].as_str()?.parse().ok().filter(|port| *port > 0)?;
-                    Some((protocol, host_port))
+                    Some(HostPortBinding { protocol, address: published_address(binding), port })
                 })
             });
+        let ports = Vec::from_iter(bindings);
         let reservation = ContainerReservation {
             memory_bytes: memory_bytes.unwrap_or(0),
-            ports: bindings.collect(),
+            ports: ports.iter().map(HostPortBinding::reserved_port).collect(),
         };
 
         let declares_volume =
@@ -155,6 +158,7 @@ impl ContainerNeeds {
         Ok(Self {
             constraints,
             reservation,
+            ports,
             objects: objects_of(config),
             host_setting: host_setting(host),
             has_anonymous_volume: declares_volume || mounts_unnamed_volume,
@@ -194,7 +198,11 @@ fn published_addresses(host: &Value) -> impl Iterator<Item = IpAddr> {
         .into_iter()
         .flatten()
         .flat_map(|(_, bindings)| items(bindings));
-    bindings.filter_map(|binding| binding["HostIp"].as_str()?.trim_matches(['[', ']']).parse().ok())
+    bindings.filter_map(published_address)
+}
+
+fn published_address(binding: &Value) -> Option<IpAddr> {
+    binding["HostIp"].as_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
 fn objects_of(config: &Value) -> BTreeSet<HostObject> {

@@ -172,7 +172,7 @@ impl PlacementInput<'_> {
             reservation: self.needs.reservation.clone(),
             candidates: nodes
                 .iter()
-                .map(|(node, report)| (node.id, report.containers.clone()))
+                .map(|(node, report)| (node.id, report.reservations()))
                 .collect(),
         }
     }

@@ -56,8 +56,13 @@ impl ClusterSocket<'_> {
         let container_name = requested_name(target);
         let objects = needs.objects.clone();
         let compose_service = needs.compose_service.clone();
-        let mut request =
-            SurveyRequest { container_name, image: image.clone(), objects, compose_service };
+        let mut request = SurveyRequest {
+            container_name,
+            image: image.clone(),
+            objects,
+            compose_service,
+            ports: needs.ports.clone(),
+        };
 
         let matching = self.matching_nodes(&needs.constraints).await?;
         let own_host =

@@ -11,6 +11,7 @@ mod container_order;
 mod container_placement;
 mod create;
 mod events;
+mod host_ports;
 mod image_names;
 mod merge;
 mod merged_requests;

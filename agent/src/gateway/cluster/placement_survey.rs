@@ -3,6 +3,7 @@
 
 use super::{
     container_needs::{ComposeService, HostObject, LABEL_RESERVATION},
+    host_ports::HostPortBinding,
     nodes::{NODE_TIMEOUT, Nodes},
     volumes::placeholder::{placeholder_name, requested_volume},
 };
@@ -46,6 +47,7 @@ pub(super) struct SurveyRequest {
     pub(super) image: String,
     pub(super) objects: BTreeSet<HostObject>,
     pub(super) compose_service: Option<ComposeService>,
+    pub(super) ports: Vec<HostPortBinding>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -70,6 +72,21 @@ pub(super) struct NodeSurvey {
     /// The standalone containers that run or are about to start, except the one that the new
     /// container replaces.
     pub(super) containers: Vec<ContainerReservation>,
+    /// Those ports of the request that a socket of the host has.
+    pub(super) used_ports: Vec<(PortProtocol, u32)>,
+}
+
+impl NodeSurvey {
+    /// Returns what the scheduler must count besides the tasks. The programs that hold a requested
+    /// port count as one container.
+    pub(super) fn reservations(&self) -> Vec<ContainerReservation> {
+        let mut reservations = self.containers.clone();
+        if !self.used_ports.is_empty() {
+            let ports = self.used_ports.clone();
+            reservations.push(ContainerReservation { memory_bytes: 0, ports });
+        }
+        reservations
+    }
 }
 
 /// Omits the nodes that forbid remote access.
@@ -154,7 +171,7 @@ impl NodeApi {
         &self,
         request: Request<Incoming>,
     ) -> Result<Response<Body>, ApiError> {
-        let SurveyRequest { container_name, objects, compose_service, .. } =
+        let SurveyRequest { container_name, objects, compose_service, mut ports, .. } =
             body::read_json(request.into_body()).await?;
 
         let listing = self.engine.list_containers(ContainerListing::All, &[]);
@@ -183,6 +200,8 @@ impl NodeApi {
             if let Some(replica) = HostObject::compose_replica(&container["Labels"])
                 .filter(|replica| objects.contains(replica))
             {
+                let released = reservation_of(container).ports;
+                ports.retain(|port| !released.contains(&port.reserved_port()));
                 survey.objects.insert(replica);
                 continue;
             }
@@ -200,6 +219,11 @@ impl NodeApi {
             if !is_task(container) && !has_ended {
                 survey.containers.push(reservation_of(container));
             }
+        }
+
+        if self.engine.is_local() {
+            let used = ports.iter().filter(|port| port.is_in_use());
+            survey.used_ports = used.map(HostPortBinding::reserved_port).collect();
         }
 
         let images = self.engine.list_images(ImageListing::All).response().await?;
