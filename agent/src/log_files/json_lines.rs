@@ -4,13 +4,14 @@
 
 use super::filter::{EntryFilter, timed_entries};
 use bytes::BytesMut;
+use flate2::read::GzDecoder;
 use serde::{Deserialize, Serialize};
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, Read, Seek as _, SeekFrom},
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
 };
 use swarm_engine_api::percent_encode;
 use swarm_files::ignore_not_found;
@@ -19,7 +20,7 @@ use swarm_protocol::logs::{CHUNK_BYTES, ENTRY_BYTES_MAX};
 /// The entries of one block then nearly fit into one chunk.
 const BLOCK_BYTES: u64 = CHUNK_BYTES as u64;
 /// A longer line is damaged, because the engine splits a text at 16 KiB.
-const LINE_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
+pub(super) const LINE_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
 
 /// Blocking input with one entry per line.
 pub(crate) type JsonLines = Box<dyn Read + Send>;
@@ -34,12 +35,82 @@ struct JsonEntry<'a> {
     time: &'a str,
 }
 
-/// Returns the last `bytes_max` that the log at `path` and its rotated files have now. Later writes
+impl<'a> JsonEntry<'a> {
+    /// After a power cut or on a full disk, the engine appends its next entry to a fragment or to
+    /// zeros. Returns that entry of such a line.
+    fn parse(line: &'a [u8]) -> Option<Self> {
+        if let Ok(entry) = serde_json::from_slice(line) {
+            return Some(entry);
+        }
+
+        // A task cannot write this text, because the engine escapes its quotes.
+        let start = memchr::memmem::rfind(line, br#"{"log":""#)?;
+        serde_json::from_slice(&line[start..]).ok()
+    }
+}
+
+/// Whether the engine can decode the line, which includes its line feed.
+pub(super) fn is_intact(line: &[u8]) -> bool {
+    line.ends_with(b"\n") && serde_json::from_slice::<JsonEntry<'_>>(line).is_ok()
+}
+
+/// The part of a log that a reader needs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum LogExtent {
+    All,
+    LastBytes(u64),
+    LastLines(u64),
+}
+
+impl LogExtent {
+    /// Returns the offset at which the extent begins in a file of this length, and leaves in `self`
+    /// what the older files must add.
+    fn take_from(&mut self, file: &File, length: u64) -> io::Result<u64> {
+        match self {
+            Self::All => Ok(0),
+            Self::LastBytes(bytes) => {
+                let taken = length.min(*bytes);
+                *bytes -= taken;
+                Ok(length - taken)
+            }
+            Self::LastLines(lines) => take_last_lines(file, length, lines),
+        }
+    }
+}
+
+/// Reads backwards, so that `--tail 10` costs one block of a large log.
+fn take_last_lines(file: &File, length: u64, missing: &mut u64) -> io::Result<u64> {
+    if *missing == 0 || length == 0 {
+        return Ok(length);
+    }
+
+    // The line feed at the end of the file begins no line.
+    let mut end = length - 1;
+    while end > 0 {
+        let start = end.saturating_sub(BLOCK_BYTES);
+        let mut block = vec![0; usize::try_from(end - start).expect("a block fits into memory")];
+        file.read_exact_at(&mut block, start)?;
+
+        for feed in memchr::memrchr_iter(b'\n', &block) {
+            *missing -= 1;
+            if *missing == 0 {
+                return Ok(start + feed as u64 + 1);
+            }
+        }
+        end = start;
+    }
+
+    // No line feed precedes the first line.
+    *missing -= 1;
+    Ok(0)
+}
+
+/// Returns the `extent` of what the log at `path` and its rotated files have now. Later writes
 /// and rotations do not change them. `file_count` includes the current file. Blocks.
 pub(crate) fn open_json_files(
     path: &str,
     file_count: usize,
-    mut bytes_max: u64,
+    mut extent: LogExtent,
 ) -> io::Result<JsonLines> {
     let mut lines: JsonLines = Box::new(io::empty());
     let mut inodes = BTreeSet::new();
@@ -52,17 +123,33 @@ pub(crate) fn open_json_files(
         } else {
             ignore_not_found(File::open(format!("{path}.{number}")))?
         };
-        let Some(mut file) = file else { continue };
+        let Some(mut file) = file else {
+            if let Some(older) = open_compressed(&format!("{path}.{number}.gz"), extent)? {
+                lines = Box::new(older.chain(lines));
+            }
+            continue;
+        };
 
         let metadata = file.metadata()?;
         if inodes.insert(metadata.ino()) {
-            let length = metadata.len().min(bytes_max);
-            bytes_max -= length;
-            file.seek(SeekFrom::Start(metadata.len() - length))?;
-            lines = Box::new(file.take(length).chain(lines));
+            let start = extent.take_from(&file, metadata.len())?;
+            file.seek(SeekFrom::Start(start))?;
+            lines = Box::new(file.take(metadata.len() - start).chain(lines));
         }
     }
     Ok(lines)
+}
+
+/// With `compress=true` the engine replaces each rotated file. Returns `None` if the file is missing
+/// or not needed. Fails if only its end is needed, because gzip cannot be read backwards.
+fn open_compressed(path: &str, extent: LogExtent) -> io::Result<Option<GzDecoder<File>>> {
+    let Some(file) = ignore_not_found(File::open(path))? else { return Ok(None) };
+
+    match extent {
+        LogExtent::All => Ok(Some(GzDecoder::new(file))),
+        LogExtent::LastBytes(0) | LogExtent::LastLines(0) => Ok(None),
+        LogExtent::LastBytes(_) | LogExtent::LastLines(_) => Err(io::ErrorKind::NotSeekable.into()),
+    }
 }
 
 /// Appends entries without attributes.
@@ -118,7 +205,7 @@ impl JsonScanner {
         if !self.filter.may_match(line) {
             return;
         }
-        let Ok(JsonEntry { log, stream, attrs, time }) = serde_json::from_slice(line) else {
+        let Some(JsonEntry { log, stream, attrs, time }) = JsonEntry::parse(line) else {
             return;
         };
 

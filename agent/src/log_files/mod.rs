@@ -5,6 +5,7 @@
 //! - All searches together use at most half of the cores, and take turns, so no pattern stalls the
 //!   node or another search.
 //! - A search holds one block of its log in memory, and stops when its stream is dropped.
+//! - A damaged line hides no other line.
 //! - The kept logs are bounded in bytes, number and age (`retention.rs`). A failure to keep a log
 //!   never prevents a removal.
 
@@ -16,8 +17,8 @@ mod search;
 
 pub(crate) use archive::{EndedTask, KEPT_BYTES_PER_LOG, LogArchive};
 pub(crate) use filter::{EntryFilter, timed_entries};
-pub(crate) use json_lines::{JsonLines, open_json_files, write_json_lines};
-pub(crate) use search::{filter_chunks, read_json_lines, read_tail};
+pub(crate) use json_lines::{JsonLines, LogExtent, open_json_files, write_json_lines};
+pub(crate) use search::{count_lines_after_damage, filter_chunks, read_json_lines, read_tail};
 
 use crate::engine_error::ExecutorError;
 use bytes::Bytes;

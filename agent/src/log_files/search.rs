@@ -1,12 +1,15 @@
 //! Runs a filter over a log, in turns on blocking threads.
 
-use super::{EntryFilter, JsonLines, LogChunks, json_lines::JsonScanner};
+use super::{
+    EntryFilter, JsonLines, LogChunks,
+    json_lines::{JsonScanner, LINE_BYTES_MAX, is_intact},
+};
 use crate::{blocking::run_blocking, engine_error::ExecutorError};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
     future::ready,
-    io,
+    io::{self, BufRead as _, BufReader, Read as _},
     sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
@@ -24,10 +27,7 @@ static THREADS: LazyLock<Semaphore> = LazyLock::new(|| {
 pub(crate) fn read_json_lines(input: JsonLines, filter: EntryFilter) -> LogChunks {
     let chunks = stream::try_unfold(Some(JsonScanner::new(input, filter)), |scanner| async move {
         let Some(scanner) = scanner else { return Ok(None) };
-        take_turn(move || scan(scanner))
-            .await
-            .map(Some)
-            .map_err(|error| ExecutorError::Rejected(format!("could not read the log: {error}")))
+        take_turn(move || scan(scanner)).await.map(Some).map_err(|error| unreadable(&error))
     });
     without_empty_chunks(chunks.boxed())
 }
@@ -42,6 +42,49 @@ fn scan(mut scanner: JsonScanner) -> io::Result<(Bytes, Option<JsonScanner>)> {
         }
     }
     Ok((chunk.freeze(), Some(scanner)))
+}
+
+fn unreadable(error: &io::Error) -> ExecutorError {
+    ExecutorError::Rejected(format!("could not read the log: {error}"))
+}
+
+/// Counts the lines after the last one that the engine cannot decode. Returns `None` if all lines
+/// are intact.
+pub(crate) async fn count_lines_after_damage(
+    input: JsonLines,
+) -> Result<Option<u64>, ExecutorError> {
+    let mut scan =
+        DamageScan { input: BufReader::new(input), lines_after_damage: None, has_ended: false };
+    while !scan.has_ended {
+        scan = take_turn(move || scan.advance()).await.map_err(|error| unreadable(&error))?;
+    }
+    Ok(scan.lines_after_damage)
+}
+
+struct DamageScan {
+    input: BufReader<JsonLines>,
+    lines_after_damage: Option<u64>,
+    has_ended: bool,
+}
+
+impl DamageScan {
+    fn advance(mut self) -> io::Result<Self> {
+        let started_at = Instant::now();
+        let mut line = Vec::new();
+        while !self.has_ended && started_at.elapsed() < TURN {
+            line.clear();
+            (&mut self.input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+
+            if line.is_empty() {
+                self.has_ended = true;
+            } else if !is_intact(&line) {
+                self.lines_after_damage = Some(0);
+            } else if let Some(count) = &mut self.lines_after_damage {
+                *count += 1;
+            }
+        }
+        Ok(self)
+    }
 }
 
 pub(crate) fn filter_chunks(chunks: LogChunks, filter: EntryFilter) -> LogChunks {

@@ -45,6 +45,47 @@ fn kept_log(service: u8, number: u8) -> KeptLog {
 }
 
 #[tokio::test]
+async fn a_compressed_file_is_read_completely_or_left_to_the_engine() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log").display().to_string();
+    let older = Cursor::new(json(1, "a") + "\0\n" + &json(2, "b"));
+    let mut gzip = flate2::read::GzEncoder::new(older, flate2::Compression::fast());
+    std::io::copy(&mut gzip, &mut fs::File::create(format!("{path}.1.gz")).unwrap()).unwrap();
+    fs::write(&path, json(3, "c")).unwrap();
+
+    for (extent, expected) in [(LogExtent::All, "a;b;c;"), (LogExtent::LastLines(1), "c;")] {
+        let lines = open_json_files(&path, 3, extent).unwrap();
+        let filter = EntryFilter::new(&grep("")).unwrap();
+        assert_eq!(texts(read_json_lines(lines, filter)).await, expected);
+    }
+    assert!(open_json_files(&path, 3, LogExtent::LastLines(2)).is_err());
+}
+
+#[tokio::test]
+async fn a_damaged_line_hides_no_other_line_of_any_tail() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log").display().to_string();
+    let long = "e".repeat(swarm_protocol::logs::CHUNK_BYTES);
+    fs::write(format!("{path}.1"), json(1, "a") + "\0\0" + &json(2, "b")).unwrap();
+    let fragment = json(3, "lost")[..10].to_owned();
+    fs::write(&path, [fragment, json(4, "c"), json(5, "d"), json(6, &long)].concat()).unwrap();
+
+    for (tail, expected, lines_after_damage) in [
+        (0, "", None),
+        (2, "d;e;", None),
+        (3, "c;d;e;", Some(2)),
+        (4, "b;c;d;e;", Some(2)),
+        (9, "a;b;c;d;e;", Some(2)),
+    ] {
+        let open = || open_json_files(&path, 2, LogExtent::LastLines(tail)).unwrap();
+        let read = texts(read_json_lines(open(), EntryFilter::new(&grep("")).unwrap())).await;
+
+        assert_eq!(read.replace(&long, "e"), expected);
+        assert_eq!(count_lines_after_damage(open()).await.unwrap(), lines_after_damage);
+    }
+}
+
+#[tokio::test]
 async fn a_search_covers_the_rotated_files_and_matches_only_the_decoded_text() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log").display().to_string();
@@ -66,7 +107,7 @@ async fn a_search_covers_the_rotated_files_and_matches_only_the_decoded_text() {
     ] {
         let open = || async {
             Ok(read_json_lines(
-                open_json_files(&path, 5, u64::MAX).unwrap(),
+                open_json_files(&path, 5, LogExtent::All).unwrap(),
                 EntryFilter::new(&options)?,
             ))
         };
@@ -77,7 +118,7 @@ async fn a_search_covers_the_rotated_files_and_matches_only_the_decoded_text() {
         );
     }
     let end = read_json_lines(
-        open_json_files(&path, 5, 150).unwrap(),
+        open_json_files(&path, 5, LogExtent::LastBytes(150)).unwrap(),
         EntryFilter::new(&grep("")).unwrap(),
     );
     let entries = end.try_collect::<Vec<_>>().await.unwrap().concat();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, Process};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
-use swarm_tests::services::{create, remove, swarm, update, words};
+use swarm_tests::services::{create, remove, swarm, update, wait_for_container, words};
 use swarm_tests::{TIMEOUT, expect_stderr, expect_stdout, node_id, text_at};
 
 /// The size and number of the lines of the flooding service. Together they far exceed all buffers
@@ -153,6 +153,37 @@ fn unreadable_logs_report_the_reason(cluster: &Cluster) -> Result<()> {
         output.fails_with("configured logging driver does not support reading")?;
     }
     remove(cluster, &["screen", "silent"])
+}
+
+fn a_damaged_line_hides_no_other_line(cluster: &Cluster) -> Result<()> {
+    create(cluster, &format!("--name torn --stop-grace-period 0s {BUSYBOX} sleep infinity"))?;
+    let task = wait_for_container(cluster, "torn")?;
+    let host = cluster.host(task.host);
+    let path = text_at(&task.container, "/LogPath").context("a container without a log")?;
+    let print = |lines: &str| {
+        host.docker(&["exec", &task.id()?, "sh", "-c", &format!("seq {lines} >/proc/1/fd/1")])?.ok()
+    };
+    let expect_lines = |flags: &str, lines: &str| {
+        cluster.until("all lines", TIMEOUT, || {
+            expect_stdout(swarm(cluster, &format!("service logs --raw {flags} torn"))?, lines)
+        })
+    };
+    print("1 3")?;
+    expect_lines("", "1\n2\n3")?;
+
+    // The first line loses its end, so the second one follows a fragment.
+    host.sh(&format!(
+        "dd if=/dev/zero of={path} bs=1 count=9 conv=notrunc seek=$(($(head -n 1 {path} | wc -c) - 9))"
+    ))?
+    .ok()?;
+
+    expect_lines("", "2\n3")?;
+    expect_lines("--tail 2", "2\n3")?;
+    let followers = LogFollower::both(cluster, "torn", &["--raw"])?;
+    followers.iter().try_for_each(|follower| follower.wait_for_text(cluster, "2\n3\n"))?;
+    print("4 4")?;
+    followers.iter().try_for_each(|follower| follower.wait_for_text(cluster, "2\n3\n4\n"))?;
+    remove(cluster, &["torn"])
 }
 
 fn nodes_search_files_and_other_drivers(cluster: &Cluster) -> Result<()> {
@@ -475,6 +506,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("lines name their task and node", lines_name_their_task_and_node),
     ("one task is read alone", one_task_is_read_alone),
     ("unreadable logs report the reason", unreadable_logs_report_the_reason),
+    ("a damaged line hides no other line", a_damaged_line_hides_no_other_line),
     ("nodes search files and other drivers", nodes_search_files_and_other_drivers),
     (
         "the first cause of a crash loop outlives its stack",

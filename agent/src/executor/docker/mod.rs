@@ -689,11 +689,7 @@ impl Executor for DockerExecutor {
                 logs::until_started(&self.engine, &self.started_or_removed, id).await?;
             }
 
-            if options.is_search() {
-                logs::stored::search(&self.engine, id, options).await
-            } else {
-                logs::read(&self.engine, id, options).await
-            }
+            logs::stored::open(&self.engine, id, options).await
         })
     }
 

@@ -1,6 +1,9 @@
-//! Searches the log of a container, and hands its end to the archive. Both read the files of
-//! `json-file` directly, because the engine needs ten microseconds per line. They ask the engine
-//! for other drivers, for compressed files, and if the files are out of reach.
+//! Reads and searches the log of a container, and hands its end to the archive.
+//!
+//! The agent reads the files of `json-file` directly. The engine needs ten microseconds per line,
+//! and may end a log without an error at a line that a power cut has damaged. The agent asks it for
+//! new lines, for other drivers, for the tail of a compressed file, and if the files are out of
+//! reach.
 
 use super::{limit::JSON_FILE, read};
 use crate::{
@@ -8,8 +11,9 @@ use crate::{
     chain,
     executor::{ContainerId, ExecutorError, LogChunks},
     log_files::{
-        EndedTask, EntryFilter, JsonLines, KEPT_BYTES_PER_LOG, LogArchive, filter_chunks,
-        open_json_files, read_json_lines, read_tail, timed_entries, write_json_lines,
+        EndedTask, EntryFilter, JsonLines, KEPT_BYTES_PER_LOG, LogArchive, LogExtent,
+        count_lines_after_damage, filter_chunks, open_json_files, read_json_lines, read_tail,
+        timed_entries, write_json_lines,
     },
     task_labels::{LABEL_NODE_ID, LABEL_STACK, LABEL_TASK_ID, parse_stack},
 };
@@ -34,59 +38,154 @@ const KEPT_LINES_MAX: u64 = 10_000;
 /// The removal of a container waits at most this long for its log.
 const KEEP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A followed search has two parts, which meet at the newest existing entry.
-pub(in crate::executor::docker) async fn search(
+/// Returns the entries that the options select. A removed container has none.
+pub(in crate::executor::docker) async fn open(
     engine: &Engine,
     id: &ContainerId,
     options: &LogOptions,
 ) -> Result<LogChunks, ExecutorError> {
-    if !options.follow {
-        return search_existing(engine, id, options).await;
-    }
-
-    let all = LogOptions { since: Timestamp::default(), ..options.clone() };
-    let followed =
-        read(engine, id, &LogOptions { tail: Some(FOLLOW_OVERLAP_LINES), ..all.clone() }).await?;
-
-    // The engine counts both streams for the tail.
-    let last = LogOptions { follow: false, tail: Some(1), stdout: true, stderr: true, ..all };
-    let last = read(engine, id, &last).await?.try_collect::<Vec<_>>().await?.concat();
-    let Some(newest) =
-        timed_entries(&last).filter_map(|(_, time, _)| Timestamp::parse(time).ok()).max()
-    else {
-        return Ok(filter_chunks(followed, EntryFilter::new(options)?));
-    };
-
-    let earlier = LogOptions { follow: false, until: newest, ..options.clone() };
-    let existing = search_existing(engine, id, &earlier).await?;
-    let later = LogOptions {
-        since: options.since.max(newest.after(Duration::from_nanos(1))),
-        ..options.clone()
-    };
-    Ok(existing.chain(filter_chunks(followed, EntryFilter::new(&later)?)).boxed())
-}
-
-async fn search_existing(
-    engine: &Engine,
-    id: &ContainerId,
-    options: &LogOptions,
-) -> Result<LogChunks, ExecutorError> {
-    let filter = &EntryFilter::new(options)?;
     let Some(container) = &engine.inspect_container(id.as_str()).optional().await? else {
         return Ok(stream::empty().boxed());
     };
 
-    read_tail(options.tail, || async move {
-        Ok(match open_files(engine, container, u64::MAX).await {
-            Some(lines) => read_json_lines(lines, filter.clone()),
-            None => {
-                let whole = LogOptions { tail: None, tty: has_tty(container), ..options.clone() };
-                let chunks = read(engine, id, &whole).await?;
-                filter_chunks(chunks, filter.clone())
+    let log = ContainerLog { engine, id, container };
+    if options.follow { log.follow(options).await } else { log.read_existing(options).await }
+}
+
+#[derive(Clone, Copy)]
+struct ContainerLog<'a> {
+    engine: &'a Engine,
+    id: &'a ContainerId,
+    container: &'a ContainerInspectResponse,
+}
+
+impl ContainerLog<'_> {
+    async fn follow(self, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+        let engine_tail =
+            if options.is_search() { Some(FOLLOW_OVERLAP_LINES) } else { options.tail };
+        let lines_after_damage = match self.open_tail(engine_tail).await {
+            Some(lines) => count_lines_after_damage(lines).await?,
+            None => None,
+        };
+
+        match lines_after_damage {
+            // The engine must begin behind the damage.
+            Some(intact) => self.follow_in_parts(options, intact.min(FOLLOW_OVERLAP_LINES)).await,
+            None if options.is_search() => {
+                self.follow_in_parts(options, FOLLOW_OVERLAP_LINES).await
             }
+            None => read(self.engine, self.id, options).await,
+        }
+    }
+
+    /// The engine sends only the new entries. The two parts meet at the newest existing one.
+    async fn follow_in_parts(
+        self,
+        options: &LogOptions,
+        overlap_lines: u64,
+    ) -> Result<LogChunks, ExecutorError> {
+        let overlap = LogOptions {
+            since: Timestamp::default(),
+            tail: Some(overlap_lines),
+            ..options.clone()
+        };
+        let followed = read(self.engine, self.id, &overlap).await?;
+
+        // The last lines may be damaged, so one line does not suffice.
+        let end = LogOptions {
+            stdout: true,
+            stderr: true,
+            tail: Some(FOLLOW_OVERLAP_LINES),
+            ..LogOptions::default()
+        };
+        let Some(newest) = find_last_time(self.read_once(&end).await?).await? else {
+            return Ok(filter_chunks(followed, EntryFilter::new(options)?));
+        };
+
+        let earlier = LogOptions { follow: false, until: newest, ..options.clone() };
+        let existing = self.read_existing(&earlier).await?;
+        let later = LogOptions {
+            since: options.since.max(newest.after(Duration::from_nanos(1))),
+            ..options.clone()
+        };
+        Ok(existing.chain(filter_chunks(followed, EntryFilter::new(&later)?)).boxed())
+    }
+
+    async fn read_existing(self, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+        if !options.is_search() {
+            return self.read_once(options).await;
+        }
+
+        // The tail of a search counts the entries that pass.
+        let whole = &LogOptions { tail: None, ..options.clone() };
+        read_tail(options.tail, || self.read_once(whole)).await
+    }
+
+    /// Takes the tail first and filters it then, as the engine does.
+    async fn read_once(self, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+        let filter = EntryFilter::new(options)?;
+        if let Some(lines) = self.open_tail(options.tail).await {
+            return Ok(read_json_lines(lines, filter));
+        }
+
+        let chunks = self.read_from_engine(options).await?;
+        Ok(if options.is_search() { filter_chunks(chunks, filter) } else { chunks })
+    }
+
+    /// The chunks end with an error if the engine omits the last entry of a `json-file` log.
+    async fn read_from_engine(self, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+        let options = LogOptions { tty: has_tty(self.container), ..options.clone() };
+        // The binary format of the other drivers cannot be read backwards across damage.
+        if options.tail == Some(0) || !has_json_driver(self.container) {
+            return read(self.engine, self.id, &options).await;
+        }
+
+        let last = LogOptions { tail: Some(1), ..options.clone() };
+        let last_time = find_last_time(read(self.engine, self.id, &last).await?).await;
+        let chunks = read(self.engine, self.id, &options).await?;
+
+        Ok(match last_time {
+            Ok(Some(time)) => require_entry_since(chunks, time),
+            Ok(None) => chunks,
+            // The end itself is damaged, and the client still gets the lines before it.
+            Err(error) => chunks.chain(stream::iter([Err(error)])).boxed(),
         })
-    })
-    .await
+    }
+
+    async fn open_tail(self, tail: Option<u64>) -> Option<JsonLines> {
+        let extent = tail.map_or(LogExtent::All, LogExtent::LastLines);
+        open_files(self.engine, self.container, extent).await
+    }
+}
+
+async fn find_last_time(mut chunks: LogChunks) -> Result<Option<Timestamp>, ExecutorError> {
+    let mut last = None;
+    while let Some(chunk) = chunks.try_next().await? {
+        last = entry_times(&chunk).last().or(last);
+    }
+    Ok(last)
+}
+
+fn entry_times(chunk: &[u8]) -> impl Iterator<Item = Timestamp> {
+    timed_entries(chunk).filter_map(|(_, time, _)| Timestamp::parse(time).ok())
+}
+
+fn require_entry_since(chunks: LogChunks, since: Timestamp) -> LogChunks {
+    const INCOMPLETE: &str =
+        "the engine has stopped at a damaged entry of the log; try a shorter --tail, or none";
+
+    let checked =
+        stream::try_unfold((chunks, false), move |(mut chunks, is_complete)| async move {
+            match chunks.try_next().await? {
+                Some(chunk) => {
+                    let is_complete = is_complete || entry_times(&chunk).any(|time| time >= since);
+                    Ok(Some((chunk, (chunks, is_complete))))
+                }
+                None if is_complete => Ok(None),
+                None => Err(ExecutorError::Rejected(INCOMPLETE.to_owned())),
+            }
+        });
+    checked.boxed()
 }
 
 /// Only logs a failure, because the container must be removed anyway.
@@ -114,7 +213,9 @@ async fn try_keep(
     let Some(container) = &container else { return Ok(()) };
     let Some(task) = describe_task(container) else { return Ok(()) };
 
-    if let Some(lines) = open_files(engine, container, KEPT_BYTES_PER_LOG).await {
+    if let Some(lines) =
+        open_files(engine, container, LogExtent::LastBytes(KEPT_BYTES_PER_LOG)).await
+    {
         return Ok(archive.keep(task, lines).await?);
     }
 
@@ -188,6 +289,11 @@ fn describe_log(labels: &HashMap<String, String>) -> Option<KeptLog> {
     })
 }
 
+fn has_json_driver(container: &ContainerInspectResponse) -> bool {
+    let log = container.host_config.as_ref().and_then(|host| host.log_config.as_ref());
+    log.is_some_and(|log| log.typ.as_deref() == Some(JSON_FILE))
+}
+
 fn has_tty(container: &ContainerInspectResponse) -> bool {
     container.config.as_ref().is_some_and(|config| config.tty == Some(true))
 }
@@ -196,19 +302,17 @@ fn has_tty(container: &ContainerInspectResponse) -> bool {
 async fn open_files(
     engine: &Engine,
     container: &ContainerInspectResponse,
-    bytes_max: u64,
+    extent: LogExtent,
 ) -> Option<JsonLines> {
     let log = container.host_config.as_ref()?.log_config.as_ref()?;
     let option = |key: &str| log.config.as_ref()?.get(key).map(String::as_str);
     let file_count = option("max-file").map_or(Some(1), |count| count.parse().ok())?;
-    let is_plain =
-        log.typ.as_deref() == Some(JSON_FILE) && matches!(option("compress"), None | Some("false"));
-    if !engine.is_local() || !is_plain || file_count > FILES_MAX {
+    if !engine.is_local() || !has_json_driver(container) || file_count > FILES_MAX {
         return None;
     }
     let path = container.log_path.clone()?;
 
-    let opened = run_blocking(move || open_json_files(&path, file_count, bytes_max)).await;
+    let opened = run_blocking(move || open_json_files(&path, file_count, extent)).await;
     opened
         .inspect_err(
             |error| tracing::debug!(%error, "could not open the files of a log; asking the engine"),
