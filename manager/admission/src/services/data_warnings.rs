@@ -33,10 +33,14 @@ pub(super) fn add_data_warnings(
     let written = changes.iter().filter_map(|change| {
         if let Change::Put { object, .. } = change { object.as_service() } else { None }
     });
+    // No command waits for the first run of a schedule, so only the forecast shows its obstacle.
+    let is_scheduled = written.clone().any(|service| service.schedule.is_some());
     let has_home = written
         .chain(state.service(id))
         .any(|service| group_claims(state, service).any(DataClaim::has_home));
-    if !has_home && !state.tasks_of_service(id).any(|task| has_anonymous_data(state, task)) {
+    let has_data =
+        has_home || state.tasks_of_service(id).any(|task| has_anonymous_data(state, task));
+    if !has_data && !is_scheduled {
         return warning;
     }
 

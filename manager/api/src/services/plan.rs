@@ -27,7 +27,7 @@ pub(crate) fn plan(context: &Context, request: &ApiRequest, view: &View) -> ApiR
     let (id, warning) = write.output;
     let mut plan = plan_update(&view.state, staging.view(), id);
 
-    // Admission has the forecast only for a service with local data.
+    // Admission has the forecast only for a service with local data or a schedule.
     let forecast =
         describe_forecast(preview_placement(staging.state(), &[id])).map(|(_, line)| line);
     plan.warnings

@@ -25,7 +25,7 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_deploy::{
-    ExposedPorts, Surveys, add_route_ports, as_added, deploy_order, describe_removal,
+    ExposedPorts, PlannedStack, Surveys, add_route_ports, as_added, deploy_order, describe_removal,
     describe_service, plan_images, plan_project, replaces_task, takes_over,
 };
 use swarm_planner::{
@@ -294,6 +294,7 @@ impl DryRun<'_> {
         self.describe_services(view, staging.view(), &staged, &pruned);
         if self.refusal.is_none() {
             self.record(check_new_data(staging.clone(), &self.versions, &pruned));
+            self.check_feasibility(&view.state, request, order, &pruned);
         }
 
         // The quota counts the data that is current.
@@ -322,6 +323,25 @@ impl DryRun<'_> {
                     Denial(reason + note).into()
                 });
         self.record(result);
+    }
+
+    fn check_feasibility(
+        &mut self,
+        before: &State,
+        request: &DeployRequest,
+        order: &[usize],
+        pruned: &BTreeSet<ServiceId>,
+    ) {
+        let after = &self.outcome;
+        let services = order.iter().filter_map(|index| {
+            let listed = &request.stack.services[*index];
+            Some((&**after.service_named(&listed.spec.name)?, &listed.depends_on[..]))
+        });
+        let stack = PlannedStack { before, after, services: services.collect(), pruned };
+
+        for error in stack.find_infeasibilities() {
+            self.record::<()>(Err(ApiError::invalid_stack(error.to_string())));
+        }
     }
 
     fn describe_services(

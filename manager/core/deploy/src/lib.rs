@@ -22,6 +22,7 @@
 //! # Where to look
 //!
 //! - `order.rs` orders the services, and `history/` keeps the revisions.
+//! - `feasibility.rs` refuses a stack with a task that could never start.
 //! - `deployment/` decides the due steps and the verdict.
 //! - `deployment/obstacles.rs` tells each waiting command of the CLI about dead slots, stopped
 //!   dependencies and rejected rotations.
@@ -30,6 +31,7 @@
 
 mod deployment;
 mod diff;
+mod feasibility;
 mod history;
 mod order;
 mod plan;
@@ -38,6 +40,7 @@ mod service_history;
 
 pub use deployment::*;
 pub use diff::{as_added, diff_services, with_network_names};
+pub use feasibility::{Infeasibility, PlannedStack};
 pub use history::{
     RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed,
     plan_rollback, repository_of, stack_history, stack_source,

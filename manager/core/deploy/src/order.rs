@@ -32,30 +32,9 @@ pub enum OrderError {
 /// be missing.
 pub fn deploy_order(services: &[StackServiceSpec]) -> Result<Vec<usize>, OrderError> {
     let dependencies = resolve_dependencies(services)?;
-    let mut dependents = vec![Vec::new(); services.len()];
-    for (index, dependencies) in dependencies.iter().enumerate() {
-        dependencies.iter().for_each(|dependency| dependents[*dependency].push(index));
-    }
-
-    // A service joins the order when all its dependencies are in it.
-    let mut open: Vec<usize> = dependencies.iter().map(BTreeSet::len).collect();
-    let mut order: Vec<usize> = (0..services.len()).filter(|index| open[*index] == 0).collect();
-    let mut visited = 0;
-    while let Some(&index) = order.get(visited) {
-        visited += 1;
-        for &dependent in &dependents[index] {
-            open[dependent] -= 1;
-            if open[dependent] == 0 {
-                order.push(dependent);
-            }
-        }
-    }
-
-    if let Some(cycle) = find_cycle(&dependencies, &open) {
-        return Err(OrderError::Cycle(
-            cycle.into_iter().map(|index| services[index].spec.name.clone()).collect(),
-        ));
-    }
+    let mut order = sort_topologically(&dependencies).map_err(|cycle| {
+        OrderError::Cycle(cycle.iter().map(|index| services[*index].spec.name.clone()).collect())
+    })?;
 
     // The sort is stable, so each service stays behind its dependencies.
     let graph = DependencyGraph::new(
@@ -118,6 +97,35 @@ fn resolve_dependencies(services: &[StackServiceSpec]) -> Result<Vec<BTreeSet<us
             declared.chain(resolve_primary(service)).collect()
         })
         .collect()
+}
+
+/// Returns each index after its dependencies, or else a cycle whose first index is also its last.
+pub(crate) fn sort_topologically(
+    dependencies: &[BTreeSet<usize>],
+) -> Result<Vec<usize>, Vec<usize>> {
+    let mut dependents = vec![Vec::new(); dependencies.len()];
+    for (index, dependencies) in dependencies.iter().enumerate() {
+        dependencies.iter().for_each(|dependency| dependents[*dependency].push(index));
+    }
+
+    // An index joins the order when all its dependencies are in it.
+    let mut open: Vec<usize> = dependencies.iter().map(BTreeSet::len).collect();
+    let mut order: Vec<usize> = (0..dependencies.len()).filter(|index| open[*index] == 0).collect();
+    let mut visited = 0;
+    while let Some(&index) = order.get(visited) {
+        visited += 1;
+        for &dependent in &dependents[index] {
+            open[dependent] -= 1;
+            if open[dependent] == 0 {
+                order.push(dependent);
+            }
+        }
+    }
+
+    match find_cycle(dependencies, &open) {
+        Some(cycle) => Err(cycle),
+        None => Ok(order),
+    }
 }
 
 /// Each service with an open dependency depends on another such service, so a walk along them

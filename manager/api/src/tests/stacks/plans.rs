@@ -173,6 +173,72 @@ async fn a_plan_warns_of_tasks_without_a_node_and_of_changed_networks() {
     );
 }
 
+/// An empty `refusal` means that the plan has no error.
+async fn expect_refusal(client: &Client, file: &str, refusal: &str) {
+    let errors = plan(client, file).await.errors.join("\n");
+    assert!(
+        errors.contains(refusal) && errors.is_empty() == refusal.is_empty(),
+        "{file}\n{errors}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_job_that_could_never_run_is_refused() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let file = |replicas: u8, job: &str| {
+        "volumes: {data: {}}
+services:
+  backup: {image: job, volumes: ['data:/data'], deploy: {labels: {swarm.schedule: '@daily'}, JOB}}
+  db: {image: db, volumes: ['data:/data'], deploy: {replicas: COUNT, labels: {swarm.volume.sticky: 'true'}}}"
+            .replace("COUNT", &replicas.to_string())
+            .replace("JOB", job)
+    };
+
+    for (replicas, job, refusal) in [
+        (1, "mode: replicated-job", ""),
+        (2, "mode: replicated-job", "could never run: volume shop_data is on 2 nodes"),
+        (2, "mode: replicated-job, placement: {constraints: [node.role==manager]}", ""),
+        (2, "mode: global-job", ""),
+        (1, "mode: global-job, placement: {constraints: [node.labels.a==b]}", "constraints"),
+        (1, "mode: replicated-job, placement: {constraints: [node.labels.a==b]}", "constraints"),
+        (1, "mode: replicated-job, resources: {reservations: {memory: 1000g}}", "resources"),
+        // The tasks of this run take turns.
+        (1, "mode: replicated-job, replicas: 3, placement: {max_replicas_per_node: 1}", ""),
+    ] {
+        expect_refusal(&admin, &file(replicas, job), refusal).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_whose_partner_comes_later_or_never_is_refused() {
+    const LATE: &str = "shop_a: it must run with shop_b (swarm.placement.with), which is deployed";
+    let (world, deployer) = shop().await;
+    let file = |mode: &str, others: &str| {
+        "services: {a: {image: x, deploy: {mode: MODE, labels: {swarm.placement.with: b}}}, OTHERS}"
+            .replace("MODE", mode)
+            .replace("OTHERS", others)
+    };
+    let dependent = "b: {image: x, depends_on: [a]}";
+    let migrated = "b: {image: x}, c: {image: x, depends_on: {a: {condition: service_completed_successfully}}}";
+
+    for (mode, others, refusal) in [
+        ("replicated", dependent, LATE),
+        ("replicated", "b: {image: x, depends_on: [c]}, c: {image: x, depends_on: [a]}", LATE),
+        ("replicated-job", migrated, LATE),
+        ("replicated", "c: {image: x}", "which the stack lacks"),
+        ("replicated", "b: {image: x, deploy: {replicas: 0}}", "scales to zero"),
+        ("replicated", "b: {image: x, deploy: {labels: {swarm.placement.with: a}}}", ""),
+        ("global", dependent, ""),
+    ] {
+        expect_refusal(&Client::admin(&world), &file(mode, others), refusal).await;
+    }
+
+    // A partner that already runs makes the order possible.
+    deploy(&world, &deployer, "services: {b: {image: x}}").await;
+    deploy(&world, &deployer, &file("replicated", dependent)).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_saved_plan_expires_only_with_a_change_of_its_own_stack() {
     let (world, deployer) = shop().await;

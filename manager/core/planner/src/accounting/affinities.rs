@@ -73,6 +73,16 @@ pub fn unresolved_affinities(state: &State, spec: &ServiceSpec) -> Vec<String> {
     with.into_iter().chain(never_with).filter(|name| resolve(state, spec, name).is_none()).collect()
 }
 
+/// Returns each name in the label `swarm.placement.with`, and its service if that exists.
+#[must_use]
+pub fn resolve_partners<'a>(
+    state: &'a State,
+    spec: &ServiceSpec,
+) -> Vec<(String, Option<&'a Arc<Service>>)> {
+    let names = Affinity::of(&spec.labels).with;
+    names.iter().map(|name| (name.clone(), resolve(state, spec, name))).collect()
+}
+
 /// A sidecar stands for its primary, which decides the node.
 fn resolve<'a>(state: &'a State, spec: &ServiceSpec, name: &str) -> Option<&'a Arc<Service>> {
     let stack = stack_of(&spec.labels);

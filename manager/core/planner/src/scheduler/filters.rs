@@ -133,9 +133,22 @@ impl<'a> PlacementRequest<'a> {
 
     /// Whether the node could take the task if it had no other tasks and enough resources.
     pub(super) fn suits(&self, node: &Node) -> bool {
+        (is_ready(node) || is_sidecar(&self.template.spec.service_labels)) && self.matches(node)
+    }
+
+    /// Whether the node could take the task if it were ready and had no other tasks.
+    pub(super) fn fits_when_idle(&self, node: &Node) -> bool {
+        let idle = NodeLoad::default();
+        let has_devices = self
+            .devices
+            .is_none_or(|settings| claim_devices(settings, node, &idle.generic).is_ok());
+
+        self.matches(node) && has_devices && self.claim(&idle, node).is_some()
+    }
+
+    fn matches(&self, node: &Node) -> bool {
         let mut templates = self.sidecars.templates().chain([self.template]);
-        (is_ready(node) || is_sidecar(&self.template.spec.service_labels))
-            && self.has_plugins(node)
+        self.has_plugins(node)
             && self.check_bound_ports(node).is_ok()
             && templates.all(|template| {
                 template.fits(node) && runs_on(&template.platforms, &node.api.description.platform)

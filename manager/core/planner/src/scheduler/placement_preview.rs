@@ -20,6 +20,7 @@ use crate::{
     volumes::{
         binding::Binding,
         mounts::{group_claims, slot_data},
+        obstacle::VolumeObstacle,
         records::VolumeRecords,
         warnings::{autoscale_warning, departure_warnings, replacement_warnings},
     },
@@ -39,12 +40,15 @@ const DATA_PLACEMENT_COST: usize = 20;
 #[derive(Debug, Default)]
 pub struct PlacementForecast {
     pub failures: Vec<PlacementFailure>,
+    /// The services with a failure that outlasts every outage, drain, move and other task.
+    pub unplaceable: BTreeSet<ServiceId>,
     /// Names the data that the new tasks leave behind or endanger.
     pub data_warnings: Vec<(ServiceId, String)>,
 }
 
 /// Places the missing tasks of the stored services in this order, partners first, as if their
-/// outdated and surplus tasks had stopped.
+/// outdated and surplus tasks had stopped. A job on a schedule comes last, because it meets the
+/// copies of all replicas.
 #[must_use]
 pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementForecast {
     if services.is_empty() {
@@ -56,6 +60,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
         loads: Loads::default(),
         records: VolumeRecords::new(state),
         placements_left: PLACEMENTS_MAX,
+        unplaceable: BTreeSet::new(),
     };
     preview.loads.affinities = Affinities::of(state);
     state.nodes().for_each(|node| preview.loads.set_node(node.id(), Some(node.clone())));
@@ -66,7 +71,9 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
         .filter_map(|id| state.service(*id))
         .map(|service| (service, kept_tasks(state, service)))
         .collect();
-    services.sort_by_key(|(service, _)| placement_order(service.id, &preview.loads));
+    services.sort_by_key(|(service, _)| {
+        (service.schedule.is_some(), placement_order(service.id, &preview.loads))
+    });
 
     // The loads count only the tasks that stay. A sidecar stays only with its primary.
     let others = state
@@ -107,7 +114,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
             .extend(warnings.concat().into_iter().map(|warning| (service.id, warning)));
     }
 
-    forecast
+    PlacementForecast { unplaceable: preview.unplaceable, ..forecast }
 }
 
 fn kept_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
@@ -133,6 +140,7 @@ struct PlacementPreview<'a> {
     templates: Templates,
     loads: Loads,
     placements_left: usize,
+    unplaceable: BTreeSet<ServiceId>,
 }
 
 impl PlacementPreview<'_> {
@@ -143,7 +151,7 @@ impl PlacementPreview<'_> {
         service: &Service,
         kept: &[&Task],
     ) -> Option<PlacementFailure> {
-        let Self { templates, loads, records, placements_left } = self;
+        let Self { templates, loads, records, placements_left, unplaceable } = self;
         let spec = service.current.template;
         let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
 
@@ -171,7 +179,7 @@ impl PlacementPreview<'_> {
             let binding = records.binding(&task, templates);
             let home = if matches!(binding, Binding::Node { .. }) { binding.home() } else { None };
             let may_claim = !matches!(binding, Binding::Blocked(_));
-            match choose_node(records, binding, None, &request, loads, &BTreeSet::new()) {
+            match choose_node(records, binding.clone(), None, &request, loads, &BTreeSet::new()) {
                 Ok((node, generic)) => {
                     records.record_placement(&task, node, service.updated_at);
                     task.node_id = Some(node);
@@ -183,6 +191,9 @@ impl PlacementPreview<'_> {
                 }
                 Err(_) if may_claim && node_to_claim(state, &request, home, loads).is_some() => {}
                 Err(reason) => {
+                    if is_unplaceable(state, &request, &binding) {
+                        unplaceable.insert(service.id);
+                    }
                     failure
                         .get_or_insert(PlacementFailure { service: service.id, tasks: 0, reason })
                         .tasks += 1
@@ -199,7 +210,7 @@ impl PlacementPreview<'_> {
         service: &Service,
         kept: &[&Task],
     ) -> Option<PlacementFailure> {
-        let Self { templates, loads, placements_left, .. } = self;
+        let Self { templates, loads, placements_left, unplaceable, .. } = self;
         let request =
             PlacementRequest::of(state, service.id, templates.get(service.current.template)?);
 
@@ -245,14 +256,39 @@ impl PlacementPreview<'_> {
             }
         }
 
+        // A global service may have no task, but the run of a global job then fails.
+        let is_global_job = service.current.spec.mode.global_job.is_some();
+        if is_global_job && !state.nodes().any(|node| request.template.fits(node)) {
+            state.nodes().for_each(|_| failures.record(Filter::Constraint));
+            unplaced = 1;
+        }
+
         if unplaced == 0 {
             return None;
+        }
+        if is_unplaceable(state, &request, &Binding::Unbound) {
+            unplaceable.insert(service.id);
         }
         Some(PlacementFailure {
             service: service.id,
             tasks: unplaced,
             reason: failures.explain_for(service.id, loads),
         })
+    }
+}
+
+/// Whether a task without a node would also find none if all nodes were ready and idle.
+fn is_unplaceable(state: &State, request: &PlacementRequest<'_>, binding: &Binding) -> bool {
+    match binding {
+        // The records lead to no single node.
+        Binding::Blocked(VolumeObstacle::Ambiguous { .. } | VolumeObstacle::Scattered { .. }) => {
+            true
+        }
+        // The data of a removed node may return with a restore.
+        Binding::Node { node, .. } => {
+            state.node(*node).is_some_and(|node| !request.fits_when_idle(node))
+        }
+        _ => !state.nodes().any(|node| request.fits_when_idle(node)),
     }
 }
 

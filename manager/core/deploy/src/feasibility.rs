@@ -1,0 +1,167 @@
+//! Finds the tasks of a planned stack that could never start, although each spec is valid.
+//!
+//! For example, `cache` must run with `web`, and `web` depends on `cache`. The deployment creates
+//! `web` when `cache` runs, and the scheduler places `cache` when `web` has a node.
+//!
+//! A node that is down, drained or busy refuses no deployment, because the deployment may be the
+//! remedy. The plan only warns of it.
+
+use crate::order::{DependencyGraph, sort_topologically};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_planner::{accounting::resolve_partners, scheduler::preview_placement};
+use swarm_state::{Service, State};
+use swarm_types::{ServiceId, deploy::Dependency, placement::WITH_LABEL};
+
+/// Why a deployment is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Infeasibility {
+    #[error("service {job}: the job could never run: {reason}")]
+    JobWithoutNode { job: String, reason: String },
+    #[error(
+        "service {follower}: it must run with {partner} ({WITH_LABEL}), which the stack lacks or \
+         scales to zero"
+    )]
+    MissingPartner { follower: String, partner: String },
+    #[error(
+        "service {follower}: it must run with {partner} ({WITH_LABEL}), which is deployed only \
+         after {awaited}; remove the label, or change depends_on so that {partner} comes first"
+    )]
+    LatePartner { follower: String, partner: String, awaited: String },
+}
+
+/// The result of a dry run.
+pub struct PlannedStack<'a> {
+    pub before: &'a State,
+    /// Has the new spec of each service, and still has the pruned ones.
+    pub after: &'a State,
+    /// The services of the file as `after` has them, in the order of their deployment.
+    pub services: Vec<(&'a Service, &'a [Dependency])>,
+    pub pruned: &'a BTreeSet<ServiceId>,
+}
+
+impl PlannedStack<'_> {
+    /// Returns nothing if the deployment may start.
+    #[must_use]
+    pub fn find_infeasibilities(&self) -> Vec<Infeasibility> {
+        let mut found = self.find_jobs_without_node();
+        for (service, _) in &self.services {
+            found.extend(self.find_missing_partner(service));
+        }
+        found.extend(self.find_late_partner());
+        found
+    }
+
+    /// A deployment judges all other services by their tasks, but it awaits no run of a schedule.
+    /// An unchanged job counts too, because new replicas may give its volume several copies.
+    fn find_jobs_without_node(&self) -> Vec<Infeasibility> {
+        if self.services.iter().all(|(service, _)| service.schedule.is_none()) {
+            return Vec::new();
+        }
+
+        let ids = Vec::from_iter(self.services.iter().map(|(service, _)| service.id));
+        let forecast = preview_placement(self.after, &ids);
+
+        let mut found = Vec::new();
+        for failure in forecast.failures {
+            let Some(job) = self.after.service(failure.service) else { continue };
+            if job.schedule.is_some() && forecast.unplaceable.contains(&job.id) {
+                let reason = failure.reason;
+                found.push(Infeasibility::JobWithoutNode { job: name_of(job), reason });
+            }
+        }
+        found
+    }
+
+    fn find_missing_partner(&self, follower: &Service) -> Option<Infeasibility> {
+        if !needs_node(follower) {
+            return None;
+        }
+
+        // Running tasks outlive their partner, so a file may stop a database for maintenance.
+        let was_placed =
+            self.before.tasks_of_service(follower.id).any(|task| task.node_id.is_some());
+        for (name, partner) in resolve_partners(self.after, &follower.current.spec) {
+            let is_missing = match partner {
+                Some(partner) if !self.pruned.contains(&partner.id) => {
+                    is_scaled_to_zero(partner) && !was_placed
+                }
+                // Each run of a schedule needs a node anew.
+                _ => !was_placed || follower.schedule.is_some(),
+            };
+            if is_missing {
+                let follower = name_of(follower);
+                return Some(Infeasibility::MissingPartner { follower, partner: name });
+            }
+        }
+        None
+    }
+
+    /// Looks for a cycle among two events of each service. Its *step* waits for the start of its
+    /// prerequisites. Its *start* waits for its own step, and for the steps of its new partners.
+    fn find_late_partner(&self) -> Option<Infeasibility> {
+        let specs = self.services.iter().map(|(service, list)| (&*service.current.spec, *list));
+        let graph = DependencyGraph::new(specs.clone());
+        let steps: BTreeMap<&str, usize> =
+            specs.enumerate().map(|(index, (spec, _))| (spec.name.as_str(), index)).collect();
+
+        // The starts follow the steps.
+        let count = self.services.len();
+        let mut awaited_events = vec![BTreeSet::new(); 2 * count];
+        for (step, (service, _)) in self.services.iter().enumerate() {
+            let prerequisites = graph.prerequisites(&service.current.spec.name);
+            awaited_events[step]
+                .extend(prerequisites.filter_map(|(name, _)| Some(count + steps.get(name)?)));
+
+            let partners = self.list_new_partners(service);
+            let partner_steps = partners.iter().filter_map(|name| steps.get(name.as_str()));
+            awaited_events[count + step].extend(partner_steps.copied().chain([step]));
+        }
+
+        // `deploy_order` has refused the cycles of `depends_on` alone, so this one has a partner.
+        let mut cycle = sort_topologically(&awaited_events).err()?;
+        cycle.push(cycle[1]);
+        let events =
+            cycle.windows(3).find(|events| events[0] >= count && events[0] - count != events[1])?;
+
+        let [follower, partner, awaited] =
+            [0, 1, 2].map(|position| name_of(self.services[events[position] % count].0));
+        Some(Infeasibility::LatePartner { follower, partner, awaited })
+    }
+
+    /// Names the services that have no task before their step, and that the deployment needs to
+    /// start this one. Includes the partners of those partners.
+    fn list_new_partners(&self, service: &Service) -> BTreeSet<String> {
+        let primary = self.after.primary_of(&service.current.spec);
+        let placed = primary.map_or(service, |primary| primary);
+        if !needs_node(placed) || placed.schedule.is_some() {
+            return BTreeSet::new();
+        }
+
+        let mut names = BTreeSet::new();
+        let mut unvisited = vec![placed];
+        while let Some(follower) = unvisited.pop() {
+            for (_, partner) in resolve_partners(self.after, &follower.current.spec) {
+                let Some(partner) = partner else { continue };
+                let is_new =
+                    self.before.service(partner.id).is_none_or(|old| is_scaled_to_zero(old));
+                if is_new && names.insert(name_of(partner)) {
+                    unvisited.push(partner);
+                }
+            }
+        }
+        names
+    }
+}
+
+/// A global service is ready with no task at all.
+fn needs_node(service: &Service) -> bool {
+    service.current.spec.mode.global.is_none() && !is_scaled_to_zero(service)
+}
+
+fn is_scaled_to_zero(service: &Service) -> bool {
+    service.current.spec.mode.replicated.as_ref().is_some_and(|mode| mode.replicas == Some(0))
+}
+
+fn name_of(service: &Service) -> String {
+    service.current.spec.name.clone()
+}
