@@ -13,6 +13,7 @@ use swarm_template::{Formats, Header, Row, human};
 use swarm_types::Timestamp;
 use swarm_types::backups::status::{
     BackupListing, BackupSettingsStatus, BackupSnapshotStatus, BackupSourceStatus,
+    BackupTargetOwner,
 };
 use swarm_types::schedule::format_duration;
 
@@ -76,6 +77,13 @@ pub(super) async fn run(
 }
 
 fn describe_settings(settings: Option<BackupSettingsStatus>) -> String {
+    let owner = settings.as_ref().and_then(|settings| settings.owner);
+    if owner == Some(BackupTargetOwner::OtherSwarm) {
+        return "The backups have stopped, because another swarm owns their target. See \
+                'swarm doctor'."
+            .to_owned();
+    }
+
     let Some(BackupSettingsStatus { url, keep, min_age, next_run_at: Some(next), .. }) = settings
     else {
         return "The swarm takes no backups. See 'swarm backup enable --help'.".to_owned();

@@ -14,6 +14,7 @@ mod inspect;
 mod key_file;
 mod keys;
 mod list;
+mod restored;
 mod runs;
 mod save;
 mod settings;
@@ -22,6 +23,7 @@ mod target;
 pub(crate) use file::load_file;
 pub(crate) use key_file::read_key;
 pub(crate) use keys::DecryptionFlags;
+pub(crate) use restored::{parse_restore_time, report_restored_state};
 pub(crate) use target::{is_target_url, resolve_target};
 
 use crate::cli::Cli;

@@ -28,6 +28,9 @@ pub(super) struct EnableArgs {
     /// Cron expression (default "0 3 * * *")
     #[arg(long, value_name = "string")]
     schedule: Option<String>,
+    /// Take the target from another swarm, whose backups then stop
+    #[arg(long, boolean_flag())]
+    take_over: Option<bool>,
     /// Time zone of the schedule and the retention (default "UTC")
     #[arg(long, value_name = "string")]
     timezone: Option<String>,
@@ -56,6 +59,7 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
         keep: args.keep,
         min_age: args.min_age.map(i64::unsigned_abs),
         force,
+        take_over: args.take_over.unwrap_or_default(),
     };
     let response: CliResult<BackupSettingsStatus> =
         cli.api.post(paths::ENABLE_BACKUPS, &request).await;

@@ -15,6 +15,9 @@ use swarm_types::{Node, NodeId, Swarm, access::User, backups::ClusterRestore};
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     decryption: DecryptionFlags,
+    /// Use the newest state until this time (e.g. "2026-01-02T13:23:37Z", or "24h" for a day ago)
+    #[arg(long, value_name = "time")]
+    at: Option<String>,
     /// Open the backups at the URL with the key in this file
     #[arg(long, value_name = "file", conflicts_with_all = ["passphrase_file", "identity"])]
     key_file: Option<String>,
@@ -66,6 +69,10 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         print_unlock_instructions(cli).await?;
     }
 
+    if let Some(request) = &request {
+        backup::report_restored_state(cli, request).await?;
+    }
+
     if args.rehearsal {
         let stacks = if args.stack.is_empty() {
             "no stack, because --stack names none".to_owned()
@@ -99,13 +106,17 @@ fn target_request(args: &RestoreArgs, source: &str) -> CliResult<Option<ClusterR
         if needs_url {
             return Err("--key-file and --rehearsal need an s3:// or file:// URL".into());
         }
+        if args.at.is_some() {
+            return Err("--at needs an s3:// or file:// URL; a file has only one state".into());
+        }
         return Ok(None);
     }
 
+    let at = args.at.as_deref().map(backup::parse_restore_time).transpose()?;
     let key_file = args.key_file.as_deref().ok_or("a restore from a URL needs --key-file")?;
     let key = backup::read_key(key_file)?;
     let rehearsal = if args.rehearsal { Some(args.stack.iter().cloned().collect()) } else { None };
-    Ok(Some(ClusterRestore { target: backup::resolve_target(source)?, key, rehearsal }))
+    Ok(Some(ClusterRestore { target: backup::resolve_target(source)?, key, at, rehearsal }))
 }
 
 /// Names the nodes by their ids, because a new host may have the name of a former one.

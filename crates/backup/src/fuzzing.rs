@@ -138,6 +138,7 @@ fn empty_repository() -> OpenRepository {
         key,
         path: "fuzz".to_owned(),
         is_read_only: false,
+        epoch: None,
     };
     OpenRepository::in_store(&location, Box::new(MemoryStore::default()))
 }

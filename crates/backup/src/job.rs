@@ -40,6 +40,9 @@ pub(crate) fn run_job(
             let listed = open()?.list_snapshots()?;
             outcome.snapshots.extend(listed.into_iter().map(|stored| stored.snapshot));
         }
+        Operation::ListIds => outcome.snapshot_ids = OpenRepository::list_snapshot_ids(&location)?,
+        Operation::Survey { known } => outcome.survey = open()?.survey(&known)?,
+        Operation::RecordEpoch(record) => open()?.record_epoch(&record)?,
         Operation::Forget(ids) => {
             outcome.has_retired_data = forget_snapshots(&open()?, &ids, jiff::Timestamp::now())?
         }

@@ -16,6 +16,7 @@
 //!   each snapshot (`server/append.rs`).
 //! - A pack is written before its index, and an index before its snapshot. So the process may end
 //!   at any point, and takes no lock.
+//! - Only the epoch that owns the target saves or deletes a backup (`repository/epochs.rs`).
 //! - A pack is deleted a day after backups stopped using it, and only if no snapshot needs it then
 //!   (`server/prune.rs`).
 //! - The server compares each pack with the limit of its stack before it stores the pack

@@ -33,6 +33,7 @@ fn manager_job(dir: &TempDir, operation: Operation) -> Job {
         key: BackupKey::from_random([7; 32]),
         path: STATE_REPOSITORY.to_owned(),
         is_read_only: false,
+        epoch: None,
     };
     Job::Manager(repository.into(), operation.into())
 }

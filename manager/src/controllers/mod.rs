@@ -91,6 +91,7 @@ impl Dependencies {
         start.run(|it, _| {
             backups::Backups::new(Arc::clone(&it.backup_runner), it.status.backup_progress.clone())
         });
+        start.run(|it, _| backups::ownership::TargetWatch::new(Arc::clone(&it.backup_runner)));
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
         start.run(|it, term| {
             alerts::Alerts::new(it.problems.clone(), Arc::clone(&it.alert_sender), term)

@@ -2,6 +2,7 @@
 //! new cluster from it, or fill it from a backup.
 
 pub(crate) mod autolock;
+mod backup_target;
 pub mod force_new;
 pub mod known_managers;
 pub mod member;

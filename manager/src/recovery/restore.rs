@@ -10,7 +10,7 @@
 
 use crate::{
     ca,
-    recovery::{force_new, rehearsal},
+    recovery::{backup_target::align_with_target, force_new, rehearsal},
 };
 use anyhow::{Context, Result, bail};
 use axum::body::Body;
@@ -50,7 +50,7 @@ const PROBES_MAX: u32 = 3;
 pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) -> Result<State> {
     let stream =
         UnixStream::connect(socket).context("could not receive the backup from the agent")?;
-    let (mut state, request, hosts) =
+    let (header, mut state, request, hosts) =
         blocking::run(move || read_backup(BufReader::with_capacity(64 << 10, stream))).await??;
 
     let peers =
@@ -61,6 +61,9 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
     }
 
     apply(&mut state, |state| plan_restored_nodes(state, hosts, crate::now()))?;
+    if let Some(request) = &request {
+        align_with_target(&mut state, request, header.created_at).await?;
+    }
     start_epoch(&mut state, node.id(), request, crate::now())?;
     let roots = trusted_roots(&state)?;
 
@@ -89,7 +92,9 @@ fn trusted_roots(state: &State) -> Result<RootBundle> {
 
 /// The agent appends the request to a backup from a target. An older manager rejects that, so it
 /// never mistakes a rehearsal for a restore.
-fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>, FormerHosts)> {
+fn read_backup(
+    mut input: impl BufRead,
+) -> Result<(BackupHeader, State, Option<ClusterRestore>, FormerHosts)> {
     const DAMAGED: &str = "the backup is damaged or incomplete";
     let header = BackupHeader::read(&mut input)?;
     let state = State::read_from(&mut input).context(DAMAGED)?;
@@ -113,7 +118,7 @@ fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>
         index = header.index,
         "restoring a backup"
     );
-    Ok((state, request, hosts))
+    Ok((header, state, request, hosts))
 }
 
 /// Prepares the state for the node `own`, which it does not contain yet. With a `request`, the

@@ -8,6 +8,7 @@ mod members;
 mod round_trip;
 mod shares;
 mod turns;
+mod two_sites;
 
 use anyhow::{Context as _, Result, ensure};
 use swarm_testkit::{Cluster, Output, S3Server, Testbed, run_with_timeout, tool_dir};
@@ -15,7 +16,8 @@ use swarm_tests::LONG_TIMEOUT;
 use swarm_tests::scenario::{Fixture, Scenario};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    let mut scenarios = vec![disaster::scenario(), shares::scenario(), turns::scenario()];
+    let mut scenarios =
+        vec![disaster::scenario(), shares::scenario(), turns::scenario(), two_sites::scenario()];
     // Only `make test-long` has the time.
     if std::env::var_os("SWARM_S3_SERVER").is_some() {
         scenarios.extend([faults::scenario(), freezes::scenario()]);

@@ -35,6 +35,12 @@
     Next backup <Time time={settings.NextRunAt} />{#if settings.URL}, to <code>{settings.URL}</code>{/if}. Schedule
     <code class="nowrap">{settings.Schedule}</code> in {settings.Timezone}, retention <code>{settings.Keep}</code>.
   </p>
+{:else if settings?.Owner === "other swarm"}
+  <p class="notice warn">
+    <Prose
+      text="The backups have stopped, because another swarm owns their target. If this swarm is the one to keep, its admin runs `swarm backup enable URL --key-file FILE --take-over`."
+    />
+  </p>
 {:else if source.value}
   <p class="notice warn">
     <Prose text="The cluster takes no backups. Its admin starts them with `swarm backup enable URL --key-file FILE`." />

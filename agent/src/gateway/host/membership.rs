@@ -14,14 +14,15 @@ use crate::{
 };
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
+use std::collections::BTreeSet;
 use swarm_backup_job::{
-    Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Repository, STATE_REPOSITORY, Transfer,
+    Access, BackupProcess, Job, Operation, Report, Repository, STATE_REPOSITORY, Transfer,
     program_path,
 };
 use swarm_engine_api::Query;
 use swarm_protocol::{CLUSTER_PORT, UnlockRequest, volumes::VolumeError};
 use swarm_types::{
-    InitRequest,
+    InitRequest, Timestamp,
     backups::{BackupHeader, ClusterRestore, HOSTS_GONE},
     limits::STATE_BACKUP_BYTES_MAX,
 };
@@ -52,23 +53,27 @@ impl HostApi {
         self.restore_stream(backup, query).await
     }
 
-    /// Reads the newest state from a target. Nothing on the host changes before all of it has
-    /// arrived.
+    /// Reads a state from a target. Nothing on the host changes before all of it has arrived.
     pub(crate) async fn restore_from_target(
         &self,
         request: Request<Incoming>,
         query: &str,
     ) -> Result<Response<Body>, ApiError> {
         let request = body::read(request.into_body()).await?;
-        let ClusterRestore { target, key, .. } = serde_json::from_slice(&request)
+        let ClusterRestore { target, key, at, .. } = serde_json::from_slice(&request)
             .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         if self.membership.view().node_id.is_some() {
             return Err(InitError::AlreadyInSwarm.into());
         }
 
-        let repository =
-            Repository { target, key, path: STATE_REPOSITORY.to_owned(), is_read_only: true };
-        let mut backup = download_state(repository).await.map_err(|error| match error {
+        let repository = Repository {
+            target,
+            key,
+            path: STATE_REPOSITORY.to_owned(),
+            is_read_only: true,
+            epoch: None,
+        };
+        let mut backup = download_state(&repository, at).await.map_err(|error| match error {
             VolumeError::Refused(text) => ApiError::new(StatusCode::BAD_REQUEST, text),
             VolumeError::Interrupted(text) => ApiError::new(StatusCode::BAD_GATEWAY, text),
         })?;
@@ -146,29 +151,42 @@ impl HostApi {
     }
 }
 
-async fn download_state(repository: Repository) -> Result<Vec<u8>, VolumeError> {
+async fn download_state(
+    repository: &Repository,
+    at: Option<Timestamp>,
+) -> Result<Vec<u8>, VolumeError> {
+    let (report, _) = read_target(repository, Operation::Survey { known: BTreeSet::new() }).await?;
+    let chosen =
+        report.survey.choose_state(at).map_err(|error| VolumeError::Refused(error.to_string()))?;
+
     // One more byte than the limit reveals a larger stream.
     let bytes_max = STATE_BACKUP_BYTES_MAX as u64;
     let operation = Operation::Local(
-        Access::Read { snapshot: LATEST_SNAPSHOT.to_owned() },
+        Access::Read { snapshot: chosen.id.clone() },
         Transfer::RestoreRange(0..bytes_max + 1),
     );
-    let process = BackupProcess::start(
-        &program_path()?,
-        &Job::Manager(Box::new(repository), Box::new(operation)),
-        None,
-    )?;
-    let _guard = process.cancel_guard()?;
+    let (_, stream) = read_target(repository, operation).await?;
 
-    let mut stream = Vec::new();
-    let stream =
-        run_blocking(move || process.wait(&mut stream, &mut |_| {}).map(|_| stream)).await?;
     if stream.len() as u64 > bytes_max {
         return Err(VolumeError::Refused(format!(
             "the backup of the state exceeds {bytes_max} bytes"
         )));
     }
     Ok(stream)
+}
+
+/// Returns the report and the output of the operation.
+async fn read_target(
+    repository: &Repository,
+    operation: Operation,
+) -> Result<(Report, Vec<u8>), VolumeError> {
+    let job = Job::Manager(Box::new(repository.clone()), Box::new(operation));
+    let process = BackupProcess::start(&program_path()?, &job, None)?;
+    let _guard = process.cancel_guard()?;
+
+    let mut output = Vec::new();
+    run_blocking(move || process.wait(&mut output, &mut |_| {}).map(|report| (report, output)))
+        .await
 }
 
 fn is_adoption(request: &Request<Incoming>) -> bool {

@@ -2,12 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
-use std::{ops::Range, path::PathBuf};
+use std::{collections::BTreeSet, ops::Range, path::PathBuf};
 use swarm_engine_settings::IdMapping;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels, Timestamp,
-    backups::{BackupKey, BackupTarget},
+    backups::{
+        BackupKey, BackupTarget,
+        epochs::{EpochRecord, TargetSurvey},
+    },
 };
 
 pub(crate) type Result<T> = std::result::Result<T, VolumeError>;
@@ -15,7 +18,9 @@ pub(crate) type Result<T> = std::result::Result<T, VolumeError>;
 /// The repository of the cluster's state. It also marks the target, so that no backup goes to an
 /// empty mount point.
 pub const STATE_REPOSITORY: &str = "state";
-/// Stands for the ID of the newest snapshot.
+/// The label of a snapshot of the state that names a run of that state.
+pub const RUN_LABEL: &str = "run";
+/// Stands for the ID of the newest snapshot, of any epoch. An agent of 0.2.0 restores that one.
 pub const LATEST_SNAPSHOT: &str = "latest";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,6 +40,10 @@ pub struct Repository {
     pub path: String,
     /// Makes each write to the target fail.
     pub is_read_only: bool,
+    /// The epoch of the writer. Each new snapshot carries it, and each write fails once another
+    /// epoch owns the target. `None` for an operation that saves and deletes no backup.
+    #[serde(default)]
+    pub epoch: Option<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -49,6 +58,13 @@ pub enum Operation {
     Local(Access, Transfer),
     /// Reports all snapshots.
     List,
+    /// Reports the IDs of all snapshots without reading them. A missing repository has none.
+    ListIds,
+    /// Reports the epochs of the target, and the states whose IDs are not `known`. Needs
+    /// [`STATE_REPOSITORY`].
+    Survey { known: BTreeSet<String> },
+    /// Stores the record. A notice replaces the earlier one of its epoch.
+    RecordEpoch(EpochRecord),
     /// Removes the snapshots with these IDs, if they exist. Their data is deleted by the first such
     /// operation a day later. Reports whether such data remains.
     Forget(Vec<String>),
@@ -162,6 +178,9 @@ pub struct Snapshot {
     /// The name of a saved stream.
     pub stream: Option<String>,
     pub labels: Labels,
+    /// The epoch of the swarm that saved it. `None` in a snapshot of release 0.2.0.
+    #[serde(default)]
+    pub epoch: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,6 +200,12 @@ pub struct Report {
     /// Whether [`Operation::Forget`] has left data for a later one to delete.
     #[serde(default)]
     pub has_retired_data: bool,
+    /// The result of [`Operation::ListIds`].
+    #[serde(default)]
+    pub snapshot_ids: BTreeSet<String>,
+    /// The result of [`Operation::Survey`].
+    #[serde(default)]
+    pub survey: TargetSurvey,
 }
 
 impl Report {

@@ -17,6 +17,6 @@ mod process;
 pub use encoding::{read_message, write_message};
 pub use job::{
     Access, Event, FrozenCopy, GrowthLimit, Job, LATEST_SNAPSHOT, Operation, PreloadOrder,
-    Progress, Report, Repository, STATE_REPOSITORY, Snapshot, Transfer,
+    Progress, RUN_LABEL, Report, Repository, STATE_REPOSITORY, Snapshot, Transfer,
 };
 pub use process::{BackupProcess, CancelGuard, program_path};

@@ -8,7 +8,12 @@ use crate::{
 use bytes::Bytes;
 use rustic_core::{Id, repofile::ConfigFile};
 use serde::de::DeserializeOwned;
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    time::Instant,
+};
 use swarm_backup_job::{Repository, STATE_REPOSITORY};
 use swarm_types::backups::BackupLocation;
 
@@ -39,8 +44,10 @@ impl Folder {
 
 pub(crate) struct OpenRepository {
     pub(crate) cipher: Cipher,
-    location: Repository,
-    store: Box<dyn Store>,
+    pub(super) location: Repository,
+    /// Each write goes through [`Self::writable_store`].
+    pub(super) store: Box<dyn Store>,
+    pub(super) owner_checked_at: Cell<Option<Instant>>,
 }
 
 pub(crate) fn new_config() -> ConfigFile {
@@ -77,6 +84,11 @@ impl OpenRepository {
 
         let objects = repository.store.list(&location.path)?;
         Ok(objects.iter().map(|(_, bytes)| bytes).sum())
+    }
+
+    pub(crate) fn list_snapshot_ids(location: &Repository) -> Result<BTreeSet<String>> {
+        let snapshots = Self::connect(location)?.list(Folder::Snapshots)?;
+        Ok(snapshots.keys().map(|id| id.to_hex().to_string()).collect())
     }
 
     /// Fails for an empty mount point, which would look like a missing repository.
@@ -142,6 +154,7 @@ impl OpenRepository {
             cipher: Cipher::derive(&location.key, &location.path),
             location: location.clone(),
             store,
+            owner_checked_at: Cell::new(None),
         }
     }
 
@@ -171,12 +184,13 @@ impl OpenRepository {
         )
     }
 
-    fn writable_store(&self) -> Result<&dyn Store> {
+    pub(super) fn writable_store(&self) -> Result<&dyn Store> {
         if self.location.is_read_only {
-            Err(refused(format!("{} is read-only", self.location.target.url)))
-        } else {
-            Ok(&*self.store)
+            return Err(refused(format!("{} is read-only", self.location.target.url)));
         }
+
+        self.require_recent_ownership()?;
+        Ok(&*self.store)
     }
 
     pub(crate) fn path_of(&self, folder: Folder, id: Id) -> String {

@@ -4,6 +4,7 @@
 //! is stored, do not compare a restored blob with its ID, and hold whole directories in memory.
 
 mod cipher;
+mod epochs;
 mod files;
 mod index;
 mod listing;

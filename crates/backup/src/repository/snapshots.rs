@@ -15,6 +15,8 @@ use swarm_types::Timestamp;
 
 /// Four times what the labels of a volume take with all escapes. A larger file counts as damaged.
 const SNAPSHOT_JSON_BYTES_MAX: usize = 2 << 20;
+/// `restic snapshots` shows the tag, and `--tag` selects by it.
+const EPOCH_TAG_PREFIX: &str = "epoch=";
 
 pub(crate) struct StoredSnapshot {
     pub(crate) snapshot: Snapshot,
@@ -49,7 +51,7 @@ impl OpenRepository {
     }
 
     /// A snapshot that restic wrote has no labels, and may have no summary.
-    fn read_snapshot(&self, id: Id) -> Result<Option<StoredSnapshot>> {
+    pub(super) fn read_snapshot(&self, id: Id) -> Result<Option<StoredSnapshot>> {
         let Some(sealed) = self.read(Folder::Snapshots, id, None)? else { return Ok(None) };
 
         // It may be the newest snapshot, so only a person may give it up.
@@ -73,6 +75,10 @@ impl OpenRepository {
                 .description
                 .and_then(|text| serde_json::from_str(&text).ok())
                 .unwrap_or_default(),
+            epoch: file
+                .tags
+                .iter()
+                .find_map(|tag| tag.strip_prefix(EPOCH_TAG_PREFIX)?.parse().ok()),
         };
         Ok(Some(StoredSnapshot { snapshot, tree: *file.tree }))
     }
@@ -101,7 +107,13 @@ impl OpenRepository {
         };
         file.paths.add(format!("/{}", snapshot.stream.as_deref().unwrap_or(TREE_ROOT)));
 
+        let epoch = self.location.epoch;
+        if let Some(epoch) = epoch {
+            file.tags.add(format!("{EPOCH_TAG_PREFIX}{epoch}"));
+        }
+
+        self.require_ownership()?;
         let id = self.add(Folder::Snapshots, self.cipher.seal_json(&file)?)?;
-        Ok(Snapshot { id: id.to_hex().to_string(), ..snapshot })
+        Ok(Snapshot { id: id.to_hex().to_string(), epoch, ..snapshot })
     }
 }

@@ -1,6 +1,7 @@
 //! Runs both sides of each operation in this process, with a directory as the target.
 
 mod cleanup;
+mod epochs;
 mod faults;
 mod hostile_node;
 mod preload;
@@ -55,6 +56,7 @@ impl Fixture {
             key: BackupKey::from_random([7; 32]),
             path: STATE_REPOSITORY.to_owned(),
             is_read_only: false,
+            epoch: None,
         };
         OpenRepository::prepare(&state).unwrap();
         Self { dir, location: Repository { path: "volumes/db".to_owned(), ..state } }

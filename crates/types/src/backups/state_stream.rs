@@ -39,13 +39,16 @@ pub struct BackupHeader {
     pub configs: usize,
 }
 
-/// Starts the cluster of the newest backup in a target, with its volumes and images.
+/// Starts the cluster of a backup in a target, with its volumes and images.
 #[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct ClusterRestore {
     /// It replaces the target that the backup has stored.
     pub target: BackupTarget,
     pub key: BackupKey,
+    /// Selects the newest state until this time, in place of the newest of all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
     /// Makes the cluster a rehearsal that runs only these stacks. The list may be empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<std::collections::BTreeSet<String>>,

@@ -1,6 +1,6 @@
 //! Defines the requests and responses of the endpoints that manage the cluster's backups.
 
-use crate::backups::{BackupKey, BackupTarget};
+use crate::backups::{BackupKey, BackupTarget, epochs::RestoredState};
 use crate::{
     BackupRunId, BackupSourceId, NodeId, Timestamp, backups::policy::Retention,
     text_enum::text_enum,
@@ -24,6 +24,9 @@ pub struct BackupEnableRequest {
     /// Accepts a target that lacks the recorded backups. The cluster then forgets them.
     #[serde(default)]
     pub force: bool,
+    /// Takes the target from another swarm, whose backups then stop.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub take_over: bool,
 }
 
 /// An empty field selects everything that the client sees.
@@ -53,8 +56,23 @@ pub struct BackupSettingsStatus {
     pub keep: Retention,
     /// No snapshot expires before this age, in nanoseconds. Release 0.2.0 sends none.
     pub min_age: Option<u64>,
-    /// Null while backups are disabled, and in a rehearsal.
+    /// Null while backups are disabled or another swarm owns the target, and in a rehearsal.
     pub next_run_at: Option<Timestamp>,
+    /// Null while backups are disabled, and in a rehearsal. Release 0.2.0 sends none.
+    pub owner: Option<BackupTargetOwner>,
+    /// Null unless `swarm restore URL` has started the swarm.
+    pub restored_from: Option<RestoredState>,
+}
+
+text_enum! {
+    #[derive(Default)]
+    BackupTargetOwner as "BackupTargetOwner" {
+        /// The leader has yet to claim the target for the present epoch.
+        #[default] Pending = "pending",
+        ThisSwarm = "this swarm",
+        /// This swarm has stopped its backups.
+        OtherSwarm = "other swarm",
+    }
 }
 
 text_enum! {

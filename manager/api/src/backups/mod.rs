@@ -21,7 +21,8 @@ use swarm_planner::{
     volumes::has_backup_name,
 };
 use swarm_state::{
-    BackupRun, BackupRunKind, BackupSource, Change, ExternalEffect, Guard, Key, Object, Table,
+    BackupRun, BackupRunKind, BackupSource, BackupSubject, Change, ExternalEffect, Guard, Key,
+    Object, Table,
 };
 use swarm_types::{
     BackupSourceId,
@@ -127,18 +128,20 @@ pub(crate) async fn accept(context: &Context, request: &ApiRequest) -> ApiResult
         }
 
         let changed = Vec::from_iter(changes.iter().map(Change::key));
-        plan_selection(
-            view,
-            request,
-            &selection,
-            changes,
-            |id| changed.contains(&Key::BackupSource(id)),
-            (),
-        )
+        let is_affected = |id| is_accepted(view, &changed, id);
+        plan_selection(view, request, &selection, changes, is_affected, ())
     };
 
     commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
+}
+
+/// For the state, the request may change only the settings, which have the former owner of the
+/// target.
+fn is_accepted(view: &View, changed: &[Key], id: BackupSourceId) -> bool {
+    let source = view.state.backups().source(id);
+    let is_state = source.is_some_and(|source| source.subject == BackupSubject::State);
+    changed.contains(&Key::BackupSource(id)) || (is_state && changed.contains(&Key::BackupSettings))
 }
 
 fn require_retention_grant(view: &View, source: &BackupSource) -> Result<(), Denial> {

@@ -2,7 +2,7 @@
 
 use crate::{Context, node_access::streams};
 use http::StatusCode;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use swarm_access::View;
 use swarm_admission::{
     ApiError,
@@ -10,14 +10,17 @@ use swarm_admission::{
     request::ApiRequest,
     status::{ApiResult, json},
 };
-use swarm_backup_job::{Operation, Repository, STATE_REPOSITORY};
+use swarm_backup_job::{Operation, Report};
 use swarm_health::describe_backup_settings;
 use swarm_nodes::streams::backups::{BackupRunner as _, RepositoryOrder};
-use swarm_planner::backups::{self, BackupError};
-use swarm_state::{BackupSettings, Change, ExternalEffect, Guard, Key, State, Table};
+use swarm_planner::backups::{self, BackupError, OwnershipDecision};
+use swarm_state::{
+    BackupSettings, Change, ExternalEffect, Guard, Key, State, Table, TargetOwnership,
+};
 use swarm_types::{
     Version,
     backups::{
+        epochs::EpochRecord,
         policy::{DEFAULT_MIN_AGE, DEFAULT_SCHEDULE, DEFAULT_TIMEZONE},
         status::{BackupEnableRequest, BackupSettingsStatus},
     },
@@ -34,19 +37,27 @@ pub(crate) async fn enable(context: &Context, request: &ApiRequest) -> ApiResult
     let body: BackupEnableRequest = request.json()?;
     body.target.location().map_err(ApiError::bad_request)?;
     // An invalid schedule must create nothing in the target.
-    backups::enable(&view.state, complete_settings(&view.state, &body), &[], crate::now())?;
+    let settings = complete_settings(&view.state, &body);
+    backups::enable(&view.state, settings.clone(), &[], crate::now())?;
 
-    let state_snapshots = prepare_target(context, &body).await?;
+    let preparation =
+        tokio::time::timeout(TARGET_TIMEOUT, prepare_target(context, request, &body, &settings));
+    let target = preparation.await.map_err(|_| {
+        let message = format!(
+            "the leader got no response from {} within {TARGET_TIMEOUT:?}",
+            body.target.url
+        );
+        ApiError::with_status(StatusCode::BAD_GATEWAY, message)
+    })??;
+
     let status =
-        commit(&context.committer, request, |view| plan_enable(view, &body, &state_snapshots))
-            .await?;
+        commit(&context.committer, request, |view| plan_enable(view, &body, &target)).await?;
     json(StatusCode::OK, &status)
 }
 
 fn complete_settings(state: &State, body: &BackupEnableRequest) -> BackupSettings {
     let stored = state.backups().settings();
-    let BackupEnableRequest { target, key, schedule, timezone, keep, min_age, force: _ } =
-        body.clone();
+    let BackupEnableRequest { target, key, schedule, timezone, keep, min_age, .. } = body.clone();
 
     BackupSettings {
         version: Version::default(),
@@ -64,48 +75,81 @@ fn complete_settings(state: &State, body: &BackupEnableRequest) -> BackupSetting
             .or(stored.map(|stored| stored.min_age))
             .unwrap_or(DEFAULT_MIN_AGE),
         enabled_at: Some(crate::now()),
+        ownership: stored.map(|stored| stored.ownership.clone()).unwrap_or_default(),
     }
 }
 
-/// Proves that the leader can write the target, and that the key opens it. Returns the snapshots of
-/// the state that it has.
+/// A target that this swarm owns.
+#[derive(Default)]
+pub(crate) struct PreparedTarget {
+    /// The ids of the snapshots of the state.
+    state_snapshots: Vec<String>,
+    ownership: TargetOwnership,
+}
+
+/// Proves that the leader can use the target and that the key opens it, and claims it.
 async fn prepare_target(
     context: &Context,
-    BackupEnableRequest { target, key, .. }: &BackupEnableRequest,
-) -> ApiResult<Vec<String>> {
-    let runner = streams(context)?;
-    let repository = Repository {
-        target: target.clone(),
-        key: key.clone(),
-        path: STATE_REPOSITORY.to_owned(),
-        is_read_only: false,
-    };
-    let order = RepositoryOrder { repository, progress_tx: Arc::default() };
+    request: &ApiRequest,
+    body: &BackupEnableRequest,
+    settings: &BackupSettings,
+) -> ApiResult<PreparedTarget> {
+    run_operation(context, settings, Operation::Prepare).await?;
+    let survey_all = Operation::Survey { known: BTreeSet::new() };
+    let survey = run_operation(context, settings, survey_all).await?.survey;
 
-    let list = async {
-        runner.maintain(&order, Operation::Prepare).await?;
-        runner.maintain(&order, Operation::List).await
+    let view = request.authorize(linearizable_state(&context.store).await?)?;
+    let mut target = PreparedTarget {
+        state_snapshots: survey.states.iter().map(|saved| saved.id.clone()).collect(),
+        ownership: complete_settings(&view.state, body).ownership,
     };
-    let message = match tokio::time::timeout(TARGET_TIMEOUT, list).await {
-        Ok(Ok(report)) => {
-            return Ok(report.snapshots.into_iter().map(|snapshot| snapshot.id).collect());
+    // A refused request must not take the target from its owner.
+    plan_enable(&view, body, &target)?;
+
+    let now = crate::now();
+    let claim = match backups::decide_ownership(&view.state, &target.ownership, &survey, now) {
+        OwnershipDecision::Keep { claim, .. } | OwnershipDecision::Claim(claim) => claim,
+        OwnershipDecision::Stop { .. } if body.take_over => {
+            backups::next_claim(&view.state, &target.ownership, &survey, now)
         }
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => {
-            format!("the leader got no response from {} within {TARGET_TIMEOUT:?}", target.url)
+        OwnershipDecision::Stop { .. } => {
+            let message = format!(
+                "another swarm owns {}: choose another path, or pass --take-over, which stops \
+                 the backups of that swarm and makes `swarm restore` prefer those of this one",
+                body.target.url
+            );
+            return Err(ApiError::with_status(StatusCode::CONFLICT, message));
         }
     };
-    Err(ApiError::with_status(StatusCode::BAD_GATEWAY, message))
+
+    if survey.owner() != Some(&claim) {
+        let record = EpochRecord::Claim(claim.clone());
+        run_operation(context, settings, Operation::RecordEpoch(record)).await?;
+    }
+    target.ownership.claim = Some(claim);
+    target.ownership.lost_to = None;
+    Ok(target)
+}
+
+async fn run_operation(
+    context: &Context,
+    settings: &BackupSettings,
+    operation: Operation,
+) -> ApiResult<Report> {
+    let order = RepositoryOrder::for_target(settings);
+    let outcome = streams(context)?.maintain(&order, operation).await;
+    outcome.map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error.to_string()))
 }
 
 pub(crate) fn plan_enable(
     view: &View,
     body: &BackupEnableRequest,
-    state_snapshots: &[String],
+    target: &PreparedTarget,
 ) -> ApiResult<WritePlan<BackupSettingsStatus>> {
     let state = &view.state;
-    let settings = complete_settings(state, body);
-    let changes = backups::enable(state, settings.clone(), state_snapshots, crate::now())?;
+    let settings =
+        BackupSettings { ownership: target.ownership.clone(), ..complete_settings(state, body) };
+    let changes = backups::enable(state, settings.clone(), &target.state_snapshots, crate::now())?;
 
     let drops_snapshots = |change: &Change| match (change, change.key()) {
         (Change::Delete { .. }, Key::BackupSource(id)) => {

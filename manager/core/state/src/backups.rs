@@ -13,6 +13,7 @@ use swarm_types::{
     access::Rights,
     backups::{
         BackupKey, BackupTarget,
+        epochs::{RestoredState, TargetClaim},
         policy::{DEFAULT_MIN_AGE, Retention},
     },
 };
@@ -32,6 +33,31 @@ pub struct BackupSettings {
     pub min_age: Duration,
     /// `None` while backups are disabled. The snapshots can then still be restored and verified.
     pub enabled_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub ownership: TargetOwnership,
+}
+
+/// What the leader has last learned about the swarms that use the target.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetOwnership {
+    /// The last claim of this swarm. After a new epoch has begun, the claim that it may succeed.
+    pub claim: Option<TargetClaim>,
+    /// Set while another swarm owns the target. This one then saves and deletes no backup.
+    pub lost_to: Option<OtherSwarm>,
+    /// A swarm that still runs, although this one owns the target.
+    pub former_owner: Option<OtherSwarm>,
+    /// The operator has accepted the traces of former owners until this time.
+    pub accepted_until: Timestamp,
+    pub restored_from: Option<RestoredState>,
+}
+
+/// The trace of another swarm in the target.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherSwarm {
+    /// When that swarm left the trace, on its clock.
+    pub seen_at: Timestamp,
+    /// The host names of its managers. `None` if the trace is a saved state, which names none.
+    pub managers: Option<String>,
 }
 
 fn default_min_age() -> Duration {

@@ -2,9 +2,10 @@
 
 pub(super) mod data_recovery;
 mod orders;
+pub(super) mod ownership;
 
 use super::{
-    backups::orders::prove_order,
+    backups::{orders::prove_order, ownership::reconcile_ownership},
     driver::{Controller, LeaderTerm, PassResult},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -17,13 +18,17 @@ use swarm_nodes::streams::{
     volumes::orders::CopyError,
 };
 use swarm_planner::backups::{
-    BackupStep, Coverage, ProgressWatch, QUEUE_NOTICE, RunningStep, StepAction, StepOutput,
-    VERIFICATION_PARTS, WorkVerdict, begin_steps, find_long_waits, find_spare_shares,
+    BackupError, BackupStep, Coverage, ProgressWatch, QUEUE_NOTICE, RunningStep, StepAction,
+    StepOutput, VERIFICATION_PARTS, WorkVerdict, begin_steps, find_long_waits, find_spare_shares,
     list_unmeasured_sources, next_steps, plan_backups, record_step, snapshots_to_delete,
+    target_owner,
 };
 use swarm_state::{BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, Key, State, Table};
 use swarm_store::{ProposeError, Store};
-use swarm_types::{Actor, Timestamp, schedule::format_duration, status_text::is_freeze_overrun};
+use swarm_types::{
+    Actor, Timestamp, backups::status::BackupTargetOwner, schedule::format_duration,
+    status_text::is_freeze_overrun,
+};
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::Instant,
@@ -167,12 +172,14 @@ impl Backups {
 
     fn start(&mut self, store: &Store, settings: &BackupSettings, step: BackupStep) {
         let is_read_only = store.state().is_rehearsal();
+        let epoch = store.state().cluster().map(|cluster| cluster.epoch);
         let orders = step.sources.iter().map(|source| RepositoryOrder {
             repository: Repository {
                 target: settings.target.clone(),
                 key: settings.key.clone(),
                 path: source.repository.clone(),
                 is_read_only,
+                epoch,
             },
             progress_tx: self.progress.start(source.id),
         });
@@ -293,6 +300,8 @@ impl StepJob {
     }
 
     async fn attempt(&self) -> Result<StepOutput, CopyError> {
+        self.confirm_ownership().await?;
+
         let Self { runner, step, orders, .. } = self;
         let order = &orders[0];
         let time = crate::now();
@@ -309,8 +318,8 @@ impl StepJob {
                 Ok(StepOutput { images, ..to_output(vec![snapshot]) })
             }
             StepAction::SaveState => {
-                // A restore takes the snapshot with the latest time, also after the clock went
-                // back.
+                // A restore takes the owner's snapshot with the latest time, also after the clock
+                // went back.
                 let latest_in_target = runner.find_latest_time(order).await?;
                 let latest_recorded = step.sources[0].snapshots.last().map(|last| last.time);
                 let latest = latest_in_target.max(latest_recorded);
@@ -340,6 +349,37 @@ impl StepJob {
                 Ok(StepOutput { stored_bytes: self.measure(order).await?, ..StepOutput::default() })
             }
         }
+    }
+
+    /// `swarm-backup` compares only the epochs. So a new epoch needs its claim before the first
+    /// write, and a copy of the managers must notice the original before it saves its state.
+    async fn confirm_ownership(&self) -> Result<(), CopyError> {
+        let needs_survey = match self.step.action {
+            StepAction::SaveState => true,
+            StepAction::SaveData(..) | StepAction::SaveImages | StepAction::Prune => {
+                self.recorded_owner() != Some(BackupTargetOwner::ThisSwarm)
+            }
+            StepAction::Verify(_) | StepAction::Measure | StepAction::Fail(_) => false,
+        };
+        if !needs_survey {
+            return Ok(());
+        }
+
+        let outcome = reconcile_ownership(&self.store, &*self.runner).await;
+        match (self.recorded_owner(), outcome) {
+            (Some(BackupTargetOwner::OtherSwarm), _) => {
+                Err(CopyError::Refused(BackupError::TargetLost.to_string()))
+            }
+            // A repository with a damaged snapshot still gets its backup. The prune after it
+            // reports the damage.
+            (_, Ok(()) | Err(CopyError::Refused(_))) => Ok(()),
+            (_, Err(error)) => Err(error),
+        }
+    }
+
+    fn recorded_owner(&self) -> Option<BackupTargetOwner> {
+        let state = self.store.state();
+        target_owner(&state, state.backups().settings()?)
     }
 
     /// Returns what this attempt may add for each stack with a limit. It also counts what an

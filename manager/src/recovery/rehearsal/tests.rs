@@ -99,6 +99,7 @@ fn restore(original: &State, stack: Option<&str>) -> Result<State> {
     let mut state = original.clone();
     let rehearsal = stack.map(|stack| [stack.to_owned()].into());
     let request = ClusterRestore {
+        at: None,
         target: BackupTarget::default(),
         key: BackupKey::from_random([1; 32]),
         rehearsal,

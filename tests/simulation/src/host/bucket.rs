@@ -5,13 +5,16 @@ use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard},
 };
-use swarm_backup_job::{Operation, Report, Snapshot};
+use swarm_backup_job::{Operation, RUN_LABEL, Report, Snapshot};
 use swarm_nodes::streams::{
-    backups::{BackupFuture, BackupOrder, BackupRunner, RepositoryOrder},
+    backups::{BackupFuture, BackupOrder, BackupRunner, RepositoryOrder, label_state_backup},
     volumes::orders::CopyError,
 };
 use swarm_state::{BackupSubject, BackupTables, SavedImage, State};
-use swarm_types::Timestamp;
+use swarm_types::{
+    Timestamp,
+    backups::epochs::{SavedState, TargetSurvey},
+};
 
 #[derive(Default)]
 pub(crate) struct Bucket(Mutex<BucketContents>);
@@ -25,6 +28,7 @@ pub(crate) struct BucketContents {
     pub(super) origins: BTreeMap<String, String>,
     /// The time and the records of the state that a restore would take.
     latest_state: (Timestamp, BackupTables),
+    survey: TargetSurvey,
 }
 
 impl Bucket {
@@ -35,6 +39,11 @@ impl Bucket {
     /// Fails if a restore from the cluster, or from the bucket alone, would miss a snapshot.
     pub(crate) fn check(&self, state: &State) -> Result<(), String> {
         let contents = self.contents();
+        // Elections and lost responses must not look like the work of a second swarm.
+        if let Some(notice) = contents.survey.notices.first() {
+            return Err(format!("the only swarm has stopped its backups: {notice:?}"));
+        }
+
         let saved = contents
             .latest_state
             .1
@@ -111,6 +120,13 @@ impl BackupRunner for SimulatedVolumes {
     ) -> BackupFuture<'a, Snapshot> {
         Box::pin(async move {
             let snapshot = self.bucket.add(order, time, 0).await?;
+            self.bucket.contents().survey.states.push(SavedState {
+                id: snapshot.id.clone(),
+                time,
+                epoch: order.repository.epoch,
+                run: label_state_backup(&state).remove(RUN_LABEL),
+            });
+
             if self.bucket.contents().latest_state.0 <= time {
                 self.bucket.contents().latest_state = (time, state.backups().clone());
             }
@@ -131,11 +147,23 @@ impl BackupRunner for SimulatedVolumes {
         operation: Operation,
     ) -> BackupFuture<'a, Report> {
         Box::pin(async move {
+            // It belongs to the step that saves the state, whose transfers already fail.
+            if let Operation::Survey { .. } = operation {
+                let survey = self.bucket.contents().survey.clone();
+                return Ok(Report { survey, ..Report::default() });
+            }
+
             transfer().await?;
             let mut contents = self.bucket.contents();
-            if let Operation::Forget(ids) = operation {
-                contents.snapshots.retain(|id, _| !ids.contains(id));
+            match operation {
+                Operation::Forget(ids) => {
+                    contents.snapshots.retain(|id, _| !ids.contains(id));
+                    contents.survey.states.retain(|saved| !ids.contains(&saved.id));
+                }
+                Operation::RecordEpoch(record) => contents.survey.add(record),
+                _ => {}
             }
+
             let own = contents
                 .snapshots
                 .values()

@@ -29,6 +29,7 @@ pub(super) fn enable(world: &mut World) -> Result<(), String> {
                 retention: "last=4".parse().expect("the retention is valid"),
                 min_age: Duration::from_secs(10),
                 enabled_at: None,
+                ownership: Default::default(),
             };
             let changes = swarm_planner::backups::enable(
                 &store.state(),

@@ -16,7 +16,7 @@ fn enable_request(url: &str) -> Value {
 /// Takes the place of the endpoint, which would start a process. The target is empty.
 async fn enable(world: &World, request: Value) -> Result<(), String> {
     let view = View { state: world.store.state(), principal: Principal::local() };
-    let plan = plan_enable(&view, &serde_json::from_value(request).unwrap(), &[])
+    let plan = plan_enable(&view, &serde_json::from_value(request).unwrap(), &Default::default())
         .map_err(|error| error.to_string())?;
     world
         .store

@@ -219,6 +219,7 @@ impl Cluster {
             retention: Retention::default(),
             min_age: Duration::ZERO,
             enabled_at: None,
+            ownership: Default::default(),
         };
         self.commit(backups::enable(&self.state, settings, &[], NOW).unwrap());
         let plan =

@@ -2,10 +2,13 @@
 
 use super::visibility::{name_source, redact_backup_error};
 use swarm_access::View;
-use swarm_planner::backups::{Coverage, overdue_since};
+use swarm_planner::backups::{Coverage, overdue_since, target_owner};
 use swarm_state::{BackupAttempt, BackupSource, State};
 use swarm_template::human;
-use swarm_types::{Timestamp, backups::status::BackupCondition};
+use swarm_types::{
+    Timestamp,
+    backups::status::{BackupCondition, BackupTargetOwner},
+};
 
 pub(crate) struct BackupFault {
     pub(crate) condition: BackupCondition,
@@ -17,8 +20,16 @@ pub(crate) struct BackupFault {
 }
 
 pub(crate) fn takes_backups(state: &State) -> bool {
-    state.backups().settings().is_some_and(|settings| settings.enabled_at.is_some())
-        && !state.is_rehearsal()
+    explain_no_backups(state).is_none()
+}
+
+/// Returns `None` while the cluster takes backups.
+pub(super) fn explain_no_backups(state: &State) -> Option<String> {
+    match state.backups().settings().and_then(|settings| target_owner(state, settings)) {
+        Some(BackupTargetOwner::ThisSwarm | BackupTargetOwner::Pending) => None,
+        Some(BackupTargetOwner::OtherSwarm) => Some("another swarm owns the target".to_owned()),
+        None => Some("backups are not enabled".to_owned()),
+    }
 }
 
 /// Returns the worst first. A fault that only a backup ends does not count for a source that gets

@@ -1,13 +1,13 @@
 //! Lists the data that has backups, and the data that has none.
 
 use super::{
-    faults::{find_faults, takes_backups},
+    faults::{explain_no_backups, find_faults, takes_backups},
     visibility::{name_data, name_source, shows_backup_source},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
 use swarm_planner::{
-    backups::{Coverage, UncoveredImage, list_uncovered_images, next_run_at},
+    backups::{Coverage, UncoveredImage, list_uncovered_images, next_run_at, target_owner},
     volumes::has_backup_name,
 };
 use swarm_state::{
@@ -18,11 +18,10 @@ use swarm_types::{
     access::stack_of,
     backups::status::{
         BackupCondition, BackupListing, BackupSettingsStatus, BackupSnapshotStatus,
-        BackupSourceKind, BackupSourceName, BackupSourceStatus,
+        BackupSourceKind, BackupSourceName, BackupSourceStatus, BackupTargetOwner,
     },
 };
 
-const DISABLED: &str = "backups are not enabled";
 /// The doctor counts the other names.
 const NAMES_MAX: usize = 3;
 
@@ -54,7 +53,7 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
             .filter_map(|source| locate_data(&coverage, source))
             .map(key_of),
     );
-    let cluster_gap = if takes_backups(state) { None } else { Some(DISABLED.to_owned()) };
+    let cluster_gap = explain_no_backups(state);
     let covered = coverage.covered.iter().map(|data| (&data.location, cluster_gap.clone(), false));
     let uncovered = coverage.uncovered.iter().map(|data| {
         (&data.location, Some(data.gap.to_string()), data.gap.is_omission() && takes_backups(state))
@@ -116,7 +115,8 @@ pub fn describe_backup_settings(
     settings: &BackupSettings,
     now: Timestamp,
 ) -> BackupSettingsStatus {
-    let is_scheduled = settings.enabled_at.is_some() && !view.state.is_rehearsal();
+    let owner = target_owner(&view.state, settings);
+    let is_scheduled = owner.is_some_and(|owner| owner != BackupTargetOwner::OtherSwarm);
 
     BackupSettingsStatus {
         url: if view.principal.rights.cluster {
@@ -129,6 +129,8 @@ pub fn describe_backup_settings(
         keep: settings.retention,
         min_age: Some(u64::try_from(settings.min_age.as_nanos()).unwrap_or(u64::MAX)),
         next_run_at: if is_scheduled { next_run_at(settings, now) } else { None },
+        owner,
+        restored_from: settings.ownership.restored_from,
     }
 }
 
@@ -146,7 +148,9 @@ fn describe_source(
     let (condition, reason) = match find_faults(view, coverage, source, now).into_iter().next() {
         Some(fault) => (fault.condition, fault.cause),
         None if source.is_retired => (BackupCondition::Retired, String::new()),
-        None if !takes_backups(&view.state) => (BackupCondition::NotCovered, DISABLED.to_owned()),
+        None if !takes_backups(&view.state) => {
+            (BackupCondition::NotCovered, explain_no_backups(&view.state).unwrap_or_default())
+        }
         None if is_running => (BackupCondition::Running, String::new()),
         None if source.snapshots.is_empty() => (BackupCondition::Pending, String::new()),
         None => (BackupCondition::Ok, String::new()),

@@ -1,6 +1,7 @@
 //! Lists what is wrong now, with causes and advice.
 
 mod alerts;
+mod backup_owner;
 mod backups;
 mod data;
 mod deployment;
@@ -55,6 +56,7 @@ const RULES: &[(&str, Rule)] = &[
     ("route", Rule::Cluster(routes::check_routes)),
     ("backup", Rule::Cluster(backups::check_sources)),
     ("backup-coverage", Rule::Cluster(backups::check_coverage)),
+    ("backup-owner", Rule::Cluster(backup_owner::check_owner)),
     ("backup-slow", Rule::Cluster(backups::check_slow_steps)),
     ("backup-share", Rule::Cluster(backups::check_shares)),
     ("alert", Rule::Cluster(alerts::check_channels)),

@@ -24,6 +24,7 @@ fn world_with_source(edit: impl FnOnce(&mut BackupSource)) -> World {
         retention: Default::default(),
         min_age: Duration::ZERO,
         enabled_at: Some(START),
+        ownership: Default::default(),
     };
     world.put(Object::BackupSettings(settings.into()));
 

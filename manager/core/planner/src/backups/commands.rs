@@ -3,6 +3,7 @@
 use super::{
     coverage::Coverage,
     expiry::{clear_dates, update_dates},
+    ownership::{accept_former_owner, recorded_states},
     pace::Throttle,
     runs::{cancel_runs, new_run, put_run, waits_for_other_stack, with_companions},
     schedule::active_settings,
@@ -47,6 +48,8 @@ pub enum BackupError {
          bring them back with `swarm restore`, or choose another path"
     )]
     ForeignTarget(String),
+    #[error("another swarm owns the target of the backups: see `swarm doctor`")]
+    TargetLost,
     #[error("no data that the backups cover matches the request: see `swarm backup ls`")]
     NoSource,
     #[error("there is no backup to verify: see `swarm backup ls`")]
@@ -121,8 +124,7 @@ fn identify_target(state: &State, settings: &BackupSettings, listed: &[String]) 
     let address = |of: &BackupSettings| (of.target.restic_url(""), of.key.clone());
     let is_same_address = backups.settings().is_some_and(|old| address(old) == address(settings));
 
-    let of_state = backups.sources().filter(|source| source.subject == BackupSubject::State);
-    let recorded = Vec::from_iter(of_state.flat_map(|source| &source.snapshots));
+    let recorded = Vec::from_iter(recorded_states(state));
     let has_own_snapshot = recorded.iter().any(|snapshot| listed.contains(&snapshot.id));
 
     match listed {
@@ -176,7 +178,7 @@ pub fn plan_after_restore(state: &State, target: BackupTarget, now: Timestamp) -
     runs.chain(settings.map(put_settings)).chain(cleared.map(Change::update)).collect()
 }
 
-fn put_settings(settings: BackupSettings) -> Change {
+pub(super) fn put_settings(settings: BackupSettings) -> Change {
     Change::update(Object::BackupSettings(Arc::new(settings)))
 }
 
@@ -201,7 +203,9 @@ pub fn request_run(
         state.backups().settings().is_some()
     };
     if !is_allowed {
-        return Err(BackupError::Disabled);
+        let has_lost_target =
+            state.backups().settings().is_some_and(|settings| settings.ownership.lost_to.is_some());
+        return Err(if has_lost_target { BackupError::TargetLost } else { BackupError::Disabled });
     }
 
     let coverage = Coverage::of(state);
@@ -255,6 +259,8 @@ pub fn request_run(
 /// Returns all snapshots to the present retention: those from before a loss of data, and those of a
 /// label that kept more. They expire with the next backup. The client must be an admin of the
 /// cluster, or pass [`may_shorten_retention`](super::may_shorten_retention).
+///
+/// For the state, it also accepts that a former owner of the target was seen.
 #[must_use]
 pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) -> Vec<Change> {
     let Some(settings) = state.backups().settings() else { return Vec::new() };
@@ -270,7 +276,13 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
             update_dates(state, settings, coverage.data_of(source), source);
         }
     }
-    sources.changes()
+
+    let mut changes = sources.changes();
+    let mut selected = state.backups().sources().filter(|source| selects(source));
+    if selected.any(|source| source.subject == BackupSubject::State) {
+        changes.extend(accept_former_owner(settings));
+    }
+    changes
 }
 
 /// Drops the records of the retired sources that have failed their verification, because no backup

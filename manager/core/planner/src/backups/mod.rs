@@ -10,7 +10,8 @@
 //! the snapshots, `pace` limits their number, and `share` limits the bytes of a stack.
 //!
 //! `pauses` decides whose labels count for data that several stacks mount. `members` chooses the
-//! copy and the freeze for a service that replicates itself.
+//! copy and the freeze for a service that replicates itself. `ownership` decides between
+//! the swarms that share a target.
 //!
 //! Invariants:
 //! - A run saves the state last, so that state names the snapshots of the run. A run that drags on
@@ -32,6 +33,7 @@ mod coverage;
 mod expiry;
 mod members;
 pub(crate) mod needs;
+mod ownership;
 mod pace;
 mod pauses;
 mod results;
@@ -51,9 +53,13 @@ pub use commands::{
 pub use coverage::{Coverage, CoveredData, DumpCommand, UncoveredData};
 pub use expiry::may_shorten_retention;
 pub use needs::{CoverageGap, UncoveredImage, is_excluded, list_uncovered_images};
+pub use ownership::{
+    OwnershipDecision, decide_ownership, next_claim, plan_succession, record_ownership,
+    recorded_states, target_owner,
+};
 pub use pace::pause_between_backups;
 pub use pauses::{PauseTerms, SpecAuthor};
-pub use results::{StepOutput, record_step};
+pub use results::{StepOutput, forget_missing_snapshots, record_step};
 pub use retention::snapshots_to_delete;
 pub use runs::{BackupPlan, plan_backups};
 pub use schedule::{next_backup_at, next_run_at, overdue_since};

@@ -110,6 +110,31 @@ pub fn record_step(
     changes
 }
 
+/// Drops the records of the snapshots that have expired since a restored state was saved. `listed`
+/// has the ids in the repository.
+///
+/// The newest record of data stays, and counts as a failed verification if it is missing.
+/// Otherwise a task would start on older files without a word.
+#[must_use]
+pub fn forget_missing_snapshots(
+    source: &BackupSource,
+    listed: &BTreeSet<String>,
+    now: Timestamp,
+) -> Change {
+    let is_state = source.subject == swarm_state::BackupSubject::State;
+    let needed = if is_state { None } else { source.snapshots.last() };
+
+    let mut updated = source.clone();
+    updated.snapshots.retain(|snapshot| listed.contains(&snapshot.id) || Some(snapshot) == needed);
+
+    if let Some(missing) = needed.filter(|snapshot| !listed.contains(&snapshot.id)) {
+        let error = format!("the snapshot of {} is missing in the target", missing.time);
+        let failure = Some(BackupFailure { since: now, count: 1, error });
+        updated.last_verification = Some(BackupAttempt { ended_at: now, failure });
+    }
+    Change::update(Object::BackupSource(Arc::new(updated)))
+}
+
 /// The node advises a longer freeze, which no label gives to a primary.
 fn explain_failure(step: &BackupStep, error: &str) -> String {
     let reads_primary = step.members().any(|member| member.standing == CopyStanding::Primary);

@@ -128,10 +128,17 @@ fn contains(ids: &Option<BTreeSet<String>>, snapshot: &BackupSnapshot) -> bool {
 }
 
 /// A restored state also lacks the records of the snapshots that were taken after it. Those are no
-/// leftovers.
+/// leftovers, and neither are the snapshots of the swarm from which this one took the target.
 fn is_leftover(state: &State, source: &BackupSource, unrecorded: &BackupSnapshot) -> bool {
     let restored_at = state.cluster().and_then(|cluster| cluster.restored_at).unwrap_or_default();
-    source.location().is_some() && unrecorded.time >= source.created_at.max(restored_at)
+    let claim = state.backups().settings().and_then(|settings| settings.ownership.claim.as_ref());
+    let taken_over_at = match claim {
+        Some(claim) if claim.sequence > 0 => claim.claimed_at.max(claim.states_until),
+        _ => Timestamp::default(),
+    };
+
+    let sole_writer_since = source.created_at.max(restored_at).max(taken_over_at);
+    source.location().is_some() && unrecorded.time >= sole_writer_since
 }
 
 /// A leftover stays for a week. Any other snapshot without a record stays until it is older than

@@ -17,7 +17,7 @@ use swarm_state::{
 use swarm_types::{BackupRunId, BackupSourceId, IdSource, Timestamp, Version};
 
 /// The clients of the last runs may still read their results.
-const ENDED_RUNS_MAX: usize = 32;
+pub(super) const ENDED_RUNS_MAX: usize = 32;
 /// Bounds the size of a batch after an upgrade or a change of the retention. The next pass
 /// continues.
 const DATED_SOURCES_PER_PASS_MAX: usize = 32;

@@ -24,6 +24,7 @@ pub(super) fn active_settings(state: &State) -> Option<&BackupSettings> {
         .settings()
         .map(|settings| &**settings)
         .filter(|settings| settings.enabled_at.is_some() && !state.is_rehearsal())
+        .filter(|settings| settings.ownership.lost_to.is_none())
 }
 
 /// Returns the next occurrence of the cluster's schedule.

@@ -12,6 +12,6 @@ mod transfer;
 
 pub use orders::{
     BackupFuture, BackupOrder, BackupRunner, DataOrder, RepositoryOrder, ShareBudget,
-    write_state_backup,
+    label_state_backup, write_state_backup,
 };
 pub use restorer::{RestoreOrder, VolumeRestorer};

@@ -10,11 +10,13 @@ use std::{
     },
 };
 use swarm_access::proofs::{DumpProof, FreezeProof, MountProof, Reading};
-use swarm_backup_job::{GrowthLimit, Operation, Progress, Report, Repository, Snapshot};
+use swarm_backup_job::{
+    GrowthLimit, Operation, Progress, RUN_LABEL, Report, Repository, STATE_REPOSITORY, Snapshot,
+};
 use swarm_planner::backups::SpareShare;
-use swarm_state::{SavedImage, State};
+use swarm_state::{BackupRunKind, BackupSettings, SavedImage, State};
 use swarm_types::{
-    NodeId, Timestamp,
+    Labels, NodeId, Timestamp,
     backups::{BackupHeader, FORMAT, TRAILER, VERSION},
 };
 use tokio::sync::watch;
@@ -24,6 +26,21 @@ use tokio::sync::watch;
 pub struct RepositoryOrder {
     pub repository: Repository,
     pub progress_tx: Arc<watch::Sender<Progress>>,
+}
+
+impl RepositoryOrder {
+    /// Returns the order for an operation on the whole target, which needs no claim.
+    #[must_use]
+    pub fn for_target(settings: &BackupSettings) -> Self {
+        let repository = Repository {
+            target: settings.target.clone(),
+            key: settings.key.clone(),
+            path: STATE_REPOSITORY.to_owned(),
+            is_read_only: false,
+            epoch: None,
+        };
+        Self { repository, progress_tx: Arc::default() }
+    }
 }
 
 /// The data that one node freezes together.
@@ -116,8 +133,8 @@ pub trait BackupRunner: Send + Sync {
         operation: Operation,
     ) -> BackupFuture<'a, Report>;
 
-    /// Returns the time of the snapshot that `swarm restore` would take. An interrupted step may
-    /// have left that one without a record.
+    /// Returns the time of the newest snapshot. An interrupted step may have left that one without
+    /// a record.
     fn find_latest_time<'a>(
         &'a self,
         order: &'a RepositoryOrder,
@@ -131,6 +148,15 @@ pub trait BackupRunner: Send + Sync {
             }
         })
     }
+}
+
+/// Returns the labels for a snapshot of the state. They name its newest run, by which a copy of
+/// the managers notices that the original has gone on.
+#[must_use]
+pub fn label_state_backup(state: &State) -> Labels {
+    let backups = state.backups().active_runs().filter(|run| run.kind == BackupRunKind::Backup);
+    let newest = backups.max_by_key(|run| run.started_at);
+    Labels::from_iter(newest.map(|run| (RUN_LABEL.to_owned(), run.id.to_string())))
 }
 
 /// Writes the stream that [`swarm_types::backups`] describes. It blocks, and makes many small

@@ -5,7 +5,7 @@ use crate::streams::{
     NodeStreams,
     backups::{
         BackupFuture, BackupOrder, BackupRunner, DataOrder, RepositoryOrder, RestoreOrder,
-        VolumeRestorer, write_state_backup,
+        VolumeRestorer, label_state_backup, write_state_backup,
     },
     volumes::{ProvenRequest, STALL_TIMEOUT, VolumeStream, confirm_volumes},
 };
@@ -24,7 +24,7 @@ use swarm_backup_job::{
 };
 use swarm_protocol::volumes::{CHUNK_BYTES, VolumeError};
 use swarm_state::{SavedImage, State};
-use swarm_types::{Labels, Timestamp};
+use swarm_types::Timestamp;
 use tokio::time::timeout;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -84,7 +84,8 @@ impl BackupRunner for NodeStreams {
         state: State,
         time: Timestamp,
     ) -> BackupFuture<'a, Snapshot> {
-        let transfer = Transfer::SaveStream { name: "state".to_owned(), labels: Labels::new() };
+        let transfer =
+            Transfer::SaveStream { name: "state".to_owned(), labels: label_state_backup(&state) };
         let operation = Operation::Local(
             Access::Append { time, hostname: String::new(), limit: None, preloaded_bytes: 0 },
             transfer,
@@ -217,6 +218,7 @@ fn find_repository(state: &State, order: &RestoreOrder) -> Result<Repository, Vo
         key: settings.key.clone(),
         path: order.repository.clone(),
         is_read_only: true,
+        epoch: None,
     })
 }
 

@@ -1,6 +1,7 @@
 //! Tests what the backups cover, when they run, and that no failure costs an earlier snapshot.
 
 mod floor;
+mod ownership;
 mod replication;
 mod share;
 
@@ -40,6 +41,7 @@ pub(super) fn settings(url: &str, retention: &str) -> BackupSettings {
         retention: retention.parse().expect("it is valid"),
         min_age: Duration::ZERO,
         enabled_at: None,
+        ownership: Default::default(),
     }
 }
 

@@ -30,6 +30,7 @@ fn back_up_except(world: &mut World, failing: &str) {
             retention: "last=9".parse().expect("the retention is valid"),
             min_age: Duration::ZERO,
             enabled_at: None,
+            ownership: Default::default(),
         };
         world.commit(
             Actor::Operator,

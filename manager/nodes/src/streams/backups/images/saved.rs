@@ -200,8 +200,13 @@ impl<'a> SavedArchive<'a> {
 
     fn start_process(self, transfer: Transfer) -> Result<BackupProcess, VolumeError> {
         let BackupSettings { target, key, .. } = self.settings.clone();
-        let repository =
-            Repository { target, key, path: self.source.repository.clone(), is_read_only: true };
+        let repository = Repository {
+            target,
+            key,
+            path: self.source.repository.clone(),
+            is_read_only: true,
+            epoch: None,
+        };
         let operation =
             Operation::Local(Access::Read { snapshot: self.snapshot.id.clone() }, transfer);
 

@@ -202,6 +202,7 @@ async fn empty_nodes_get_the_saved_image_and_do_not_push_it_out() {
         retention: Default::default(),
         min_age: Default::default(),
         enabled_at: None,
+        ownership: Default::default(),
     };
     let source = BackupSource {
         snapshots: vec![BackupSnapshot::default()],

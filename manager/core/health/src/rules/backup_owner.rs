@@ -1,0 +1,99 @@
+//! Reports on both sides that two swarms use one target of backups.
+
+use crate::{Observations, Problem};
+use std::time::Duration;
+use swarm_planner::backups::target_owner;
+use swarm_state::OtherSwarm;
+use swarm_template::human;
+use swarm_types::{Finding, Timestamp, backups::status::BackupTargetOwner};
+
+const CHECK: &str = "backup-owner";
+/// The leader of a restored swarm has tried to claim the target several times by then.
+const CLAIM_NOTICE: Duration = Duration::from_secs(120);
+
+pub(super) fn check_owner(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
+    let state = &view.state;
+    let Some(settings) = state.backups().settings() else { return Vec::new() };
+    if !view.principal.rights.cluster {
+        return Vec::new();
+    }
+
+    let url = &settings.target.url;
+    let ownership = &settings.ownership;
+    let restored_at = state.cluster().and_then(|cluster| cluster.restored_at);
+
+    let problem = match target_owner(state, settings) {
+        Some(BackupTargetOwner::OtherSwarm) => {
+            ownership.lost_to.as_ref().map(|owner| describe_loss(url, owner, now))
+        }
+        Some(BackupTargetOwner::ThisSwarm) => {
+            ownership.former_owner.as_ref().map(|former| describe_former_owner(url, former, now))
+        }
+        Some(BackupTargetOwner::Pending) => restored_at
+            .filter(|since| now.since(*since) >= CLAIM_NOTICE)
+            .map(|since| describe_missing_claim(url, since)),
+        None => None,
+    };
+    Vec::from_iter(problem)
+}
+
+fn describe_loss(url: &str, owner: &OtherSwarm, now: Timestamp) -> Problem {
+    let age = describe_age(owner, now);
+    let cause = match &owner.managers {
+        Some(managers) => format!("the swarm of {managers} took over {url} {age}"),
+        None => format!("another copy of this swarm saved its state to {url} {age}"),
+    };
+
+    let finding = Finding::error(
+        CHECK,
+        format!("{cause}, so this swarm saves and deletes no backup there"),
+        format!(
+            "If the other swarm is the one to keep, copy the data that you need from here, and \
+             run `swarm leave --force` on these hosts. Otherwise run \
+             `swarm backup enable {url} --key-file FILE --take-over`"
+        ),
+    );
+    let title = "The backups have stopped, because another swarm owns their target";
+    Problem::of_finding(&finding, None, owner.seen_at.min(now), title.to_owned())
+}
+
+fn describe_former_owner(url: &str, former: &OtherSwarm, now: Timestamp) -> Problem {
+    const ADVICE: &str = "Its services may still accept writes. Copy the data that you need, run \
+        `swarm leave --force` on its hosts, and then `swarm backup accept state` here";
+
+    let age = describe_age(former, now);
+    let finding = match &former.managers {
+        Some(managers) => Finding::warning(
+            CHECK,
+            format!(
+                "the older swarm of {managers} reached {url} {age}, and has stopped its backups"
+            ),
+            ADVICE,
+        ),
+        None => Finding::error(
+            CHECK,
+            format!(
+                "an older swarm of release 0.2.0 saved its state to {url} {age}, and still \
+                 deletes backups by its own retention"
+            ),
+            format!("Run `swarm backup disable` there, or revoke its credentials. {ADVICE}"),
+        ),
+    };
+    let title = "An older swarm still runs, and reaches the target of the backups";
+    Problem::of_finding(&finding, None, former.seen_at.min(now), title.to_owned())
+}
+
+fn describe_missing_claim(url: &str, since: Timestamp) -> Problem {
+    let finding = Finding::warning(
+        CHECK,
+        format!("the leader has not claimed {url}, so the former swarm could still write there"),
+        format!("Run `swarm backup enable {url} --key-file FILE`, which shows the error"),
+    );
+    let title = "The restored swarm does not own the target of its backups";
+    Problem::of_finding(&finding, None, since, title.to_owned())
+}
+
+fn describe_age(other: &OtherSwarm, now: Timestamp) -> String {
+    let age = human::duration(now.as_nanos().saturating_sub(other.seen_at.as_nanos()));
+    format!("{} ago", age.to_lowercase())
+}

@@ -1,0 +1,104 @@
+//! Two sites reach one bucket, but not each other. Host 1 is the old site, and host 2 the new one.
+
+use super::ClusterWithBucket;
+use anyhow::{Result, ensure};
+use swarm_testkit::{BUSYBOX, Cluster};
+use swarm_tests::LONG_TIMEOUT;
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
+
+const TARGET: &str = "s3://bucket/prod --key-file prod.key";
+const CHECKS: &[Check<ClusterWithBucket>] = &[
+    ("the old site stops its backups, and both report it", the_old_site_stops),
+    ("the next restore has the new rows, and --at the old ones", restores_choose_their_state),
+    ("only --take-over returns the bucket to the old site", the_old_site_takes_over),
+];
+
+pub(super) fn scenario() -> Scenario {
+    Scenario::new("two sites with one bucket", CheckOrder::Sequence, set_up, CHECKS)
+}
+
+fn set_up() -> Result<ClusterWithBucket> {
+    let site = ClusterWithBucket::new(Cluster::up(2)?.form(1, 0)?)?;
+    let script = format!(
+        "swarm service create --name db --no-resolve-image --sticky-volumes --stop-signal KILL \
+            --update-monitor 1s --mount src=rows,dst=/data {BUSYBOX} sleep infinity
+        swarm backup enable {TARGET} --schedule \"0 $(date -ud '12 hours' +%-H) * * *\"
+        swarm service exec db touch /data/first
+        swarm backup run
+        swarm backup ls --format '{{{{.Time}}}}' state | head -n 1 >first-time"
+    );
+    site.shell(1, &script)?.ok()?;
+
+    // A refused connection spares each restore the timeouts of its probes.
+    let other = site.cluster.host(2).ip();
+    let chain = format!("{{ type filter hook input priority -10; ip saddr {other} reject; }}");
+    site.shell(1, &format!("echo 'table ip sites {{ chain apart {chain}; }}' | nft --file -"))?
+        .ok()?;
+    Ok(site)
+}
+
+/// Restores on host 2, and waits until the volume has exactly these files.
+fn restore(site: &ClusterWithBucket, arguments: &str, files: &[&str]) -> Result<()> {
+    let script = format!(
+        "swarm restore {arguments} --advertise-addr h2
+        swarm node rm --force $(swarm node ls --quiet --filter role=worker)"
+    );
+    site.shell(2, &script)?.ok()?;
+
+    let found = site.cluster.until("the restored task", LONG_TIMEOUT, || {
+        site.shell(2, "swarm service exec db ls /data")?.lines()
+    })?;
+    ensure!(found == files, "the volume has {found:?}");
+    Ok(())
+}
+
+fn destroy_new_site(site: &ClusterWithBucket) -> Result<()> {
+    site.shell(2, "swarm leave --force")?.ok()?;
+    site.cluster.until("the removal of the volume", LONG_TIMEOUT, || {
+        site.cluster.host(2).docker(&["volume", "rm", "rows"])?.ok().map(drop)
+    })
+}
+
+fn expect_doctor(site: &ClusterWithBucket, host: u8, text: &str) -> Result<()> {
+    site.cluster.until("the report of the doctor", LONG_TIMEOUT, || {
+        let output = site.shell(host, "swarm doctor")?;
+        ensure!(output.stdout.contains(text), "{output}");
+        Ok(())
+    })
+}
+
+fn the_old_site_stops(site: &ClusterWithBucket) -> Result<()> {
+    restore(site, TARGET, &["first"])?;
+    let before = site.list_objects()?;
+
+    let stale_run = site.shell(1, "swarm service exec db touch /data/stale; swarm backup run")?;
+
+    stale_run.fails_with("another swarm owns the target")?;
+    expect_doctor(site, 1, "the swarm of h2 took over s3://bucket/prod")?;
+    let mut after = site.list_objects()?;
+    after.retain(|(key, _)| !key.contains("/epochs/notice-"));
+    ensure!(after == before, "the old site has changed the backups");
+
+    site.shell(2, "swarm service exec db touch /data/new; swarm backup run")?.ok()?;
+    expect_doctor(site, 2, "the older swarm of h1 reached s3://bucket/prod")?;
+    site.shell(2, "swarm backup accept state; ! swarm doctor | grep backup-owner")?.ok().map(drop)
+}
+
+fn restores_choose_their_state(site: &ClusterWithBucket) -> Result<()> {
+    destroy_new_site(site)?;
+    restore(site, TARGET, &["first", "new"])?;
+
+    destroy_new_site(site)?;
+    site.shell(2, &format!("swarm restore {TARGET} --at 24h"))?
+        .fails_with("its oldest one is of")?;
+    restore(site, &format!("{TARGET} --at $(cat first-time)"), &["first"])
+}
+
+fn the_old_site_takes_over(site: &ClusterWithBucket) -> Result<()> {
+    site.shell(1, &format!("swarm backup enable {TARGET}"))?.fails_with("pass --take-over")?;
+
+    site.shell(1, &format!("swarm backup enable {TARGET} --take-over; swarm backup run"))?.ok()?;
+
+    site.shell(2, "swarm backup run")?.fails_with("another swarm owns the target")?;
+    site.restic("prod/state", "check").map(drop)
+}
