@@ -85,14 +85,18 @@ run_databases() {
 	run_checks SWARM_DATABASES=yes "databases, ${SWARM_DATABASES:-}" --jobs 1
 }
 
-# Unlike the S3 server of `make test-all`, these check signatures. Garage ignores the conditions of a write.
+# Unlike the S3 server of `make test-all`, these check signatures. Garage ignores the conditions of a write, rclone
+# responds to a range with 200, and the bucket of MinIO has Object Lock.
 run_backups() {
-	prefix=$target/tools/garage-2.2.0-minio-2025.01
-	[ -x "$prefix/bin/minio" ] || micromamba create -q -y -p "$prefix" -c conda-forge garage=2.2.0 minio-server=2025.01 || return
+	prefix=$target/tools/garage-2.2.0-minio-2025.01-rclone-1.73
+	[ -x "$prefix/bin/minio" ] || micromamba create -q -y -p "$prefix" -c conda-forge garage=2.2.0 minio-server=2025.01 rclone=1.73 || return
 	sh scripts/fetch.sh oldest-docker newest-docker restic || return
 	for seeds in ${SWARM_ROUND_TRIP_SEEDS:-0..4 4..8 8..12}; do run_checks "SWARM_ROUND_TRIP_SEEDS=$seeds" "round trip:" || return; done
 	for server in garage minio; do
 		for scenario in "disaster:" "of a backup:"; do run_checks "SWARM_S3_SERVER=$prefix/bin/$server" "$scenario" || return; done
+	done
+	for server in garage minio rclone; do
+		run_checks "SWARM_S3_SERVER=$prefix/bin/$server" "with one bucket:" || return
 	done
 }
 

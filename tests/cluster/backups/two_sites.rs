@@ -1,7 +1,8 @@
 //! Two sites reach one bucket, but not each other. Host 1 is the old site, and host 2 the new one.
 
 use super::ClusterWithBucket;
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use std::path::PathBuf;
 use swarm_testkit::{BUSYBOX, Cluster};
 use swarm_tests::LONG_TIMEOUT;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
@@ -11,10 +12,17 @@ const CHECKS: &[Check<ClusterWithBucket>] = &[
     ("the old site stops its backups, and both report it", the_old_site_stops),
     ("the next restore has the new rows, and --at the old ones", restores_choose_their_state),
     ("only --take-over returns the bucket to the old site", the_old_site_takes_over),
+    ("a locked bucket survives a thief", a_locked_bucket_survives),
 ];
 
 pub(super) fn scenario() -> Scenario {
-    Scenario::new("two sites with one bucket", CheckOrder::Sequence, set_up, CHECKS)
+    // The last check needs Object Lock, which only the MinIO of `make test-long` has.
+    let checks = if find_minio().is_some() { CHECKS } else { &CHECKS[..CHECKS.len() - 1] };
+    Scenario::new("two sites with one bucket", CheckOrder::Sequence, set_up, checks)
+}
+
+fn find_minio() -> Option<PathBuf> {
+    std::env::var_os("SWARM_S3_SERVER").map(PathBuf::from).filter(|path| path.ends_with("minio"))
 }
 
 fn set_up() -> Result<ClusterWithBucket> {
@@ -101,4 +109,28 @@ fn the_old_site_takes_over(site: &ClusterWithBucket) -> Result<()> {
 
     site.shell(2, "swarm backup run")?.fails_with("another swarm owns the target")?;
     site.restic("prod/state", "check").map(drop)
+}
+
+/// Follows "Survive a stolen manager" of `docs/guides/backup.md`.
+fn a_locked_bucket_survives(site: &ClusterWithBucket) -> Result<()> {
+    let rclone = find_minio().context("the server is not MinIO")?.with_file_name("rclone");
+    let rclone = rclone.display();
+    destroy_new_site(site)?;
+    let theft = format!(
+        "swarm backup disable
+        {rclone} config create vault s3 provider=Minio env_auth=true \
+            endpoint=$(sed -n 's/^endpoint_url = //p' .aws/config)
+        date -u +%FT%T.%NZ >theft-time
+        echo garbage | {rclone} rcat vault:bucket/prod/state/config
+        {rclone} delete vault:bucket/prod
+        ! {rclone} --retries 1 --low-level-retries 1 delete --s3-versions vault:bucket/prod"
+    );
+    site.shell(1, &theft)?.ok()?;
+    site.shell(2, &format!("swarm restore {TARGET}"))?.fails_with("has no backups")?;
+
+    let rescue =
+        format!("{rclone} copy --s3-version-at $(cat theft-time) vault:bucket/prod rescued");
+    site.shell(2, &rescue)?.ok()?;
+
+    restore(site, "file://$PWD/rescued --key-file prod.key", &["first", "stale"])
 }

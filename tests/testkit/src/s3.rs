@@ -20,8 +20,8 @@ const ACCESS_KEY: &str = "GK000000000000000000000001";
 const SECRET_KEY: &str = "5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e";
 const REGION: &str = "us-east-1";
 
-/// Serves `s3://bucket`. The server is moto, unless `SWARM_S3_SERVER` is the path of `garage` or
-/// `minio`. moto checks no signature.
+/// Serves `s3://bucket`. The server is moto, unless `SWARM_S3_SERVER` is the path of `garage`,
+/// `rclone` or `minio`. moto checks no signature, and the bucket of MinIO has Object Lock.
 #[derive(Debug)]
 pub struct S3Server {
     child: Child,

@@ -48,8 +48,8 @@ pub struct Repository {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Operation {
-    /// Proves that the target is writable and that the key opens the repository. Creates a missing
-    /// repository. Backups fail until this has run for [`STATE_REPOSITORY`].
+    /// Proves that the target serves each kind of request, and that the key opens the repository.
+    /// Creates a missing repository. Backups fail until this has run for [`STATE_REPOSITORY`].
     Prepare,
     /// Serves the peer for one transfer. Reports the peer's progress, and then the snapshot or the
     /// error of either side.

@@ -3,7 +3,7 @@
 use super::cipher::{Cipher, hash, to_json};
 use crate::{
     error::{Result, refused},
-    store::{Bucket, Directory, Store},
+    store::{Bucket, Directory, Store, probe_target},
 };
 use bytes::Bytes;
 use rustic_core::{Id, repofile::ConfigFile};
@@ -121,12 +121,7 @@ impl OpenRepository {
         let exists = repository.has_config(&location.path)?;
         let store = repository.writable_store()?;
         store.create_root()?;
-
-        // Backups need the rights to write, to delete and to list.
-        let probe = format!("{}/probe", location.path);
-        store.write(&probe, Bytes::from_static(b"\n"))?;
-        store.remove(&probe)?;
-        repository.list(Folder::Snapshots)?;
+        probe_target(store, location.target.location().map_err(refused)?)?;
 
         if exists { Ok(()) } else { repository.create() }
     }

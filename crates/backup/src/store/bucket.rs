@@ -1,16 +1,25 @@
 //! Stores objects in S3. It uses only GET, PUT, DELETE and listings, which each service has.
 
-use super::objects::{Store, check_object_bytes, check_object_count};
+use super::{
+    objects::{Store, check_object_bytes, check_object_count},
+    statuses::CorrectingConnector,
+};
 use crate::error::{Result, refused};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use object_store::{
     BackoffConfig, Certificate, ClientOptions, Error, GetOptions, GetResult, ObjectStore as _,
     ObjectStoreExt as _, RetryConfig,
-    aws::{AmazonS3, AmazonS3Builder},
+    aws::{AmazonS3, AmazonS3Builder, Checksum},
     path::Path,
 };
-use std::{cell::Cell, io, iter::successors, ops::Range, time::Duration};
+use std::{
+    cell::{Cell, OnceCell},
+    io,
+    iter::successors,
+    ops::Range,
+    time::Duration,
+};
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::backups::BackupTarget;
 use tokio::runtime::{Builder, Runtime};
@@ -25,7 +34,11 @@ const RETRIES_MAX: usize = 8;
 const CAUSE_CHARACTERS_MAX: usize = 300;
 
 pub(crate) struct Bucket {
+    /// Its uploads carry a checksum, which Amazon demands for a bucket with Object Lock.
     client: AmazonS3,
+    /// Set once the service has refused that checksum. The signature still covers the contents.
+    client_without_checksums: OnceCell<AmazonS3>,
+    builder: AmazonS3Builder,
     runtime: Runtime,
     url: String,
     prefix: String,
@@ -60,6 +73,7 @@ impl Bucket {
                 max_retries: RETRIES_MAX,
                 retry_timeout: REQUEST_TIMEOUT + FIRST_REQUEST_TIMEOUT,
             })
+            .with_http_connector(CorrectingConnector)
             .with_disable_bulk_delete(true);
 
         if !target.endpoint.is_empty() {
@@ -79,13 +93,32 @@ impl Bucket {
             builder = builder.with_token(&target.session_token);
         }
 
+        // The signature needs the same digest, so this checksum costs nothing.
+        let client = builder.clone().with_checksum_algorithm(Checksum::SHA256).build();
         Ok(Self {
-            client: builder.build().map_err(invalid)?,
+            client: client.map_err(invalid)?,
+            client_without_checksums: OnceCell::new(),
+            builder,
             runtime: Builder::new_current_thread().enable_all().build()?,
             url: target.url.clone(),
             prefix: prefix.to_owned(),
             is_first_request: Cell::new(true),
         })
+    }
+
+    async fn upload(&self, path: &Path, data: Bytes) -> object_store::Result<()> {
+        if let Some(client) = self.client_without_checksums.get() {
+            return client.put(path, data.into()).await.map(drop);
+        }
+
+        match self.client.put(path, data.clone().into()).await {
+            Err(error) if is_unsupported_checksum(&error) => {
+                let client = self.builder.clone().build()?;
+                let client = self.client_without_checksums.get_or_init(|| client);
+                client.put(path, data.into()).await.map(drop)
+            }
+            outcome => outcome.map(drop),
+        }
     }
 
     fn request<T>(
@@ -149,9 +182,7 @@ impl Store for Bucket {
     }
 
     fn write(&self, path: &str, data: Bytes) -> Result {
-        self.request("write to", path, async |path| {
-            self.client.put(path, data.into()).await.map(drop)
-        })
+        self.request("write to", path, async |path| self.upload(path, data).await)
     }
 
     fn remove(&self, path: &str) -> Result {
@@ -178,6 +209,14 @@ async fn read_body(response: GetResult) -> object_store::Result<io::Result<Bytes
         body.extend_from_slice(&chunk);
     }
     Ok(Ok(body.into()))
+}
+
+/// The services have no common code for a header that they do not know.
+fn is_unsupported_checksum(error: &Error) -> bool {
+    let cause = root_cause(error);
+    ["(NotImplemented)", "(InvalidArgument)", "(InvalidRequest)"]
+        .iter()
+        .any(|code| cause.ends_with(code))
 }
 
 fn is_missing_object(error: &Error) -> bool {

@@ -10,7 +10,7 @@ const OBJECT_BYTES_MAX: u64 = 160 << 20;
 /// As many packs hold 80 TB, and their list takes 1 GB of memory. A store refuses to list more.
 const LISTED_OBJECTS_MAX: usize = 10_000_000;
 
-/// Paths are relative to the target.
+/// Paths are relative to the target. A new kind of request also needs its step in `probe.rs`.
 pub(crate) trait Store {
     /// Returns `None` for a missing object.
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>>;

@@ -6,6 +6,7 @@ mod faults;
 mod hostile_node;
 mod preload;
 mod round_trip;
+mod services;
 mod share;
 mod size_limits;
 

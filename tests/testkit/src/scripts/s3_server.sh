@@ -14,6 +14,14 @@ wait_until() {
 	done
 }
 
+# usage: put RESOURCE [CURL_ARGUMENT...]
+put() {
+	resource=$1
+	shift
+	curl --silent --show-error --fail --request PUT --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' \
+		--aws-sigv4 "aws:amz:$AWS_REGION:s3" --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" "$@" "http://$address:9000/$resource"
+}
+
 case ${program##*/} in
 moto_server)
 	# Without the name of the service, each request would search all services of AWS.
@@ -22,10 +30,20 @@ werkzeug.run_simple(sys.argv[1], 9000, moto.server.create_backend_app("s3"), thr
 	wait_until curl --fail --request PUT "http://$address:9000/bucket"
 	;;
 minio)
-	mkdir -p data/bucket
+	mkdir -p data
 	MINIO_ROOT_USER=$AWS_ACCESS_KEY_ID MINIO_ROOT_PASSWORD=$AWS_SECRET_ACCESS_KEY MINIO_BROWSER=off MINIO_UPDATE=off \
 		"$program" server --quiet --address "$address:9000" --certs-dir certs data &
 	wait_until curl --fail "http://$address:9000/minio/health/cluster"
+	# The bucket has Object Lock, so each deletion only hides a version.
+	wait_until put bucket --header 'x-amz-bucket-object-lock-enabled: true'
+	rule='<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>'
+	put 'bucket?object-lock=' --header 'Content-Type: application/xml' \
+		--data "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>$rule</ObjectLockConfiguration>"
+	;;
+rclone)
+	mkdir -p data/bucket
+	"$program" serve s3 --addr "$address:9000" --auth-key "$AWS_ACCESS_KEY_ID,$AWS_SECRET_ACCESS_KEY" data &
+	wait_until curl "http://$address:9000/"
 	;;
 garage)
 	export GARAGE_CONFIG_FILE="$PWD/garage.toml"
