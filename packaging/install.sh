@@ -38,7 +38,7 @@ remove_files() {
 	[ -e "$manifest" ] || return 0
 	if [ -e /usr/lib/systemd/system/swarm-agent.service ]; then
 		usr/lib/swarm/lifecycle.sh stop
-		systemctl --quiet disable swarm-agent.service swarm-agent.socket swarm-backup.timer
+		systemctl --quiet disable swarm-agent.service swarm-agent.socket
 	fi
 	xargs rm -f <"$manifest"
 	rm -rf /usr/lib/swarm /usr/share/doc/swarm /etc/needrestart/conf.d/swarm.conf
@@ -55,7 +55,8 @@ case ${1:-} in
 	# The directory may be a mount point.
 	[ ! -d /var/lib/swarm ] || find /var/lib/swarm/ -mindepth 1 -delete
 	mountpoint -q /var/lib/swarm || rm -rf /var/lib/swarm
-	rm -f /etc/swarm/agent.toml
+	rm -f /etc/swarm/agent.toml /etc/systemd/system/*.wants/swarm-backup.timer
+	rm -f /etc/systemd/system/swarm-backup.timer /etc/systemd/system/swarm-backup.service
 	[ ! -d /etc/swarm ] || rmdir --ignore-fail-on-non-empty /etc/swarm
 	;;
 *) fail "usage: install.sh [--remove | --purge]" ;;

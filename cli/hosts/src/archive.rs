@@ -16,18 +16,13 @@ macro_rules! packaging_file {
 }
 
 /// `scripts/packages.sh` has the same paths.
-const FILES: [(&str, &str); 12] = [
+const FILES: [(&str, &str); 10] = [
     ("install.sh", packaging_file!("install.sh")),
     ("etc/needrestart/conf.d/swarm.conf", packaging_file!("needrestart.conf")),
     ("etc/swarm/agent.toml", packaging_file!("agent.toml")),
     ("usr/lib/swarm/lifecycle.sh", packaging_file!("lifecycle.sh")),
     ("usr/lib/systemd/system/swarm-agent.service", packaging_file!("systemd/swarm-agent.service")),
     ("usr/lib/systemd/system/swarm-agent.socket", packaging_file!("systemd/swarm-agent.socket")),
-    (
-        "usr/lib/systemd/system/swarm-backup.service",
-        packaging_file!("systemd/swarm-backup.service"),
-    ),
-    ("usr/lib/systemd/system/swarm-backup.timer", packaging_file!("systemd/swarm-backup.timer")),
     (
         "usr/lib/systemd/system/swarm-manager.service",
         packaging_file!("systemd/swarm-manager.service"),

@@ -1,12 +1,10 @@
-//! Names backup files, publishes them atomically, and removes old ones.
+//! Names backup files, and publishes them atomically.
 
 use rustix::fs::{FlockOperation, flock};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use swarm_files::beneath::{Directory, LinkPolicy, PartialFile};
-use swarm_files::ignore_not_found;
 use swarm_types::{ClusterId, backups::BackupKey};
 
 const PARTIAL_PREFIX: &str = ".swarm-backup-";
@@ -17,7 +15,8 @@ const TIME_FORMAT: &str = "%Y%m%dT%H%M%S.%6fZ";
 
 /// The file or the directory that receives backups.
 pub(super) struct Destination {
-    directory: PathBuf,
+    directory: Directory,
+    directory_path: PathBuf,
     /// `None` if each backup gets a new name.
     file_name: Option<OsString>,
 }
@@ -26,7 +25,9 @@ impl Destination {
     pub(super) fn resolve(target: &str) -> io::Result<Self> {
         let path = Path::new(target);
         match Directory::open(path, LinkPolicy::Protected) {
-            Ok(_) => return Ok(Self { directory: path.to_owned(), file_name: None }),
+            Ok(directory) => {
+                return Ok(Self { directory, directory_path: path.to_owned(), file_name: None });
+            }
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
             Err(error) => return Err(error),
@@ -44,28 +45,13 @@ impl Destination {
             return Err(io::Error::other("the file holds a key, and is never overwritten"));
         }
 
-        Ok(Self { directory: path.with_file_name(""), file_name: Some(name.to_owned()) })
+        Ok(Self {
+            directory: parent,
+            directory_path: path.with_file_name(""),
+            file_name: Some(name.to_owned()),
+        })
     }
 
-    pub(super) fn is_directory(&self) -> bool {
-        self.file_name.is_none()
-    }
-
-    /// Each run opens the directory anew, because a disk may have been mounted there since the last
-    /// one.
-    pub(super) fn open(&self) -> io::Result<OpenDestination<'_>> {
-        let directory = Directory::open(&self.directory.join("."), LinkPolicy::Protected)?;
-        Ok(OpenDestination { destination: self, directory })
-    }
-}
-
-/// The directory of one run.
-pub(super) struct OpenDestination<'a> {
-    destination: &'a Destination,
-    directory: Directory,
-}
-
-impl OpenDestination<'_> {
     /// Creates a temporary file with mode 0600, and removes those of killed runs. A lock marks the
     /// file as in use.
     pub(super) fn create_partial_file(&self) -> io::Result<PartialFile> {
@@ -94,7 +80,7 @@ impl OpenDestination<'_> {
         partial: PartialFile,
         cluster: &ClusterId,
     ) -> io::Result<PathBuf> {
-        let name = match &self.destination.file_name {
+        let name = match &self.file_name {
             Some(name) => name.clone(),
             None => {
                 let time = jiff::Timestamp::now().strftime(TIME_FORMAT);
@@ -104,28 +90,7 @@ impl OpenDestination<'_> {
 
         partial.publish(&name)?;
         self.directory.sync()?;
-        Ok(self.destination.directory.join(name))
-    }
-
-    /// Keeps `saved` and the `keep - 1` backups before it. Later backups also stay, so two
-    /// concurrent runs cannot remove both results.
-    pub(super) fn remove_old_backups(
-        &self,
-        cluster: &ClusterId,
-        saved: &Path,
-        keep: NonZeroUsize,
-    ) -> io::Result<()> {
-        let prefix = format!("swarm-{cluster}-");
-        let mut backups = self.list_files(|name| {
-            let time = name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(".backup"));
-            time.is_some_and(|time| jiff::civil::DateTime::strptime(TIME_FORMAT, time).is_ok())
-        })?;
-        backups.retain(|name| Some(name.as_os_str()) < saved.file_name());
-
-        for name in backups.iter().rev().skip(keep.get() - 1) {
-            ignore_not_found(self.directory.remove_file(name))?;
-        }
-        Ok(())
+        Ok(self.directory_path.join(name))
     }
 
     /// Returns the sorted names of regular files.

@@ -6,9 +6,8 @@ use crate::support::cluster::{self, id};
 use crate::support::{CliOutput, FakeDaemon, Response};
 use serde_json::{Value, json};
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use swarm_types::backups::TRAILER;
 use tempfile::TempDir;
@@ -155,18 +154,17 @@ fn invalid_arguments_send_no_request() {
     fixture.assert_error("backup --passphrase-file empty file", "the passphrase is empty");
     fixture.assert_error("backup --recipients-file empty file", "no public key");
     fixture.assert_error("backup --recipients-file identity file", "not an age public key");
-    fixture
-        .assert_error("backup --recipients-file recipients --keep 1 file", "requires a directory");
+    fixture.assert_error(
+        "backup --recipients-file recipients --every 24h out",
+        "swarm backup enable file:",
+    );
     fixture.assert_error("backup --recipients-file recipients pipe", "not a regular file");
     fixture.assert_error("backup --recipients-file recipients prod.key", "holds a key");
     fixture.assert_error("backup --recipients-file recipients identity", "holds a key");
-    for flags in ["--keep 0", "--every 0s", "--passphrase-file empty"] {
-        assert_eq!(
-            fixture.run(&format!("backup --recipients-file recipients {flags} out")).code,
-            125,
-            "{flags}"
-        );
-    }
+    assert_eq!(
+        fixture.run("backup --recipients-file recipients --passphrase-file empty out").code,
+        125
+    );
     assert!(
         fixture
             .run("backup --help")
@@ -186,7 +184,7 @@ fn a_failed_backup_changes_no_file() {
     ]);
     let name = format!("swarm-{}-20200101T000000.000000Z.backup", id('k'));
     fixture.run_shell(&format!("echo old >out/{name}"));
-    for target in [&format!("out/{name}"), "--keep 1 out"] {
+    for target in [&format!("out/{name}"), "out"] {
         for error in [DAMAGED, "no leader"] {
             fixture.assert_error(&format!("backup --recipients-file recipients {target}"), error);
             assert_eq!(fixture.run_shell("ls -A out && cat out/*"), format!("{name}\nold\n"));
@@ -196,65 +194,19 @@ fn a_failed_backup_changes_no_file() {
 
 #[test]
 #[ignore = "needs age and zstd"]
-fn keep_removes_only_older_backups_of_the_cluster_and_stale_partial_files() {
+fn a_cron_job_with_keep_gets_its_file_and_an_error_and_removes_only_stale_partial_files() {
     let fixture = Fixture::with_responses(vec![(200, build_stream(1))]);
-    let mut expected = vec![
-        ".swarm-backup-active.partial".to_owned(),
-        format!("swarm-{}-20200101T000000.000000Z.backup", id('a')),
-        format!("swarm-{}-1-before-upgrade.backup", id('k')),
-        format!("swarm-{}-29990101T000000.000000Z.backup", id('k')),
-    ];
-    fixture
-        .run_shell(&format!("cd out && touch .swarm-backup-stale.partial {}", expected.join(" ")));
-    let active = File::open(fixture.path("out").join(&expected[0])).unwrap();
+    let old = format!("swarm-{}-20200101T000000.000000Z.backup", id('k'));
+    let partial = ".swarm-backup-active.partial";
+    fixture.run_shell(&format!("cd out && touch .swarm-backup-stale.partial {partial} {old}"));
+    let active = File::open(fixture.path("out").join(partial)).unwrap();
     rustix::fs::flock(&active, rustix::fs::FlockOperation::LockExclusive).unwrap();
-    let runs = [(); 4].map(|()| fixture.run("backup --recipients-file recipients --keep 2 out"));
-    for run in &runs[2..] {
-        expected.push(
-            run.out
-                .strip_prefix("Saved the swarm to out/")
-                .expect(&run.err)
-                .trim_end_matches(".\n")
-                .to_owned(),
-        );
-    }
-    expected.sort();
-    assert_eq!(fixture.run_shell("LC_ALL=C ls -A out").lines().collect::<Vec<_>>(), expected);
-}
 
-#[test]
-#[ignore = "needs age and zstd"]
-fn periodic_backups_continue_after_a_failure_at_low_priority() {
-    let fixture = Fixture::with_responses(vec![
-        (503, json!({"message": "no leader"}).to_string()),
-        (200, build_stream(1)),
-    ]);
-    let mut command =
-        fixture.daemon.command("backup --recipients-file recipients --every 10ms file");
-    let (reader, writer) = std::io::pipe().unwrap();
-    let mut child = command
-        .current_dir(&fixture.dir)
-        .stdin(Stdio::null())
-        .stdout(writer.try_clone().unwrap())
-        .stderr(writer)
-        .spawn()
-        .unwrap();
-    drop(command);
-    let lines: Vec<String> =
-        BufReader::new(&reader).lines().take(4).map_while(Result::ok).collect();
-    let niceness =
-        rustix::process::getpriority_process(Some(rustix::process::Pid::from_child(&child)));
-    child.kill().unwrap();
-    child.wait().unwrap();
-    assert_eq!(
-        lines,
-        [
-            "could not save the swarm to file: Error response from daemon: no leader",
-            "Saved the swarm to file."
-        ]
-        .repeat(2)
-    );
-    assert!(niceness.unwrap() >= 10);
+    let run = fixture.run("backup --recipients-file recipients --keep 1 out");
+
+    assert!(run.code == 1 && run.err.contains("swarm backup enable file:"), "{}", run.err);
+    let new = run.out.strip_prefix("Saved the swarm to out/").unwrap().trim_end_matches(".\n");
+    assert_eq!(fixture.run_shell("LC_ALL=C ls -A out"), format!("{partial}\n{old}\n{new}\n"));
 }
 
 #[test]

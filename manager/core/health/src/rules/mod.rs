@@ -1,6 +1,7 @@
 //! Lists what is wrong now, with causes and advice.
 
 mod alerts;
+mod backup_files;
 mod backup_owner;
 mod backups;
 mod data;
@@ -57,6 +58,7 @@ const RULES: &[(&str, Rule)] = &[
     ("backup", Rule::Cluster(backups::check_sources)),
     ("backup-coverage", Rule::Cluster(backups::check_coverage)),
     ("backup-owner", Rule::Cluster(backup_owner::check_owner)),
+    ("backup-schedule", Rule::Cluster(backup_files::check_last_file)),
     ("backup-slow", Rule::Cluster(backups::check_slow_steps)),
     ("backup-share", Rule::Cluster(backups::check_shares)),
     ("alert", Rule::Cluster(alerts::check_channels)),

@@ -5,10 +5,10 @@ use std::time::Duration;
 use swarm_health::{SlowBackup, list_backups};
 use swarm_state::{
     BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupSubject,
-    DataLocation, Object,
+    Cluster, DataLocation, Object,
 };
 use swarm_types::{
-    BackupSourceId, Mount, MountType, TaskState, Version,
+    BackupSourceId, ClusterId, Mount, MountType, TaskState, Version,
     backups::{BackupKey, BackupTarget, status::BackupCondition},
 };
 
@@ -46,6 +46,19 @@ fn world_with_source(edit: impl FnOnce(&mut BackupSource)) -> World {
 fn failed_attempt() -> BackupAttempt {
     let failure = BackupFailure { since: START, count: 1, error: "s3://bucket is gone".into() };
     BackupAttempt { ended_at: START, failure: Some(failure) }
+}
+
+#[test]
+fn files_that_are_no_longer_saved_are_reported() {
+    let mut world = World::new();
+    let api = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), START);
+    let old = Cluster::new(api, String::new());
+
+    world.put(Object::Cluster(Cluster { backed_up_at: Some(START), ..old }.into()));
+
+    assert_eq!(world.report(DAY + HOUR), "");
+    assert_eq!(world.report(2 * DAY), "Warning backup-schedule: The swarm gets no more backups");
+    assert_eq!(world.report(20 * DAY), "");
 }
 
 #[test]

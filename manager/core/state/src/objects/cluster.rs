@@ -52,8 +52,8 @@ pub struct Cluster {
     pub lost_hosts: Vec<NodeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<Rehearsal>,
-    /// The time at which a client last reported a saved backup. Only the metrics use it, so an
-    /// older manager may drop it.
+    /// The time at which a client last reported a saved backup. Only the metrics and a warning use
+    /// it, so an older manager may drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backed_up_at: Option<Timestamp>,
     /// The newest release whose features the version gate has admitted. `None` stands for
