@@ -36,6 +36,10 @@ pub fn convert_stack(id: &str) -> String {
 pub const CREATE_LOGIN_LINK: &str = "/swarm/login-links";
 /// `POST`: Store the session of a link.
 pub const CREATE_SESSION: &str = "/swarm/sessions/create";
+/// `POST`: Add a rule to a provider.
+pub fn create_sso_rule(id: &str) -> String {
+    format!("/swarm/sso/providers/{}/rules", percent_encode(id))
+}
 /// `POST`: Create a user with its first credential.
 pub const CREATE_USER: &str = "/swarm/users/create";
 /// `POST`: Deploy a stack.
@@ -62,6 +66,8 @@ pub const ENABLE_BACKUPS: &str = "/swarm/backups/enable";
 pub fn export_volume(id: &str) -> String {
     format!("/swarm/volumes/{}/export", percent_encode(id))
 }
+/// `POST`: Exchange a code or the token of a job for a credential.
+pub const FINISH_SSO_LOGIN: &str = "/swarm/sso/login";
 /// `POST`: Give up the data of a volume on one node.
 pub fn forget_volume(id: &str) -> String {
     format!("/swarm/volumes/{}/forget", percent_encode(id))
@@ -134,6 +140,10 @@ pub const LIST_SECRET_VERSIONS: &str = "/swarm/secret-versions";
 pub fn list_service_revisions(id: &str) -> String {
     format!("/swarm/services/{}/history", percent_encode(id))
 }
+/// `GET`: List the providers and the rules of single sign-on.
+pub const LIST_SSO: &str = "/swarm/sso";
+/// `GET`: List the providers at which people log in.
+pub const LIST_SSO_CHOICES: &str = "/swarm/sso/login";
 /// `GET`: List the revisions of a stack.
 pub fn list_stack_revisions(id: &str) -> String {
     format!("/swarm/stacks/{}/history", percent_encode(id))
@@ -204,6 +214,14 @@ pub fn remove_registry_login(id: &str) -> String {
 }
 /// `DELETE`: End all links and sessions of a user.
 pub const REMOVE_SESSIONS: &str = "/swarm/sessions";
+/// `DELETE`: Remove a provider with its rules.
+pub fn remove_sso_provider(id: &str) -> String {
+    format!("/swarm/sso/providers/{}", percent_encode(id))
+}
+/// `DELETE`: Remove a rule.
+pub fn remove_sso_rule(id: &str) -> String {
+    format!("/swarm/sso/rules/{}", percent_encode(id))
+}
 /// `POST`: Remove the objects and the history of a stack in one write.
 pub fn remove_stack(id: &str) -> String {
     format!("/swarm/stacks/{}/remove", percent_encode(id))
@@ -234,6 +252,10 @@ pub fn restore_volume(id: &str) -> String {
 pub fn resume_job(id: &str) -> String {
     format!("/swarm/services/{}/resume", percent_encode(id))
 }
+/// `POST`: Accept the logins of a provider again.
+pub fn resume_sso_provider(id: &str) -> String {
+    format!("/swarm/sso/providers/{}/resume", percent_encode(id))
+}
 /// `POST`: Accept the credentials of a user again.
 pub fn resume_user(id: &str) -> String {
     format!("/swarm/users/{}/resume", percent_encode(id))
@@ -260,6 +282,8 @@ pub const START_REBALANCE: &str = "/swarm/rebalance";
 pub fn start_run(id: &str) -> String {
     format!("/swarm/services/{}/run", percent_encode(id))
 }
+/// `POST`: Start the login of a person.
+pub const START_SSO_LOGIN: &str = "/swarm/sso/start";
 /// `GET`: Start an exec with a TTY on a WebSocket.
 pub fn start_terminal(id: &str) -> String {
     format!("/exec/{}/ws", percent_encode(id))
@@ -271,6 +295,12 @@ pub fn store_dns_zone(id: &str) -> String {
 /// `POST`: Store or replace the login to a registry.
 pub fn store_registry_login(id: &str) -> String {
     format!("/swarm/registries/{}/login", percent_encode(id))
+}
+/// `POST`: Store a verified login.
+pub const STORE_SSO_LOGIN: &str = "/swarm/sso/verified-logins";
+/// `POST`: Add a provider, or change its settings.
+pub fn store_sso_provider(id: &str) -> String {
+    format!("/swarm/sso/providers/{}", percent_encode(id))
 }
 /// `GET`: Stream the log of a stack, a service or a task.
 pub const STREAM_LOGS: &str = "/swarm/logs/stream";

@@ -70,5 +70,5 @@ pub use tls::{
 pub use tls::{manager_server_name, server_config};
 pub use token::{InvalidJoinToken, JoinToken};
 pub use unlock_key::{InvalidUnlockKey, UnlockKey};
-pub use user_ca::{UserCa, credential_digest, unverified_common_name};
+pub use user_ca::{UserCa, credential_digest, is_public_key, unverified_common_name};
 pub use x509::PemError;

@@ -157,10 +157,7 @@ impl ServerCertificate {
         root: &str,
         root_key: &str,
     ) -> Result<Self, IssueError> {
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![purpose];
+        restrict_to_leaf(&mut params, purpose);
 
         let issuer = Issuer::from_ca_cert_pem(root, KeyPair::from_pem(root_key)?)?;
         Self::sign(&params, names, Some(&issuer))
@@ -244,4 +241,11 @@ pub(crate) fn new_params(
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     Ok(params)
+}
+
+pub(crate) fn restrict_to_leaf(params: &mut CertificateParams, purpose: ExtendedKeyUsagePurpose) {
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![purpose];
 }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{Issuer, KeyPair, SubjectPublicKeyInfo};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DistinguishedName, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _};
 
 use crate::crypto::provider;
-use crate::server_certificate::{IssueError, LEAF_VALIDITY, ServerCertificate, new_params};
+use crate::server_certificate::{
+    IssueError, LEAF_VALIDITY, ServerCertificate, new_params, restrict_to_leaf,
+};
 use crate::{key::key_digest, tls::finish_server, x509};
 
 /// The root and its key, as PEM.
@@ -36,6 +39,24 @@ impl UserCa<'_> {
 
         let digest = credential_digest(&CertificateDer::from_pem_slice(issued.chain.as_bytes())?);
         Ok((issued, digest))
+    }
+
+    /// Like [`Self::issue_client`], for a client that keeps its key. The public key and the
+    /// certificate are PEM.
+    pub fn certify_client(
+        &self,
+        common_name: &str,
+        public_key: &str,
+        now: SystemTime,
+        validity: Duration,
+    ) -> Result<(String, String), IssueError> {
+        let mut params = new_params(&[], common_name, now, validity)?;
+        restrict_to_leaf(&mut params, ClientAuth);
+
+        let issuer = Issuer::from_ca_cert_pem(self.root, KeyPair::from_pem(self.key)?)?;
+        let certificate =
+            params.signed_by(&SubjectPublicKeyInfo::from_pem(public_key)?, &issuer)?;
+        Ok((certificate.pem(), credential_digest(certificate.der())))
     }
 
     /// Returns a certificate of the API port for these hosts and addresses, and its SHA-256.
@@ -81,6 +102,11 @@ impl UserCa<'_> {
             .with_single_cert(vec![leaf], PrivateKeyDer::from_pem_slice(key.as_bytes())?)?;
         Ok(finish_server(config))
     }
+}
+
+/// Whether [`UserCa::certify_client`] accepts this text.
+pub fn is_public_key(pem: &str) -> bool {
+    SubjectPublicKeyInfo::from_pem(pem).is_ok()
 }
 
 /// Returns the SHA-256 of a token or of a DER certificate, in hexadecimal.

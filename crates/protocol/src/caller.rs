@@ -12,11 +12,27 @@ pub struct Caller {
     name: Arc<str>,
     /// A random number that all requests of one connection share. Zero if it is unknown.
     pub connection: u64,
+    pub grace: ExpiryGrace,
+}
+
+/// Why a request may use a credential that has expired. No grace outlasts a revocation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExpiryGrace {
+    None,
+    /// The request continues a command that has begun to deploy.
+    Command,
+    /// The leader takes a step of the client's deployment.
+    Deployment,
 }
 
 impl Caller {
     pub fn new(name: impl Into<Arc<str>>) -> Self {
-        Self { name: name.into(), connection: 0 }
+        Self { name: name.into(), connection: 0, grace: ExpiryGrace::None }
+    }
+
+    #[must_use]
+    pub fn with_grace(self, grace: ExpiryGrace) -> Self {
+        Self { grace, ..self }
     }
 
     #[must_use]

@@ -7,6 +7,9 @@ pub const CALLER: &str = "x-swarm-caller";
 /// Request: the [connection](crate::Caller::connection) of the caller, in decimal digits. It is set
 /// together with [`CALLER`].
 pub const CONNECTION: &str = "x-swarm-connection";
+/// Request: present with [`ExpiryGrace::Command`](crate::ExpiryGrace::Command). Only a manager sets
+/// it.
+pub const COMMAND_GRACE: &str = "x-swarm-command-grace";
 /// Request: the [`Subject`](crate::Subject). Only a manager sets it.
 pub const SUBJECT: &str = "x-swarm-subject";
 /// Request: the encoded credentials for a registry, as Docker clients send them.

@@ -43,7 +43,7 @@ pub mod volumes;
 
 pub use ca::*;
 pub use call::{Call, CodecError};
-pub use caller::{Caller, Subject};
+pub use caller::{Caller, ExpiryGrace, Subject};
 pub use control::*;
 pub use error::*;
 pub use frame::{

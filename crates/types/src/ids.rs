@@ -131,6 +131,12 @@ id!(/// One certificate or token of a user.
     CredentialId);
 id!(/// The login of the cluster or of one stack to one registry.
     RegistryLoginId);
+id!(/// A provider of single sign-on.
+    SsoProviderId);
+id!(/// One rule of such a provider.
+    SsoRuleId);
+id!(/// The token with which a job has logged in.
+    SpentTokenId);
 id!(/// A login link, and the session of a browser that it becomes.
     BrowserSessionId);
 id!(/// The grants and the quota of one stack name.

@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_access::{ClientGroup, Denial, Principal, PrincipalName, View};
+use swarm_access::{ClientGroup, Denial, Principal, PrincipalName, View, expiry_cutoff};
 use swarm_planner::backups::{DumpCommand, SpecAuthor};
 use swarm_protocol::{Caller, Subject, node_stream::AccessRecord};
 use swarm_state::{Change, Cluster, Key, Object, State};
@@ -60,7 +60,7 @@ pub fn new_record(state: &State, subject: Subject, caller: &Caller, action: &str
     let user = name.map_or_else(|| UNKNOWN_USER.to_owned(), |name| name.to_string());
 
     let time = crate::now();
-    let group = match Principal::of(state, subject, time) {
+    let group = match Principal::of(state, subject, expiry_cutoff(caller, time)) {
         Ok(principal) => ClientGroup::of(state, &principal).to_string(),
         Err(_) => UNAUTHENTICATED_GROUP.to_owned(),
     };
@@ -235,6 +235,7 @@ fn rank_for_record(change: &Change) -> u8 {
         | Key::Config(_)
         | Key::Node(_)
         | Key::User(_)
+        | Key::SsoProvider(_)
         | Key::Volume(_)
         | Key::RegistryLogin(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
@@ -249,6 +250,7 @@ fn rank_for_record(change: &Change) -> u8 {
         | Key::BackupRun(_)
         | Key::ServiceHistory(_)
         | Key::BrowserSession(_)
+        | Key::SpentToken(_)
         | Key::Stack(_)
         | Key::StackRevision(_)
         | Key::VolumeMove(_)
@@ -374,6 +376,7 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         Object::Secret(secret) => &secret.spec.name,
         Object::Config(config) => &config.spec.name,
         Object::Node(node) => &node.api.description.hostname,
+        Object::SsoProvider(provider) => &provider.name,
         Object::User(user) => {
             let stacks = &user.api.rights.stacks;
             let only_stack = if stacks.len() == 1 { stacks.first() } else { None };
@@ -394,6 +397,7 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         | Object::BackupRun(_)
         | Object::ServiceHistory(_)
         | Object::BrowserSession(_)
+        | Object::SpentToken(_)
         | Object::Stack(_)
         | Object::StackRevision(_)
         | Object::VolumeMove(_)

@@ -14,6 +14,12 @@ pub fn ui_origin(store: &Store) -> Option<String> {
         .map(|address| format!("https://{address}"))
 }
 
+/// Returns each `https://HOST[:PORT]` at which a client can log in, the preferred one first.
+pub fn login_urls(store: &Store) -> Vec<String> {
+    let addresses = proxy_address(&store.state()).into_iter().chain(port_addresses(store));
+    addresses.map(|address| format!("https://{}", address.trim_end_matches(":443"))).collect()
+}
+
 pub fn proxy_address(state: &State) -> Option<String> {
     let host = state.ui_host()?;
     let port = state.proxy()?.https_port;

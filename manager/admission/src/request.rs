@@ -10,9 +10,9 @@ use http::{HeaderMap, Request, header, request::Parts};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
-use swarm_access::{Principal, View};
+use swarm_access::{Principal, View, expiry_cutoff};
 use swarm_engine_api::Query;
-use swarm_protocol::{Caller, Subject, headers};
+use swarm_protocol::{Caller, ExpiryGrace, Subject, headers};
 use swarm_state::{Stack, State};
 use swarm_types::{ApiVersion, access::Right, limits::REQUEST_BYTES_MAX};
 
@@ -60,8 +60,11 @@ impl ApiRequest {
 
         let connection =
             header_text(&parts.headers, headers::CONNECTION).parse().unwrap_or_default();
-        let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER))
+        let mut caller = Caller::from_header(header_text(&parts.headers, headers::CALLER))
             .on_connection(connection);
+        if parts.headers.contains_key(headers::COMMAND_GRACE) {
+            caller.grace = ExpiryGrace::Command;
+        }
 
         let body = read_bounded(body).await?;
         let subject =
@@ -79,7 +82,7 @@ impl ApiRequest {
             target: stack.name.clone(),
             query: Query::parse(query),
             version: UNVERSIONED,
-            caller: Caller::from_header(&author.caller),
+            caller: Caller::from_header(&author.caller).with_grace(ExpiryGrace::Deployment),
             subject: Subject::from_header(Some(author.subject.as_bytes())),
             action: "stack.deploy",
             right: Right::Deploy,
@@ -90,7 +93,8 @@ impl ApiRequest {
 
     /// Checks that the client has the endpoint's right in this state.
     pub fn authorize(&self, state: State) -> Result<View, ApiError> {
-        let principal = Principal::of(&state, self.subject, crate::now())?;
+        let cutoff = expiry_cutoff(&self.caller, crate::now());
+        let principal = Principal::of(&state, self.subject, cutoff)?;
         principal.require(self.right)?;
         Ok(View { state, principal })
     }

@@ -4,13 +4,17 @@
 use crate::{ApiError, resolve, status::ApiResult};
 use std::{cmp::Reverse, collections::BTreeMap, iter::successors, sync::Arc, time::Duration};
 use swarm_access::{
-    ClientGroup, Denial, Principal, PrincipalName, View, credential_rights, users_behind,
+    ClientGroup, Denial, DeploymentAuthors, Principal, PrincipalName, View, credential_rights,
+    users_behind,
 };
 use swarm_protocol::Subject;
 use swarm_state::{
     BrowserSession, Change, Guard, Key, Object, SessionIssuer, SessionStage, State, Table,
 };
-use swarm_types::{BrowserSessionId, CredentialId, Timestamp, UserId, Version, access::Right};
+use swarm_types::{
+    BrowserSessionId, CredentialId, Timestamp, UserId, Version,
+    access::{Credential, Right},
+};
 
 const LINK_VALIDITY: Duration = Duration::from_secs(5 * 60);
 const SESSION_VALIDITY: Duration = Duration::from_secs(12 * 3600);
@@ -110,6 +114,19 @@ pub fn new_link(
     Ok((link, owner))
 }
 
+/// Returns a link without its digest, for a credential that the same batch stores.
+pub fn new_own_link(user: UserId, credential: &Credential) -> BrowserSession {
+    BrowserSession {
+        id: BrowserSessionId::from_random(rand::random()),
+        version: Version::default(),
+        user: Some((user, credential.id)),
+        issuer: SessionIssuer::User(user, credential.id),
+        stage: SessionStage::Link,
+        digest: String::new(),
+        expires_at: credential.created_at.after(LINK_VALIDITY).min(credential.expires_at),
+    }
+}
+
 pub fn redeem_link(
     state: &State,
     link: &BrowserSession,
@@ -192,11 +209,14 @@ pub fn plan_session(state: &State, new: BrowserSession, now: Timestamp) -> Vec<C
     };
     let mut siblings = issuer_chain(state, &new).filter(|session| is_sibling(session)).count();
 
+    let deploying = DeploymentAuthors::of(state).sessions;
     let mut ended = Vec::new();
     let mut by_group = BTreeMap::<_, Vec<_>>::new();
     for session in stored {
         let Some(owner) = Principal::of_session(state, session, now) else {
-            ended.push(session);
+            if !deploying.contains(&session.id) {
+                ended.push(session);
+            }
             continue;
         };
 

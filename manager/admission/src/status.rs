@@ -132,6 +132,54 @@ pub enum UserError {
     Expiry,
     #[error("a user can have at most {0} valid credentials; rotate without --keep to revoke them")]
     Credentials(usize),
+    #[error(
+        "user {0} gets its rights and credentials from single sign-on; see `swarm sso rules`, or \
+         end its access with `swarm user rm {0}`"
+    )]
+    SingleSignOn(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SsoError {
+    #[error(
+        "single sign-on needs the API port, which is off; open it with `swarm update --api=on`"
+    )]
+    PortOff,
+    #[error(
+        "the name of a provider has up to {0} lower-case letters, digits and '-', and is not \
+         'service'"
+    )]
+    Name(usize),
+    #[error("an issuer is a URL that starts with https://, without a login or a query")]
+    Issuer,
+    #[error(
+        "the issuer, the client id, the secret and the scope are each one line of up to {0} \
+         bytes"
+    )]
+    Text(usize),
+    #[error("the CA file must have only certificates, and at most {0} bytes")]
+    Roots(usize),
+    #[error("a client secret and a scope need --client-id")]
+    NoClient,
+    #[error("the scopes must include openid")]
+    Scope,
+    #[error("a login lasts at most 24 hours for a person, and 1 hour for a job")]
+    Expiry,
+    #[error(
+        "provider {0} cannot change its issuer, or between people (--client-id) and jobs; choose \
+         another name, or run `swarm sso rm {0}`"
+    )]
+    OtherIssuer(String),
+    #[error("provider {0} already serves the jobs of this issuer")]
+    IssuerTaken(String),
+    #[error("a cluster has at most {0} providers")]
+    Providers(usize),
+    #[error("the provider already has {0} such rules; remove one with `swarm sso revoke`")]
+    Rules(usize),
+    #[error("rule {rule} admits deployers to stack {stack}; run `swarm sso revoke {rule}` first")]
+    AdmitsDeployers { stack: String, rule: swarm_types::SsoRuleId },
+    #[error("the public key is no PEM key of the type ECDSA, Ed25519 or RSA")]
+    PublicKey,
 }
 
 pub type ApiResult<T = Response> = Result<T, ApiError>;
@@ -330,6 +378,8 @@ convert_errors! {
     Box<FeatureUnavailable> => Rpc(FailedPrecondition);
     UnsupportedFeature => Plain(StatusCode::NOT_IMPLEMENTED);
     swarm_pki::IssueError => Rpc(Internal);
+    SsoError, swarm_access::sso::InvalidRule => BAD_REQUEST;
+    swarm_access::sso::LoginRefusal => Plain(StatusCode::UNAUTHORIZED);
     RebalanceRunning => CONFLICT;
     RunError { RunError::NoSchedule(_) => BAD_REQUEST } => CONFLICT;
     UserError { UserError::Exists(_) => CONFLICT } => BAD_REQUEST;

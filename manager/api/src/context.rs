@@ -50,7 +50,7 @@ pub struct Context {
     pub(crate) store: Store,
     pub(crate) forward: Arc<dyn Forwarder>,
     pub(crate) node_id: NodeId,
-    /// Serializes the writes of browser sessions, and of the settings that end them all.
+    /// Serializes the writes of browser sessions and logins, and of the settings that end them.
     pub(crate) sessions_lock: Arc<Mutex<()>>,
     pub(crate) summarizer: Arc<Summarizer>,
     pub(crate) events: EventLog,

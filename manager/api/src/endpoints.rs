@@ -11,6 +11,7 @@ use crate::{
     nodes::{self, rebalance},
     payloads, registries, routes,
     services::{self, logs, revisions, schedules, tasks},
+    sso,
     stacks::{convert, deploy, history as stack_history, plan, policies},
     summaries,
     users::{self, sessions},
@@ -30,10 +31,16 @@ use swarm_types::{ApiVersion, ConfigId, SecretId, access::Right};
 
 pub(crate) const AUDIT_RECORDS_PATH: &str = "/swarm/audit/records";
 pub(crate) const CREATE_SESSION_PATH: &str = "/swarm/sessions/create";
+pub(crate) const STORE_SSO_LOGIN_PATH: &str = "/swarm/sso/verified-logins";
 pub(crate) const VOLUME_IMPORTS_PATH: &str = "/swarm/volume-imports";
 /// Only managers call these, so the API port does not serve them.
-pub(crate) const INTERNAL_PATHS: [&str; 4] =
-    [AUDIT_RECORDS_PATH, CREATE_SESSION_PATH, LEADER_FAULTS_PATH, VOLUME_IMPORTS_PATH];
+pub(crate) const INTERNAL_PATHS: [&str; 5] = [
+    AUDIT_RECORDS_PATH,
+    CREATE_SESSION_PATH,
+    LEADER_FAULTS_PATH,
+    STORE_SSO_LOGIN_PATH,
+    VOLUME_IMPORTS_PATH,
+];
 
 /// Defines a table of endpoints. Tests turn its doc comments and signatures into the reference, so
 /// the programs contain neither.
@@ -261,6 +268,29 @@ declare_endpoints! {
     /// Remove a user. Ends its open streams, and the credentials that it has issued. Its stacks
     /// stay restricted.
     endpoint("DELETE", "/swarm/users/{id}", "user.remove", Users, Write(|c, r| users::remove(c, r).boxed())) => remove_user() -> 204;
+    /// List the providers and the rules of single sign-on. The response has no secrets.
+    endpoint("GET", "/swarm/sso", "sso.list", Users, LeaderRead(sso::list)) => list_sso() -> 200 SsoListing;
+    /// Add a provider, or change its settings. Serves `swarm sso add`. A provider that the leader
+    /// cannot use gets status 502, and is not stored.
+    endpoint("POST", "/swarm/sso/providers/{id}", "sso.add", Cluster, Write(|c, r| sso::providers::store(c, r).boxed()))
+        => store_sso_provider(SsoProviderRequest) -> 200 SsoProviderStatus;
+    /// Accept the logins of a provider again. A restore and a forced cluster suspend them.
+    endpoint("POST", "/swarm/sso/providers/{id}/resume", "sso.resume", Cluster, Write(|c, r| sso::providers::resume(c, r).boxed()))
+        => resume_sso_provider() -> 204;
+    /// Remove a provider with its rules. Its logins end at once.
+    endpoint("DELETE", "/swarm/sso/providers/{id}", "sso.remove", Cluster, Write(|c, r| sso::providers::remove(c, r).boxed()))
+        => remove_sso_provider() -> 204;
+    /// Add a rule to a provider. Serves `swarm sso allow`. An equal rule is renewed instead.
+    /// - `force` (boolean): Restricts a stack even if its running services lack grants.
+    endpoint("POST", "/swarm/sso/providers/{id}/rules", "sso.allow", Users, Write(|c, r| sso::rules::create(c, r).boxed()))
+        => create_sso_rule(SsoRuleSpec) -> 201 SsoRuleCreated;
+    /// Remove a rule. Its logins end at once.
+    endpoint("DELETE", "/swarm/sso/rules/{id}", "sso.revoke", Users, Write(|c, r| sso::rules::remove(c, r).boxed()))
+        => remove_sso_rule() -> 204;
+    /// Store a verified login. Managers call it for `POST /swarm/sso/login`. The API port does not
+    /// serve it.
+    endpoint("POST", STORE_SSO_LOGIN_PATH, "sso.login", Cluster, Write(|c, r| sso::logins::store(c, r).boxed()))
+        => store_sso_login(serde_json::Value) -> 200 SsoLogin;
     /// Issue a link that logs one browser in. The link works once, within five minutes. The API
     /// port must be on. A service account gets no link.
     endpoint("POST", "/swarm/login-links", "login-link.create", Right::Read, Write(|c, r| sessions::create_link(c, r).boxed()))
@@ -731,6 +761,7 @@ mod tests {
                         || [
                             LEADER_FAULTS_PATH,
                             "/swarm/registries",
+                            "/swarm/sso",
                             "/swarm/volume-moves",
                             "/swarm/services/{id}/autoscale"
                         ]

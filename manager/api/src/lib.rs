@@ -43,6 +43,7 @@ mod payloads;
 mod registries;
 mod routes;
 mod services;
+mod sso;
 mod stacks;
 mod summaries;
 mod users;

@@ -15,7 +15,7 @@ use swarm_admission::{
     status::ApiResult,
 };
 use swarm_engine_api::Query;
-use swarm_protocol::{Caller, Subject, headers, node_stream::AccessRecord};
+use swarm_protocol::{Caller, ExpiryGrace, Subject, headers, node_stream::AccessRecord};
 use swarm_store::Leadership;
 use swarm_types::{
     PayloadSpec, RemoteManager,
@@ -61,6 +61,9 @@ pub(crate) async fn serve_as(
         kept.insert(name, HeaderValue::try_from(text).expect("the text is printable ASCII"));
     }
     kept.insert(headers::CONNECTION, caller.connection.into());
+    if caller.grace == ExpiryGrace::Command {
+        kept.insert(headers::COMMAND_GRACE, HeaderValue::from_static("1"));
+    }
 
     *request.headers_mut() = kept;
     serve(context, request).await

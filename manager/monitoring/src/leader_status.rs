@@ -25,6 +25,8 @@ pub struct LeaderStatus {
     pub autoscaling: AutoscaleStatuses,
     pub controller_failures: ControllerFailures,
     pub login_failures: watch::Sender<Vec<swarm_health::LoginFailure>>,
+    /// The API port of each manager also verifies tokens with it.
+    pub sso_providers: swarm_oidc::Providers,
 }
 
 impl LeaderStatus {
@@ -49,6 +51,7 @@ impl LeaderStatus {
 
         LeaderFaults {
             controllers,
+            sso: crate::sso::check_providers(state, &self.sso_providers),
             login_failures,
             autoscale_obstacles,
             slow_backups: self.backup_progress.slow_backups(),
@@ -61,6 +64,7 @@ impl LeaderStatus {
 #[serde(rename_all = "PascalCase", default)]
 pub struct LeaderFaults {
     pub(crate) controllers: Vec<Finding>,
+    pub(crate) sso: Vec<Finding>,
     pub(crate) autoscale_obstacles: BTreeMap<ServiceId, String>,
     pub(crate) login_failures: Vec<swarm_health::LoginFailure>,
     pub(crate) slow_backups: Vec<swarm_health::SlowBackup>,

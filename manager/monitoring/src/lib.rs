@@ -19,6 +19,7 @@ pub mod backups;
 mod checks;
 mod leader_status;
 mod problem_survey;
+mod sso;
 pub mod volumes;
 
 use swarm_store::now;

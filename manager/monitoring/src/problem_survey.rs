@@ -108,6 +108,7 @@ impl ClusterSurvey {
         let is_leader = sources.store.leadership().borrow().is_own();
         let LeaderFaults {
             controllers,
+            sso,
             ref login_failures,
             ref autoscale_obstacles,
             ref slow_backups,
@@ -117,6 +118,7 @@ impl ClusterSurvey {
             sources.reported_faults.lock().expect("the lock is not poisoned").clone()
         };
         findings.extend(controllers);
+        findings.extend(sso);
 
         let observations = Observations {
             view,

@@ -263,6 +263,8 @@ fn kind(key: Key) -> Option<&'static str> {
         | Key::BackupRun(_)
         | Key::ServiceHistory(_)
         | Key::User(_)
+        | Key::SsoProvider(_)
+        | Key::SpentToken(_)
         | Key::BrowserSession(_)
         | Key::Stack(_)
         | Key::StackRevision(_)

@@ -18,6 +18,7 @@ pub(crate) mod payloads;
 mod planner;
 mod registry_logins;
 mod root_rotation;
+mod sso;
 mod volume_moves;
 mod volume_records;
 
@@ -88,6 +89,7 @@ impl Dependencies {
         });
         start.run(|it, _| image_manifests::ImageManifests::new(it.engine.clone()));
         start.run(|_, _| root_rotation::RootRotation);
+        start.run(|it, _| sso::SingleSignOn(it.status.sso_providers.clone()));
         start.run(|it, _| {
             backups::Backups::new(Arc::clone(&it.backup_runner), it.status.backup_progress.clone())
         });

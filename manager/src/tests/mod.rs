@@ -111,6 +111,7 @@ impl World {
             name: "shop-deployer".into(),
             rights,
             credentials: vec![credential],
+            sso: None,
         };
         let user = swarm_state::User { api, digests: Default::default() };
         self.create(Object::User(Arc::new(user))).await;

@@ -74,6 +74,7 @@ const ONLY: &[(&str, &[&str])] = &[
     ("bollard", &["swarm-engine"]),
     ("dns-update", &["swarm-dns-providers"]),
     ("instant-acme", &["swarm-acme"]),
+    ("jsonwebtoken", &["swarm-oidc"]),
     ("openraft", &["swarm-raftlog", "swarm-raft", "swarm-manager"]),
     ("sled", &["swarm-raftlog", "swarm-agent"]),
 ];

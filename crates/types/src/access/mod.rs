@@ -4,9 +4,11 @@
 mod audit;
 mod policy;
 mod scope;
+mod sso;
 mod user;
 
 pub use audit::{AuditRecord, Verdict};
 pub use policy::*;
 pub use scope::{LABEL_VOLUME_OWNER, MountScope, PauseScope, PlainVolumes};
+pub use sso::*;
 pub use user::*;

@@ -1,5 +1,6 @@
 //! Defines users and service accounts, with their rights and credentials.
 
+use super::SsoIdentity;
 use crate::{
     CredentialId, Labels, Nanos, STACK_LABEL, Timestamp, UserId, Version, is_default,
     text_enum::text_enum,
@@ -120,6 +121,20 @@ impl Rights {
     }
 }
 
+/// Writes for example `viewer of blog shop, allow logs`.
+impl fmt::Display for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scope = if self.cluster {
+            "the cluster".to_owned()
+        } else {
+            Vec::from_iter(self.stacks.iter().map(String::as_str)).join(" ")
+        };
+
+        write!(f, "{} of {scope}", self.role)?;
+        self.allow.iter().try_for_each(|right| write!(f, ", allow {right}"))
+    }
+}
+
 /// Returns the stack that owns a service, a network, a secret or a config with these labels.
 #[must_use]
 pub fn stack_of(labels: &Labels) -> Option<&str> {
@@ -178,6 +193,9 @@ pub struct User {
     pub name: String,
     pub rights: Rights,
     pub credentials: Vec<Credential>,
+    /// Absent for a user that an admin has created.
+    #[serde(rename = "SSO", default, skip_serializing_if = "Option::is_none")]
+    pub sso: Option<SsoIdentity>,
 }
 
 impl User {

@@ -23,8 +23,10 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let survey = ClusterSurvey::new(view, context.store.peers());
 
-    let mut diagnoses =
-        context.nodes.ask::<Diagnose>(Selection::All, &DiagnoseRequest::CHECKS).await;
+    let (mut diagnoses, ()) = tokio::join!(
+        context.nodes.ask::<Diagnose>(Selection::All, &DiagnoseRequest::CHECKS),
+        context.status.sso_providers.refresh(&view.state),
+    );
 
     let mut findings = Vec::new();
     for node in view.state.nodes() {

@@ -3,6 +3,8 @@
 use super::{
     Port,
     browser::headers::{is_from_browser, read_session},
+    client::Client,
+    deploying::{DeployingLogin, RequestPurpose},
 };
 use crate::{
     serve::{current_state, record_refusal},
@@ -11,7 +13,7 @@ use crate::{
 use axum::body::Body;
 use http::{Request, header::AUTHORIZATION};
 use std::{net::IpAddr, time::Duration};
-use swarm_access::{ClientGroup, InvalidCredential, Principal};
+use swarm_access::{ClientGroup, InvalidCredential, Principal, expiry_cutoff};
 use swarm_admission::{ApiError, audit, status::ApiResult};
 use swarm_protocol::{Caller, Subject};
 use swarm_state::{BrowserSession, State};
@@ -19,8 +21,8 @@ use swarm_state::{BrowserSession, State};
 pub(super) const LOGIN_ACTION: &str = "login";
 /// Per address and minute. Further failures get status 429 after a delay, and cause no work for the
 /// leader.
-const FAILURES_MAX: u64 = 20;
-const FAILURE_DELAY: Duration = Duration::from_secs(1);
+pub(super) const FAILURES_MAX: u64 = 20;
+pub(super) const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
 /// What the listener knows of the other end of a connection.
 pub(super) enum Peer {
@@ -33,22 +35,13 @@ pub(super) enum Peer {
     },
 }
 
-/// A client whose credential is valid in the state of this manager, which may lag.
-pub(super) struct Client {
-    pub(super) subject: Subject,
-    pub(super) principal: Principal,
-    pub(super) group: ClientGroup,
-    pub(super) caller: Caller,
-    /// `None` for a service account.
-    pub(super) source: Option<IpAddr>,
-}
-
 /// Removes the token from the headers. A token takes precedence over a session, and a session over
 /// a certificate.
 pub(super) async fn authenticate(
     port: &Port,
     peer: &Peer,
     caller: &Caller,
+    deploying: &DeployingLogin,
     request: &mut Request<Body>,
 ) -> ApiResult<Client> {
     let Port { context, limits, .. } = port;
@@ -83,6 +76,7 @@ pub(super) async fn authenticate(
         }
     };
 
+    let purpose = RequestPurpose::of(request);
     let identify = |state: &State| {
         let subject = match peer {
             Peer::Verified(subject) => *subject,
@@ -91,15 +85,11 @@ pub(super) async fn authenticate(
                 .and_then(|proof| proof.subject(state))
                 .ok_or((Subject::Anonymous, InvalidCredential::Unknown))?,
         };
-        let principal =
-            Principal::of(state, subject, crate::now()).map_err(|error| (subject, error))?;
-        Ok(Client {
-            subject,
-            group: ClientGroup::of(state, &principal),
-            principal,
-            caller: caller.clone(),
-            source,
-        })
+
+        let caller = caller.clone().with_grace(deploying.grace(subject, purpose));
+        let principal = Principal::of(state, subject, expiry_cutoff(&caller, crate::now()))
+            .map_err(|error| (subject, error))?;
+        Ok(Client { subject, group: ClientGroup::of(state, &principal), principal, caller, source })
     };
 
     let failures = || source.map_or(0, |source| limits.failures.add(source, 0));

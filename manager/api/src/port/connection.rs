@@ -2,12 +2,15 @@
 
 use super::{
     Port,
-    authentication::{Client, Peer, authenticate},
+    authentication::{Peer, authenticate},
     browser::{headers::name_forwarded_caller, serve_public},
+    client::Client,
+    deploying::{DeployingLogin, RequestPurpose},
     dispatch::dispatch,
     half_close::DelayedEnd,
     limits::Share,
     open_request::{ConnectionSignals, OpenRequest},
+    sso::{self, LoginStep},
     system::add_server_headers,
 };
 use axum::{
@@ -29,7 +32,10 @@ use swarm_admission::{ApiError, status::ApiResult};
 use swarm_protocol::{Caller, Subject};
 use swarm_rpc::node_stream::ByteStream;
 use swarm_store::connection_limits::host_pool::Lease;
-use tokio::{sync::SetOnce, time::timeout};
+use tokio::{
+    sync::{Notify, SetOnce},
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 
 /// A connection closes if none of its requests has had a valid credential by then.
@@ -72,6 +78,9 @@ pub(super) struct Connection {
     signals: ConnectionSignals,
     /// Counts the connection for its first authenticated client.
     share: SetOnce<Share>,
+    /// Signals each request of a single sign-on.
+    login_began: Notify,
+    deploying: DeployingLogin,
 }
 
 impl Connection {
@@ -88,6 +97,8 @@ impl Connection {
             caller,
             signals: ConnectionSignals { stop, ..ConnectionSignals::default() },
             share: SetOnce::new(),
+            login_began: Notify::new(),
+            deploying: DeployingLogin::default(),
         })
     }
 
@@ -96,7 +107,7 @@ impl Connection {
         let _close_on_drop = self.signals.close.clone().drop_guard();
         let expiry = async {
             if let Some(mut lease) = lease {
-                timeout(STRANGER_LIFETIME, lease.run(self.share.wait())).await.ok()??;
+                lease.run(self.wait_for_credential()).await??;
             }
             self.signals.wait_until_idle(IDLE_TIMEOUT).await;
             Some(())
@@ -108,6 +119,17 @@ impl Connection {
             },
             _ = expiry => {}
             () = self.signals.close.cancelled() => {}
+        }
+    }
+
+    /// Returns `None` when the time of a stranger is over. Each request of a single sign-on starts
+    /// it anew, because a lost response would waste a token that works once.
+    async fn wait_for_credential(&self) -> Option<()> {
+        loop {
+            tokio::select! {
+                _ = self.share.wait() => return Some(()),
+                began = timeout(STRANGER_LIFETIME, self.login_began.notified()) => began.ok()?,
+            }
         }
     }
 
@@ -153,12 +175,17 @@ impl Connection {
         if let Peer::Tls { source, .. } = self.peer {
             caller = name_forwarded_caller(&self.port.context.store, &caller, request.headers())
                 .unwrap_or(caller);
+            if let Some(step) = LoginStep::of(&request) {
+                self.login_began.notify_one();
+                return Box::pin(sso::serve(&self.port, source, &caller, step, request)).await;
+            }
             if let Some(response) = serve_public(&self.port, source, &caller, &mut request).await {
                 return response;
             }
         }
 
-        let client = authenticate(&self.port, &self.peer, &caller, &mut request).await?;
+        let client =
+            authenticate(&self.port, &self.peer, &caller, &self.deploying, &mut request).await?;
 
         let Client { subject, group, .. } = &client;
         let limits = &self.port.limits;
@@ -168,7 +195,15 @@ impl Connection {
         }
         let share = limits.reserve_request(*subject, group, request.body().size_hint().exact())?;
 
-        dispatch(&self.port, client, request, OpenRequest::new(&self.signals, share)).await
+        let subject = *subject;
+        let purpose = RequestPurpose::of(&request);
+        let response =
+            dispatch(&self.port, client, request, OpenRequest::new(&self.signals, share)).await?;
+
+        if purpose == RequestPurpose::Deploys && response.status().is_success() {
+            self.deploying.record(&self.port.context.store.state(), subject);
+        }
+        Ok(response)
     }
 }
 

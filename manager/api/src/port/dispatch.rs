@@ -2,10 +2,12 @@
 
 use super::{
     Port,
-    authentication::{Client, LOGIN_ACTION},
+    authentication::LOGIN_ACTION,
     browser::headers::is_cross_origin,
+    client::Client,
     containers::distribution::{add_warning, pin_update},
     open_request::OpenRequest,
+    path_version::split_version,
     request::{PortRequest, new_record},
     routes::{self, Route},
 };
@@ -18,7 +20,7 @@ use axum::{body::Body, response::Response};
 use http::{Method, Request, StatusCode, header};
 use hyper::body::Body as _;
 use std::sync::Arc;
-use swarm_access::{Denial, Principal, View};
+use swarm_access::{Denial, View};
 use swarm_admission::{ApiError, audit, status::ApiResult};
 use swarm_engine_api::{Query, decode_path};
 use swarm_protocol::Subject;
@@ -87,8 +89,7 @@ pub(super) async fn dispatch(
             record_if_refused(port, &client, endpoint.action, endpoint.right, &target, result)
                 .await?
         } else {
-            let warning =
-                Box::pin(pin_update(&port.context, client.subject, path, &mut request)).await?;
+            let warning = Box::pin(pin_update(&port.context, &client, path, &mut request)).await?;
             add_warning(serve_endpoint(port, &client, request, &open).await, warning).await?
         }
     } else {
@@ -120,7 +121,7 @@ async fn serve_endpoint(
 ) -> Response {
     let mut response = serve_as(&port.context, client.subject, &client.caller, request).await;
     let principal = response.extensions_mut().remove().unwrap_or_else(|| client.principal.clone());
-    port.watchdog.watch(open, client.subject, principal);
+    port.watchdog.watch(open, client, principal);
     response
 }
 
@@ -187,10 +188,10 @@ fn authorize_and_watch(
     state: State,
     open: &OpenRequest,
 ) -> ApiResult<View> {
-    let principal = Principal::of(&state, client.subject, crate::now())?;
+    let principal = client.principal_in(&state)?;
     principal.require(right)?;
 
-    port.watchdog.watch(open, client.subject, principal.clone());
+    port.watchdog.watch(open, client, principal.clone());
     Ok(View { state, principal })
 }
 
@@ -220,15 +221,5 @@ fn describe(port: &Port, client: &Client, action: &str, object: &str) -> AuditRe
     AuditRecord {
         object: object.to_owned(),
         ..new_record(&view, client.subject, &client.caller, action)
-    }
-}
-
-fn split_version(path: &str) -> ApiResult<(Option<ApiVersion>, &str)> {
-    let split = path.strip_prefix("/v").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
-    match split.and_then(|(version, rest)| Some((ApiVersion::parse_lenient(version)?, rest))) {
-        Some((version, _)) if version < ApiVersion::OLDEST => Err(ApiError::VersionTooOld(version)),
-        Some((version, _)) if version > ApiVersion::NEWEST => Err(ApiError::VersionTooNew(version)),
-        Some((version, rest)) => Ok((Some(version), rest)),
-        None => Ok((None, path)),
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 use swarm_access::ClientGroup;
 use swarm_admission::{ApiError, status::ApiResult};
-use swarm_protocol::Subject;
+use swarm_protocol::{Caller, Subject};
 use swarm_store::connection_limits::{Quota, Reservation};
 use swarm_types::limits::REQUEST_BYTES_MAX;
 use tokio::time::Instant;
@@ -22,12 +22,20 @@ const OVERHEAD_BYTES: usize = 64 << 10;
 /// A group gets this many times the limit of a client, and the manager this many times that of a
 /// group.
 const TIER_FACTOR: usize = 4;
+/// The unfinished requests of single sign-on from one client. Its address and the manager get the
+/// higher tiers. A client behind the proxy thus leaves space for the others.
+const LOGINS_MAX: usize = 32;
 /// A full counter forgets its oldest key.
 const KEYS_MAX: usize = 16 << 10;
 
 pub(super) struct Limits {
     connections: TieredQuota,
     bytes: TieredQuota,
+    logins_by_caller: Quota<String>,
+    logins_by_source: Quota<IpAddr>,
+    logins: Quota<()>,
+    /// The requests of single sign-on, per minute.
+    pub(super) login_reads: PeriodCounter<IpAddr>,
     /// Per minute.
     pub(super) failures: PeriodCounter<IpAddr>,
     /// The links and sessions that this manager did not know, per minute.
@@ -41,6 +49,10 @@ impl Default for Limits {
         Self {
             connections: TieredQuota::new(CONNECTIONS_MAX),
             bytes: TieredQuota::new(PENDING_BYTES_MAX),
+            logins_by_caller: Quota::new(LOGINS_MAX),
+            logins_by_source: Quota::new(LOGINS_MAX * TIER_FACTOR),
+            logins: Quota::new(LOGINS_MAX * TIER_FACTOR.pow(2)),
+            login_reads: PeriodCounter::new(Duration::from_secs(60)),
             failures: PeriodCounter::new(Duration::from_secs(60)),
             unknown_sessions: PeriodCounter::new(Duration::from_secs(60)),
             uses: PeriodCounter::new(Duration::from_secs(3600)),
@@ -55,6 +67,20 @@ impl Limits {
         group: &ClientGroup,
     ) -> ApiResult<Share> {
         self.connections.reserve(subject, group, 1).ok_or(ApiError::TooMany("open connections"))
+    }
+
+    /// The request counts until the result is dropped.
+    pub(super) fn reserve_login(
+        &self,
+        source: IpAddr,
+        caller: &Caller,
+    ) -> ApiResult<impl Send + use<>> {
+        let too_many = || ApiError::TooMany("unfinished logins");
+        let of_caller =
+            self.logins_by_caller.reserve(caller.name().to_owned(), 1).ok_or_else(too_many)?;
+        let of_source = self.logins_by_source.reserve(source, 1).ok_or_else(too_many)?;
+        let of_total = self.logins.reserve((), 1).ok_or_else(too_many)?;
+        Ok((of_caller, of_source, of_total))
     }
 
     /// A body of unknown length counts as the largest that a handler buffers.

@@ -1,8 +1,8 @@
 //! Serves the API to users on a TLS port, and to service accounts on the streams of their nodes.
 //!
 //! Invariants:
-//! - A stranger gets only what `browser::serve_public` lists, and the same refusal on every other
-//!   path.
+//! - A stranger gets only what `browser::serve_public` and `sso::LoginStep` list, and the same
+//!   refusal on every other path.
 //! - The port serves only the rows of `ENDPOINTS` and `ROUTES`.
 //! - A response or an upgraded connection ends when the rights under which it began change
 //!   (`open_request.rs`).
@@ -22,15 +22,19 @@ mod connection;
 mod half_close;
 
 mod authentication;
+mod client;
+mod deploying;
 mod dispatch;
 mod limits;
 mod open_request;
+mod path_version;
 mod request;
 mod websocket;
 
 mod browser;
 pub(crate) mod containers;
 pub(crate) mod routes;
+mod sso;
 mod system;
 mod watch;
 

@@ -1,6 +1,6 @@
 //! Ends a request when its client loses the rights under which it began.
 
-use super::limits::Share;
+use super::{client::Client, limits::Share};
 use axum::body::Body;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::BodyExt as _;
@@ -8,7 +8,6 @@ use hyper::body::Body as _;
 use std::{sync::Arc, time::Duration};
 use swarm_access::Principal;
 use swarm_admission::{ApiError, status::ApiResult};
-use swarm_protocol::Subject;
 use swarm_store::{Leadership, Store, connection_limits::guard_bytes};
 use tokio::{
     sync::{Mutex, watch},
@@ -124,10 +123,11 @@ impl Watchdog {
         Self { store, confirmed_at: Arc::new(Mutex::new(Instant::now())) }
     }
 
-    /// Revokes the request once `subject` is no longer `principal`, the port closes, or this
+    /// Revokes the request once `client` is no longer `principal`, the port closes, or this
     /// manager has lost the quorum.
-    pub(super) fn watch(&self, request: &OpenRequest, subject: Subject, principal: Principal) {
+    pub(super) fn watch(&self, request: &OpenRequest, client: &Client, principal: Principal) {
         let watchdog = self.clone();
+        let client = client.clone();
         let connection = request.0.connection.clone();
         let revoked = request.0.revoked.clone();
 
@@ -135,7 +135,7 @@ impl Watchdog {
             // Most requests finish before their first check.
             sleep(CHECK_INTERVAL).await;
             tokio::select! {
-                () = watchdog.wait_for_change(subject, &principal) => {}
+                () = watchdog.wait_for_change(&client, &principal) => {}
                 () = Box::pin(watchdog.wait_for_quorum_loss()) => {}
                 () = connection.stop.cancelled() => {}
             }
@@ -152,9 +152,9 @@ impl Watchdog {
             && timeout(HEALTH_TIMEOUT, Box::pin(self.confirm_quorum(HEALTH_AGE_MAX))).await.is_ok()
     }
 
-    async fn wait_for_change(&self, subject: Subject, principal: &Principal) {
+    async fn wait_for_change(&self, client: &Client, principal: &Principal) {
         let state_rx = self.store.watch_state();
-        while Principal::of(&state_rx.borrow(), subject, crate::now()).as_ref() == Ok(principal) {
+        while client.principal_in(&state_rx.borrow()).as_ref() == Ok(principal) {
             sleep(CHECK_INTERVAL).await;
         }
     }

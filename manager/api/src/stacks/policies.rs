@@ -14,12 +14,12 @@ use swarm_admission::{
     resolve::ResolveError,
     services::service_spec,
     stack_policy,
-    status::{ApiResult, empty, json},
+    status::{ApiResult, SsoError, empty, json},
 };
 use swarm_state::{Change, Guard, Object, State, Table, find_primary};
 use swarm_summary::stacks::{describe_stack, find_stack, group_services};
 use swarm_types::{
-    access::{GrantKind, Right, StackCheck, StackPolicyUpdate},
+    access::{GrantKind, Right, Rights, StackCheck, StackPolicyUpdate},
     members::PRIMARY_LABEL,
 };
 
@@ -135,9 +135,9 @@ pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult 
         let policy =
             state.access().policy(stack).ok_or_else(|| not_found("policy of stack", request))?;
 
-        let deployer = state.access().users().find(|user| {
-            user.api.rights.has(Right::Deploy) && user.api.rights.stacks.contains(stack)
-        });
+        let may_deploy =
+            |rights: &Rights| rights.has(Right::Deploy) && rights.stacks.contains(stack);
+        let deployer = state.access().users().find(|user| may_deploy(&user.api.rights));
         if let Some(user) = deployer {
             return Err(PolicyError::HasDeployer {
                 stack: stack.clone(),
@@ -146,8 +146,17 @@ pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult 
             .into());
         }
 
-        // The guard conflicts with a concurrent write that gives the stack a deployer.
-        let guards = vec![Guard::Unchanged(Table::Users, state.changed(Table::Users))];
+        let mut rules = state.access().sso_providers().flat_map(|provider| &provider.rules);
+        if let Some(rule) = rules.find(|rule| may_deploy(&rule.spec.rights)) {
+            return Err(SsoError::AdmitsDeployers { stack: stack.clone(), rule: rule.id }.into());
+        }
+
+        // The guards conflict with a concurrent write that gives the stack a deployer. One on an
+        // unused table would close the way back to release 0.2.
+        let mut guards = vec![Guard::Unchanged(Table::Users, state.changed(Table::Users))];
+        if state.access().sso_providers().next().is_some() {
+            guards.push(Guard::Unchanged(Table::Sso, state.changed(Table::Sso)));
+        }
         Ok(WritePlan {
             guards,
             ..WritePlan::new(vec![Change::delete(&Object::StackPolicy(Arc::clone(policy)))], ())

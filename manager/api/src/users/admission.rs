@@ -3,7 +3,9 @@
 
 use super::credentials;
 use std::{sync::Arc, time::Duration};
-use swarm_access::{Denial, View, check_promotion, credential_rights, plan_origin};
+use swarm_access::{
+    Denial, DeploymentAuthors, Principal, View, check_promotion, credential_rights, plan_origin,
+};
 use swarm_admission::{
     commit::{WritePlan, require_cluster},
     request::ApiRequest,
@@ -40,7 +42,7 @@ pub(crate) fn check_name(state: &State, name: &str) -> Result<(), UserError> {
     Ok(())
 }
 
-fn is_name(name: &str, punctuation: &str) -> bool {
+pub(crate) fn is_name(name: &str, punctuation: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     name.len() <= NAME_BYTES_MAX
         && name.starts_with(is_plain)
@@ -56,15 +58,9 @@ pub(crate) fn plan_rights(
     rights: &Rights,
 ) -> ApiResult<WritePlan<Vec<String>>> {
     let View { state, principal } = view;
-    check_rights(rights)?;
-
+    check_is_manual(user)?;
+    check_delegation(principal, rights)?;
     let name = &user.api.name;
-    if !principal.rights.includes(rights) {
-        return Err(Denial(format!(
-            "{principal} cannot give rights outside of its own stacks; an admin of the cluster can"
-        ))
-        .into());
-    }
 
     // The existing credentials gain the rights too, and must not keep them longer than the client.
     let outlives = |end| user.api.credentials.iter().any(|credential| credential.expires_at > end);
@@ -95,7 +91,7 @@ pub(crate) fn plan_rights(
     }
 
     let mut plan =
-        WritePlan { detail: describe_rights(rights), ..WritePlan::new(Vec::new(), Vec::new()) };
+        WritePlan { detail: rights.to_string(), ..WritePlan::new(Vec::new(), Vec::new()) };
     let becomes_cluster_admin = rights.has(Right::Cluster) && !user.api.rights.has(Right::Cluster);
     if becomes_cluster_admin {
         plan.output.push(CLUSTER_ADMIN_WARNING.to_owned());
@@ -117,13 +113,7 @@ pub(crate) fn plan_rights(
         ));
     }
 
-    let is_forced = request.query.strict_flag("force")?;
-    if rights.has(Right::Deploy) {
-        for stack in &rights.stacks {
-            restrict_stack(view, stack, is_forced, &mut plan)?;
-        }
-    }
-
+    restrict_stacks(view, request, rights, &mut plan)?;
     Ok(plan)
 }
 
@@ -138,6 +128,28 @@ fn describe_dependents(
         .map(|user| &user.api)
         .filter(|user| principal.rights.includes(&user.rights));
     issuer.api.describe_dependents(visible, effect, crate::now())
+}
+
+/// A credential from an admin would outlast the person's account at the provider.
+fn check_is_manual(user: &User) -> Result<(), UserError> {
+    match user.api.sso {
+        Some(_) => Err(UserError::SingleSignOn(user.api.name.clone())),
+        None => Ok(()),
+    }
+}
+
+/// Checks that the rights are valid, and that the client may give them away.
+pub(crate) fn check_delegation(principal: &Principal, rights: &Rights) -> ApiResult<()> {
+    check_rights(rights)?;
+
+    if !principal.rights.includes(rights) {
+        return Err(Denial(format!(
+            "{principal} cannot give rights outside of its own stacks; an admin of the cluster can"
+        ))
+        .into());
+    }
+
+    Ok(())
 }
 
 fn check_rights(rights: &Rights) -> Result<(), UserError> {
@@ -167,13 +179,21 @@ fn check_rights(rights: &Rights) -> Result<(), UserError> {
     }
 }
 
-fn describe_rights(Rights { role, stacks, cluster, allow }: &Rights) -> String {
-    let scope = if *cluster {
-        "the cluster".to_owned()
-    } else {
-        Vec::from_iter(stacks.iter().map(String::as_str)).join(" ")
-    };
-    allow.iter().fold(format!("{role} of {scope}"), |text, right| format!("{text}, allow {right}"))
+/// Restricts the stacks in which `rights` allow to deploy, and adds the warnings to the output.
+pub(crate) fn restrict_stacks(
+    view: &View,
+    request: &ApiRequest,
+    rights: &Rights,
+    plan: &mut WritePlan<Vec<String>>,
+) -> ApiResult<()> {
+    let is_forced = request.query.strict_flag("force")?;
+    if rights.has(Right::Deploy) {
+        for stack in &rights.stacks {
+            restrict_stack(view, stack, is_forced, plan)?;
+        }
+    }
+
+    Ok(())
 }
 
 fn restrict_stack(
@@ -221,6 +241,7 @@ pub(crate) fn plan_credential(
     request: &CredentialRequest,
     plan: WritePlan<Vec<String>>,
 ) -> ApiResult<WritePlan<IssuedCredential>> {
+    check_is_manual(&user)?;
     let WritePlan { guards, mut changes, output: mut warnings, detail, .. } = plan;
     let now = crate::now();
 
@@ -246,7 +267,10 @@ pub(crate) fn plan_credential(
     }
 
     if request.keep {
-        user.api.credentials.retain(|credential| credential.expires_at > now);
+        let deploying = DeploymentAuthors::of(&view.state).credentials;
+        user.api
+            .credentials
+            .retain(|credential| credential.expires_at > now || deploying.contains(&credential.id));
     } else {
         warnings.extend(describe_dependents(view, &user, "stay valid"));
         user.api.credentials.clear();
@@ -268,7 +292,7 @@ pub(crate) fn plan_credential(
         }
     };
 
-    let origin = plan_origin(view, subject, user.api.id)?;
+    let origin = plan_origin(view, subject, Some(user.api.id))?;
     let credential = Credential {
         id: CredentialId::from_random(rand::random()),
         kind: request.kind,
@@ -304,7 +328,7 @@ pub(crate) fn plan_credential(
 
 /// Returns the expiry of the client's own credential. An admin of the cluster has no such limit,
 /// because it is root on the managers.
-fn expiry_max(view: &View, subject: Subject) -> Option<Timestamp> {
+pub(crate) fn expiry_max(view: &View, subject: Subject) -> Option<Timestamp> {
     if view.principal.is_cluster_admin() {
         return None;
     }

@@ -55,6 +55,7 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
             name: name.clone(),
             rights: Rights::default(),
             credentials: Vec::new(),
+            sso: None,
         };
         let mut user = User { api, digests: BTreeMap::new() };
 

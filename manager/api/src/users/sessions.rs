@@ -54,8 +54,7 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
         let state = &view.state;
         let now = crate::now();
         let (mut link, owner) = new_link(view, request.subject, &user, now)?;
-        let code = format!("{}-{}", link.id, new_secret::<SECRET_BYTES>()?);
-        link.digest = SessionProof::of_code(&code).digest;
+        let code = issue_link_code(&mut link)?;
 
         let cluster = require_cluster(state)?;
         let certificate =
@@ -82,6 +81,13 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
 
     let _lock = context.sessions_lock.lock().await;
     commit(&context.committer, request, plan_write).await
+}
+
+/// Returns a new code, and gives its digest to the link.
+pub(crate) fn issue_link_code(link: &mut BrowserSession) -> ApiResult<String> {
+    let code = format!("{}-{}", link.id, new_secret::<SECRET_BYTES>()?);
+    link.digest = SessionProof::of_code(&code).digest;
+    Ok(code)
 }
 
 /// The API port calls this for a browser, which has no credential yet.
@@ -175,7 +181,7 @@ fn describe(state: &State, request: &ApiRequest, session: &BrowserSession) -> Au
     }
 }
 
-fn complete_plan<T>(
+pub(crate) fn complete_plan<T>(
     state: &State,
     mut changes: Vec<Change>,
     record: Option<AuditRecord>,

@@ -1,6 +1,6 @@
 //! Groups the clients that share a limit.
 
-use crate::{Principal, PrincipalName};
+use crate::{Principal, PrincipalName, principal::provider_of};
 use std::fmt;
 use swarm_state::State;
 use swarm_types::access::{AuditRecord, stack_of};
@@ -12,7 +12,7 @@ use swarm_types::access::{AuditRecord, stack_of};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ClientGroup {
     ClusterAdmins,
-    /// Another user with a role for the whole cluster.
+    /// Another user with a role for the whole cluster, or all such users of one provider.
     ClusterUser(String),
     /// The users whose first stack this is.
     StackUsers(String),
@@ -32,7 +32,14 @@ impl ClientGroup {
                 Self::of_service(state, service).unwrap_or(Self::OtherTasks)
             }
             (_, Some(stack)) => Self::StackUsers(stack.clone()),
-            (name, None) => Self::ClusterUser(name.to_string()),
+            (name, None) => {
+                let name = name.to_string();
+                match provider_of(&name) {
+                    // Each job is a new user.
+                    Some(provider) => Self::ClusterUser(format!("{provider}:*")),
+                    None => Self::ClusterUser(name),
+                }
+            }
         }
     }
 
@@ -43,7 +50,7 @@ impl ClientGroup {
         let is_named_by_admin = match state.access().policy(stack) {
             Some(policy) if policy.restricted => {
                 let has_user =
-                    state.access().users().any(|user| user.api.rights.stacks.contains(stack));
+                    state.access().assigned_rights().any(|rights| rights.stacks.contains(stack));
                 has_user || !policy.grants.0.is_empty() || !policy.quota.is_empty()
             }
             _ => true,

@@ -16,13 +16,14 @@ use swarm_types::{
 /// Each request looks up all issuers.
 const ISSUERS_MAX: usize = 8;
 
-/// Returns the origin of a credential that the client issues to `holder`.
+/// Returns the origin of a credential that the client issues to `holder`. A rule of single sign-on
+/// has no holder.
 ///
 /// An admin of the cluster starts a new chain, because it can also use the socket of a manager.
 pub fn plan_origin(
     View { state, principal }: &View,
     subject: Subject,
-    holder: UserId,
+    holder: Option<UserId>,
 ) -> Result<CredentialOrigin, Denial> {
     let mut origin = CredentialOrigin { issuers: Vec::new(), complete: true };
     for (user, credential) in credentials_behind(state, subject) {
@@ -32,7 +33,7 @@ pub fn plan_origin(
             origin.complete &= credential.origin.complete;
         }
 
-        issuers.retain(|issuer| issuer.id != holder && !origin.issuers.contains(issuer));
+        issuers.retain(|issuer| Some(issuer.id) != holder && !origin.issuers.contains(issuer));
         origin.issuers.extend(issuers);
     }
 
@@ -55,7 +56,7 @@ pub fn users_behind(state: &State, subject: Subject) -> impl Iterator<Item = Use
 }
 
 /// A session also rests on the client that has requested its link.
-fn credentials_behind(state: &State, subject: Subject) -> Vec<(&User, &Credential)> {
+pub(crate) fn credentials_behind(state: &State, subject: Subject) -> Vec<(&User, &Credential)> {
     match subject {
         Subject::User(user, id) => {
             let Some(user) = state.access().user(user) else { return Vec::new() };
@@ -95,8 +96,8 @@ pub fn check_promotion(user: &User, rights: &Rights, now: Timestamp) -> Result<(
     Ok(())
 }
 
-/// Suspends all credentials, and ends all login links and sessions. A restored or forced state may
-/// lack their revocation.
+/// Suspends all credentials and providers, and ends all login links and sessions. A restored or
+/// forced state may lack their revocation.
 #[must_use]
 pub fn plan_suspension(state: &State) -> Vec<Change> {
     let active = state
@@ -115,5 +116,10 @@ pub fn plan_suspension(state: &State) -> Vec<Change> {
         .sessions()
         .map(|session| Change::delete(&Object::BrowserSession(Arc::clone(session))));
 
-    users.chain(sessions).collect()
+    let providers = state.access().sso_providers().cloned().map(|mut provider| {
+        Arc::make_mut(&mut provider).suspended = true;
+        Change::update(Object::SsoProvider(provider))
+    });
+
+    users.chain(sessions).chain(providers).collect()
 }

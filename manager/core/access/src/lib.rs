@@ -39,11 +39,14 @@
 //!   task, target or network needs a term in its `cost.rs`.
 //! - `names.rs` decides which stack owns a name.
 //! - `credentials.rs` records the issuers of a credential, and suspends all after a recovery.
+//! - `sso/` turns a verified token into a user, and `expiry.rs` lets a deployment outlast it.
 
 mod client_group;
 mod credentials;
+mod expiry;
 mod principal;
 pub mod resolve;
+pub mod sso;
 mod view;
 
 mod admission;
@@ -64,6 +67,7 @@ pub use admission::{
 };
 pub use client_group::ClientGroup;
 pub use credentials::{check_promotion, plan_origin, plan_suspension, users_behind};
+pub use expiry::{DeploymentAuthors, expiry_cutoff};
 pub use grants::{InvalidGrant, missing_registry_grant};
 pub use names::{NameOverlap, StackNames, check_stack_names};
 pub use payloads::{

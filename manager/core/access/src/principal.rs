@@ -39,7 +39,7 @@ pub enum InvalidCredential {
     Missing,
     #[error(
         "the credential is unknown or revoked; an admin issues one with `swarm user create` or \
-         `swarm user rotate`"
+         `swarm user rotate`, and `swarm login` renews a single sign-on"
     )]
     Unknown,
     #[error(
@@ -63,6 +63,16 @@ pub enum InvalidCredential {
     Session,
     #[error("the login link is used, expired or revoked; `swarm ui` prints a new one")]
     LoginLink,
+    #[error("the login of {user} expired at {at}; renew it with `swarm login {url}`")]
+    LoginExpired { user: String, at: Timestamp, url: String },
+    #[error(
+        "the login of {user} has ended with the author of its rule, or with a recovery of the \
+         cluster; run `swarm login {url}`"
+    )]
+    LoginEnded { user: String, url: String },
+    /// The reason why a single sign-on has failed.
+    #[error("the login is refused: {0}")]
+    Login(String),
 }
 
 /// A refusal for the client and for the audit log. It names the right or the field, and the command
@@ -119,21 +129,31 @@ impl Principal {
                     .iter()
                     .find(|stored| stored.id == credential)
                     .ok_or(InvalidCredential::Unknown)?;
-                if credential.expires_at <= now {
-                    return Err(InvalidCredential::Expired {
-                        user: user.name.clone(),
-                        at: credential.expires_at,
-                    });
-                }
-
-                let rights = credential_rights(state, user, credential)?;
-                Ok(Self {
-                    name: PrincipalName::User(user.name.clone()),
-                    is_limited: rights != user.rights,
-                    rights,
-                })
+                Self::of_credential(state, user, credential, now)
+                    .map_err(|error| advise_login(user, error))
             }
         }
+    }
+
+    fn of_credential(
+        state: &State,
+        user: &User,
+        credential: &Credential,
+        now: Timestamp,
+    ) -> Result<Self, InvalidCredential> {
+        if credential.expires_at <= now {
+            return Err(InvalidCredential::Expired {
+                user: user.name.clone(),
+                at: credential.expires_at,
+            });
+        }
+
+        let rights = credential_rights(state, user, credential)?;
+        Ok(Self {
+            name: PrincipalName::User(user.name.clone()),
+            is_limited: rights != user.rights,
+            rights,
+        })
     }
 
     /// Returns `None` if the link or the session has ended. It lasts only while its issuer could
@@ -203,6 +223,9 @@ impl Principal {
                     ServiceAccount { role, cluster: self.rights.cluster }
                 )
             }
+            PrincipalName::User(name) if provider_of(name).is_some() => {
+                self.advise_role(role, right == Right::Cluster)
+            }
             user if self.is_limited => {
                 return Err(Denial(format!(
                     "{self} lacks the right '{right}'; an admin issues a new credential with \
@@ -220,14 +243,36 @@ impl Principal {
 
     /// Returns the command that gives this user a role, and says if the result is root.
     pub(crate) fn advise_role(&self, role: UserRole, adds_cluster: bool) -> String {
-        let command = format!(
-            "`swarm user update {} --role {role}{}`",
-            self.name,
-            if adds_cluster { " --cluster" } else { "" }
-        );
+        let flags = format!("--role {role}{}", if adds_cluster { " --cluster" } else { "" });
+        let provider = match &self.name {
+            PrincipalName::User(name) => provider_of(name),
+            _ => None,
+        };
+        let command = match provider {
+            Some(provider) => format!("a rule (`swarm sso allow {provider}` with `{flags}`)"),
+            None => format!("`swarm user update {} {flags}`", self.name),
+        };
 
         let is_root = role == UserRole::Admin && (adds_cluster || self.rights.cluster);
         if is_root { format!("{command}, but {CLUSTER_ADMIN_WARNING}") } else { command }
+    }
+}
+
+/// Returns the provider if a login has created the user with this name, such as `company:ann`.
+pub(crate) fn provider_of(user_name: &str) -> Option<&str> {
+    user_name.split_once(':').map(|(provider, _)| provider)
+}
+
+/// The user of a single sign-on needs a new login, and not an admin.
+fn advise_login(user: &User, error: InvalidCredential) -> InvalidCredential {
+    let Some(identity) = &user.sso else { return error };
+
+    let url = identity.url.clone();
+    match error {
+        InvalidCredential::Expired { user, at } => {
+            InvalidCredential::LoginExpired { user, at, url }
+        }
+        _ => InvalidCredential::LoginEnded { user: user.name.clone(), url },
     }
 }
 

@@ -219,6 +219,8 @@ impl Planner {
                     | Key::BackupRun(_)
                     | Key::ServiceHistory(_)
                     | Key::User(_)
+                    | Key::SsoProvider(_)
+                    | Key::SpentToken(_)
                     | Key::BrowserSession(_)
                     | Key::StackRevision(_)
                     | Key::AuditRecord,

@@ -3,7 +3,7 @@
 
 use crate::audit_log::AuditLog;
 use crate::{
-    Key, Object,
+    Key, Object, SpentToken, SsoProvider,
     collections::{
         name::NameKey,
         named_table::{Named, NamedTable},
@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{
-    BrowserSessionId, CredentialId, Labels, RegistryAuth, RegistryLoginId, StackPolicyId,
-    Timestamp, UserId, Version,
-    access::{self as api, StackPolicy, stack_of},
+    BrowserSessionId, CredentialId, Labels, RegistryAuth, RegistryLoginId, SpentTokenId,
+    SsoProviderId, StackPolicyId, Timestamp, UserId, Version,
+    access::{self as api, SsoIdentity, StackPolicy, stack_of},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +120,8 @@ pub struct AccessTables {
     pub(crate) sessions: OrdMap<BrowserSessionId, Arc<BrowserSession>>,
     pub(crate) policies: NamedTable<StackPolicy>,
     pub(crate) registry_logins: OrdMap<RegistryLoginId, Arc<RegistryLogin>>,
+    pub(crate) sso_providers: OrdMap<SsoProviderId, Arc<SsoProvider>>,
+    pub(crate) spent_tokens: OrdMap<SpentTokenId, Arc<SpentToken>>,
     pub(crate) audit_log: AuditLog,
     /// The objects that have a stack. Stacks whose names differ only in case share a key.
     pub(crate) stack_objects: OrdSet<(NameKey, Key)>,
@@ -189,6 +191,45 @@ impl AccessTables {
 
     pub fn registry_logins(&self) -> impl Iterator<Item = &Arc<RegistryLogin>> {
         self.registry_logins.values()
+    }
+
+    #[must_use]
+    pub fn sso_provider(&self, id: SsoProviderId) -> Option<&Arc<SsoProvider>> {
+        self.sso_providers.get(&id)
+    }
+
+    #[must_use]
+    pub fn sso_provider_named(&self, name: &str) -> Option<&Arc<SsoProvider>> {
+        self.sso_providers().find(|provider| provider.name == name)
+    }
+
+    pub fn sso_providers(&self) -> impl Iterator<Item = &Arc<SsoProvider>> {
+        self.sso_providers.values()
+    }
+
+    /// Returns the users that the logins at this provider have created.
+    pub fn sso_users(
+        &self,
+        provider: SsoProviderId,
+    ) -> impl Iterator<Item = (&Arc<User>, &SsoIdentity)> {
+        self.users()
+            .filter_map(|user| Some((user, user.api.sso.as_ref()?)))
+            .filter(move |(_, identity)| identity.provider == provider)
+    }
+
+    /// Returns the rights of all users, and those that the rules of providers offer.
+    pub fn assigned_rights(&self) -> impl Iterator<Item = &api::Rights> {
+        let rules = self.sso_providers().flat_map(|provider| &provider.rules);
+        self.users().map(|user| &user.api.rights).chain(rules.map(|rule| &rule.spec.rights))
+    }
+
+    #[must_use]
+    pub fn spent_token(&self, id: SpentTokenId) -> Option<&Arc<SpentToken>> {
+        self.spent_tokens.get(&id)
+    }
+
+    pub fn spent_tokens(&self) -> impl Iterator<Item = &Arc<SpentToken>> {
+        self.spent_tokens.values()
     }
 
     #[must_use]

@@ -209,6 +209,8 @@ impl State {
             | Object::AlertLog(_)
             | Object::PayloadVersion(_)
             | Object::RegistryLogin(_)
+            | Object::SsoProvider(_)
+            | Object::SpentToken(_)
             | Object::Spec(_)
             | Object::ServiceHistory(_)
             | Object::BrowserSession(_)
@@ -288,6 +290,8 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::AlertSettings(settings) => Arc::make_mut(settings).version = version,
         Object::AlertLog(log) => Arc::make_mut(log).version = version,
         Object::RegistryLogin(login) => Arc::make_mut(login).version = version,
+        Object::SsoProvider(provider) => Arc::make_mut(provider).version = version,
+        Object::SpentToken(token) => Arc::make_mut(token).version = version,
         Object::StackPolicy(policy) => Arc::make_mut(policy).version = version,
         Object::Stack(stack) => Arc::make_mut(stack).version = version,
         Object::StackRevision(revision) => Arc::make_mut(revision).version = version,

@@ -3,16 +3,16 @@
 
 use crate::{
     AlertLog, AlertSettings, BackupRun, BackupSettings, BackupSource, BrowserSession, Certificate,
-    Cluster, Network, Node, PayloadVersion, RegistryLogin, Service, ServiceHistory, Stack,
-    StackRevision, Task, User, Volume, VolumeMove,
+    Cluster, Network, Node, PayloadVersion, RegistryLogin, Service, ServiceHistory, SpentToken,
+    SsoProvider, Stack, StackRevision, Task, User, Volume, VolumeMove,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
     Actor, BackupRunId, BackupSourceId, BrowserSessionId, CertificateId, Config, ConfigId,
     NetworkId, NodeId, PayloadVersionId, PortProtocol, RegistryLoginId, Release, Secret, SecretId,
-    ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState,
-    UserId, Version, VolumeId, VolumeMoveId,
+    ServiceId, SharedSpec, SpecId, SpentTokenId, SsoProviderId, StackId, StackPolicyId,
+    StackRevisionId, TaskId, TaskState, UserId, Version, VolumeId, VolumeMoveId,
     access::{AuditRecord, StackPolicy, stack_of},
 };
 
@@ -71,6 +71,8 @@ pub enum Object {
     AlertLog(Arc<AlertLog>),
     User(Arc<User>),
     RegistryLogin(Arc<RegistryLogin>),
+    SsoProvider(Arc<SsoProvider>),
+    SpentToken(Arc<SpentToken>),
     BrowserSession(Arc<BrowserSession>),
     StackPolicy(Arc<StackPolicy>),
     Stack(Arc<Stack>),
@@ -102,6 +104,8 @@ pub enum Key {
     AlertLog,
     User(UserId),
     RegistryLogin(RegistryLoginId),
+    SsoProvider(SsoProviderId),
+    SpentToken(SpentTokenId),
     BrowserSession(BrowserSessionId),
     StackPolicy(StackPolicyId),
     Stack(StackId),
@@ -136,6 +140,7 @@ pub enum Table {
     Alerts,
     RegistryLogins,
     Backups,
+    Sso,
 }
 
 /// A precondition of a batch, in addition to the versions of the objects that it changes.
@@ -194,6 +199,8 @@ impl Object {
             Self::AlertLog(_) => Key::AlertLog,
             Self::User(u) => Key::User(u.api.id),
             Self::RegistryLogin(l) => Key::RegistryLogin(l.id),
+            Self::SsoProvider(p) => Key::SsoProvider(p.id),
+            Self::SpentToken(t) => Key::SpentToken(t.id),
             Self::BrowserSession(s) => Key::BrowserSession(s.id),
             Self::StackPolicy(p) => Key::StackPolicy(p.id),
             Self::Stack(s) => Key::Stack(s.id),
@@ -224,6 +231,8 @@ impl Object {
             Self::AlertLog(a) => a.version,
             Self::User(u) => u.api.version,
             Self::RegistryLogin(l) => l.version,
+            Self::SsoProvider(p) => p.version,
+            Self::SpentToken(t) => t.version,
             Self::BrowserSession(s) => s.version,
             Self::StackPolicy(p) => p.version,
             Self::Stack(s) => s.version,
@@ -281,6 +290,7 @@ impl Key {
             Self::AlertSettings | Self::AlertLog => Table::Alerts,
             Self::User(_) => Table::Users,
             Self::RegistryLogin(_) => Table::RegistryLogins,
+            Self::SsoProvider(_) | Self::SpentToken(_) => Table::Sso,
             Self::BrowserSession(_) => Table::BrowserSessions,
             Self::StackPolicy(_) => Table::StackPolicies,
             Self::Stack(_) | Self::StackRevision(_) => Table::Stacks,
@@ -313,6 +323,7 @@ impl Table {
             | Self::Volumes
             | Self::AuditLog => Release::FIRST,
             Self::Alerts | Self::Backups => Release::V0_2,
+            Self::Sso => Release::V0_3,
         }
     }
 }

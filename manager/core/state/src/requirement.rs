@@ -134,6 +134,7 @@ impl fmt::Display for Feature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Table(Table::RegistryLogins) => f.write_str("a login to a registry"),
+            Self::Table(Table::Sso) => f.write_str("single sign-on"),
             Self::Table(table) => write!(f, "the use of {}", format!("{table:?}").to_lowercase()),
             Self::Label(name) => write!(f, "the label {name}"),
             Self::Setting(flag) => write!(f, "the setting {flag}"),

@@ -445,6 +445,12 @@ impl State {
             Key::RegistryLogin(id) => {
                 self.access.registry_logins.get(&id).cloned().map(Object::RegistryLogin)
             }
+            Key::SsoProvider(id) => {
+                self.access.sso_providers.get(&id).cloned().map(Object::SsoProvider)
+            }
+            Key::SpentToken(id) => {
+                self.access.spent_tokens.get(&id).cloned().map(Object::SpentToken)
+            }
             Key::User(id) => self.access.users.get(&id).cloned().map(Object::User),
             Key::BrowserSession(id) => {
                 self.access.sessions.get(&id).cloned().map(Object::BrowserSession)
@@ -503,6 +509,12 @@ impl State {
             Object::AlertLog(new) => self.alerts.log.replace(new).map(Object::AlertLog),
             Object::RegistryLogin(new) => {
                 self.access.registry_logins.insert(new.id, new).map(Object::RegistryLogin)
+            }
+            Object::SsoProvider(new) => {
+                self.access.sso_providers.insert(new.id, new).map(Object::SsoProvider)
+            }
+            Object::SpentToken(new) => {
+                self.access.spent_tokens.insert(new.id, new).map(Object::SpentToken)
             }
             Object::User(new) => self.access.users.insert(new).map(Object::User),
             Object::BrowserSession(new) => {
@@ -599,6 +611,8 @@ impl State {
             Key::RegistryLogin(id) => {
                 self.access.registry_logins.remove(&id).map(Object::RegistryLogin)
             }
+            Key::SsoProvider(id) => self.access.sso_providers.remove(&id).map(Object::SsoProvider),
+            Key::SpentToken(id) => self.access.spent_tokens.remove(&id).map(Object::SpentToken),
             Key::User(id) => self.access.users.remove(&id).map(Object::User),
             Key::BrowserSession(id) => self.access.sessions.remove(&id).map(Object::BrowserSession),
             Key::StackPolicy(id) => self.access.policies.remove(&id).map(Object::StackPolicy),

@@ -186,6 +186,8 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             | Key::BackupRun(_)
             | Key::ServiceHistory(_)
             | Key::User(_)
+            | Key::SsoProvider(_)
+            | Key::SpentToken(_)
             | Key::BrowserSession(_)
             | Key::Stack(_)
             | Key::StackRevision(_)

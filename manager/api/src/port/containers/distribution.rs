@@ -4,7 +4,7 @@
 use crate::{
     Context,
     node_access::connect_own_node,
-    port::request::PortRequest,
+    port::{client::Client, request::PortRequest},
     registries::{ImageAccess, check_registry, find_node_image, resolve_image},
     serve::current_state,
 };
@@ -12,7 +12,7 @@ use axum::{body::Body, response::Response};
 use http::{Method, Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use swarm_access::{Principal, View};
+use swarm_access::View;
 use swarm_admission::{
     ApiError,
     node_request::{read_json, send},
@@ -24,7 +24,7 @@ use swarm_engine_api::{
     Query, decode,
     pinning::{DockerCli, IMAGE_POINTER, pin_image},
 };
-use swarm_protocol::{Subject, images::ImageName};
+use swarm_protocol::images::ImageName;
 use swarm_types::{STACK_LABEL, access::Right, deploy::NODES_ONLY_FLAG};
 
 pub(in crate::port) async fn inspect(call: PortRequest) -> ApiResult {
@@ -72,7 +72,7 @@ pub(in crate::port) async fn login(mut call: PortRequest) -> ApiResult {
 /// It leaves every other request unchanged, and every refusal to the endpoint.
 pub(in crate::port) async fn pin_update(
     context: &Context,
-    subject: Subject,
+    sender: &Client,
     path: &str,
     request: &mut Request<Body>,
 ) -> ApiResult<Option<String>> {
@@ -97,7 +97,7 @@ pub(in crate::port) async fn pin_update(
     *request.body_mut() = bytes.into();
 
     let state = current_state(context).await?;
-    let view = View { principal: Principal::of(&state, subject, crate::now())?, state };
+    let view = View { principal: sender.principal_in(&state)?, state };
     let changed = changed_tag(&view, target, &spec)
         .filter(|(name, stored)| client.needs_lookup(name, stored));
     let Some((name, stored)) = changed else { return Ok(None) };

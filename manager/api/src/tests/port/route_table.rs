@@ -61,6 +61,13 @@ const EXPECTATIONS: &str = "
     GET /swarm/registries viewer 200 200
     POST /swarm/registries/{id}/login root 400 403
     DELETE /swarm/registries/{id} root 400 403
+    GET /swarm/sso admin 200 200
+    POST /swarm/sso/providers/{id} root 400 403
+    POST /swarm/sso/providers/{id}/resume root 404 403
+    DELETE /swarm/sso/providers/{id} root 404 403
+    POST /swarm/sso/providers/{id}/rules admin 400 400
+    DELETE /swarm/sso/rules/{id} admin 404 404
+    POST /swarm/sso/verified-logins none 403 403
     GET /swarm/users admin 200 200
     GET /swarm/users/{id} admin 200 404
     POST /swarm/users/create admin 201 403

@@ -12,6 +12,16 @@ declare_endpoints! {
     /// `Origin`.
     /// - 200: The key. `Set-Cookie` has the cookie.
     row("POST", "/swarm/session", Right::Read) => log_in_browser(SessionCreate) -> 200 SessionKey;
+    /// List the providers at which people log in. Only the API port serves it, without a
+    /// credential.
+    row("GET", "/swarm/sso/login", Right::Read) => list_sso_choices() -> 200 Vec<String>;
+    /// Start the login of a person. Only the API port serves it, without a credential.
+    /// - 502: The provider is unavailable.
+    row("POST", "/swarm/sso/start", Right::Read) => start_sso_login(SsoTarget) -> 200 SsoAuthorization;
+    /// Exchange a code or the token of a job for a credential. Only the API port serves it, without
+    /// a credential. A refusal has status 401, and names the claim that has failed.
+    /// - 502: The provider is unavailable.
+    row("POST", "/swarm/sso/login", Right::Read) => finish_sso_login(SsoLoginRequest) -> 200 SsoLogin;
     /// Start the cluster of a backup, with this host as its only manager. The host must not be in a
     /// swarm. The agent reads the whole body first, so a broken upload changes nothing. The
     /// response comes when the manager is ready. An empty parameter has its default. The body is

@@ -183,6 +183,22 @@ async fn each_step_runs_with_the_rights_of_the_author() {
 }
 
 #[tokio::test]
+async fn the_expiry_of_the_author_fails_no_step() {
+    let (world, deployer) = shop().await;
+    allowed(deployer.post(DEPLOY, &ordered_file("AAAA")).await);
+
+    let mut user = (**world.store.state().access().user_named("shop-deployer").unwrap()).clone();
+    user.api.credentials[0].expires_at = crate::now();
+    world.put(Object::User(Arc::new(user))).await;
+    // This drops the expired credentials that no deployment needs.
+    allowed(world.post("/swarm/users/shop-deployer/rotate", &json!({"Keep": true})).await);
+    world.task(1, stored(&world, "shop_db").id, 1, Some(2)).await;
+
+    assert_eq!(settle(&world).await["Outcome"], "succeeded");
+    assert_eq!(deployer.get("/services").await.0, 401);
+}
+
+#[tokio::test]
 async fn a_rollback_leaves_an_unchanged_service_of_an_admin_alone() {
     let (world, deployer) = shop().await;
     allowed(

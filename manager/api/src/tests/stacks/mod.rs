@@ -72,6 +72,7 @@ impl Client {
             name,
             rights,
             credentials: vec![credential],
+            sso: None,
         };
         world
             .put(Object::User(Arc::new(swarm_state::User { api, digests: BTreeMap::new() })))

@@ -107,6 +107,7 @@ impl Cluster {
                 name: name.into(),
                 rights,
                 credentials: vec![],
+                sso: None,
             };
             cluster.put(Object::User(Arc::new(swarm_state::User {
                 api,

@@ -26,7 +26,7 @@ fn add_user(world: &mut World, name: &str, issuer: Subject) -> Result<Subject, D
         kind: CredentialKind::Token,
         created_at: NOW,
         expires_at: NOW.after(HOUR),
-        origin: plan_origin(&view, issuer, id)?,
+        origin: plan_origin(&view, issuer, Some(id))?,
         suspended: false,
     };
     let subject = Subject::User(id, credential.id);
@@ -38,6 +38,7 @@ fn add_user(world: &mut World, name: &str, issuer: Subject) -> Result<Subject, D
         name: name.into(),
         rights: principal(Admin, &["shop"]).rights,
         credentials: vec![credential],
+        sso: None,
     };
 
     world.put(Object::User(swarm_state::User { api, digests: [].into() }.into()));

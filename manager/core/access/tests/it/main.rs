@@ -17,6 +17,7 @@ mod registries;
 mod restriction;
 mod roles;
 mod sidecars;
+mod sso;
 mod user_data;
 mod visibility;
 mod world;

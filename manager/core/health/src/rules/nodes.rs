@@ -180,6 +180,7 @@ fn cluster_title(check: &str) -> &'static str {
     match check {
         "quorum" => "The quorum is at risk",
         "certificate" => "The root certificate needs a rotation",
+        "sso" => "Single sign-on needs attention",
         _ => "The cluster needs attention",
     }
 }

@@ -23,6 +23,8 @@ pub(super) fn check_credentials(
     }
 
     let mut users: Vec<_> = view.state.access().users().map(|user| &user.api).collect();
+    // A login is meant to expire, and its user renews it alone.
+    users.retain(|user| user.sso.is_none());
     users.sort_by_key(|&user| (!user.rights.cluster, user.created_at, &user.name));
 
     let mut expiries =

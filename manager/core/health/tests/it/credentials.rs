@@ -29,6 +29,7 @@ fn world_with_token(edit: impl FnOnce(&mut Credential)) -> World {
         name: "ci".into(),
         rights: Principal::local().rights,
         credentials: vec![credential],
+        sso: None,
     };
     world.put(Object::User(swarm_state::User { api, digests: [].into() }.into()));
     world

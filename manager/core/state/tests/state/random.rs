@@ -169,6 +169,8 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         | Key::BackupSettings
         | Key::BackupRun(_)
         | Key::User(_)
+        | Key::SsoProvider(_)
+        | Key::SpentToken(_)
         | Key::ServiceHistory(_)
         | Key::BrowserSession(_) => Object::AuditRecord(Arc::default()),
         Key::Cluster => {

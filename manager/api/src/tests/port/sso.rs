@@ -1,0 +1,88 @@
+//! Tests the parts of single sign-on that need no provider. `web/tests/checks/` has the others.
+
+use super::*;
+use swarm_state::SsoProvider;
+use swarm_types::{
+    SsoProviderId,
+    access::{SsoIdentity, SsoProviderSpec},
+};
+
+async fn add_provider(world: &World) -> SsoProviderId {
+    let id = SsoProviderId::from_random([1; 16]);
+    let provider = SsoProvider {
+        id,
+        version: Version::default(),
+        name: "ci".into(),
+        spec: SsoProviderSpec::default(),
+        client_secret: Some(swarm_state::PrivateKey("hidden".into())),
+        rules: Vec::new(),
+        suspended: false,
+        resumed_at: None,
+    };
+    world.put(Object::SsoProvider(Arc::new(provider))).await;
+    id
+}
+
+#[tokio::test]
+async fn the_admin_of_a_stack_manages_only_rules_within_its_rights_and_its_time() {
+    let world = World::new();
+    let dialer = Dialer::listen(&world).await;
+    add_provider(&world).await;
+    let lead = create_user(&world, "lead", of_stack("admin", "shop"), "token").await;
+    let rule = |rights| json!({"Conditions": [{"Claim": "id", "Value": "1"}], "Rights": rights});
+    let allow = |rights| dialer.call(&lead, "POST /swarm/sso/providers/ci/rules", rule(rights));
+    let (_, foreign) =
+        world.post("/swarm/sso/providers/ci/rules", &rule(of_stack("viewer", "blog"))).await;
+    let revoke = format!("DELETE /swarm/sso/rules/{}", foreign["ID"].as_str().unwrap());
+
+    assert_eq!(allow(of_cluster("viewer")).await.0, 403);
+    assert_eq!(allow(of_stack("viewer", "blog")).await.0, 403);
+    assert_eq!(dialer.call(&lead, &revoke, Value::Null).await.0, 404);
+    for _ in 0..2 {
+        assert_eq!(allow(of_stack("deployer", "shop")).await.0, 201);
+    }
+
+    let (_, listing) = dialer.call(&lead, "GET /swarm/sso", Value::Null).await;
+    assert_eq!(field(&listing["Rules"], "/Rule/Origin/Issuers/0/Name"), ["lead"]);
+    assert_eq!(listing["Rules"][0]["Rule"]["ExpiresAt"], json!(lead.expires_at));
+    assert!(!listing.to_string().contains("hidden"));
+}
+
+#[tokio::test]
+async fn only_the_connection_that_has_deployed_outlasts_an_expiry_and_none_a_revocation() {
+    let world = World::new();
+    let dialer = Dialer::listen(&world).await;
+    let job = create_user(&world, "job", of_stack("admin", "shop"), "certificate").await;
+    let mut user = (**world.store.state().access().user_named("job").unwrap()).clone();
+    user.api.sso = Some(SsoIdentity {
+        provider: add_provider(&world).await,
+        subject: "job".into(),
+        is_job: true,
+        rules: [].into(),
+        url: "https://swarm.test".into(),
+    });
+    world.put(Object::User(Arc::new(user))).await;
+
+    let stream = TokioIo::new(dialer.connect(&job).await.unwrap());
+    let (mut sender, connection) = http1::handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+    let mut send = async |line: &str, body: Value| {
+        sender.ready().await.unwrap();
+        let response = sender.send_request(new_request(&job, line, &body)).await.unwrap();
+        read(response.map(Body::new)).await.0
+    };
+    let labels = json!({"com.docker.stack.namespace": "shop"});
+    let secret = |name| json!({"Name": name, "Data": "AAAA", "Labels": labels});
+
+    assert_eq!(send("POST /v1.44/secrets/create", secret("shop_a")).await, 201);
+    expire(&world, "job").await;
+
+    assert_eq!(send("POST /v1.44/secrets/create", secret("shop_b")).await, 201);
+    assert_eq!(send("GET /tasks", Value::Null).await, 200);
+    assert_eq!(send("GET /swarm/users", Value::Null).await, 401);
+    let (_, refusal) = dialer.call(&job, "GET /tasks", Value::Null).await;
+    assert!(message(&refusal).contains("`swarm login https://swarm.test`"), "{refusal}");
+
+    world.delete("/swarm/users/job").await;
+    assert_eq!(send("GET /tasks", Value::Null).await, 401);
+}

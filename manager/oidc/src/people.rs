@@ -1,0 +1,136 @@
+//! Runs the authorization code flow with PKCE for the web UI and for the command line.
+//!
+//! The client keeps the verifier between the two steps, and the nonce derives from it. The managers
+//! thus keep nothing for a stranger, and an election loses no login.
+
+use crate::{Discovery, InvalidToken, ProviderError, Providers, VerifyError, token::require_claim};
+use base64::{
+    Engine as _,
+    prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
+};
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+use swarm_access::sso::{Claims, VerifiedToken};
+use swarm_state::SsoProvider;
+use swarm_types::access::{SsoAuthorization, SsoLoginRequest, SsoTarget};
+use url::form_urlencoded;
+
+#[derive(Deserialize)]
+struct TokenResponse {
+    id_token: String,
+    access_token: String,
+}
+
+impl Providers {
+    /// Returns the page on which a person logs in. `target` must have an address of this cluster.
+    pub async fn start_login(
+        &self,
+        provider: &SsoProvider,
+        target: &SsoTarget,
+    ) -> Result<SsoAuthorization, ProviderError> {
+        let mut url = self.cache(provider).current().await?.document.login_page()?;
+
+        let state = BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>());
+        let verifier = BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
+        url.query_pairs_mut()
+            .append_pair("response_type", "code")
+            .append_pair("client_id", &provider.spec.client_id)
+            .append_pair("redirect_uri", &target.redirect_uri())
+            .append_pair("scope", &provider.spec.scope)
+            .append_pair("state", &state)
+            .append_pair("nonce", &derive_nonce(&verifier, target))
+            .append_pair("code_challenge", &digest(&verifier))
+            .append_pair("code_challenge_method", "S256");
+
+        Ok(SsoAuthorization { url: url.into(), state, verifier })
+    }
+
+    /// Exchanges the code for the claims of the person. The code is then used, also after an error.
+    pub async fn verify_person(
+        &self,
+        provider: &SsoProvider,
+        request: &SsoLoginRequest,
+    ) -> Result<VerifiedToken, VerifyError> {
+        let cache = self.cache(provider);
+        let discovery = cache.current().await?;
+        cache.pace_redemption().await;
+        let response = redeem_code(&discovery, provider, request).await?;
+
+        let mut token = self.verify(provider, &request.target.url, &response.id_token).await?;
+        // This also stops a stolen code at a provider that ignores PKCE.
+        let nonce = derive_nonce(&request.verifier, &request.target);
+        require_claim(&token.claims, "nonce", &nonce).map_err(|_| InvalidToken::Nonce)?;
+
+        // Some providers have the groups only there.
+        if let Some(endpoint) = &discovery.document.userinfo_endpoint
+            && !endpoint.is_empty()
+        {
+            let authorization = format!("Bearer {}", response.access_token);
+            let userinfo = discovery.client.fetch(endpoint, Some(authorization), None).await?;
+            merge_userinfo(&mut token, userinfo)?;
+        }
+        Ok(token)
+    }
+}
+
+async fn redeem_code(
+    Discovery { client, document, .. }: &Discovery,
+    provider: &SsoProvider,
+    request: &SsoLoginRequest,
+) -> Result<TokenResponse, VerifyError> {
+    let endpoint = document.token_endpoint.as_deref().ok_or(ProviderError::NoLogin)?;
+    let client_id = provider.spec.client_id.as_str();
+    let redirect_uri = request.target.redirect_uri();
+    let mut fields = vec![
+        ("grant_type", "authorization_code"),
+        ("code", &request.code),
+        ("code_verifier", &request.verifier),
+        ("redirect_uri", &redirect_uri),
+    ];
+
+    let methods = document.token_endpoint_auth_methods_supported.as_ref();
+    let supports_basic =
+        methods.is_none_or(|methods| methods.iter().any(|name| name == "client_secret_basic"));
+    let mut authorization = None;
+    match &provider.client_secret {
+        Some(secret) if supports_basic => authorization = Some(basic_login(client_id, &secret.0)),
+        Some(secret) => fields.extend([("client_id", client_id), ("client_secret", &secret.0)]),
+        None => fields.push(("client_id", client_id)),
+    }
+
+    let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+    match client.fetch(endpoint, authorization, Some(form)).await {
+        Err(ProviderError::Refused { error, .. }) => Err(InvalidToken::Code(error).into()),
+        result => Ok(result?),
+    }
+}
+
+/// OAuth encodes both parts like the fields of a form.
+fn basic_login(client_id: &str, secret: &str) -> String {
+    let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+    let login = format!("{}:{}", encode(client_id), encode(secret));
+    format!("Basic {}", BASE64_STANDARD.encode(login))
+}
+
+/// The claims of the token take precedence.
+fn merge_userinfo(token: &mut VerifiedToken, mut userinfo: Claims) -> Result<(), InvalidToken> {
+    require_claim(&userinfo, "sub", &token.subject)?;
+
+    // The verification of one address says nothing about another.
+    if token.claims.get("email").is_some_and(|email| userinfo.get("email") != Some(email)) {
+        userinfo.remove("email_verified");
+    }
+
+    for (claim, value) in userinfo {
+        token.claims.entry(claim).or_insert(value);
+    }
+    Ok(())
+}
+
+fn derive_nonce(verifier: &str, target: &SsoTarget) -> String {
+    digest(&format!("{} {verifier}", target.redirect_uri()))
+}
+
+fn digest(text: &str) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
+}
