@@ -21,14 +21,14 @@ use swarm_types::{Node, RegistryAuth, SwarmInfo};
 pub(crate) struct GlobalFlags {
     /// Location of client config files (default "~/.docker")
     #[arg(long, value_name = "string")]
-    config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Daemon socket to connect to
     #[arg(short = 'H', long, value_name = "list")]
     host: Vec<String>,
     /// Name of the context to use to connect to the daemon (overrides DOCKER_HOST env var and
     /// default context set with "docker context use")
     #[arg(short = 'c', long, value_name = "string")]
-    context: Option<String>,
+    pub(crate) context: Option<String>,
     /// Set the logging level ("debug", "info", "warn", "error", "fatal") (default "info")
     #[arg(short = 'l', long, value_name = "string")]
     log_level: Option<String>,

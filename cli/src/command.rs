@@ -10,6 +10,7 @@ use crate::doctor::{self, DoctorArgs};
 use crate::error::{CliError, CliResult};
 use crate::host::{self, HostCommand};
 use crate::inspect_any::{self, InspectArgs};
+use crate::login::{self, LoginArgs};
 use crate::network::{self, NetworkCommand};
 use crate::node::{self, NodeCommand};
 use crate::output::{help_width, print, print_line, print_to_stderr};
@@ -17,6 +18,7 @@ use crate::payload::{self, ConfigCommand, SecretCommand};
 use crate::registry::{self, RegistryCommand};
 use crate::route::{self, RouteCommand};
 use crate::service::{self, ServiceCommand};
+use crate::sso::{self, SsoCommand};
 use crate::stack::{self, StackCommand};
 use crate::swarm_cmd::{self, ReconnectArgs, RestoreArgs, SwarmCommand};
 use crate::system::{self, EventsArgs, FormatArgs, SystemCommand};
@@ -73,6 +75,12 @@ enum RootCommand {
     /// Manage the users of the API port
     #[command(subcommand, override_usage = "COMMAND")]
     User(UserCommand),
+    /// Manage single sign-on for people and CI jobs
+    #[command(subcommand, override_usage = "COMMAND")]
+    Sso(SsoCommand),
+    /// Log in to a cluster by single sign-on, and create a context for it
+    #[command(override_usage = "[OPTIONS] [URL]", after_help = login::EXAMPLES)]
+    Login(LoginArgs),
     /// Manage the channels of alerts
     #[command(subcommand, override_usage = "COMMAND")]
     Alert(AlertCommand),
@@ -201,6 +209,11 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
     // run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
+        // The selected context may not exist before the login.
+        if let RootCommand::Login(args) = &command {
+            return login::run(args, invocation, &line.globals).await;
+        }
+
         let cli = Cli::open(&line.globals)?;
         match command {
             RootCommand::Swarm(command) | RootCommand::Shortcut(command) => {
@@ -222,6 +235,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Alert(command) => alert::run(command, invocation, &cli).await,
             RootCommand::Route(command) => route::run(command, invocation, &cli).await,
             RootCommand::User(command) => user::run(command, invocation, &cli).await,
+            RootCommand::Sso(command) => sso::run(command, invocation, &cli).await,
             RootCommand::Ui(args) => ui::run(&args, invocation, &cli).await,
             RootCommand::Audit(args) => audit::run(&args, invocation, &cli).await,
             RootCommand::Volume(command) => volume::run(command, invocation, &cli).await,
@@ -232,6 +246,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Events(args) => system::events(&args, invocation, &cli).await,
             RootCommand::Help(_)
             | RootCommand::Completion(_)
+            | RootCommand::Login(_)
             | RootCommand::Man(_)
             | RootCommand::Reference => Ok(()),
         }

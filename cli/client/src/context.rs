@@ -55,8 +55,6 @@ struct DockerEndpoint {
 }
 
 pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, ContextError> {
-    let root = config_dir.join("contexts");
-    let id = context_dir(name);
     let path = context_metadata_path(config_dir, name);
 
     let text = fs::read(&path).map_err(|source| ContextError::NotFound {
@@ -69,7 +67,7 @@ pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, C
     let docker =
         metadata.endpoints.docker.ok_or_else(|| ContextError::NoEndpoint { name: name.into() })?;
 
-    let files = root.join("tls").join(&id).join("docker");
+    let files = context_tls_dir(config_dir, name);
     let file = |file: &str| Some(files.join(file)).filter(|path| path.exists());
     let ca = file("ca.pem");
     let cert = file("cert.pem");
@@ -91,6 +89,11 @@ pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, C
 /// Returns the file that defines a context.
 pub fn context_metadata_path(config_dir: &Path, name: &str) -> PathBuf {
     config_dir.join("contexts/meta").join(context_dir(name)).join("meta.json")
+}
+
+/// Returns the directory of a context's `ca.pem`, `cert.pem` and `key.pem`.
+pub fn context_tls_dir(config_dir: &Path, name: &str) -> PathBuf {
+    config_dir.join("contexts/tls").join(context_dir(name)).join("docker")
 }
 
 fn context_dir(name: &str) -> String {

@@ -27,7 +27,7 @@ mod tls;
 pub use client::{Client, ClientOptions, NEWEST_API_VERSION, Ping};
 pub use config::{ConfigError, ConfigFile, config_dir};
 pub use connect::{ByteStream, Connection, dial};
-pub use context::{ContextError, context_metadata_path};
+pub use context::{ContextError, context_metadata_path, context_tls_dir};
 pub use endpoint::{DEFAULT_SOCKET, Endpoint, EndpointError, SshTarget, Transport};
 pub use error::{ApiError, ClientError, ConnectError};
 pub use request::RequestBuilder;

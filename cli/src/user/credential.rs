@@ -140,7 +140,7 @@ impl CredentialFlags {
     }
 }
 
-fn parse_expiry(text: &str) -> Result<Nanos, &'static str> {
+pub(crate) fn parse_expiry(text: &str) -> Result<Nanos, &'static str> {
     values::duration_with_days(text)
         .ok()
         .filter(|nanos| *nanos > 0)

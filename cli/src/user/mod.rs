@@ -1,7 +1,7 @@
 //! The `user` commands manage the clients of the API port.
 
 mod context_file;
-mod credential;
+pub(crate) mod credential;
 mod show;
 pub(crate) mod ui;
 
@@ -60,6 +60,16 @@ pub(crate) enum UserCommand {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct CreateArgs {
+    #[command(flatten)]
+    rights: RightsFlags,
+    #[command(flatten)]
+    credential: CredentialFlags,
+    #[arg(hide = true)]
+    users: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct RightsFlags {
     #[arg(long, value_name = "string", value_parser = parse_role, help = ROLE_HELP)]
     role: Option<UserRole>,
     /// Stacks that the role applies to
@@ -74,10 +84,29 @@ pub(crate) struct CreateArgs {
     /// Restrict a stack even if its running services lack grants
     #[arg(long, boolean_flag())]
     force: Option<bool>,
-    #[command(flatten)]
-    credential: CredentialFlags,
-    #[arg(hide = true)]
-    users: Vec<String>,
+}
+
+impl RightsFlags {
+    pub(crate) fn to_rights(&self, invocation: &Invocation) -> CliResult<Rights> {
+        let role = self.role.ok_or_else(|| {
+            invocation.flag_error("specify --role: viewer, operator, deployer or admin")
+        })?;
+        let cluster = self.cluster.unwrap_or_default();
+        if cluster != self.stack.is_empty() {
+            return Err(invocation.flag_error("specify either --stack or --cluster"));
+        }
+
+        Ok(Rights {
+            role,
+            cluster,
+            stacks: self.stack.iter().cloned().collect(),
+            allow: self.allow.iter().copied().collect(),
+        })
+    }
+
+    pub(crate) fn add_query(&self, path: &str) -> String {
+        format!("{path}?force={}", self.force.unwrap_or_default())
+    }
 }
 
 #[derive(clap::Args, Debug)]
@@ -182,22 +211,10 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
 
 async fn create(args: CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.users)?.to_owned();
-    let role = args.role.ok_or_else(|| {
-        invocation.flag_error("specify --role: viewer, operator, deployer or admin")
-    })?;
-    let cluster = args.cluster.unwrap_or_default();
-    if cluster != args.stack.is_empty() {
-        return Err(invocation.flag_error("specify either --stack or --cluster"));
-    }
+    let rights = args.rights.to_rights(invocation)?;
 
-    let rights = Rights {
-        role,
-        cluster,
-        stacks: args.stack.into_iter().collect(),
-        allow: args.allow.into_iter().collect(),
-    };
     let request = UserCreate { name, rights, credential: args.credential.to_request() };
-    let path = format!("{}?force={}", paths::CREATE_USER, args.force.unwrap_or_default());
+    let path = args.rights.add_query(paths::CREATE_USER);
     args.credential.issue(&path, &request, invocation, cli).await
 }
 

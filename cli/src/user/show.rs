@@ -47,6 +47,9 @@ fn to_row(user: &User) -> Row {
 pub(super) fn pretty(user: &User) -> String {
     let mut out = LineWriter(format!("ID:\t\t{}", user.id));
     out.line(&format!("Name:\t\t{}", user.name));
+    if let Some(identity) = &user.sso {
+        out.line(&format!("Subject:\t{}", identity.subject.escape_debug()));
+    }
     out.line(&format!("Role:\t\t{}", user.rights.role));
     out.line(&format!("Stacks:\t\t{}", describe_scope(&user.rights)));
     let rights = Right::ALL.iter().filter(|right| user.rights.has(**right));
