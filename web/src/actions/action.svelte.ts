@@ -15,7 +15,7 @@ export interface Action {
 
 export interface Field {
   label: string;
-  type?: "number" | "lines";
+  type?: "number" | "lines" | "password";
   options?: string[];
   value?: string;
   placeholder?: string;

@@ -13,7 +13,7 @@ const ROLES: Record<Rights["Role"], string> = {
 
 const FORCE = "Restrict the stack anyway";
 
-function rightsFields(): Record<string, Field> {
+export function rightsFields(): Record<string, Field> {
   return {
     role: { label: "Role", value: "viewer", options: Object.keys(ROLES) },
     stacks: { label: "Stacks", placeholder: connection.session?.Rights.Cluster ? "shop, blog, or * for the whole cluster" : "shop, blog" },
@@ -21,39 +21,40 @@ function rightsFields(): Record<string, Field> {
   };
 }
 
+/** Reads the values of `rightsFields`. `words` are the equal flags. */
+export function previewRights({ role, stacks, conflict }: Record<string, string>) {
+  const force = conflict === FORCE;
+  const Cluster = stacks === "*";
+  const rights: Rights = {
+    Role: role as Rights["Role"],
+    Cluster,
+    Stacks: Cluster ? [] : stacks.split(/[\s,]+/).filter(Boolean),
+    Allow: [],
+  };
+  const warnings = [
+    Cluster && role === "admin" && "An admin of the whole cluster equals root on every host.",
+    !Cluster &&
+      ["deployer", "admin"].includes(role) &&
+      "These stacks become restricted. Their routes and their access to the hosts then need grants, also for running services.",
+  ];
+
+  const words = ["--role", role, Cluster ? "--cluster" : flags("--stack", ...rights.Stacks), force ? "--force" : []].flat();
+  return { rights, force, words, effect: ROLES[rights.Role], warning: warnings.filter(Boolean).join(" ") };
+}
+
 export function createUser(): Action {
   return {
     title: "New user",
     verb: "Create",
     fields: { name: { label: "Name" }, ...rightsFields() },
-    preview({ name, role, stacks, conflict }) {
-      const force = conflict === FORCE;
-      const Cluster = stacks === "*";
-      const rights: Rights = {
-        Role: role as Rights["Role"],
-        Cluster,
-        Stacks: Cluster ? [] : stacks.split(/[\s,]+/).filter(Boolean),
-        Allow: [],
-      };
-      const warnings = [
-        Cluster && role === "admin" && "An admin of the whole cluster equals root on every host.",
-        !Cluster &&
-          ["deployer", "admin"].includes(role) &&
-          "These stacks become restricted. Their routes and their access to the hosts then need grants, also for running services.",
-      ];
+    preview(values) {
+      const { name } = values;
+      const { rights, force, effect, warning, words } = previewRights(values);
       return {
         changes: [{ name: "User", to: name }],
-        effect: ROLES[rights.Role],
-        warning: warnings.filter(Boolean).join(" "),
-        command: command(
-          "user create",
-          name,
-          "--role",
-          role,
-          Cluster ? "--cluster" : flags("--stack", ...rights.Stacks),
-          force ? "--force" : [],
-          "--token",
-        ),
+        effect,
+        warning,
+        command: command("user create", name, words, "--token"),
         async apply() {
           const body = { Name: name, Rights: rights, Credential: { Kind: "token" } } as const;
           const { Token, Warnings } = await call("post", "/swarm/users/create", { body, query: { force } });
@@ -92,7 +93,7 @@ export function resumeUser({ ID, Name }: User): Action {
   };
 }
 
-export function removeUser({ ID, Name }: User): Action {
+export function removeUser({ ID, Name, SSO }: User): Action {
   return {
     title: `Remove ${Name}`,
     verb: "Remove",
@@ -100,7 +101,8 @@ export function removeUser({ ID, Name }: User): Action {
     preview: () => ({
       changes: [{ name: "User", from: Name }],
       effect:
-        "The credentials, sessions and open terminals of this user end at once, and so do the credentials that it has issued. Services stay.",
+        "The credentials, sessions and open terminals of this user end at once, and so do the credentials that it has issued. Services stay." +
+        (SSO ? " A new login works while the provider and a rule admit it." : ""),
       warning: Name === connection.session?.User ? "This is your own user." : "",
       command: command("user rm", Name),
       apply: () => call("delete", "/swarm/users/{id}", { id: ID }),

@@ -158,9 +158,9 @@ function endSession() {
 }
 
 /** Redeems the code of a login link, if there is one, and connects. */
-export async function start(code: string) {
+export async function start(code: string | Promise<string>) {
   try {
-    if (code) localStorage.setItem(SESSION_KEY_ITEM, (await call("post", "/swarm/session", { body: { Code: code } })).Key);
+    if (code) localStorage.setItem(SESSION_KEY_ITEM, (await call("post", "/swarm/session", { body: { Code: await code } })).Key);
   } catch (error) {
     connection.loginError = messageOf(error);
   }

@@ -4,10 +4,10 @@
   import { createLoginLink, createUser, removeUser, resumeUser } from "../actions/users";
   import { can, live } from "../api/connection.svelte";
   import Heading from "../components/Heading.svelte";
+  import RightsCells from "../components/RightsCells.svelte";
   import Table, { tableParams } from "../components/Table.svelte";
   import Time from "../components/Time.svelte";
   import { capitalize } from "../lib/format";
-  import { pathTo } from "../lib/router.svelte";
 
   const source = live("users", tableParams);
   const columns = { User: "name", Role: "role", Scope: "", Credentials: "", Actions: "" };
@@ -19,18 +19,13 @@
 <Table {source} {columns} noun="users" hint="A user reaches the cluster with a role, from a browser or with the docker CLI.">
   {#snippet row(user)}
     <tr>
-      <td><strong>{user.Name}</strong></td>
       <td
-        >{capitalize(user.Rights.Role)}{#if user.Rights.Allow.length}<small>also {user.Rights.Allow.join(", ")}</small>{/if}</td
+        ><strong>{user.Name}</strong>{#if user.SSO}<small>{user.SSO.IsJob ? "CI job" : "Single sign-on"}</small>{/if}</td
       >
+      <RightsCells rights={user.Rights} />
       <td
-        >{#if user.Rights.Cluster}Whole cluster{:else}{#each user.Rights.Stacks as stack}<a class="tag" href={pathTo("stacks", stack)}
-              >{stack}</a
-            >{/each}{/if}</td
-      >
-      <td
-        >{#each user.Credentials as { Kind, ExpiresAt, Origin, Suspended }}<p>
-            {capitalize(Kind)} <span class="muted">expires</span>
+        >{#each user.SSO ? user.Credentials.slice(-1) : user.Credentials as { Kind, ExpiresAt, Origin, Suspended }}<p>
+            {user.SSO ? "Last login" : capitalize(Kind)} <span class="muted">expires</span>
             <Time time={ExpiresAt} />
             {#if Suspended}<strong>Suspended</strong>{/if}
             {#if Origin?.Issuers.length}<small>within the rights of {Origin.Issuers.map(({ Name }) => Name).join(", ")}</small>{/if}

@@ -4,6 +4,7 @@
   import ActionDialog from "../actions/ActionDialog.svelte";
   import { connection, start } from "../api/connection.svelte";
   import { messageOf } from "../api/http";
+  import { finishLogin } from "../api/sso";
   import Empty from "../components/Empty.svelte";
   import Heading from "../components/Heading.svelte";
   import Lazy from "../components/Lazy.svelte";
@@ -16,10 +17,17 @@
   import { findPage } from "./sections";
   import Sidebar from "./Sidebar.svelte";
 
-  const isLink = route.section === "login";
-  start(isLink ? location.hash.slice(1) : "");
-  // The code must not stay in the history.
-  if (isLink) navigate(pathTo(), { replace: true });
+  // Neither kind of code may stay in the history.
+  if (route.section === "login") {
+    start(location.hash.slice(1));
+    navigate(pathTo(), { replace: true });
+  } else if (route.section === "sso" && route.id) {
+    const { code, path } = finishLogin(route.id, route.url.searchParams);
+    start(code);
+    navigate(path, { replace: true });
+  } else {
+    start("");
+  }
 
   const loadPage = $derived(findPage(route.section, route.id));
 

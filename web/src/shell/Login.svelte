@@ -1,8 +1,12 @@
 <script lang="ts">
   import { connection } from "../api/connection.svelte";
+  import { call, messageOf } from "../api/http";
+  import { startLogin } from "../api/sso";
   import Command from "../components/Command.svelte";
   import Prose from "../components/Prose.svelte";
   import logo from "./logo.svg";
+
+  const logIn = (provider: string) => startLogin(provider).catch((error) => (connection.loginError = messageOf(error)));
 </script>
 
 <main class="column" aria-busy={connection.state === "connecting"}>
@@ -10,6 +14,11 @@
   {#if connection.state === "logged-out"}
     <h1>Log in to Swarm</h1>
     {#if connection.loginError}<p class="notice warn" role="alert"><Prose text={connection.loginError} /></p>{/if}
+    {#await call("get", "/swarm/sso/login") then providers}
+      {#each providers as provider}<button class="button primary" onclick={() => logIn(provider)}>Log in with {provider}</button>{/each}
+    {:catch error}
+      <p class="muted">Single sign-on is unavailable: {messageOf(error)}</p>
+    {/await}
     <div class="card padded column">
       <p>Run this on a manager, or with your own context, and open the link that it prints.</p>
       <Command text="swarm ui" />
@@ -27,6 +36,9 @@
     margin: 18dvh auto 0;
     padding: 16px;
     text-align: center;
+  }
+  button {
+    justify-content: center;
   }
   img {
     margin: auto;

@@ -112,7 +112,7 @@
   nav a {
     gap: 10px;
     margin-top: 1px;
-    padding: 5px 11px;
+    padding: 4px 11px;
     border-radius: 8px;
     font-weight: 470;
   }

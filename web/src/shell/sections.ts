@@ -10,6 +10,7 @@ import Globe from "@lucide/svelte/icons/globe";
 import KeyRound from "@lucide/svelte/icons/key-round";
 import Layers from "@lucide/svelte/icons/layers";
 import LayoutGrid from "@lucide/svelte/icons/layout-grid";
+import LogIn from "@lucide/svelte/icons/log-in";
 import Network from "@lucide/svelte/icons/network";
 import Package from "@lucide/svelte/icons/package";
 import ScrollText from "@lucide/svelte/icons/scroll-text";
@@ -46,6 +47,7 @@ export const SECTIONS: Section[] = [
   { path: "configs", title: "Configs", icon: FileText, page: () => import("../pages/Payloads.svelte") },
   { path: "registries", title: "Registries", icon: Package, page: () => import("../pages/Registries.svelte") },
   { path: "users", title: "Users", icon: Users, group: "Access", right: "users", page: () => import("../pages/Users.svelte") },
+  { path: "sso", title: "Single sign-on", icon: LogIn, right: "users", page: () => import("../pages/SingleSignOn.svelte") },
   { path: "audit", title: "Audit log", icon: ScrollText, right: "audit", page: () => import("../pages/Audit.svelte") },
 ];
 

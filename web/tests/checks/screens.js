@@ -45,6 +45,7 @@ export default async function ({ logIn, checkAccessibility }) {
     "configs/shop-settings": "colour=blue",
     registries: "robot",
     users: "olga",
+    sso: "No providers",
     audit: "shop_web",
     volumes: "shop-data",
     backups: "shop-data",
