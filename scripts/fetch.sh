@@ -7,6 +7,7 @@ cd "$(dirname "$0")/.."
 repository=$PWD
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 clients=$repository/tests/cluster/compatibility/clients
+provider=$repository/tests/cluster/web/oidc-provider
 . scripts/lib/debian.sh
 
 # Docker 20.10 is the oldest supported engine and client, and the reference of the conformance checks.
@@ -82,6 +83,11 @@ fetch_dockerode() {
 	npm ci --omit optional --ignore-scripts --no-audit --no-fund --loglevel error
 }
 
+fetch_oidc_provider() {
+	cp "$provider"/package*.json .
+	npm ci --ignore-scripts --no-audit --no-fund --loglevel error
+}
+
 # usage: unpack RELEASE PACKAGE... Unpacks the packages into scratch/, without their dependencies.
 unpack() {
 	select_release "$1" || return
@@ -128,7 +134,7 @@ install_programs() {
 mkdir -p "$target/tools"
 exec 9>"$target/tools/lock"
 flock 9
-recipe=$(cat scripts/fetch.sh /etc/os-release "$clients/package-lock.json" | sha256sum)
+recipe=$(cat scripts/fetch.sh /etc/os-release "$clients/package-lock.json" "$provider/package-lock.json" | sha256sum)
 status=0
 for name; do
 	function=fetch_$(echo "$name" | tr - _)

@@ -77,7 +77,7 @@ build_selected_programs() {
 # A background command would ignore SIGINT. A failed download does not stop the others.
 download() {
 	result=0
-	env --default-signal sh scripts/fetch.sh oldest-docker newest-docker sshd ntfy balancers python-clients dockerode restic moto || result=$?
+	env --default-signal sh scripts/fetch.sh oldest-docker newest-docker sshd ntfy balancers python-clients dockerode oidc-provider restic moto || result=$?
 	[ "$result" -le 1 ] || return "$result"
 	# Only `make test-long` and the benchmarks need these four.
 	images=$(ls examples/images | grep -vx 'haproxy\|ledgers\|patroni\|redis')

@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds endurance compose traefik chaos data databases backups upgrades acme engines containerd wireguard packages guests arm64"
+all_parts="test seeds endurance compose traefik chaos data databases backups upgrades acme engines sso containerd wireguard packages guests arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 life_seeds=${SWARM_LIFE_SEEDS:-}
 engine_seeds=${SWARM_ENGINE_SEEDS:-0..8}
@@ -120,6 +120,13 @@ run_engines() (
 	export SWARM_PODMAN_DIR="$prefix/bin"
 	sh scripts/fetch.sh oldest-docker newest-docker && run_checks "SWARM_ENGINE_SEEDS=$engine_seeds" "other engines:"
 )
+
+run_sso() {
+	prefix=$target/tools/gitea-1.25.5
+	[ -x "$prefix/bin/gitea" ] || micromamba create -q -y -p "$prefix" -c conda-forge gitea=1.25.5 || return
+	sh scripts/setup.sh web && sh scripts/web.sh && sh scripts/fetch.sh newest-docker || return
+	run_checks "SWARM_GITEA=$prefix/bin/gitea" "single sign-on:"
+}
 
 run_containerd() {
 	sh scripts/fetch.sh newest-docker && run_checks SWARM_ISOLATION_ON_NEWER_ENGINE=yes "access: the nodes isolate a restricted stack"

@@ -20,10 +20,11 @@ export function launch(...flags) {
 }
 
 /** Creates a browser profile. `faults` receives its script errors, its policy violations and its requests to other origins. */
-export async function newProfile(browser, origin, faults, options = {}) {
+export async function newProfile(browser, origin, faults, { providerHosts = [], ...options } = {}) {
   const context = await browser.newContext({ baseURL: `${origin}/ui/`, viewport: DESKTOP, locale: "en-US", ...options });
   const checkOrigin = (request) => {
-    if (new URL(request.url().replace(/^ws/, "http")).origin !== origin) faults.push(`a request went to ${request.url()}`);
+    const url = new URL(request.url().replace(/^ws/, "http"));
+    if (url.origin !== origin && !providerHosts.includes(url.hostname)) faults.push(`a request went to ${request.url()}`);
   };
   context.setDefaultTimeout(TIMEOUT_MS);
   context.on("request", checkOrigin);

@@ -57,15 +57,17 @@ export async function whileCutOff(host, steps, { keepsApi } = {}) {
   }
 }
 
-/** Kills the manager of a host. Its agent is paused during `steps`, and starts a new manager afterwards. */
-export async function whileManagerIsDead(host, steps) {
+/** Kills the manager of a host once `before` has returned. Its agent is paused during `steps`, and starts a new manager afterwards. */
+export async function whileManagerIsDead(host, steps, { before } = {}) {
   const pidOf = async (program) => Number(await run("pgrep", ["--oldest", "--full", `^[^ ]*${program} .*${BED}/${host}/`]));
   const agent = await pidOf("swarm-agent");
   // nsenter stops itself when its child stops, so the signal to continue goes to their process group.
   const group = Number(await run("ps", ["-o", "pgid=", agent]));
+  const manager = await pidOf("swarm-manager");
+  await before?.();
   process.kill(agent, "SIGSTOP");
   try {
-    process.kill(await pidOf("swarm-manager"), "SIGKILL");
+    process.kill(manager, "SIGKILL");
     await steps();
   } finally {
     process.kill(-group, "SIGCONT");

@@ -9,9 +9,9 @@ const { default: check } = await import(`./checks/${process.argv[2]}.js`);
 const browser = await launch(`--host-resolver-rules=MAP ${UI_HOST} ${new URL(originOf("h1")).hostname}`);
 const faults = [];
 
-/** Opens a tab in a new profile for the port of a manager. */
-async function newPage(host = "h1") {
-  return (await newProfile(browser, originOf(host), faults, { reducedMotion: "reduce" })).newPage();
+/** Opens a tab in a new profile for the port of a manager. A single sign-on may also lead it to `providerHosts`. */
+async function newPage(host = "h1", providerHosts = []) {
+  return (await newProfile(browser, originOf(host), faults, { reducedMotion: "reduce", ignoreHTTPSErrors: true, providerHosts })).newPage();
 }
 
 async function logIn({ user, host } = {}) {

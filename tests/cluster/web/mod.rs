@@ -6,13 +6,14 @@
 mod browser;
 mod node_reports;
 
-use anyhow::Result;
-use swarm_testkit::Cluster;
+use anyhow::{Context as _, Result};
+use swarm_testkit::{Cluster, DockerRelease, tool_dir};
 use swarm_tests::TIMEOUT;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::swarm_stdout;
 
 const API_PORT: u16 = 2376;
+const GITEA_VARIABLE: &str = "SWARM_GITEA";
 
 const CHECKS: &[Check<Cluster>] = &[
     ("a link logs one browser in, and the page is small", |cluster| browser::run(cluster, "login")),
@@ -46,10 +47,39 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the proxy serves the page and a terminal, and avoids a lost manager", |cluster| {
         browser::run(cluster, "proxy")
     }),
+    ("people log in at a provider, also with a new key and in an election", |cluster| {
+        let tools = [("SWARM_PROVIDER", tool_dir("oidc-provider")?)];
+        browser::run_with_tools(cluster, "sso-people", &tools)
+    }),
+    // Its refusals slow the logins of the next minute, so it is the last.
+    ("jobs of three CI systems deploy, and bad tokens are refused", |cluster| {
+        browser::run(cluster, "sso-jobs")
+    }),
+];
+
+/// `make test-long` runs these.
+const LONG_SSO_CHECKS: &[Check<Cluster>] = &[
+    ("both clients finish a deployment after their login has expired", |cluster| {
+        let tools = [("SWARM_NEWEST_DOCKER", DockerRelease::Newest.client()?)];
+        browser::run_with_tools(cluster, "sso-expiry", &tools)
+    }),
+    ("people log in at Gitea", |cluster| {
+        let program = std::env::var_os(GITEA_VARIABLE).context("no variable names Gitea")?;
+        browser::run_with_tools(cluster, "sso-gitea", &[(GITEA_VARIABLE, program.into())])
+    }),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("web", CheckOrder::Independent, set_up, CHECKS)]
+    let mut scenarios = vec![Scenario::new("web", CheckOrder::Independent, set_up, CHECKS)];
+    if std::env::var_os(GITEA_VARIABLE).is_some() {
+        scenarios.push(Scenario::new(
+            "single sign-on",
+            CheckOrder::Independent,
+            set_up,
+            LONG_SSO_CHECKS,
+        ));
+    }
+    scenarios
 }
 
 fn set_up() -> Result<Cluster> {
