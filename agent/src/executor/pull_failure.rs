@@ -1,6 +1,8 @@
 //! Words the error of a task whose image is missing. The table of tasks shows only the first 30
 //! characters, so the cause comes first.
 
+use swarm_types::registry_attempts::{RegistryFailure, root_cause};
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PullFailure {
     cause: String,
@@ -13,6 +15,11 @@ impl PullFailure {
     #[must_use]
     pub fn new(text: String) -> Self {
         Self { cause: root_cause(&text).to_owned(), details: text, has_local_copy: false }
+    }
+
+    /// Also names the credentials that were tried.
+    pub(crate) fn of_attempts(failure: &RegistryFailure<impl std::fmt::Display>) -> Self {
+        Self { details: failure.to_string(), ..Self::new(failure.error.to_string()) }
     }
 
     /// Adds the reason why the other nodes did not help, which says more than the absence of a
@@ -37,15 +44,6 @@ impl PullFailure {
     pub fn describe(&self, missing: &str) -> String {
         format!("{}: {missing} (pull failed: {})", self.cause, self.details)
     }
-}
-
-/// The engine's errors start with the request and end with the cause. A link may follow.
-fn root_cause(text: &str) -> &str {
-    let first_line = text.lines().next().unwrap_or_default();
-    let is_cause = |part: &&str| {
-        !part.is_empty() && !part.starts_with(['"', '<', '{']) && !part.starts_with("http")
-    };
-    first_line.rsplit(": ").map(str::trim).find(is_cause).unwrap_or(first_line)
 }
 
 #[cfg(test)]

@@ -10,18 +10,18 @@ use http::Method;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use serde::de::Error as _;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{
     Call, calls, headers,
     images::{
-        CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest,
-        ImagePart, MANIFEST_BYTES_MAX, TransferStatus,
+        FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest, ImagePart,
+        MANIFEST_BYTES_MAX, TransferStatus,
     },
     node_stream::StreamCall,
     paths,
 };
 use swarm_rpc::{ConnectOptions, Connection};
-use swarm_types::{NodeId, RegistryAuth, limits::STATUS_TEXT_BYTES_MAX};
+use swarm_types::{NodeId, limits::STATUS_TEXT_BYTES_MAX};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
@@ -64,14 +64,6 @@ impl ImageRpc {
         names: &BTreeSet<String>,
     ) -> Result<BTreeSet<String>, ImageError> {
         self.call::<calls::SelectNeededImages>(names).await
-    }
-
-    pub(super) async fn credentials(
-        &self,
-        request: &CredentialsRequest,
-    ) -> Result<Option<RegistryAuth>, ImageError> {
-        let auth = self.call::<calls::GetRegistryCredentials>(request).await?;
-        Ok(auth.map(Arc::unwrap_or_clone))
     }
 
     pub(super) async fn fetch(
@@ -135,7 +127,10 @@ impl ImageRpc {
         })
     }
 
-    async fn call<C: Call>(&self, request: &C::Request) -> Result<C::Response, ImageError> {
+    pub(super) async fn call<C: Call>(
+        &self,
+        request: &C::Request,
+    ) -> Result<C::Response, ImageError> {
         Ok(self.connect().await?.call::<C>(request).await?)
     }
 

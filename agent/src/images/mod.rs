@@ -19,6 +19,7 @@
 mod archive;
 mod build;
 mod config;
+mod credentials;
 mod error;
 mod export;
 mod fetch;
@@ -33,6 +34,7 @@ mod spool;
 mod tag_times;
 
 pub(crate) use build::build_and_pin;
+pub(crate) use credentials::RegistryAccess;
 pub(crate) use error::ImageError;
 pub use export::ImageExport;
 pub(crate) use managers::ImageRpc;
@@ -44,7 +46,7 @@ use resolution::{Choice, Purpose, choose_image, required_search};
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 use swarm_engine::Engine;
 use swarm_protocol::images::{
-    CredentialsRequest, FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind,
+    FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind,
 };
 use tokio::sync::watch;
 
@@ -190,14 +192,6 @@ impl Images {
             copy,
             is_trusted: true,
         }))
-    }
-
-    /// Returns `None` if no stored login applies.
-    pub(crate) async fn request_credentials(
-        &self,
-        request: &CredentialsRequest,
-    ) -> Result<Option<swarm_types::RegistryAuth>, ImageError> {
-        self.managers()?.credentials(request).await
     }
 
     /// Makes the source keep the image under the digest of its config, and returns that name.

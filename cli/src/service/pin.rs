@@ -11,13 +11,14 @@ use swarm_types::distribution::{Distribution, unpinned_warning};
 use swarm_types::validate::ImageReference;
 use swarm_types::{ContainerSpec, Placement, RegistryAuth, TaskSpec};
 
-/// After this timeout the command continues without a digest.
-const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this timeout the command continues without a digest. It covers a credential helper that
+/// hangs for its 8 seconds, and the attempt with the next credentials.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(12);
 /// Applies to a name without a registry. The daemon may have to read the whole image to learn the
 /// digest of its config.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The client's own credentials, and the stack whose stored login replaces them.
+/// The client's own credentials, and the stack whose stored login comes before them.
 #[derive(Clone, Copy)]
 pub(crate) struct RegistryAccess<'a> {
     pub(crate) auth: Option<&'a RegistryAuth>,

@@ -32,7 +32,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_types::{NodeDiagnosis, NodeId, RegistryAuth, standalone::ContainerPlacement};
+use swarm_types::{
+    NodeDiagnosis, NodeId, RegistryAuth, registry_attempts::RegistryCredentials,
+    standalone::ContainerPlacement,
+};
 
 // The certificate authority.
 declare_calls! {
@@ -55,9 +58,13 @@ declare_calls! {
     /// Returns the nodes from which the caller may fetch an image.
     FindImage: POST "/images/find", Msgpack(FindImageRequest) => Msgpack(FindImageResponse);
 
-    /// Returns the stored login for a pull.
+    /// Returns the first credentials for a pull or a look-up.
     GetRegistryCredentials: POST "/images/credentials",
         Msgpack(CredentialsRequest) => Msgpack(Option<Arc<RegistryAuth>>);
+
+    /// Returns all credentials in their order, after the first have failed.
+    ListRegistryCredentials: POST "/images/credentials/all",
+        Msgpack(CredentialsRequest) => Msgpack(Vec<RegistryCredentials>);
 
     /// Takes names and ids of images. Returns those that a task, a service or a rollback needs.
     SelectNeededImages: POST "/images/needed",

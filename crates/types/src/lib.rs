@@ -52,6 +52,7 @@ pub mod limits;
 mod objects;
 pub mod read_limit;
 pub mod registries;
+pub mod registry_attempts;
 mod responses;
 pub mod standalone;
 pub mod status_text;

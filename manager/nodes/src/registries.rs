@@ -15,8 +15,10 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_state::RegistryLogin;
-use swarm_types::{RegistryAuth, limits::truncate_status_text, server_address};
+use swarm_types::{
+    RegistryAuth, limits::truncate_status_text, registry_attempts::RegistryCredentials,
+    server_address,
+};
 use tokio::{
     io::AsyncWriteExt as _,
     process::Command,
@@ -43,20 +45,48 @@ type HelperRun = (Instant, Shared<BoxFuture<'static, HelperResult>>);
 pub struct CredentialHelpers(Mutex<HashMap<(String, String), HelperRun>>);
 
 impl CredentialHelpers {
+    /// Returns a future for each of the candidates, which replaces the placeholder of a stored
+    /// login with the result of its helper. No helper runs before its future is polled.
+    pub fn resolve<'a>(
+        &'a self,
+        registry: &'a str,
+        candidates: Vec<RegistryCredentials>,
+    ) -> Vec<BoxFuture<'a, RegistryCredentials>> {
+        candidates
+            .into_iter()
+            .map(|candidate| self.resolve_one(registry, candidate).boxed())
+            .collect()
+    }
+
+    async fn resolve_one(
+        &self,
+        registry: &str,
+        candidate: RegistryCredentials,
+    ) -> RegistryCredentials {
+        match &candidate.auth {
+            Ok(stored) if candidate.source.is_stored_login() => {
+                let auth = self.credentials(registry, stored).await;
+                RegistryCredentials { auth: auth.map_err(|error| error.to_string()), ..candidate }
+            }
+            _ => candidate,
+        }
+    }
+
     /// Like [`current_credentials`], and shares a recent result.
-    pub async fn credentials(&self, login: &Arc<RegistryLogin>) -> HelperResult {
-        let Some(helper) = login.auth.helper() else { return Ok(Arc::clone(&login.auth)) };
+    async fn credentials(&self, registry: &str, auth: &Arc<RegistryAuth>) -> HelperResult {
+        let Some(helper) = auth.helper() else { return Ok(Arc::clone(auth)) };
 
         let run = {
             let mut runs = self.0.lock().expect("the lock is not poisoned");
             runs.retain(|_, (started_at, _)| started_at.elapsed() < RESULT_LIFETIME);
 
-            let own = Arc::clone(login);
             let start = || {
-                let run = async move { current_credentials(&own.registry, &own.auth).await };
+                let registry = registry.to_owned();
+                let auth = Arc::clone(auth);
+                let run = async move { current_credentials(&registry, &auth).await };
                 (Instant::now(), run.boxed().shared())
             };
-            let (_, run) = runs.entry((login.registry.clone(), helper)).or_insert_with(start);
+            let (_, run) = runs.entry((registry.to_owned(), helper)).or_insert_with(start);
             run.clone()
         };
 

@@ -14,13 +14,16 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_access::login_for_service;
+use swarm_access::credentials_for_service;
 use swarm_admission::registries::{LocalEngine, ManifestError, RegistryClient};
-use swarm_nodes::registries::current_credentials;
+use swarm_nodes::registries::CredentialHelpers;
 use swarm_state::{Batch, Change, Event, Key, Object, Service, State, StoredSpec};
 use swarm_store::ProposeError;
 use swarm_types::{
-    Actor, ImageSharing, RegistryAuth, ServiceId, deploy::BUILT_LABEL, validate::ImageReference,
+    Actor, ImageSharing, ServiceId,
+    deploy::BUILT_LABEL,
+    registry_attempts::{RegistryCredentials, try_credentials},
+    validate::ImageReference,
 };
 use tokio::time::{Instant, timeout};
 use tower::BoxError;
@@ -37,8 +40,22 @@ struct ManifestRead {
     registry: String,
     image: String,
     digest: String,
-    auth: Option<Arc<RegistryAuth>>,
-    is_stored_login: bool,
+    credentials: Vec<RegistryCredentials>,
+}
+
+impl ManifestRead {
+    fn has_helper(&self) -> bool {
+        self.credentials
+            .iter()
+            .flat_map(|candidate| &candidate.auth)
+            .any(|auth| auth.helper().is_some())
+    }
+
+    /// The first credentials are those that usually count towards a pull limit.
+    fn has_same_account(&self, other: &Self) -> bool {
+        let account = |read: &Self| read.credentials.first().map(|first| first.auth.clone());
+        self.registry == other.registry && account(self) == account(other)
+    }
 }
 
 pub(super) struct ImageManifests {
@@ -95,7 +112,9 @@ impl ImageManifests {
 
                     let is_final =
                         error.downcast_ref::<ManifestError>().is_some_and(ManifestError::is_final);
-                    let delay = if is_final { REFUSED_DELAY } else { RETRY_DELAY };
+                    // A helper may provide other credentials the next time.
+                    let delay =
+                        if is_final && !read.has_helper() { REFUSED_DELAY } else { RETRY_DELAY };
                     self.retries.insert((*read).clone(), Instant::now() + delay);
                 }
             }
@@ -107,9 +126,7 @@ impl ImageManifests {
     /// A pull limit applies to all reads with the same registry and credentials.
     fn postpone_account(&mut self, limited: &ManifestRead, missing: &[(ServiceId, ManifestRead)]) {
         let retry_at = Instant::now() + RETRY_DELAY;
-        let of_account = missing
-            .iter()
-            .filter(|(_, read)| read.registry == limited.registry && read.auth == limited.auth);
+        let of_account = missing.iter().filter(|(_, read)| read.has_same_account(limited));
 
         for (_, read) in of_account {
             self.retries
@@ -193,18 +210,11 @@ fn plan_read(state: &State, service: &Service, stored: &StoredSpec) -> Option<Ma
         return None;
     }
 
-    let login = login_for_service(state, &stored.spec);
-    let auth = match login {
-        Some(login) => Some(Arc::clone(&login.auth)),
-        None => stored.registry_auth.clone(),
-    };
-
     Some(ManifestRead {
         registry: ImageReference::parse(image).ok()?.domain,
         image: image.to_owned(),
         digest: digest.to_owned(),
-        auth,
-        is_stored_login: login.is_some(),
+        credentials: credentials_for_service(state, stored),
     })
 }
 
@@ -228,18 +238,25 @@ async fn read_configs(
     state: &State,
     read: &ManifestRead,
 ) -> Result<BTreeSet<String>, BoxError> {
-    let image = ImageReference::parse(&read.image)?;
-    let auth = match &read.auth {
-        Some(auth) if read.is_stored_login => Some(current_credentials(&image.domain, auth).await?),
-        auth => auth.clone(),
-    };
-
-    let client = RegistryClient::connect(engine, image, auth).await?;
+    let image = &ImageReference::parse(&read.image)?;
     let is_needed = |platform| {
         let required = [platform];
         state.nodes().any(|node| {
             swarm_planner::scheduler::runs_on(&required, &node.api.description.platform)
         })
     };
-    Ok(client.read_configs(&read.digest, is_needed).await?)
+
+    let helpers = CredentialHelpers::default();
+    let candidates = helpers.resolve(&read.registry, read.credentials.clone());
+    let configs = try_credentials(candidates, ManifestError::is_refusal, |auth| async move {
+        let client = RegistryClient::connect(engine, image.clone(), auth).await?;
+        client.read_configs(&read.digest, is_needed).await
+    });
+
+    configs.await.map_err(|failure| {
+        if let Some(attempts) = failure.describe_attempts() {
+            tracing::info!(image = read.image, attempts, "no credentials could read a manifest");
+        }
+        failure.error.into()
+    })
 }

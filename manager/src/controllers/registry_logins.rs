@@ -146,7 +146,7 @@ impl Controller for RegistryLogins {
     }
 }
 
-/// Omits the credentials of a service that a stored login replaces.
+/// Omits the credentials of a service that has a stored login, because they are only its fallback.
 fn list_credentials(state: &State) -> Vec<(LoginOwner, Credentials)> {
     let of_logins = state.access().registry_logins().map(credentials_of_login);
     let of_services = state.services().filter_map(|service| credentials_of_service(state, service));

@@ -108,6 +108,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         call(calls::SelectConnectedNodes, Node, dispatcher_routes::connected_nodes, dispatcher),
         call(calls::FindImage, Node, stream_routes::find_image, streams),
         call(calls::GetRegistryCredentials, Node, stream_routes::registry_credentials, streams),
+        call(calls::ListRegistryCredentials, Node, stream_routes::all_credentials, streams),
         call(calls::SelectNeededImages, Node, stream_routes::needed_images, streams),
         call(calls::ShareAccessRecord, ManagerOnly, stream_routes::receive_record, streams),
         call(calls::LeaveCluster, Node, dispatcher_routes::leave, dispatcher),

@@ -47,6 +47,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("distribution", |setup| distribution(&setup.cluster)),
             ("a build on a private base image", |setup| build_on_a_private_base(&setup.cluster)),
             ("a stored login and a helper on the manager", |setup| stored_logins(&setup.cluster)),
+            ("a revoked login hides no credentials", |setup| revoked_login(&setup.cluster)),
             ("an expired login", |setup| expired_login(&setup.cluster)),
             ("no plaintext credentials", |setup| no_plaintext_credentials(&setup.cluster)),
         ],
@@ -356,6 +357,38 @@ fn stored_logins(cluster: &Cluster) -> Result<()> {
     )?;
     ensure!(listed.trim() == format!("{registry},,bed,"), "{listed}");
     swarm_stdout(cluster, &format!("registry logout {registry}")).map(drop)
+}
+
+/// The cluster stores the login of a second account, which the registry then removes.
+fn revoked_login(cluster: &Cluster) -> Result<()> {
+    let registry = address(cluster);
+    let htpasswd = cluster.host(1).dir().join("registry/htpasswd");
+    fs::write(&htpasswd, HTPASSWD.replace("me:", "former:"))?;
+    let login = format!("registry login --username former --password-stdin {registry}");
+    sh(cluster, 1, &format!("echo '{PASSWORD}' | $SWARM {login}"))?.ok()?;
+    fs::write(&htpasswd, HTPASSWD)?;
+    remove_image_from_worker(cluster)?;
+
+    let create = format!("service create {ON_WORKER} --restart-condition none");
+    with_login(
+        cluster,
+        &format!("{create} --name own --with-registry-auth {}", image(cluster, "1")),
+    )?
+    .ok()?;
+    swarm_stdout(cluster, &format!("{create} --name bare {}", image(cluster, "unknown")))?;
+
+    cluster.wait_running("own", 1, TIMEOUT)?;
+    cluster.until("an error that names the attempts", TIMEOUT, || {
+        let error = swarm_stdout(cluster, "service ps --no-trunc --format {{.Error}} bare")?;
+        ensure!(
+            error.contains("tried the login of the cluster (") && error.contains("then no login ("),
+            "{error}"
+        );
+        Ok(())
+    })?;
+
+    swarm_stdout(cluster, &format!("registry logout {registry}"))?;
+    remove(cluster, &["own", "bare"])
 }
 
 /// The registry revokes the password after a deployment whose image only the worker has.

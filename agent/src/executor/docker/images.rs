@@ -9,7 +9,7 @@
 use super::super::{ContainerConfig, ExecutorError, PullFailure};
 use crate::{
     chain,
-    images::{ImageError, Images},
+    images::{ImageError, Images, RegistryAccess},
 };
 use futures_util::{
     FutureExt as _,
@@ -23,7 +23,11 @@ use std::{
 use swarm_engine::{Engine, EngineError};
 use swarm_metrics::{Counter, Histogram, duration_histogram};
 use swarm_protocol::images::{CredentialsRequest, FindImageRequest, ImageName, SearchKind};
-use swarm_types::{RegistryAuth, validate::ImageReference};
+use swarm_types::{
+    RegistryAuth,
+    registry_attempts::{RegistryFailure, is_registry_refusal},
+    validate::ImageReference,
+};
 use tokio::time::Instant;
 
 /// Applies when the host has a copy to fall back on. An unreachable registry delays a task by this
@@ -56,6 +60,24 @@ pub(super) enum PullError {
     Stalled(Duration),
     #[error("{0}")]
     EngineLost(Arc<ExecutorError>),
+}
+
+impl PullError {
+    pub(super) fn is_refusal(&self) -> bool {
+        match self {
+            Self::Rejected(message) => is_registry_refusal(message),
+            Self::Stalled(_) | Self::EngineLost(_) => false,
+        }
+    }
+}
+
+impl From<ExecutorError> for PullError {
+    fn from(error: ExecutorError) -> Self {
+        match error {
+            ExecutorError::Rejected(message) => Self::Rejected(message),
+            error => Self::EngineLost(Arc::new(error)),
+        }
+    }
 }
 
 pub(super) type PullResult = Result<(), PullError>;
@@ -137,13 +159,12 @@ impl ImagePuller {
             return Ok(None);
         }
 
-        let pull = async {
-            let auth = self.credentials(config).await?;
-            self.pull(engine, (image.clone(), auth), has_copy).await
-        };
+        let pull = self.registry_access(config).try_each(PullError::is_refusal, |auth| {
+            self.pull(engine, (image.clone(), auth), has_copy)
+        });
         let error = match pull.await {
             Ok(()) => return Ok(None),
-            Err(PullError::EngineLost(error)) => {
+            Err(RegistryFailure { error: PullError::EngineLost(error), .. }) => {
                 let what = "the container engine disconnected during the image pull";
                 return Err(ExecutorError::Transient {
                     what: what.into(),
@@ -154,7 +175,7 @@ impl ImagePuller {
         };
 
         // The pull has failed, but another node may have the image.
-        let failure = PullFailure::new(error.to_string());
+        let failure = PullFailure::of_attempts(&error);
         let fetched = match fetched {
             Some(fetched) => fetched,
             None => fetch().await,
@@ -197,19 +218,13 @@ impl ImagePuller {
         Ok(Some(failure.with_local_copy(has_copy)))
     }
 
-    /// Asks a manager if a helper provides the credentials, because its tokens expire.
-    pub(super) async fn credentials(
-        &self,
-        config: &ContainerConfig,
-    ) -> Result<Option<Arc<RegistryAuth>>, PullError> {
-        let has_helper = config.registry_auth.as_ref().is_some_and(|auth| auth.helper().is_some());
-        let shared = match &self.shared {
-            Some(shared) if has_helper => shared,
-            _ => return Ok(config.registry_auth.clone()),
-        };
-
-        let auth = shared.request_credentials(&CredentialsRequest::Pull(config.task_id)).await;
-        auth.map(|auth| auth.map(Arc::new)).map_err(|error| PullError::Rejected(chain(&error)))
+    pub(super) fn registry_access(&self, config: &ContainerConfig) -> RegistryAccess<'_> {
+        RegistryAccess {
+            images: self.shared.as_ref(),
+            request: CredentialsRequest::Pull(config.task_id),
+            assigned: config.registry_auth.clone(),
+            of_client: None,
+        }
     }
 
     /// Returns false for a tag, and if no node of the task's service offers the image.

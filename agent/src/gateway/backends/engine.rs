@@ -4,19 +4,16 @@
 #![expect(clippy::disallowed_methods, reason = "this is the pass-through")]
 
 use crate::backend::{self, BufferedResponse};
-use crate::gateway::http::{
-    proxy,
-    reply::{Body, parse_success},
-    status::ApiError,
-    target::Target,
-};
+use crate::gateway::http::{proxy, reply::Body, status::ApiError, target::Target};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, header};
+use http::{HeaderMap, Method, Request, Response, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::sync::Arc;
 use swarm_engine::{API_VERSION, Engine, EngineError, PassThroughSocket, Patience};
-use swarm_protocol::{headers::REGISTRY_AUTH, images::ImageName};
+use swarm_protocol::images::ImageName;
+use swarm_types::RegistryAuth;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
@@ -82,16 +79,16 @@ impl PassThrough for Engine {
     }
 }
 
-/// Uses the credentials in the headers of the client's request. Returns `None` after any failure.
-pub(crate) async fn query_registry<T: DeserializeOwned>(
+/// Returns the response of `/distribution`, or the status and the message of the engine.
+pub(crate) async fn query_registry(
     engine: &Engine,
     name: &ImageName,
-    headers: &HeaderMap,
-) -> Option<T> {
-    let auth = headers.get(REGISTRY_AUTH).map(HeaderValue::as_bytes);
+    auth: Option<Arc<RegistryAuth>>,
+) -> Result<Value, ApiError> {
+    let auth = auth.as_deref().map(|auth| auth.header().as_bytes());
     let lookup = engine.with_patience(Patience::WhileResponsive).inspect_distribution(name, auth);
 
-    parse_success(&lookup.response().await.ok()?)
+    Ok(lookup.json().await?)
 }
 
 /// Removes the headers that describe a manager or another node, so that clients see one consistent

@@ -24,7 +24,7 @@ use crate::gateway::{
     routes::FETCH_IMAGE_PATH,
 };
 use crate::{chain, images::ImageError, task_labels::LABEL_IMAGE};
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -249,8 +249,8 @@ impl ClusterSocket<'_> {
         }
 
         // Another node must not decide what the name of a registry's image stands for.
-        let is_in_registry = name.has_registry()
-            || query_registry::<Value>(self.engine, &name, &HeaderMap::new()).await.is_some();
+        let is_in_registry =
+            name.has_registry() || query_registry(self.engine, &name, None).await.is_ok();
         if !is_in_registry {
             return located.map_err(failure);
         }

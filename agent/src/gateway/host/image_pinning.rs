@@ -22,18 +22,18 @@ use crate::gateway::{
 };
 use crate::{
     chain,
-    images::{ImageError, Images},
+    images::{ImageError, Images, RegistryAccess},
     membership::{ManagerView, Membership},
 };
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use swarm_engine::Engine;
 use swarm_engine_api::pinning::{DockerCli, IMAGE_POINTER, pin_image};
 use swarm_protocol::{
     Caller,
+    headers::REGISTRY_AUTH,
     images::{CredentialsRequest, ImageCopy, ImageName, SearchKind},
     node_stream::REGISTRY_ONLY_FLAG,
 };
@@ -41,6 +41,7 @@ use swarm_types::{
     Platform, STACK_LABEL,
     deploy::{NODES_ONLY_FLAG, NodeImage},
     distribution::Distribution,
+    registry_attempts::{RegistryCredentials, is_registry_refusal},
 };
 
 pub(crate) struct ImagePinning {
@@ -50,10 +51,11 @@ pub(crate) struct ImagePinning {
     pub(crate) images: Option<Images>,
 }
 
-/// The credentials of a look-up: the stored login of `stack`, and then those in `headers`.
-struct RegistryAccess<'a> {
+/// The credentials of a look-up: the stored logins for `stack`, and then those in `headers`.
+struct LookupScope<'a> {
     headers: &'a HeaderMap,
-    uses_stored_login: bool,
+    /// A manager chooses the credentials by the rights of its client, and sends one attempt.
+    is_from_manager: bool,
     stack: Option<String>,
 }
 
@@ -69,39 +71,24 @@ impl ImagePinning {
         let has_flag = |flag: &str| query.iter().any(|(key, _)| key == flag);
         let stack = query.iter().find(|(key, _)| key == "stack").map(|(_, stack)| stack.clone());
 
-        // A manager has already chosen the credentials by the rights of its client.
-        let access = RegistryAccess {
-            headers: request.headers(),
-            uses_stored_login: !is_from_manager,
-            stack,
+        let Some(name) = ImageName::parse(reference) else {
+            return self.engine.unless_hanging(self.engine.forward(request, target)).await;
         };
-        if let Some(name) = ImageName::parse(reference) {
-            if has_flag(NODES_ONLY_FLAG) {
-                let image = self.find_node_image(&name, access).await.unwrap_or_else(|error| {
-                    tracing::warn!(image = %name, error = %chain(&error), "could not find an image");
-                    None
-                });
-                return Ok(reply::json(StatusCode::OK, &json!(image)));
-            }
-
-            if access.uses_stored_login
-                && let Some(distribution) =
-                    self.query_with_stored_login::<Value>(&name, access.stack).await
-            {
-                return Ok(reply::json(StatusCode::OK, &distribution));
-            }
+        let scope = LookupScope { headers: request.headers(), is_from_manager, stack };
+        if has_flag(NODES_ONLY_FLAG) {
+            let image = self.find_node_image(&name, scope).await.unwrap_or_else(|error| {
+                tracing::warn!(image = %name, error = %chain(&error), "could not find an image");
+                None
+            });
+            return Ok(reply::json(StatusCode::OK, &json!(image)));
         }
 
-        let response = self.engine.unless_hanging(self.engine.forward(request, target)).await?;
-        let may_pin = !response.status().is_success() && !has_flag(REGISTRY_ONLY_FLAG);
-        if may_pin
-            && let Some(name) = ImageName::parse(reference)
-            && let Some(distribution) = self.pin_to_cluster(&name).await
-        {
-            return Ok(reply::json(StatusCode::OK, &distribution));
-        }
-
-        Ok(response)
+        let distribution = if has_flag(REGISTRY_ONLY_FLAG) {
+            self.ask_registry(&name, scope).await?
+        } else {
+            self.resolve_tag(&name, scope).await?
+        };
+        Ok(reply::json(StatusCode::OK, &distribution))
     }
 
     /// `POST /services/{id}/update`. Pins a changed image for the clients that omit it, whose
@@ -138,7 +125,11 @@ impl ImagePinning {
             && client.needs_lookup(&name.to_string(), &stored)
         {
             let stack = spec["Labels"][STACK_LABEL].as_str().map(str::to_owned);
-            let distribution = self.resolve_tag(&name, stack, &head.headers).await;
+            let scope = LookupScope { headers: &head.headers, is_from_manager: false, stack };
+            // The warning reports a failed look-up.
+            let response = self.resolve_tag(&name, scope).await.ok();
+            let distribution =
+                response.and_then(|json| serde_json::from_value::<Distribution>(json).ok());
             warning = pin_image(client, &mut spec, &name.to_string(), &stored, distribution);
             bytes = spec.to_string().into();
         }
@@ -179,62 +170,46 @@ impl ImagePinning {
         (stored != image).then_some((name, stored))
     }
 
-    /// After a failure the caller must try the client's credentials. Without a `stack` the login
-    /// may be that of any stack, whose deployer could otherwise break the look-ups of all clients.
-    async fn query_with_stored_login<T: DeserializeOwned>(
-        &self,
-        name: &ImageName,
-        stack: Option<String>,
-    ) -> Option<T> {
-        let images = self.images.as_ref()?;
-        if self.membership.view().manager != ManagerView::Ready {
-            return None;
-        }
-
-        let lookup = CredentialsRequest::Lookup { image: name.clone(), stack };
-        let auth = match images.request_credentials(&lookup).await {
-            Ok(auth) => auth?,
-            Err(error) => {
-                tracing::info!(
-                    image = %name,
-                    error = %chain(&error),
-                    "looking up an image without a stored login"
-                );
-                return None;
-            }
-        };
-
-        let mut headers = HeaderMap::new();
-        headers.insert(
-            swarm_protocol::headers::REGISTRY_AUTH,
-            HeaderValue::from_str(auth.header()).ok()?,
-        );
-        query_registry(&self.engine, name, &headers).await
-    }
-
-    /// Returns what a client would get from `/distribution`.
+    /// Returns what a client gets from `/distribution`.
     async fn resolve_tag(
         &self,
         name: &ImageName,
-        stack: Option<String>,
-        headers: &HeaderMap,
-    ) -> Option<Distribution> {
-        if let Some(distribution) = self.query_with_stored_login::<Distribution>(name, stack).await
-        {
-            return Some(distribution);
+        scope: LookupScope<'_>,
+    ) -> Result<Value, ApiError> {
+        match self.ask_registry(name, scope).await {
+            Ok(distribution) => Ok(distribution),
+            Err(error) => self.pin_to_cluster(name).await.ok_or(error),
+        }
+    }
+
+    async fn ask_registry(
+        &self,
+        name: &ImageName,
+        scope: LookupScope<'_>,
+    ) -> Result<Value, ApiError> {
+        let header = scope.headers.get(REGISTRY_AUTH).and_then(|value| value.to_str().ok());
+        let of_client = header.and_then(RegistryCredentials::of_header);
+        if scope.is_from_manager {
+            let auth = of_client.and_then(|chosen| chosen.auth.ok());
+            return query_registry(&self.engine, name, auth).await;
         }
 
-        match query_registry::<Distribution>(&self.engine, name, headers).await {
-            None => serde_json::from_value(self.pin_to_cluster(name).await?).ok(),
-            distribution => distribution,
-        }
+        let is_manager = self.membership.view().manager == ManagerView::Ready;
+        let access = RegistryAccess {
+            images: if is_manager { self.images.as_ref() } else { None },
+            request: CredentialsRequest::Lookup { image: name.clone(), stack: scope.stack },
+            assigned: None,
+            of_client,
+        };
+        let lookup = access.try_each(is_refusal, |auth| query_registry(&self.engine, name, auth));
+        lookup.await.map_err(|failure| ApiError::new(failure.error.status, failure.to_string()))
     }
 
     /// Describes the image that has the name on the nodes, and pins it if it is a build.
     async fn find_node_image(
         &self,
         name: &ImageName,
-        access: RegistryAccess<'_>,
+        scope: LookupScope<'_>,
     ) -> Result<Option<NodeImage>, ImageError> {
         let Some(images) = &self.images else { return Ok(None) };
         if self.membership.view().manager != ManagerView::Ready {
@@ -254,7 +229,7 @@ impl ImagePinning {
         // A node of 0.2.0 describes too little.
         let Some(exposed_ports) = copy.exposed_ports.clone() else { return Ok(None) };
 
-        let is_built = name.digest().is_none() && !self.is_in_registry(name, copy, access).await;
+        let is_built = name.digest().is_none() && !self.is_in_registry(name, copy, scope).await;
         let digest = if !is_built {
             copy.manifest_digest.clone()
         } else if name.has_registry() {
@@ -278,7 +253,7 @@ impl ImagePinning {
         &self,
         name: &ImageName,
         copy: &ImageCopy,
-        access: RegistryAccess<'_>,
+        scope: LookupScope<'_>,
     ) -> bool {
         if copy.is_in_registry {
             return true;
@@ -288,12 +263,7 @@ impl ImagePinning {
             return false;
         };
 
-        if access.uses_stored_login
-            && self.query_with_stored_login::<Value>(&manifest, access.stack).await.is_some()
-        {
-            return true;
-        }
-        query_registry::<Value>(&self.engine, &manifest, access.headers).await.is_some()
+        self.ask_registry(&manifest, scope).await.is_ok()
     }
 
     /// Returns a response for `/distribution`, or `None` after a failure, which leaves the tag to
@@ -335,4 +305,9 @@ impl ImagePinning {
             None
         })
     }
+}
+
+/// Status 503 reports an engine that does not respond.
+fn is_refusal(error: &ApiError) -> bool {
+    error.status != StatusCode::SERVICE_UNAVAILABLE && is_registry_refusal(&error.message)
 }

@@ -11,7 +11,8 @@ use http::StatusCode;
 use swarm_engine::EngineError;
 use swarm_types::LocalNodeState;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) message: String,

@@ -46,6 +46,12 @@ pub enum ManifestError {
 }
 
 impl ManifestError {
+    /// Whether other credentials may succeed.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Status(_))
+    }
+
     /// Whether another attempt with the same credentials would have the same result.
     #[must_use]
     pub fn is_final(&self) -> bool {

@@ -4,9 +4,17 @@
 use super::check_image;
 use crate::{Context, node_access::connect_own_node};
 use axum::body::Body;
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, ready},
+};
 use http::{HeaderMap, Request, StatusCode, header};
 use serde_json::Value;
-use swarm_access::{View, login_for_lookup};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+use swarm_access::{View, credentials_for_lookup};
 use swarm_admission::{
     ApiError,
     node_request::{read_json, send},
@@ -14,7 +22,9 @@ use swarm_admission::{
 };
 use swarm_protocol::{headers, images::ImageName, node_stream::REGISTRY_ONLY_FLAG};
 use swarm_types::{
+    RegistryAuth,
     deploy::{NODES_ONLY_FLAG, NodeImage},
+    registry_attempts::{RegistryCredentials, is_registry_refusal, try_credentials},
     validate::{ImageReference, InvalidSpec},
 };
 
@@ -30,6 +40,24 @@ impl<'a> ImageAccess<'a> {
         let credentials = headers.get(headers::REGISTRY_AUTH).and_then(|value| value.to_str().ok());
         Self { stack, credentials }
     }
+
+    /// Returns the candidates for [`try_credentials`]: the stored logins, and then the client's.
+    pub(crate) fn list_credentials<'c>(
+        self,
+        context: &'c Context,
+        view: &View,
+        image: &'c ImageReference,
+    ) -> Vec<BoxFuture<'c, RegistryCredentials>> {
+        let logins = credentials_for_lookup(view, self.stack, image);
+        let mut candidates = match &context.node_access {
+            Some(nodes) => nodes.streams.helpers.resolve(&image.domain, logins),
+            None => Vec::new(),
+        };
+
+        let of_client = self.credentials.and_then(RegistryCredentials::of_header);
+        candidates.extend(of_client.map(|own| ready(own).boxed()));
+        candidates
+    }
 }
 
 /// Returns `None` if no node has the image, or the client may not use the copies of the nodes.
@@ -44,18 +72,23 @@ pub(crate) async fn find_node_image(
         return Ok(None);
     }
 
-    // The agent asks the registry whether the containerd store has pulled the image.
-    let mut stored = None;
-    if let Some(login) = login_for_lookup(view, access.stack, &reference)
-        && let Some(nodes) = &context.node_access
-    {
-        let auth = nodes.streams.helpers.credentials(login).await;
-        stored = Some(auth.map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error))?);
-    }
-    let credentials = stored.as_ref().map(|auth| auth.header()).or(access.credentials);
+    // The agent asks the registry whether the containerd store has pulled the image. After a
+    // refusal it takes the image for a build, so only the last attempt may say that.
+    let name = &name;
+    let candidates = access.list_credentials(context, view, &reference);
+    let found = try_credentials(candidates, is_refusal, |auth| async move {
+        let has_credentials = auth.is_some();
+        let found = query_own_node(context, view, name, Some(NODES_ONLY_FLAG), auth).await?;
 
-    let found = query_own_node(context, view, &name, Some(NODES_ONLY_FLAG), credentials).await?;
-    serde_json::from_value(found).map_err(|_| ApiError::NodeResponse)
+        match serde_json::from_value::<Option<NodeImage>>(found) {
+            Ok(Some(image)) if image.is_built && has_credentials => {
+                Err(ApiError::with_status(StatusCode::NOT_FOUND, "the registry lacks the image"))
+            }
+            Ok(image) => Ok(image),
+            Err(_) => Err(ApiError::NodeResponse),
+        }
+    });
+    found.await.map_err(|failure| failure.error)
 }
 
 /// Returns the response of `/distribution`.
@@ -63,33 +96,36 @@ pub(crate) async fn resolve_image(
     context: &Context,
     view: &View,
     image: &str,
-    ImageAccess { stack, credentials }: ImageAccess<'_>,
+    access: ImageAccess<'_>,
 ) -> ApiResult<Value> {
     let (name, reference) = parse_image(image)?;
     let may_use_copy = check_image(view, &name, &reference)?;
 
-    // The client's own credentials follow, because without a `stack` the login may be that of any
-    // stack of the client.
-    if let Some(login) = login_for_lookup(view, stack, &reference)
-        && let Some(access) = &context.node_access
-    {
-        let result = match access.streams.helpers.credentials(login).await {
-            Ok(auth) => {
-                query_own_node(context, view, &name, Some(REGISTRY_ONLY_FLAG), Some(auth.header()))
-                    .await
-            }
-            Err(error) => Err(ApiError::with_status(StatusCode::BAD_GATEWAY, error)),
-        };
-        match result {
-            Ok(distribution) => return Ok(distribution),
-            Err(error) => {
-                tracing::info!(image = %name, %error, "could not look up an image with a stored login")
-            }
-        }
-    }
+    // Without the flag the agent falls back on the copy of a node, so only the last attempt omits it.
+    let name = &name;
+    let has_asked_nodes = AtomicBool::new(false);
+    let candidates = access.list_credentials(context, view, &reference);
+    let lookup = try_credentials(candidates, is_refusal, |auth| {
+        let asks_nodes = may_use_copy && auth.is_none();
+        has_asked_nodes.store(asks_nodes, Ordering::Relaxed);
+        let flag = if asks_nodes { None } else { Some(REGISTRY_ONLY_FLAG) };
+        query_own_node(context, view, name, flag, auth)
+    });
 
-    let flag = if may_use_copy { None } else { Some(REGISTRY_ONLY_FLAG) };
-    query_own_node(context, view, &name, flag, credentials).await
+    match lookup.await {
+        Ok(distribution) => Ok(distribution),
+        // An unreachable registry has ended the attempts early.
+        Err(_) if may_use_copy && !has_asked_nodes.load(Ordering::Relaxed) => {
+            query_own_node(context, view, name, None, None).await
+        }
+        Err(failure) => Err(ApiError::with_status(failure.error.status(), failure)),
+    }
+}
+
+/// The two statuses report a failure of the node, and not of the registry.
+fn is_refusal(error: &ApiError) -> bool {
+    !matches!(error.status(), StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE)
+        && is_registry_refusal(&error.to_string())
 }
 
 fn parse_image(image: &str) -> Result<(ImageName, ImageReference), InvalidSpec> {
@@ -104,13 +140,13 @@ async fn query_own_node(
     view: &View,
     name: &ImageName,
     flag: Option<&str>,
-    credentials: Option<&str>,
+    auth: Option<Arc<RegistryAuth>>,
 ) -> ApiResult<Value> {
     let query = flag.map(|flag| format!("?{flag}=1")).unwrap_or_default();
     let mut request =
         Request::get(format!("/distribution/{name}/json{query}")).header(header::HOST, "docker");
-    if let Some(credentials) = credentials {
-        request = request.header(headers::REGISTRY_AUTH, credentials);
+    if let Some(auth) = auth {
+        request = request.header(headers::REGISTRY_AUTH, auth.header());
     }
     let request = request.body(Body::empty()).map_err(ApiError::NodeRequest)?;
 

@@ -5,13 +5,12 @@ use crate::{
     registries::{ImageAccess, find_node_image, resolve_image},
 };
 use futures_util::future::join_all;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use swarm_access::{View, login_for_lookup};
-use swarm_admission::registries::RegistryClient;
+use std::{collections::BTreeSet, time::Duration};
+use swarm_access::View;
+use swarm_admission::registries::{ManifestError, RegistryClient};
 use swarm_deploy::{ExposedPorts, list_routed_images, plan_images};
 use swarm_types::{
-    RegistryAuth, ServiceSpec, access::stack_of, deploy::DeployRequest, error_chain::chain,
-    validate::ImageReference,
+    deploy::DeployRequest, registry_attempts::try_credentials, validate::ImageReference,
 };
 use tokio::time::timeout;
 
@@ -41,7 +40,7 @@ pub(super) async fn read_exposed_ports(
         let access = ImageAccess { stack: Some(stack), credentials };
         reads.push(async move {
             let ports = if index < IMAGES_MAX {
-                let read = timeout(READ_TIMEOUT, read_image(context, view, image, spec, access));
+                let read = timeout(READ_TIMEOUT, read_image(context, view, image, access));
                 read.await.unwrap_or_else(|_| Err("the registry does not respond".to_owned()))
             } else {
                 Err(format!("a deployment reads at most {IMAGES_MAX} images"))
@@ -56,7 +55,6 @@ async fn read_image(
     context: &Context,
     view: &View,
     image: &str,
-    spec: &ServiceSpec,
     access: ImageAccess<'_>,
 ) -> Result<BTreeSet<u16>, String> {
     // This also refuses a registry that the client may not name.
@@ -74,8 +72,6 @@ async fn read_image(
         distribution["Descriptor"]["digest"].as_str().unwrap_or_default().to_owned()
     };
 
-    let auth = choose_credentials(context, view, &reference, spec, access).await?;
-    let client = RegistryClient::connect(&context.local_engine(), reference, auth).await;
     let is_needed = |platform| {
         let required = [platform];
         let mut nodes = view.state.nodes();
@@ -84,29 +80,18 @@ async fn read_image(
         })
     };
 
-    let client = client.map_err(|error| chain(&error))?;
-    match client.read_exposed_ports(&digest, is_needed).await {
+    let reference = &reference;
+    let digest = &digest;
+    let candidates = access.list_credentials(context, view, reference);
+    let ports = try_credentials(candidates, ManifestError::is_refusal, |auth| async move {
+        let client =
+            RegistryClient::connect(&context.local_engine(), reference.clone(), auth).await?;
+        client.read_exposed_ports(digest, is_needed).await
+    });
+
+    match ports.await {
         Ok(Some(ports)) => Ok(ports),
         Ok(None) => Err("no node has a platform of the image".to_owned()),
-        Err(error) => Err(error.to_string()),
+        Err(failure) => Err(failure.to_string()),
     }
-}
-
-/// Returns the credentials with which a node would pull the image.
-async fn choose_credentials(
-    context: &Context,
-    view: &View,
-    image: &ImageReference,
-    spec: &ServiceSpec,
-    access: ImageAccess<'_>,
-) -> Result<Option<Arc<RegistryAuth>>, String> {
-    if let Some(login) = login_for_lookup(view, stack_of(&spec.labels), image)
-        && let Some(nodes) = &context.node_access
-    {
-        let auth = nodes.streams.helpers.credentials(login).await;
-        return auth.map(Some).map_err(|error| error.to_string());
-    }
-
-    let auth = RegistryAuth::parse(access.credentials.unwrap_or_default());
-    Ok(auth.map_err(|error| error.to_string())?.map(Arc::new))
 }

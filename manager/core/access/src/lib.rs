@@ -76,7 +76,10 @@ pub use payloads::{
 pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName, credential_rights};
 pub use quota::{check_quota, stack_usage};
-pub use registries::{check_login_scope, login_for_lookup, login_for_service, login_for_template};
+pub use registries::{
+    check_login_scope, credentials_for_lookup, credentials_for_service, credentials_for_template,
+    login_for_service,
+};
 pub use scaling::scaled_spec;
 pub use stack_budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
 pub use view::{REDACTED, View};

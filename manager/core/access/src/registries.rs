@@ -1,16 +1,20 @@
-//! Chooses the stored login for a pull or a look-up, and decides which clients may change one.
+//! Lists the credentials for a pull or a look-up, and decides which clients may change a login.
 //!
-//! The login of a stack comes before that of the cluster. A restricted stack gets the cluster's
-//! only for a repository that a grant names.
+//! The login of a stack comes before that of the cluster, and a client's credentials come last. A
+//! restricted stack gets the cluster's only for a repository that a grant names.
 
 use crate::{Denial, Principal, View, grants::grants_repository};
-use std::sync::Arc;
-use swarm_state::{RegistryLogin, State};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::{RegistryLogin, State, StoredSpec};
 use swarm_types::{
     Labels, ServiceSpec, SharedSpec, TaskSpec,
     access::{Right, stack_of},
+    registry_attempts::{CredentialSource, RegistryCredentials},
     validate::ImageReference,
 };
+
+/// Each refused login costs a request to the registry. Further ones are not tried.
+const LOGINS_PER_LOOKUP_MAX: usize = 4;
 
 /// A deployer changes the logins of its stacks. Only an admin of the cluster names a helper, which
 /// runs as root on the managers.
@@ -31,44 +35,60 @@ pub fn check_login_scope(
     }
 }
 
+/// Returns the stored login that a pull tries first.
 #[must_use]
 pub fn login_for_service<'a>(
     state: &'a State,
     spec: &ServiceSpec,
 ) -> Option<&'a Arc<RegistryLogin>> {
-    login_for_pull(state, &spec.labels, &spec.task_template)
+    logins_for_pull(state, &spec.labels, &spec.task_template).into_iter().next()
 }
 
-/// The service decides the stack, because it may have left the one in an older template.
+/// Returns the credentials for the image of a service, in the order of their attempts. A stored
+/// login may be the placeholder of a helper.
 #[must_use]
-pub fn login_for_template<'a>(
-    state: &'a State,
-    spec: &SharedSpec,
-) -> Option<&'a Arc<RegistryLogin>> {
-    login_for_pull(state, &state.service(spec.service_id?)?.current.spec.labels, &spec.template)
+pub fn credentials_for_service(state: &State, stored: &StoredSpec) -> Vec<RegistryCredentials> {
+    let logins = logins_for_pull(state, &stored.spec.labels, &stored.spec.task_template);
+    list_credentials(&logins, Some(stored))
 }
 
-/// Docker's clients name no `stack`. The client then gets the login of a service with that
-/// repository, or else any that it may use.
+/// Like [`credentials_for_service`], for the template of a task. The service decides the stack,
+/// because it may have left the one in an older template.
 #[must_use]
-pub fn login_for_lookup<'a>(
-    view: &'a View,
+pub fn credentials_for_template(state: &State, spec: &SharedSpec) -> Vec<RegistryCredentials> {
+    let Some(service) = spec.service_id.and_then(|id| state.service(id)) else { return Vec::new() };
+
+    let logins = logins_for_pull(state, &service.current.spec.labels, &spec.template);
+    let mut stored = std::iter::once(&service.current).chain(&service.previous);
+    list_credentials(&logins, stored.find(|stored| stored.template == spec.id))
+}
+
+/// Returns the stored logins for a look-up. Docker's clients name no `stack`. The client then gets
+/// the logins of the services with that repository, and then any that it may use.
+#[must_use]
+pub fn credentials_for_lookup(
+    view: &View,
     stack: Option<&str>,
     image: &ImageReference,
-) -> Option<&'a Arc<RegistryLogin>> {
+) -> Vec<RegistryCredentials> {
     let View { state, principal } = view;
-    state.access().registry_logins().find(|login| login.registry == image.domain)?;
-
-    let choose = |stack: Option<&str>| {
-        if !principal.rights.covers(stack) {
-            return None;
-        }
-        choose_login(state, stack, image, !principal.is_cluster_admin())
-    };
-    if stack.is_some() {
-        return choose(stack);
+    if state.access().registry_logins().all(|login| login.registry != image.domain) {
+        return Vec::new();
     }
 
+    let stacks = if stack.is_some() { vec![stack] } else { guess_stacks(view, image) };
+    let mut listed = BTreeSet::new();
+    let logins = stacks
+        .into_iter()
+        .filter(|stack| principal.rights.covers(*stack))
+        .flat_map(|stack| list_logins(state, stack, image, !principal.is_cluster_admin()))
+        .filter(|login| listed.insert(login.id));
+    list_credentials(&Vec::from_iter(logins.take(LOGINS_PER_LOOKUP_MAX)), None)
+}
+
+/// Returns the stacks for which a client may look up the image, the most likely first.
+fn guess_stacks<'a>(view: &'a View, image: &ImageReference) -> Vec<Option<&'a str>> {
+    let View { state, principal } = view;
     let has_repository = |spec: &&ServiceSpec| {
         image_of(&spec.task_template)
             .is_some_and(|own| own.domain == image.domain && own.path == image.path)
@@ -92,25 +112,44 @@ pub fn login_for_lookup<'a>(
         .chain(of_logins)
         .chain(of_client)
         .filter(|stack| !stack.is_some_and(is_tenant))
-        .find_map(choose)
+        .collect()
 }
 
-fn login_for_pull<'a>(
+fn list_credentials(
+    logins: &[&Arc<RegistryLogin>],
+    service: Option<&StoredSpec>,
+) -> Vec<RegistryCredentials> {
+    let of_logins = logins.iter().map(|login| RegistryCredentials {
+        source: login.stack.clone().map_or(CredentialSource::Cluster, CredentialSource::Stack),
+        auth: Ok(Arc::clone(&login.auth)),
+    });
+    let of_service = service
+        .and_then(|stored| stored.registry_auth.clone())
+        .map(|auth| RegistryCredentials { source: CredentialSource::Client, auth: Ok(auth) });
+
+    of_logins.chain(of_service).collect()
+}
+
+fn logins_for_pull<'a>(
     state: &'a State,
     labels: &Labels,
     task: &TaskSpec,
-) -> Option<&'a Arc<RegistryLogin>> {
+) -> Vec<&'a Arc<RegistryLogin>> {
     // Most clusters have no login, and every assignment asks.
-    state.access().registry_logins().next()?;
-    choose_login(state, stack_of(labels), &image_of(task)?, false)
+    if state.access().registry_logins().next().is_none() {
+        return Vec::new();
+    }
+
+    let Some(image) = image_of(task) else { return Vec::new() };
+    list_logins(state, stack_of(labels), &image, false)
 }
 
-fn choose_login<'a>(
+fn list_logins<'a>(
     state: &'a State,
     stack: Option<&str>,
     image: &ImageReference,
     needs_grant: bool,
-) -> Option<&'a Arc<RegistryLogin>> {
+) -> Vec<&'a Arc<RegistryLogin>> {
     let access = state.access();
     let policy = stack.and_then(|stack| access.policy(stack));
     let needs_grant = needs_grant || policy.is_some_and(|policy| policy.restricted);
@@ -118,11 +157,9 @@ fn choose_login<'a>(
         !needs_grant || policy.is_some_and(|policy| grants_repository(&policy.grants, image));
 
     let own = stack.and_then(|stack| access.registry_login(&image.domain, Some(stack)));
-    match own {
-        Some(login) => Some(login),
-        None if may_use_cluster_login => access.registry_login(&image.domain, None),
-        None => None,
-    }
+    let of_cluster =
+        if may_use_cluster_login { access.registry_login(&image.domain, None) } else { None };
+    own.into_iter().chain(of_cluster).collect()
 }
 
 fn image_of(task: &TaskSpec) -> Option<ImageReference> {

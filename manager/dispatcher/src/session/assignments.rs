@@ -384,18 +384,11 @@ fn with_spec<Id: Copy>(
     }
 }
 
-/// Returns the stored login, or else the credentials that the service last stored with this task
-/// template.
+/// Returns the credentials for the first attempt of a pull. A node asks for the others only after a
+/// refusal.
 fn registry_auth(state: &State, id: SpecId) -> Option<Arc<RegistryAuth>> {
-    if let Some(login) = swarm_access::login_for_template(state, state.spec(id)?) {
-        return Some(Arc::clone(&login.auth));
-    }
-
-    let service = state.service(state.spec(id)?.service_id?)?;
-    let stored = std::iter::once(&service.current)
-        .chain(&service.previous)
-        .find(|stored| stored.template == id)?;
-    stored.registry_auth.clone()
+    let candidates = swarm_access::credentials_for_template(state, state.spec(id)?);
+    candidates.into_iter().next()?.auth.ok()
 }
 
 /// Whether the agent creates the task's container. The container of a network attachment already

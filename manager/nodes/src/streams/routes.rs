@@ -5,7 +5,7 @@ use super::{
     NodeStreams, OpenError,
     images::{
         retain_needed,
-        rules::{choose_login, grant_image},
+        rules::{choose_credentials, grant_image},
     },
     locate::find_task_container,
 };
@@ -15,6 +15,7 @@ use axum::{
     extract::{Query, State},
     routing::post,
 };
+use futures_util::future::join_all;
 use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_pki::Peer;
@@ -33,7 +34,9 @@ use swarm_store::{
     call::{CallError, Msgpack, caller, node_of},
     call_handler::CallRouter as _,
 };
-use swarm_types::{NodeId, RegistryAuth, standalone::ContainerPlacement};
+use swarm_types::{
+    NodeId, RegistryAuth, registry_attempts::RegistryCredentials, standalone::ContainerPlacement,
+};
 
 /// Returns the routes for the agent of `node_id`. Port 2377 must not serve them. `audit` gets each
 /// access of that agent's clients.
@@ -165,16 +168,28 @@ pub async fn registry_credentials(
     Msgpack(request): Msgpack<CredentialsRequest>,
 ) -> Result<Msgpack<Option<Arc<RegistryAuth>>>, CallError> {
     let node = node_of(caller(&peer)?)?;
-    let Some(login) = choose_login(streams.store.state(), node, &request) else {
+    let (registry, candidates) =
+        choose_credentials(streams.store.state(), node, &request).unwrap_or_default();
+    let Some(first) = streams.helpers.resolve(&registry, candidates).into_iter().next() else {
         return Ok(Msgpack(None));
     };
 
-    let auth = streams
-        .helpers
-        .credentials(&login)
-        .await
-        .map_err(|error| CallError::new(StatusCode::FAILED_DEPENDENCY, error.to_string()))?;
-    Ok(Msgpack(Some(auth)))
+    match first.await.auth {
+        Ok(auth) => Ok(Msgpack(Some(auth))),
+        Err(reason) => Err(CallError::new(StatusCode::FAILED_DEPENDENCY, reason)),
+    }
+}
+
+pub async fn all_credentials(
+    State(streams): State<NodeStreams>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(request): Msgpack<CredentialsRequest>,
+) -> Result<Msgpack<Vec<RegistryCredentials>>, CallError> {
+    let node = node_of(caller(&peer)?)?;
+    let (registry, candidates) =
+        choose_credentials(streams.store.state(), node, &request).unwrap_or_default();
+
+    Ok(Msgpack(join_all(streams.helpers.resolve(&registry, candidates)).await))
 }
 
 /// Reads the newest state, because the node removes the other images.

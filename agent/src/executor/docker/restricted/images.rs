@@ -16,18 +16,20 @@ use crate::{
     chain,
     executor::{
         ContainerConfig, ExecutorError, PullFailure,
-        docker::images::{ImagePuller, PullError, has_copy, lookup_error},
+        docker::images::{ImagePuller, PullError, PullResult, has_copy, lookup_error},
     },
 };
 use serde::{Deserialize, Serialize};
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 use swarm_engine::Engine;
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::{
     images::{FindImageRequest, ImageName, SearchKind},
     restriction::{Restriction, may_use_image_copy},
 };
-use swarm_types::{access::GrantKind, distribution::Distribution};
+use swarm_types::{
+    RegistryAuth, access::GrantKind, distribution::Distribution, registry_attempts::RegistryFailure,
+};
 use tokio::{sync::Mutex, time::timeout};
 
 /// An unreachable registry delays a task with a confirmed image by this time.
@@ -168,13 +170,17 @@ impl<'a> RestrictedImage<'a> {
             return Ok(None);
         }
 
+        // A slow negotiation must not count as a registry that stalls.
+        self.sources.engine.connect().await?;
         let time_limit = if has_image { TIMEOUT_WITH_IMAGE } else { TIMEOUT_WITHOUT_IMAGE };
-        let failure = match self.pull(time_limit).await? {
+        let access = self.sources.images.registry_access(self.config);
+        let pull = access.try_each(PullError::is_refusal, |auth| self.pull(auth, time_limit));
+        let failure = match pull.await {
             Ok(()) => return Ok(None),
-            Err(PullError::EngineLost(error)) => {
+            Err(RegistryFailure { error: PullError::EngineLost(error), .. }) => {
                 return Err(ExecutorError::Transient { what: error.to_string(), source: None });
             }
-            Err(error) => error.to_string(),
+            Err(failure) => failure,
         };
 
         if !has_image {
@@ -189,11 +195,11 @@ impl<'a> RestrictedImage<'a> {
         tracing::warn!(
             task = %self.config.task_id,
             image = %self.name,
-            error = failure,
+            error = %failure,
             has_image,
             "image cannot be pulled"
         );
-        let failure = PullFailure::new(failure).with_local_copy(has_image);
+        let failure = PullFailure::of_attempts(&failure).with_local_copy(has_image);
         match fetch_error {
             Some(cause) => Ok(Some(failure.with_cause(cause))),
             None => Ok(Some(failure)),
@@ -256,23 +262,16 @@ impl<'a> RestrictedImage<'a> {
         Ok(true)
     }
 
-    /// The inner result is the registry's.
-    async fn pull(&self, time_limit: Duration) -> Result<Result<(), PullError>, ExecutorError> {
+    async fn pull(&self, auth: Option<Arc<RegistryAuth>>, time_limit: Duration) -> PullResult {
         let ImageSources { engine, images, confirmed_images } = self.sources;
-        // A slow negotiation must not count as a registry that stalls.
-        engine.connect().await?;
-        let auth = match images.credentials(self.config).await {
-            Ok(auth) => auth,
-            Err(error) => return Ok(Err(error)),
-        };
 
         let header = auth.as_deref().map(|auth| auth.header().as_bytes());
         let lookup =
             engine.with_size_limit(RESPONSE_BYTES_MAX).inspect_distribution(&self.name, header);
         let Ok(response) = timeout(time_limit, lookup.response()).await else {
-            return Ok(Err(PullError::Stalled(time_limit)));
+            return Err(PullError::Stalled(time_limit));
         };
-        let response = response?;
+        let response = response.map_err(ExecutorError::from)?;
 
         let pinned = match serde_json::from_slice::<Distribution>(&response.body) {
             Ok(distribution) if response.status.is_success() => {
@@ -282,19 +281,17 @@ impl<'a> RestrictedImage<'a> {
             _ => None,
         };
         let Some(pinned) = pinned else {
-            return Ok(Err(PullError::Rejected(response.error_message())));
+            return Err(PullError::Rejected(response.error_message()));
         };
         let pinned = if self.name.digest().is_some() { self.name.clone() } else { pinned };
 
-        if !has_copy(engine, &pinned.to_string()).await?
-            && let Err(error) = images.pull(engine, (pinned.to_string(), auth), false).await
-        {
-            return Ok(Err(error));
+        if !has_copy(engine, &pinned.to_string()).await? {
+            images.pull(engine, (pinned.to_string(), auth), false).await?;
         }
 
         confirmed_images
             .insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned })
             .await;
-        Ok(Ok(()))
+        Ok(())
     }
 }

@@ -5,7 +5,7 @@ use super::{
     deployments::{DEPLOY, file, idle, succeed},
     *,
 };
-use swarm_access::{Principal, View, login_for_lookup, login_for_service};
+use swarm_access::{Principal, View, credentials_for_lookup, login_for_service};
 use swarm_health::{LoginFailure, LoginOwner};
 use swarm_types::{STACK_IMAGE_LABEL, validate::ImageReference};
 
@@ -178,9 +178,11 @@ async fn a_restricted_stack_uses_the_login_of_the_cluster_only_with_a_grant() {
         let [bank, shop] = ["bank_web", "shop_web"]
             .map(|name| login_for_service(&view.state, &stored(&world, name).current.spec));
         let image = ImageReference::parse("team/web").unwrap();
-        assert_eq!(login_for_lookup(&view, Some("bank"), &image), None);
-        [bank, shop, login_for_lookup(&view, None, &image)]
-            .map(|login| login.and_then(|it| it.auth.field("username")).unwrap_or_default())
+        assert_eq!(credentials_for_lookup(&view, Some("bank"), &image), []);
+        let [bank, shop] = [bank, shop].map(|login| login.map(|login| login.auth.clone()));
+        let lookup = credentials_for_lookup(&view, None, &image).into_iter().next();
+        [bank, shop, lookup.and_then(|first| first.auth.ok())]
+            .map(|auth| auth.and_then(|auth| auth.field("username")).unwrap_or_default())
     };
     assert_eq!(users(), ["all", "", ""]);
     grant(&world, "--registry docker.io/team").await;
@@ -189,8 +191,10 @@ async fn a_restricted_stack_uses_the_login_of_the_cluster_only_with_a_grant() {
     assert_eq!(users(), ["all", "shop", "shop"]);
     let admin = View { state: world.store.state(), principal: Principal::local() };
     assert_eq!(
-        login_for_lookup(&admin, None, &ImageReference::parse("team/web").unwrap()).unwrap().stack,
-        None
+        credentials_for_lookup(&admin, None, &ImageReference::parse("team/web").unwrap())[0]
+            .source
+            .to_string(),
+        "the login of the cluster"
     );
 }
 

@@ -1,7 +1,7 @@
 //! Tests which stored login a pull or a look-up gets.
 
 use crate::world::{NOW, World, assert_denied, parse, principal, service, with};
-use swarm_access::{check_login_scope, login_for_lookup, login_for_service};
+use swarm_access::{check_login_scope, credentials_for_lookup, login_for_service};
 use swarm_state::{Object, RegistryLogin};
 use swarm_types::{
     RegistryAuth, RegistryLoginId,
@@ -44,9 +44,9 @@ fn the_login_of_a_restricted_stack_serves_no_other_look_up() {
     add_login(&mut world, Some("shop"));
     let image = ImageReference::parse(IMAGE).unwrap();
 
-    assert!(login_for_lookup(&world.deployer(), None, &image).is_some());
-    assert!(login_for_lookup(&world.admin(), None, &image).is_none());
-    assert!(login_for_lookup(&world.view(Admin, &["bank"]), Some("shop"), &image).is_none());
+    assert_eq!(credentials_for_lookup(&world.deployer(), None, &image).len(), 1);
+    assert!(credentials_for_lookup(&world.admin(), None, &image).is_empty());
+    assert!(credentials_for_lookup(&world.view(Admin, &["bank"]), Some("shop"), &image).is_empty());
 }
 
 #[test]
@@ -57,4 +57,21 @@ fn a_deployer_changes_only_the_logins_of_its_stacks_and_names_no_helper() {
     assert_denied(check_login_scope(&deployer, Some("shop"), true), "the right 'cluster'");
     assert_denied(check_login_scope(&deployer, Some("bank"), false), "no rights in the stack");
     assert_denied(check_login_scope(&deployer, None, false), "without --stack");
+}
+
+#[test]
+fn the_login_of_the_cluster_follows_that_of_a_restricted_stack_only_with_a_grant() {
+    let mut world = World::new();
+    add_login(&mut world, None);
+    add_login(&mut world, Some("shop"));
+    let image = ImageReference::parse(IMAGE).unwrap();
+    let list_sources = |world: &World| {
+        let listed = credentials_for_lookup(&world.deployer(), None, &image);
+        Vec::from_iter(listed.iter().map(|credentials| credentials.source.to_string()))
+    };
+    assert_eq!(list_sources(&world), ["the login of the stack shop"]);
+
+    world.grant("--registry r.test/team");
+
+    assert_eq!(list_sources(&world), ["the login of the stack shop", "the login of the cluster"]);
 }

@@ -32,8 +32,8 @@ pub(super) fn check_logins(
         let name = object.as_ref().map_or("the cluster", |object| object.name.as_str());
         let title = format!("The login of {name} to {registry} does not work");
         let message = format!(
-            "the login of {name} to {registry} does not work, so a node that lacks an image cannot \
-             pull it: {error}"
+            "the login of {name} to {registry} does not work, so a node that lacks an image may \
+             fail to pull it: {error}"
         );
         let flag = stack.map(|stack| format!(" --stack {stack}")).unwrap_or_default();
         let advice = format!(

@@ -2,13 +2,14 @@
 //! may fetch the image. Does no I/O.
 
 use aws_lc_rs::hmac;
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 use subtle::ConstantTimeEq as _;
-use swarm_access::{Principal, View, login_for_lookup, login_for_template};
+use swarm_access::{Principal, View, credentials_for_lookup, credentials_for_template};
 use swarm_protocol::images::{CredentialsRequest, ImageGrant, ImageName, ImageQuery, ImageSource};
-use swarm_state::{RegistryLogin, State, Task};
+use swarm_state::{State, Task};
 use swarm_types::{
-    ImageSharing, NodeId, Role, ServiceId, SharedSpec, TaskState, validate::ImageReference,
+    ImageSharing, NodeId, Role, ServiceId, SharedSpec, TaskState,
+    registry_attempts::RegistryCredentials, validate::ImageReference,
 };
 
 /// A busy engine has needed five seconds for an inspection.
@@ -256,12 +257,13 @@ impl ServiceSources {
     }
 }
 
-/// A worker gets a login only for a task of its own that has not ended.
-pub(crate) fn choose_login(
+/// Returns the registry and its credentials. A worker gets them only for a task of its own that has
+/// not ended.
+pub(crate) fn choose_credentials(
     state: State,
     caller: NodeId,
     request: &CredentialsRequest,
-) -> Option<Arc<RegistryLogin>> {
+) -> Option<(String, Vec<RegistryCredentials>)> {
     match request {
         CredentialsRequest::Pull(id) => {
             let task = state.task(*id)?;
@@ -269,7 +271,10 @@ pub(crate) fn choose_login(
                 return None;
             }
 
-            login_for_template(&state, state.spec(task.spec)?).cloned()
+            let spec = state.spec(task.spec)?;
+            let image =
+                ImageReference::parse(&spec.template.container_spec.as_ref()?.image).ok()?;
+            Some((image.domain, credentials_for_template(&state, spec)))
         }
         CredentialsRequest::Lookup { image, stack } => {
             if role_of(&state, caller) != Role::Manager {
@@ -278,7 +283,8 @@ pub(crate) fn choose_login(
 
             let image = ImageReference::parse(image.repository()).ok()?;
             let view = View { state, principal: Principal::local() };
-            login_for_lookup(&view, stack.as_deref(), &image).cloned()
+            let candidates = credentials_for_lookup(&view, stack.as_deref(), &image);
+            Some((image.domain, candidates))
         }
     }
 }
@@ -306,6 +312,7 @@ pub(in crate::streams) fn image_of(spec: &SharedSpec) -> Option<ImageName> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::Arc;
     use swarm_protocol::images::ImageCopy;
     use swarm_state::{Batch, Change, Cluster, Object};
     use swarm_types::{
@@ -568,19 +575,18 @@ mod tests {
     #[test]
     fn a_worker_gets_a_login_only_for_its_own_live_task() {
         let mut state = state();
-        let login = RegistryLogin::new(
+        let login = swarm_state::RegistryLogin::new(
             "docker.io",
             None,
             RegistryAuth::of_helper("cloud"),
             Timestamp::default(),
         );
         commit(&mut state, [Object::RegistryLogin(Arc::new(login))]);
-        let allowed =
-            |request| {
-                Vec::from_iter((1..=5).filter(|number| {
-                    choose_login(state.clone(), node(*number), &request).is_some()
-                }))
-            };
+        let allowed = |request| {
+            Vec::from_iter((1..=5).filter(|number| {
+                choose_credentials(state.clone(), node(*number), &request).is_some()
+            }))
+        };
         assert_eq!(allowed(CredentialsRequest::Pull(TaskId::from_random([2; 16]))), [2]);
         assert_eq!(allowed(CredentialsRequest::Pull(TaskId::from_random([3; 16]))), [0_u8; 0]);
         assert_eq!(allowed(CredentialsRequest::Lookup { image: name("shop"), stack: None }), [1]);
