@@ -192,6 +192,24 @@ impl Api {
         decode(&authorized(self.client.get(path), auth).send().await?.bytes().await?)
     }
 
+    /// Like [`Api::get_with_auth`], but returns `None` for null and for each of the `statuses`.
+    pub(crate) async fn find_with_auth<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        auth: Option<&RegistryAuth>,
+        statuses: &[u16],
+    ) -> CliResult<Option<T>> {
+        match authorized(self.client.get(path), auth).send().await {
+            Ok(response) => decode(&response.bytes().await?),
+            Err(error)
+                if error.status().is_some_and(|status| statuses.contains(&status.as_u16())) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Returns the raw response body.
     pub(crate) async fn get_text(&self, path: &str) -> CliResult<String> {
         Ok(self.send(self.client.get(path), path).await?.text().await?)

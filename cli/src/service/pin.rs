@@ -1,9 +1,10 @@
 //! Pins an image to a digest, so that every node runs the same image.
 //!
-//! The daemon queries the registry, and then the engines of the cluster. An error or a timeout is
-//! only a warning. Each node then resolves the tag itself.
+//! The daemon queries the registry, and then the engines of the cluster. An error or a timeout of
+//! that look-up is only a warning. Each node then resolves the tag itself.
 
 use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use swarm_types::deploy::{NODES_ONLY_FLAG, NodeImage};
@@ -17,6 +18,9 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(12);
 /// Applies to a name without a registry. The daemon may have to read the whole image to learn the
 /// digest of its config.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
+/// The client may not name the image, which the plan explains. Or a daemon of 0.2.0 has asked the
+/// registry in place of the nodes. A failed search has status 502 or 503.
+const NO_SEARCH_STATUSES: [u16; 5] = [400, 401, 403, 404, 500];
 
 /// The client's own credentials, and the stack whose stored login comes before them.
 #[derive(Clone, Copy)]
@@ -65,16 +69,25 @@ pub(crate) async fn query_distribution<T: DeserializeOwned>(
     tokio::time::timeout(time_limit, cli.api.get_with_auth(&path, access.auth)).await.ok()?.ok()
 }
 
-/// Returns the image that the nodes have under the name. Returns `None` without one, and after an
-/// error or a timeout.
+/// Returns the image that the nodes have under the name, or `None` if they have none.
+///
+/// # Errors
+/// Fails if the search does, because a deployment would otherwise keep an old build.
 pub(crate) async fn query_nodes(
     image: &ImageReference,
     access: RegistryAccess<'_>,
     cli: &Cli,
-) -> Option<NodeImage> {
+) -> CliResult<Option<NodeImage>> {
     let path = distribution_path(image, access.stack, Some(NODES_ONLY_FLAG));
-    let query = cli.api.get_with_auth::<Option<NodeImage>>(&path, access.auth);
-    tokio::time::timeout(time_limit(image), query).await.ok()?.ok()?
+    let query = cli.api.find_with_auth(&path, access.auth, &NO_SEARCH_STATUSES);
+
+    let found = match tokio::time::timeout(CLUSTER_TIMEOUT, query).await {
+        Ok(found) => found,
+        Err(_) => Err(CliError::new(format!("no response within {} s", CLUSTER_TIMEOUT.as_secs()))),
+    };
+    found.map_err(|error| {
+        error.context(&format!("could not look for the image {} on the nodes", image.familiar()))
+    })
 }
 
 fn distribution_path(image: &ImageReference, stack: Option<&str>, flag: Option<&str>) -> String {

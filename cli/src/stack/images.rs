@@ -5,7 +5,7 @@ use crate::error::CliResult;
 use crate::output::warn;
 use crate::query::{Filters, with_stack_filter};
 use crate::service::{credentials, pin};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_compose::IMAGE_LABEL;
 use swarm_types::deploy::{ComposeProject, ImageLookup, PullPolicy, RegistryImage, StackSpec};
@@ -117,7 +117,7 @@ pub(super) async fn look_up_tags(
     stack: &str,
     credentials: &Credentials,
     cli: &Cli,
-) {
+) -> CliResult {
     let mut services_by_tag: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
     for spec in specs.iter().filter(|spec| !has_digest(spec)) {
         services_by_tag.entry(image_of(spec)).or_default().push(&spec.name);
@@ -128,10 +128,12 @@ pub(super) async fn look_up_tags(
     let queries = stream::iter(services_by_tag).map(async |(tag, services)| {
         let access =
             pin::RegistryAccess { auth: credentials.0.get(services[0]), stack: Some(stack) };
-        (tag.to_owned(), look_up_tag(tag, services.iter().any(may_pull), access, cli).await)
+        let lookup = look_up_tag(tag, services.iter().any(may_pull), access, cli).await;
+        lookup.map(|lookup| (tag.to_owned(), lookup))
     });
-    let lookups = queries.buffered(CONCURRENT_QUERIES_MAX).collect().await;
+    let lookups = queries.buffered(CONCURRENT_QUERIES_MAX).try_collect().await?;
     project.image_lookups = lookups;
+    Ok(())
 }
 
 async fn look_up_tag(
@@ -139,14 +141,14 @@ async fn look_up_tag(
     asks_registry: bool,
     access: pin::RegistryAccess<'_>,
     cli: &Cli,
-) -> ImageLookup {
+) -> CliResult<ImageLookup> {
     // The manager rejects an invalid reference.
-    let Ok(image) = ImageReference::parse(tag) else { return ImageLookup::default() };
+    let Ok(image) = ImageReference::parse(tag) else { return Ok(ImageLookup::default()) };
     let image = image.with_default_tag();
 
-    let nodes = pin::query_nodes(&image, access, cli).await;
+    let nodes = pin::query_nodes(&image, access, cli).await?;
     if !asks_registry {
-        return ImageLookup { registry: None, nodes };
+        return Ok(ImageLookup { registry: None, nodes });
     }
 
     let distribution = pin::query_distribution::<Distribution>(&image, access, cli).await;
@@ -154,7 +156,7 @@ async fn look_up_tag(
         platforms: distribution.platforms(),
         digest: distribution.descriptor.digest,
     });
-    ImageLookup { registry, nodes }
+    Ok(ImageLookup { registry, nodes })
 }
 
 pub(super) fn has_digest(spec: &ServiceSpec) -> bool {

@@ -76,7 +76,7 @@ impl RequestFlags {
         if let Some(project) = &mut stack.spec.project {
             project.pull = requested_mode == Some(ResolveImage::Always);
             if mode != ResolveImage::Never {
-                images::look_up_tags(&specs, project, name, &credentials, cli).await;
+                images::look_up_tags(&specs, project, name, &credentials, cli).await?;
             }
             specs.retain(|spec| images::has_digest(spec));
         }

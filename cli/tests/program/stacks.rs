@@ -332,3 +332,19 @@ fn a_compose_project_is_found_and_read_until_the_flag_is_false() {
     let output = run("deploy -d old");
     assert!(output.code == 1 && output.err.contains("below/.env"), "{output:?}");
 }
+
+#[test]
+fn a_failed_search_for_a_build_deploys_nothing() {
+    let daemon = FakeDaemon::new(|request: &Request| {
+        if request.query.contains("nodes-only") {
+            return Some((503, json!({"message": "no session"}).to_string()));
+        }
+        (request.route == "GET /info").then(|| (200, "{}".to_owned()))
+    });
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+
+    let run = daemon.run(&format!("stack deploy -d --compose -c {} s", file(&dir, FILE)));
+
+    assert!(run.code == 1 && run.err.contains("could not look for the image db:1"), "{run:?}");
+    assert!(daemon.writes().is_empty());
+}

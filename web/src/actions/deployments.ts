@@ -85,14 +85,18 @@ async function pinImages(stack: string, specs: ServiceSpec[]): Promise<string[]>
   return [...images.values()].flatMap(({ warnings }) => warnings);
 }
 
-/** Says what a tag names in its registry and on the nodes. The plan reports the effect of a look-up that has failed. */
+/** Says what a tag names in its registry and on the nodes. The plan reports the effect of a registry that has failed. */
 async function lookUpTag(tag: string, stack: string): Promise<ImageLookup> {
   const asMissing = (error: unknown) => {
     if (hasStatus(error, 0, 400)) throw error;
     return null;
   };
   const path = withParams(`/distribution/${encodeURIComponent(tag)}/json`, { stack, "nodes-only": "1" });
-  const Nodes = await request<NodeImage | null>("GET", path).catch(asMissing);
+  const Nodes = await request<NodeImage | null>("GET", path).catch((error: unknown) => {
+    // The plan explains a missing grant. After a failed search it would keep an old build.
+    if (hasStatus(error, 403)) return null;
+    throw error;
+  });
   return { Nodes, Registry: await queryDistribution(tag, stack).catch(asMissing) };
 }
 

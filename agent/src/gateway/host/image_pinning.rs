@@ -16,7 +16,7 @@ use crate::gateway::{
     http::{
         body,
         reply::{self, Body, parse_success},
-        status::ApiError,
+        status::{ApiError, no_manager},
         target::{Target, query_pairs},
     },
 };
@@ -28,7 +28,7 @@ use crate::{
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use swarm_engine::Engine;
 use swarm_engine_api::pinning::{DockerCli, IMAGE_POINTER, pin_image};
 use swarm_protocol::{
@@ -43,6 +43,10 @@ use swarm_types::{
     distribution::Distribution,
     registry_attempts::{RegistryCredentials, is_registry_refusal},
 };
+use tokio::time::timeout;
+
+/// A registry that hangs must not fail the search on the nodes.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct ImagePinning {
     pub(crate) engine: Engine,
@@ -76,10 +80,7 @@ impl ImagePinning {
         };
         let scope = LookupScope { headers: request.headers(), is_from_manager, stack };
         if has_flag(NODES_ONLY_FLAG) {
-            let image = self.find_node_image(&name, scope).await.unwrap_or_else(|error| {
-                tracing::warn!(image = %name, error = %chain(&error), "could not find an image");
-                None
-            });
+            let image = self.ask_nodes(&name, scope).await?;
             return Ok(reply::json(StatusCode::OK, &json!(image)));
         }
 
@@ -205,6 +206,25 @@ impl ImagePinning {
         lookup.await.map_err(|failure| ApiError::new(failure.error.status, failure.to_string()))
     }
 
+    /// A failed search is an error. As "no image" it would let a deployment keep an old build.
+    async fn ask_nodes(
+        &self,
+        name: &ImageName,
+        scope: LookupScope<'_>,
+    ) -> Result<Option<NodeImage>, ApiError> {
+        let view = self.membership.view();
+        if view.manager != ManagerView::Ready {
+            return Err(no_manager(&view));
+        }
+
+        match self.find_node_image(name, scope).await {
+            Ok(image) => Ok(image),
+            // The search has worked, and the tag of that worker does not count.
+            Err(ImageError::OnlyOnWorker { .. }) => Ok(None),
+            Err(error) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, chain(&error))),
+        }
+    }
+
     /// Describes the image that has the name on the nodes, and pins it if it is a build.
     async fn find_node_image(
         &self,
@@ -212,10 +232,6 @@ impl ImagePinning {
         scope: LookupScope<'_>,
     ) -> Result<Option<NodeImage>, ImageError> {
         let Some(images) = &self.images else { return Ok(None) };
-        if self.membership.view().manager != ManagerView::Ready {
-            return Ok(None);
-        }
-
         let Some((stored_name, source)) = images.locate(name, SearchKind::ForClient).await? else {
             return Ok(None);
         };
@@ -263,7 +279,13 @@ impl ImagePinning {
             return false;
         };
 
-        self.ask_registry(&manifest, scope).await.is_ok()
+        let lookup = self.ask_registry(&manifest, scope);
+        if name.has_registry() {
+            matches!(timeout(REGISTRY_TIMEOUT, lookup).await, Ok(Ok(_)))
+        } else {
+            // A wrong "no" would pin a pulled image as a build.
+            lookup.await.is_ok()
+        }
     }
 
     /// Returns a response for `/distribution`, or `None` after a failure, which leaves the tag to
