@@ -4,7 +4,7 @@
 //! Each manifest and config must have the digest under which it was requested, so the result does
 //! not depend on the transport.
 
-use super::{LocalEngine, is_insecure_registry};
+use super::{LocalEngine, is_insecure_registry, referrals::RegistryTransport};
 use aws_lc_rs::digest::{SHA256, digest};
 use axum::BoxError;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_store::{
     blocking,
-    outbound_tls::{HttpClient, build_http_client, load_host_roots},
+    outbound_tls::{build_tls_config, load_host_roots},
 };
 use swarm_types::{Platform, RegistryAuth, deploy::read_exposed_ports, validate::ImageReference};
 use url::Url;
@@ -69,7 +69,7 @@ fn request_error(error: impl Into<BoxError>) -> ManifestError {
 
 /// Reads from one repository.
 pub struct RegistryClient {
-    http: HttpClient,
+    transport: RegistryTransport,
     image: ImageReference,
     auth: Option<Arc<RegistryAuth>>,
     /// Whether the engine may reach the registry without TLS.
@@ -107,7 +107,8 @@ impl RegistryClient {
             files.filter_map(|path| CertificateDer::pem_file_iter(path).ok()).flatten().flatten(),
         );
 
-        Self { http: build_http_client(roots), image, auth, is_insecure, authorization: None }
+        let transport = RegistryTransport::new(build_tls_config(roots));
+        Self { transport, image, auth, is_insecure, authorization: None }
     }
 
     /// Returns the digests of the configs. It reads only the platforms that `is_needed` accepts,
@@ -117,7 +118,6 @@ impl RegistryClient {
         digest: &str,
         is_needed: impl Fn(Platform) -> bool,
     ) -> Result<BTreeSet<String>, ManifestError> {
-        self.check_pull_limit(digest).await?;
         self.list_configs(digest, PLATFORMS_MAX, is_needed).await
     }
 
@@ -141,6 +141,7 @@ impl RegistryClient {
         platforms_max: usize,
         is_needed: impl Fn(Platform) -> bool,
     ) -> Result<BTreeSet<String>, ManifestError> {
+        self.check_pull_limit(digest).await?;
         let mut manifests = vec![self.read_object(MANIFESTS, digest).await?];
 
         let mut digests = Vec::new();
@@ -211,7 +212,7 @@ impl RegistryClient {
     }
 
     async fn request_object(
-        &self,
+        &mut self,
         method: &Method,
         folder: &str,
         digest: &str,
@@ -221,12 +222,12 @@ impl RegistryClient {
         } else {
             self.image.domain.as_str()
         };
-        let url = |scheme: &str| {
-            Url::parse(&format!("{scheme}://{host}/v2/{}/{folder}/{digest}", self.image.path))
-                .map_err(request_error)
-        };
+        let address = format!("{host}/v2/{}/{folder}/{digest}", self.image.path);
+        let url =
+            |scheme: &str| Url::parse(&format!("{scheme}://{address}")).map_err(request_error);
 
-        let authorization = self.authorization.as_deref();
+        let authorization = self.authorization.clone();
+        let authorization = authorization.as_deref();
         match self.send(method, url("https")?, authorization, None).await {
             Err(_) if self.is_insecure => {
                 self.send(method, url("http")?, authorization, None).await
@@ -237,7 +238,7 @@ impl RegistryClient {
 
     /// Returns the header for a challenge such as
     /// `Bearer realm="https://auth.example/token",service="registry.example"`.
-    async fn authorize(&self, challenge: &str) -> Result<Option<String>, ManifestError> {
+    async fn authorize(&mut self, challenge: &str) -> Result<Option<String>, ManifestError> {
         use base64::{Engine as _, engine::general_purpose::STANDARD};
 
         let field = |name: &str| self.auth.as_ref()?.field(name);
@@ -281,7 +282,7 @@ impl RegistryClient {
     /// Posts the `form` if there is one. Follows redirects, and sends no credentials to another
     /// origin.
     async fn send(
-        &self,
+        &mut self,
         method: &Method,
         mut url: Url,
         authorization: Option<&str>,
@@ -312,7 +313,7 @@ impl RegistryClient {
                 request.body(Full::from(form.unwrap_or_default())).map_err(request_error)?;
 
             let (head, body) =
-                self.http.request(request).await.map_err(request_error)?.into_parts();
+                self.transport.send(&url, request).await.map_err(request_error)?.into_parts();
             if head.status == StatusCode::TOO_MANY_REQUESTS {
                 return Err(ManifestError::PullLimit);
             }
@@ -382,7 +383,26 @@ mod tests {
                 .await;
             assert_eq!(matches!(read, Err(ManifestError::PullLimit)), is_postponed, "{read:?}");
         }
+
+        let client = RegistryClient::new(ImageReference::parse(&image).unwrap(), None, true);
+        let ports = client.read_exposed_ports(&digest_of("{}"), |_| true).await;
+
+        assert!(matches!(ports, Err(ManifestError::PullLimit)), "{ports:?}");
         assert_eq!(REMAINING.load(Relaxed), 2);
+    }
+
+    #[tokio::test]
+    async fn a_redirect_to_an_internal_address_is_not_followed() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let image = format!("localhost:{}/shop", listener.local_addr().unwrap().port());
+        let redirect = async || axum::response::Redirect::temporary("http://[fe80::1]/");
+        tokio::spawn(axum::serve(listener, Router::new().fallback(redirect)).into_future());
+
+        let client = RegistryClient::new(ImageReference::parse(&image).unwrap(), None, true);
+        let error = client.read_exposed_ports(&digest_of("{}"), |_| true).await.unwrap_err();
+
+        let text = swarm_types::error_chain::chain(&error);
+        assert!(text.ends_with("the internal address [fe80::1]"), "{text}");
     }
 
     #[tokio::test]

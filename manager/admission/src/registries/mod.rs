@@ -2,6 +2,7 @@
 //! proxies and certificates. `manifests` reads from the registry what the engine does not tell.
 
 mod manifests;
+mod referrals;
 
 pub use manifests::{ManifestError, RegistryClient};
 
