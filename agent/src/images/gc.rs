@@ -17,7 +17,7 @@ use swarm_types::Timestamp;
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// An image that the operator has built or tagged within this time may be about to be deployed.
 const NEW_IMAGE_GRACE: Duration = Duration::from_secs(3600);
-/// Well below a full disk, so that the removal comes before the node refuses tasks.
+/// Well below a full disk, so that the removal comes before tasks avoid the node.
 const PRESSURE_PERCENT: u8 = 85;
 
 impl Images {

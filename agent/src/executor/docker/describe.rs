@@ -43,7 +43,7 @@ impl DiskState {
 
         match (self.0.swap(is_full, Ordering::Relaxed), is_full) {
             (false, true) => tracing::error!(
-                "the engine's disk is full; this host gets no new tasks until it has space"
+                "the engine's disk is full; new tasks avoid this host until it has space"
             ),
             (true, false) => tracing::info!("the engine's disk has space again"),
             _ => {}

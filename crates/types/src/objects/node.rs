@@ -297,7 +297,7 @@ pub struct EngineDescription {
     /// no new tasks. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unresponsive: bool,
-    /// The disk of the engine's data directory is nearly full. The node gets no new tasks. Docker
+    /// The disk of the engine's data directory is nearly full. New tasks avoid the node. Docker
     /// has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,

@@ -66,12 +66,9 @@ pub(crate) fn task_keeps_writing(cluster: &Cluster) -> Result<()> {
         cluster,
         "while sleep 0.05; do cat /dev/zero >>/tmp/file; touch /dev/shm/full; done",
     )?;
-    cluster.until("a node that takes no tasks", TIMEOUT, || {
+    cluster.until("a node that tasks avoid", TIMEOUT, || {
         let findings = swarm(cluster, "doctor")?.stdout;
-        ensure!(
-            findings.contains("the disk is full, so the node gets no new tasks: "),
-            "{findings}"
-        );
+        ensure!(findings.contains("the disk is full, so new tasks avoid the node: "), "{findings}");
         Ok(())
     })?;
     remove_task_and_create_another(cluster, "first")?;

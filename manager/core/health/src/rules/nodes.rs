@@ -74,7 +74,7 @@ pub(super) fn check_nodes(
 /// Extends the node's own finding, which names what takes the space. The directory of the engine is
 /// the last one that a node checks.
 fn report_full_disk(node: &Node, now: Timestamp, problems: &mut Vec<Problem>) {
-    const EFFECT: &str = "the disk is full, so the node gets no new tasks";
+    const EFFECT: &str = "the disk is full, so new tasks avoid the node";
     let own = problems
         .iter()
         .rposition(|problem| problem.check == "disk" && problem.node == Some(node.id()));

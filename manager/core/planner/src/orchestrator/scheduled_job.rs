@@ -228,7 +228,6 @@ fn takes_part(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     let engine = &node.api.description.engine;
     node.api.spec.availability == Availability::Active
         && !engine.unresponsive
-        && !engine.disk_full
         && !is_unregistered(node)
 }
 

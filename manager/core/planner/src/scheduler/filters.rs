@@ -33,6 +33,8 @@ pub(crate) struct PlacementRequest<'a> {
     host_addresses: Vec<IpAddr>,
     /// The nodes that the volumes or the image of the task rule out.
     pub(super) excluded_nodes: BTreeSet<NodeId>,
+    /// `full_disk.rs` decides this, except for a sidecar, which follows its primary.
+    pub(super) accepts_full_disk: bool,
 }
 
 impl<'a> PlacementRequest<'a> {
@@ -69,6 +71,7 @@ impl<'a> PlacementRequest<'a> {
             network_drivers,
             host_addresses: template.bound_addresses.iter().copied().filter(is_reported).collect(),
             excluded_nodes: BTreeSet::new(),
+            accepts_full_disk: is_sidecar(&template.spec.service_labels),
             default_log_driver: driver.filter(|name| !name.is_empty()),
         }
     }
@@ -93,9 +96,7 @@ impl<'a> PlacementRequest<'a> {
         if !runs_on(&self.template.platforms, &node.api.description.platform) {
             return Err(Filter::Platform);
         }
-        // A task with data waits too, because its container could neither be created nor write.
-        if node.api.description.engine.disk_full && !is_sidecar(&self.template.spec.service_labels)
-        {
+        if node.api.description.engine.disk_full && !self.accepts_full_disk {
             return Err(Filter::DiskFull);
         }
 

@@ -7,6 +7,7 @@ pub(crate) mod affinity;
 pub(crate) mod claims;
 pub(crate) mod drain_preview;
 pub(crate) mod filters;
+mod full_disk;
 pub(crate) mod placement_preview;
 mod rank;
 mod shortage;
@@ -33,6 +34,7 @@ use crate::{
     volumes::{anonymous::has_slot_volumes, missing_data::may_await_restore, mounts::slot_data},
 };
 use filters::{FilterFailures, PlacementRequest};
+use full_disk::is_slot_down;
 use rank::{NodeChoice, NodeQueue};
 use spread::SpreadTree;
 use std::{
@@ -41,7 +43,9 @@ use std::{
     time::Duration,
 };
 use swarm_state::Task;
-use swarm_types::{NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus};
+use swarm_types::{
+    NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus, status_text::Filter,
+};
 
 const WAITING: &str = "pending task scheduling";
 const ASSIGNED: &str = "scheduler assigned task to node";
@@ -215,7 +219,14 @@ fn place_tasks(
 
     for (key, task) in preset {
         let Some(node) = task.node_id else { continue };
-        match request.check(node, pass.loads) {
+        let verdict = match request.check(node, pass.loads) {
+            Err(Filter::DiskFull) if is_slot_down(pass, &task) => {
+                request.accepting_full_disk().check(node, pass.loads)
+            }
+            verdict => verdict,
+        };
+
+        match verdict {
             Ok(generic) => assign(pass, service, key, task.id, (node, generic), CONFIRMED),
             Err(filter) => {
                 let mut filter_failures = FilterFailures::default();
@@ -238,6 +249,12 @@ fn place_tasks(
         }
 
         let reason = assign_best_nodes(pass, &request, &mut free).explain_for(service, pass.loads);
+        if !free.is_empty()
+            && let Some(last_resort) = request.last_resort(pass.state)
+        {
+            free = assign_down_slots(pass, &last_resort, free, &mut reasons);
+        }
+
         for (key, task) in free {
             keep_pending(pass, service, key, &task, &reason, &mut reasons);
         }
@@ -251,6 +268,23 @@ fn place_tasks(
         tasks,
         reason,
     }));
+}
+
+/// Places the tasks that may take the last resort, and returns the others.
+fn assign_down_slots(
+    pass: &mut PlanningPass<'_>,
+    last_resort: &PlacementRequest<'_>,
+    tasks: VecDeque<(SlotKey, Arc<Task>)>,
+    reasons: &mut BTreeMap<String, usize>,
+) -> VecDeque<(SlotKey, Arc<Task>)> {
+    let service = last_resort.service;
+    let (mut down, others) = tasks.into_iter().partition(|(_, task)| is_slot_down(pass, task));
+
+    let reason = assign_best_nodes(pass, last_resort, &mut down).explain_for(service, pass.loads);
+    for (key, task) in down {
+        keep_pending(pass, service, key, &task, &reason, reasons);
+    }
+    others
 }
 
 /// Leaves the tasks for which no node remains, and returns the reasons.

@@ -6,6 +6,7 @@ use super::{
     affinity::placement_order,
     claims::node_to_claim,
     filters::{FilterFailures, PlacementRequest},
+    full_disk::adapt_to_preview,
     volumes::choose_node,
 };
 use crate::{
@@ -154,6 +155,7 @@ impl PlacementPreview<'_> {
         let Self { templates, loads, records, placements_left, unplaceable } = self;
         let spec = service.current.template;
         let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
+        let request = adapt_to_preview(request, state, kept);
 
         let live = BTreeSet::from_iter(
             state.tasks_of_service(service.id).filter(|task| is_live(task)).map(|task| task.slot),
@@ -213,6 +215,7 @@ impl PlacementPreview<'_> {
         let Self { templates, loads, placements_left, unplaceable, .. } = self;
         let request =
             PlacementRequest::of(state, service.id, templates.get(service.current.template)?);
+        let request = adapt_to_preview(request, state, kept);
 
         let mut task =
             Task::new(TaskId::from_random([0; 16]), service.current.template, service.updated_at);

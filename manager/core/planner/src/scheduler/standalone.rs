@@ -66,10 +66,12 @@ pub fn place_container(
 
     // No service has this id, so all tasks count alike.
     let request = PlacementRequest::of(state, ServiceId::from_random([0; 16]), &template);
-    let mut failures = FilterFailures::default();
-    let choice =
-        NodeQueue::new(&request, &loads, BTreeSet::new()).next(&request, &loads, &mut failures);
-    choice.map(|(node, _)| node).ok_or_else(|| PlaceContainerError::NoNode(failures.explain()))
+    request.try_with_fallback(request.last_resort(state).as_ref(), |request| {
+        let mut failures = FilterFailures::default();
+        let choice =
+            NodeQueue::new(request, &loads, BTreeSet::new()).next(request, &loads, &mut failures);
+        choice.map(|(node, _)| node).ok_or_else(|| PlaceContainerError::NoNode(failures.explain()))
+    })
 }
 
 fn template_of(placement: &ContainerPlacement) -> Template {

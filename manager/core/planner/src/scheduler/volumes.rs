@@ -3,6 +3,7 @@
 use super::{
     ASSIGNED, Group, NodeSource, assign, failing_nodes,
     filters::{FilterFailures, PlacementRequest},
+    full_disk::is_slot_down,
     keep_pending,
     rank::NodeChoice,
 };
@@ -45,9 +46,10 @@ pub(super) fn place_bound_tasks(
     });
 
     let failing = failing_nodes(pass, service, spec);
+    let last_resort = request.last_resort(pass.state);
     let mut unbound = Group::new();
     // Saves a check of all nodes for each further task that does not fit.
-    let mut last_failure: Option<(Binding, String)> = None;
+    let mut last_failure: Option<((Binding, bool), String)> = None;
     for (key, task) in tasks {
         match settle_binding(pass, request, &task) {
             Binding::Unbound => unbound.push((key, task)),
@@ -60,18 +62,22 @@ pub(super) fn place_bound_tasks(
                 task.status.err.clear();
             }),
             binding => {
+                let fallback = if is_slot_down(pass, &task) { last_resort.as_ref() } else { None };
+                let case = (binding.clone(), fallback.is_some());
                 let result = match last_failure.take() {
-                    Some((failed, reason)) if failed == binding && task.node_id.is_none() => {
+                    Some((failed, reason)) if failed == case && task.node_id.is_none() => {
                         Err(reason)
                     }
-                    _ => choose_node(
-                        &pass.volumes,
-                        binding.clone(),
-                        task.node_id,
-                        request,
-                        pass.loads,
-                        &failing,
-                    ),
+                    _ => request.try_with_fallback(fallback, |request| {
+                        choose_node(
+                            &pass.volumes,
+                            binding.clone(),
+                            task.node_id,
+                            request,
+                            pass.loads,
+                            &failing,
+                        )
+                    }),
                 };
 
                 match result {
@@ -81,7 +87,7 @@ pub(super) fn place_bound_tasks(
                     }
                     Err(reason) => {
                         keep_pending(pass, service, key, &task, &reason, reasons);
-                        last_failure = Some((binding, reason));
+                        last_failure = Some((case, reason));
                     }
                 }
             }
@@ -161,9 +167,11 @@ fn will_fit(
     id: NodeId,
 ) -> bool {
     let Some(node) = pass.state.node(id) else { return false };
-    if !is_ready(node) || node.api.description.engine.disk_full {
+    if !is_ready(node) {
         return may_become_ready(node) && request.template.fits(node);
     }
+
+    let request = request.accepting_full_disk();
     if request.check(id, pass.loads).is_ok() {
         return true;
     }

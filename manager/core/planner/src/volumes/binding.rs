@@ -26,6 +26,7 @@ use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
     Availability, NodeId, NodeState, ServiceSpec,
     claims::{CopyCondition, is_bind_path},
+    status_text::Filter,
     volumes::{MovePhase, VolumeWriters, sticky_label, writers_label},
 };
 
@@ -274,7 +275,7 @@ impl VolumeRecords<'_> {
             (_, Availability::Drain) => format!("is drained: activate it, or {moving}"),
             (_, Availability::Pause) => format!("is paused: activate it, or {moving}"),
             _ if !is_ready(node) => "is not ready".to_owned(),
-            _ if node.api.description.engine.disk_full => {
+            _ if failure == Filter::DiskFull.describe() => {
                 format!("has a full disk: free some space, or {moving}")
             }
             _ => format!("cannot run the task ({failure}): change the service, or {moving}"),

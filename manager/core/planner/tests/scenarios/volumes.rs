@@ -701,12 +701,7 @@ fn a_full_disk_separates_no_task_from_its_data() {
         world.edit_node("n1", |node| node.api.description.engine.disk_full = true);
         world.report("db.1", TaskState::Failed);
         world.settle_for(10);
-        assert_waits(
-            &mut world,
-            "db.1",
-            "volume data is on node n1, which has a full disk: free some space",
-        );
-        world.edit_node("n1", |node| node.api.description.engine.disk_full = false);
+        assert_eq!(world.running("db"), 1);
         assert_eq!(location(&mut world, "db.1"), "n1");
     }
 }

@@ -366,13 +366,15 @@ fn the_reason_for_a_deployment_can_still_be_redacted() {
 #[test]
 fn a_full_disk_is_an_error_and_explains_a_waiting_task() {
     let mut world = World::with_nodes(1);
-    world.edit_node("n1", |node| node.description.engine.disk_full = true);
     world.deploy("web", "app:1", replicas(1));
-    world.run(60);
+    world.run(5);
+    world.edit_node("n1", |node| node.description.engine.disk_full = true);
+    world.deploy("web", "app:2", replicas(1));
+    world.run(20);
     let problems = world.find_problems();
     assert_eq!(
         (problems[0].severity, &*problems[0].cause),
-        (swarm_types::Severity::Error, "The disk is full, so the node gets no new tasks.")
+        (swarm_types::Severity::Error, "The disk is full, so new tasks avoid the node.")
     );
     assert!(
         problems[1].cause.contains("disk full on 1 node")

@@ -1,4 +1,4 @@
-//! Tests that a node with a full disk keeps its tasks and gets no new ones.
+//! Tests that a node with a full disk keeps its tasks, and is the last resort for new ones.
 
 use crate::world::World;
 use swarm_types::TaskState;
@@ -11,15 +11,24 @@ fn set_full(world: &mut World, node: &str, is_full: bool) {
 }
 
 #[test]
-fn new_tasks_avoid_the_node_and_a_global_task_waits_for_it() {
+fn new_tasks_avoid_the_node_and_a_global_task_runs_there() {
     let mut world = World::with_nodes(2).service("web", 2).settled();
     set_full(&mut world, "n1", true);
     world.scale("web", 4);
-    let mut world = world.global("agent").settled();
-    assert_eq!((world.spread("web"), world.running("agent")), (vec![1, 3], 1));
-    assert_eq!(world.state.tasks().filter(|task| task.status.err == REASON).count(), 1);
-    set_full(&mut world, "n1", false);
-    assert_eq!(world.running("agent"), 2);
+    let world = world.global("agent").settled();
+    assert_eq!((world.spread("web"), world.running("agent")), (vec![1, 3], 2));
+}
+
+#[test]
+fn a_task_without_another_node_starts_and_returns_after_a_crash() {
+    let mut world = World::with_nodes(1).service("web", 1).settled();
+    set_full(&mut world, "n1", true);
+
+    let mut world = world.service("cleaner", 1);
+    world.report("web.1", TaskState::Failed);
+    world.settle_for(10);
+
+    assert_eq!((world.running("web"), world.running("cleaner")), (1, 1));
 }
 
 #[test]
