@@ -28,6 +28,8 @@ pub(crate) struct ContainerUsage {
     pub(crate) throttled_seconds: Option<f64>,
     /// Excludes inactive file pages, as `docker stats` does.
     pub(crate) memory_bytes: Option<f64>,
+    /// Anonymous and shared memory. Excludes all caches, which the kernel can take back.
+    pub(crate) allocated_bytes: Option<f64>,
     pub(crate) memory_limit_bytes: Option<f64>,
     pub(crate) threads: Option<f64>,
     pub(crate) read_bytes: Option<f64>,
@@ -136,6 +138,7 @@ impl UsageReader {
         let read =
             |file: &str| read_if_present(format!("{}/sys/fs/cgroup{cgroup}/{file}", self.root));
         let cpu = read("cpu.stat")?;
+        let memory = read("memory.stat")?;
         let io = read("io.stat")?;
         let sum_io = |key: &str| {
             sum(&io, io.split_ascii_whitespace().filter_map(|field| field.strip_prefix(key)))
@@ -146,8 +149,9 @@ impl UsageReader {
             throttled_seconds: find_value(&cpu, "throttled_usec ").map(|micros| micros / 1e6),
             memory_bytes: working_set(
                 &read("memory.current")?,
-                find_value(&read("memory.stat")?, "inactive_file "),
+                find_value(&memory, "inactive_file "),
             ),
+            allocated_bytes: sum_values(&memory, ["anon ", "shmem "]),
             memory_limit_bytes: parse_value(&read("memory.max")?),
             threads: parse_value(&read("pids.current")?),
             read_bytes: sum_io("rbytes="),
@@ -178,6 +182,7 @@ impl UsageReader {
                 &read("memory", "usage_in_bytes")?,
                 find_value(&memory, "total_inactive_file "),
             ),
+            allocated_bytes: sum_values(&memory, ["total_rss ", "total_shmem "]),
             memory_limit_bytes: parse_value(&read("memory", "limit_in_bytes")?)
                 .filter(|bytes| *bytes < UNLIMITED_BYTES_MIN),
             threads: parse_value(&read("pids", "current")?),
@@ -228,6 +233,10 @@ fn parse_value(text: &str) -> Option<f64> {
 
 fn find_value(text: &str, key: &str) -> Option<f64> {
     parse_value(text.lines().find_map(|line| line.strip_prefix(key))?)
+}
+
+fn sum_values(text: &str, keys: [&str; 2]) -> Option<f64> {
+    keys.into_iter().filter_map(|key| find_value(text, key)).reduce(|sum, value| sum + value)
 }
 
 /// Returns `None` if the `file` that contains the values is empty.
@@ -284,6 +293,7 @@ mod tests {
             cpu_seconds: Some(2.5),
             throttled_seconds: Some(0.5),
             memory_bytes: Some(7000.0),
+            allocated_bytes: Some(21.0),
             memory_limit_bytes: None,
             threads: Some(3.0),
             read_bytes: Some(30.0),
@@ -301,7 +311,10 @@ mod tests {
                 "usage_usec 2500000\nuser_usec 1\nnr_throttled 9\nthrottled_usec 500000\n",
             ),
             ("memory.current", "8000\n"),
-            ("memory.stat", "anon 1\ninactive_anon 2\ninactive_file 1000\nactive_file 3\n"),
+            (
+                "memory.stat",
+                "anon 1\nshmem 20\ninactive_anon 2\ninactive_file 1000\nactive_file 3\n",
+            ),
             ("memory.max", "max\n"),
             ("pids.current", "3\n"),
             (
@@ -325,7 +338,11 @@ mod tests {
             ("cpuacct", "usage", "2500000000\n"),
             ("cpu", "stat", "nr_periods 9\nnr_throttled 9\nthrottled_time 500000000\n"),
             ("memory", "usage_in_bytes", "8000\n"),
-            ("memory", "stat", "inactive_file 1\ntotal_inactive_file 1000\n"),
+            (
+                "memory",
+                "stat",
+                "inactive_file 1\ntotal_rss 1\ntotal_shmem 20\ntotal_inactive_file 1000\n",
+            ),
             ("memory", "limit_in_bytes", "9223372036854771712\n"),
             ("pids", "current", "3\n"),
             (

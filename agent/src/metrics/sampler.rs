@@ -129,7 +129,7 @@ impl UsageSampler {
     }
 
     async fn read_counters(&self, selection: Option<&UsageSelection>) -> Counters {
-        let reads_host = selection.is_none();
+        let is_for_autoscaler = selection.is_some();
         let reads_proxy = selection.is_none_or(|selection| !selection.routes_of.is_empty());
         let requests = if reads_proxy { self.count_requests().await } else { None };
 
@@ -142,11 +142,14 @@ impl UsageSampler {
 
         run_blocking(move || {
             let reader = UsageReader::new("");
-            let usages = running
-                .iter()
-                .map(|task| (task.id, reader.read_usage(task.status.pid, task.container.as_str())));
-            let tasks = usages.filter_map(|(id, usage)| Some((id, Reading::of(usage)?))).collect();
-            let host = if reads_host { Reading::of(reader.read_host_usage()) } else { None };
+            let mut tasks = BTreeMap::new();
+            for task in &running {
+                let usage = reader.read_usage(task.status.pid, task.container.as_str());
+                let usage = if is_for_autoscaler { usage.map(without_caches) } else { usage };
+                tasks.extend(Reading::of(usage).map(|reading| (task.id, reading)));
+            }
+
+            let host = if is_for_autoscaler { None } else { Reading::of(reader.read_host_usage()) };
             Counters { host, tasks, requests }
         })
         .await
@@ -223,6 +226,12 @@ impl Reading {
         let cpus = (self.cpu_seconds - earlier.cpu_seconds) / (self.at - earlier.at).as_secs_f64();
         ResourceUsage { nano_cpus: (cpus * 1e9) as u64, memory_bytes: self.memory_bytes as u64 }
     }
+}
+
+/// The page cache is no load: it stays after a task has read a file, and more replicas lower none
+/// of it.
+fn without_caches(usage: ContainerUsage) -> ContainerUsage {
+    ContainerUsage { memory_bytes: usage.allocated_bytes, ..usage }
 }
 
 fn compute_rates(

@@ -12,6 +12,8 @@ version: '3.8'
 services:
   web:
     image: swarm-test/web:1
+    # The second read makes the page cache active. It must not keep the count up.
+    entrypoint: sh -c 'dd if=/dev/zero of=/tmp/file bs=1M count=24; md5sum /tmp/file /tmp/file; exec web'
     deploy:
       labels: {swarm.route: 'elastic.example.com:8080', swarm.autoscale: 'max=3,requests=0.01,down-after=1h'}
 ";
@@ -58,7 +60,7 @@ pub(super) fn the_count_follows_the_load_and_no_client(cluster: &Cluster) -> Res
     stack.docker("service rollback --detach elastic_web")?.ok()?;
     expect_replicas("/3")?;
 
-    stack.swarm("service update --detach --autoscale max=3,cpu=100,memory=10G,down-after=1s,warmup=0s elastic_web")?.ok()?;
+    stack.swarm("service update --detach --autoscale max=3,cpu=100,memory=20M,down-after=1s,warmup=0s elastic_web")?.ok()?;
     cluster.until("the minimum", LONG_TIMEOUT, || expect_replicas("1/1"))?;
     stack.swarm("service update --detach --autoscale-paused elastic_web")?.ok()?;
     expect_exit(
