@@ -272,3 +272,21 @@ async fn a_revoked_grant_stops_the_growth() {
     set_policy(&world, json!({"Revoke": grants})).await;
     assert_eq!(apply_load(&world, 4).await, "2 quota");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_added_replicas_refuse_no_canary_that_would_fit_without_them() {
+    let (world, deployer) = shop_with_proxy().await;
+    set_policy(&world, json!({"Quota": {"replicas": 5}})).await;
+    allowed(deployer.create(&autoscaled()).await);
+    add_running_task(&world).await;
+    assert_eq!(apply_load(&world, 20).await, "5 quota");
+
+    let updated = with_container(autoscaled(), "Image", json!("web:2"));
+    let with_canaries = |count: &str| with(updated.clone(), "/Labels/swarm.canary", json!(count));
+    let (too_many, _) = deployer.update("shop_web", "", |_| with_canaries("4")).await;
+    allowed(deployer.update("shop_web", "", |_| with_canaries("3")).await);
+
+    assert_eq!(too_many, StatusCode::FORBIDDEN);
+    assert_eq!(apply_load(&world, 20).await, "5 quota");
+    assert_eq!(deployer.create(&service("shop_other")).await.0, StatusCode::FORBIDDEN);
+}

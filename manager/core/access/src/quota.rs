@@ -1,5 +1,5 @@
 //! Counts what the specs of a stack use, and compares it with the quota. The extra tasks of an
-//! update are free, except for those of a canary.
+//! update are free, except for those of a canary that would not fit without the autoscaler either.
 
 use crate::{
     Denial, View,
@@ -10,13 +10,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use swarm_planner::{
     autoscale::restored_count,
     canary::canary_count,
-    service_status::job_size,
+    service_status::{job_size, replicas},
     specs::{is_up_to_date, parse_constraints},
 };
 use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
     FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
     access::{Amounts, QuotaResource, StackPolicy},
+    autoscale::AutoscalePolicy,
     canary::CanaryPolicy,
     placement::Affinity,
     schedule::SchedulePolicy,
@@ -109,7 +110,12 @@ pub fn check_quota(
     let mut excesses = Vec::new();
     let mut flags = String::new();
     for (resource, total) in sum_amounts(usage.into_values()) {
-        if steps.contains_key(&resource) && total > limits[&resource] {
+        if !steps.contains_key(&resource) || total <= limits[&resource] {
+            continue;
+        }
+
+        let total = total.saturating_sub(free_canary_usage(others, policy, written, resource));
+        if total > limits[&resource] {
             let limit = format_amount(resource, limits[&resource]);
             let total = format_amount(resource, total);
             excesses.push(format!("{resource} {limit}, and this change needs {total}"));
@@ -124,6 +130,52 @@ pub fn check_quota(
     Ok(steps.iter().any(|(resource, step)| {
         policy.quota.contains_key(resource) || *step > limits[resource] / 100
     }))
+}
+
+/// Returns how much the canaries of the stack may take beyond the quota: as much as the autoscaler
+/// holds above the minimums. A stack under load could otherwise not deploy its fix.
+///
+/// For example, the quota is 5 replicas, and `web` has grown from 2 to 5. Up to 3 canaries are free.
+fn free_canary_usage(
+    state: &State,
+    policy: &StackPolicy,
+    written: &[&Object],
+    resource: QuotaResource,
+) -> u64 {
+    let objects = state.stack_objects(&policy.name).chain(written.iter().copied().cloned());
+    let services = objects.filter_map(|object| object.as_service().cloned());
+    let services = BTreeMap::from_iter(services.map(|service| (service.id, service)));
+
+    let mut of_canaries = 0_u64;
+    let mut of_autoscaler = 0_u64;
+    for service in services.values() {
+        let spec = &service.current.spec;
+        let of_task = match resource {
+            QuotaResource::Replicas => 1,
+            QuotaResource::Cpu | QuotaResource::Memory => {
+                task_usage(Some(policy), &spec.task_template, resource)
+            }
+            _ => return 0,
+        };
+
+        // A sidecar has a task for each one of its primary.
+        let primary = state.primary_of(spec).and_then(|primary| services.get(&primary.id));
+        let owner = primary.unwrap_or(service);
+        let added = AutoscalePolicy::of(&owner.current.spec)
+            .map_or(0, |scaling| replicas(owner).saturating_sub(scaling.min));
+        of_autoscaler = of_autoscaler.saturating_add(of_task.saturating_mul(added));
+
+        // After a promotion a larger target of a rollback counts in place of the canaries.
+        let total = |spec: &ServiceSpec| spec_usage(state, Some(policy), spec)[&resource];
+        let may_grow_back = rollback_target(state, owner)
+            .is_some_and(|old| total(old) > total(&owner.current.spec));
+        if owner.canary.is_some() || !may_grow_back {
+            of_canaries =
+                of_canaries.saturating_add(of_task.saturating_mul(held_canaries(state, owner)));
+        }
+    }
+
+    of_canaries.min(of_autoscaler)
 }
 
 /// Returns the sidecars of the written primaries, as plain services with the count that the batch
