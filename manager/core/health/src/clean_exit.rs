@@ -5,15 +5,19 @@
 //!
 //! `CleanExit::judge` is the only rule. The problems of the doctor and the verdict of a deployment
 //! ask it, and the waiting commands of the CLI get its answer in `ServiceObstacles::may_exit`.
+//! [`is_recycled`] adds what only the run itself can tell.
 
 use std::time::Duration;
 use swarm_state::{Service, State, Task};
 use swarm_types::{
-    RestartCondition, TaskSpec, access::stack_of, deploy::DependencyCondition, is_request_label,
+    RestartCondition, TaskSpec, TaskState, access::stack_of, deploy::DependencyCondition,
+    is_request_label,
 };
 
 /// A service with at least this restart delay is periodic, as for a nightly backup.
 const PERIOD_MIN: Duration = Duration::from_secs(60);
+/// Docker takes a start for successful after the same time.
+const RECYCLING_RUN_MIN: Duration = Duration::from_secs(10);
 
 /// The meaning of an exit with 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +73,23 @@ impl CleanExit {
     pub fn is_fault(self) -> bool {
         self == Self::Fault
     }
+}
+
+/// Whether the program has worked for a while and then exited with 0 to get a fresh process, as a
+/// queue worker with `--max-time 45` does. The clients of a server notice each restart, so a server
+/// must have run for a minute. `ended` is a task that has ended, or a task's last crash.
+#[must_use]
+pub fn is_recycled(state: &State, ended: &Task) -> bool {
+    if ended.status.state != TaskState::Complete || is_stopped_by_client(ended) {
+        return false;
+    }
+    let Some(service) = ended.service_id.and_then(|id| state.service(id)) else { return false };
+
+    let policy = state.spec(ended.spec).and_then(|spec| spec.template.restart_policy.as_ref());
+    let is_restarted = policy.is_none_or(|policy| policy.condition == RestartCondition::Any);
+    let run_min =
+        if must_keep_running(state, service) { Task::LONG_RUN } else { RECYCLING_RUN_MIN };
+    is_restarted && ended.up_since().is_some_and(|since| ended.updated_at.since(since) >= run_min)
 }
 
 /// Whether a task that has completed for good leaves its service without a needed task. A program

@@ -48,7 +48,7 @@ pub use backups::{
     check_missing_backups, describe_backup_run, describe_backup_settings, list_backups,
     redact_backup_error, shows_backup_source,
 };
-pub use clean_exit::{CleanExit, awaited_conditions, is_stopped_by_client};
+pub use clean_exit::{CleanExit, awaited_conditions, is_recycled, is_stopped_by_client};
 pub use observations::{LoginFailure, LoginOwner, Observations, SlowBackup};
 pub use problem::{Problem, StartTimes};
 pub use reasons::{Reason, explain_cause, explain_last_crash, health_output};

@@ -1,6 +1,6 @@
 //! Decides the phase of a task, and whether a fault keeps its slot from running.
 
-use crate::clean_exit::{CleanExit, is_missed};
+use crate::clean_exit::{CleanExit, is_missed, is_recycled};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{
@@ -16,8 +16,6 @@ use swarm_types::{NodeId, NodeState, RestartCondition, SpecId, TaskSpec, TaskSta
 pub(crate) const PROBATION_MIN: Duration = Duration::from_secs(15);
 /// The planner forgets a failure after the same time.
 const PROBATION_MAX: Duration = Duration::from_secs(300);
-/// One end after a longer run is no crash loop.
-const SHORT_RUN: Duration = Duration::from_secs(60);
 /// A normal update or image transfer may give a task an error for this long.
 const ERROR_GRACE: Duration = Duration::from_secs(10);
 /// The planner stops a task and creates its successor at nearly the same time.
@@ -215,6 +213,7 @@ fn is_restarting(state: &State, task: &Task, ended: Option<&Arc<Task>>, now: Tim
         {
             None
         }
+        Some(ended) if is_recycled(state, ended) => None,
         Some(ended) => (ended.spec == task.spec).then_some(ended.updated_at),
         // The history no longer has the task that ended, if there was one.
         None => task.failures.last().map(|failure| failure.at),
@@ -234,7 +233,7 @@ fn is_restarting(state: &State, task: &Task, ended: Option<&Arc<Task>>, now: Tim
     let last_run = ended
         .and_then(|ended| ended.up_since())
         .map_or(Duration::ZERO, |start| ended_at.since(start));
-    let may_be_loop = last_run < SHORT_RUN || task.failures.len() > 1;
+    let may_be_loop = last_run < Task::LONG_RUN || task.failures.len() > 1;
     may_be_loop && now.since(running_since) < probation(last_run)
 }
 

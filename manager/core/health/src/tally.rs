@@ -2,6 +2,7 @@
 //! most summaries need, so they share it.
 
 use crate::{
+    rules::crashes::is_relapsing,
     slots::{
         Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, last_ended, slot_holders,
         slot_key,
@@ -45,6 +46,8 @@ pub struct ServiceTally {
     /// The kept tasks whose health check fails. They may still serve.
     pub(crate) unhealthy: u64,
     pub(crate) fault: Option<Fault>,
+    /// A task whose slot keeps failing after long runs.
+    pub(crate) relapsing_task: Option<Arc<Task>>,
     /// A node that went down with a task of this service.
     pub(crate) lost_node: Option<NodeId>,
 }
@@ -146,6 +149,10 @@ impl Tally {
                 counts.running += 1;
                 counts.steady += u64::from(is_steady);
                 counts.updated += u64::from(is_updated);
+            }
+
+            if is_desired(task) && is_relapsing(task, now) {
+                counts.relapsing_task = Some(Arc::clone(task));
             }
 
             let Some(fault) = fault else { continue };

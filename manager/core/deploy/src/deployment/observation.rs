@@ -1,7 +1,9 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
-use swarm_health::{CleanExit, Reason, awaited_conditions, is_stopped_by_client, probation};
+use swarm_health::{
+    CleanExit, Reason, awaited_conditions, is_recycled, is_stopped_by_client, probation,
+};
 use swarm_planner::{
     predicates::{ended_by_itself, is_desired, is_unschedulable, last_end},
     service_status::{job_size, replicas},
@@ -156,9 +158,12 @@ impl<'a> Observation<'a> {
             _ => task,
         };
 
+        let is_recycled_in_place = task.last_crash().is_some_and(|end| is_recycled(state, &end));
         let failed = || {
             let ended = tasks.iter().copied().filter_map(last_end);
-            ended.filter(|task| !is_complete(task) && task.updated_at > since)
+            ended.filter(|task| {
+                !is_complete(task) && task.updated_at > since && !is_recycled(state, task)
+            })
         };
         // The limit of the task history may have deleted the failed tasks.
         let inherited = || task.failures.iter().map(|failure| failure.at).filter(|at| *at > since);
@@ -177,7 +182,9 @@ impl<'a> Observation<'a> {
                 self.running_since = self.running_since.max(ready_at);
 
                 let has_failed = failed().next().is_some() || inherited().next().is_some();
-                if has_failed || is_recovery && !is_periodic && ready_at > since {
+                if has_failed
+                    || is_recovery && !is_periodic && !is_recycled_in_place && ready_at > since
+                {
                     let longest_run = failed().map(|ended| run_time(&ended, since)).max();
                     self.add_probation(ready_at, longest_run.unwrap_or_default());
                 }
@@ -212,7 +219,7 @@ impl<'a> Observation<'a> {
             && policy.is_some_and(|policy| {
                 policy.max_attempts.unwrap_or(0) > 0 && policy.window.unwrap_or(0) == 0
             });
-        let failures = if task.has_crashed() {
+        let failures = if task.has_crashed() && !is_recycled_in_place {
             self.count_failures_in_place(task, since)
         } else {
             failed().count().max(inherited().count()) as u64

@@ -4,6 +4,7 @@ mod alerts;
 mod backup_files;
 mod backup_owner;
 mod backups;
+pub(crate) mod crashes;
 mod data;
 mod deployment;
 mod identity;
@@ -41,6 +42,7 @@ const RULES: &[(&str, Rule)] = &[
     ("data", Rule::Cluster(data::check_newer_copies)),
     ("files", Rule::Service(data::check_container_files)),
     (Finding::TASKS, Rule::Service(service::check_tasks)),
+    (Finding::TASKS, Rule::Service(crashes::check_repeated_failures)),
     ("members", Rule::Service(quorum::check_held_stops)),
     ("schedule", Rule::Service(workloads::check_last_run)),
     ("sidecar", Rule::Service(workloads::check_primary)),

@@ -226,3 +226,24 @@ fn a_crash_loop_in_place_is_the_same_problem_as_one_of_new_tasks() {
     assert_eq!(world.report(59), "Warning tasks: shop_web keeps restarting");
     assert_eq!(world.report(60), "");
 }
+
+#[test]
+fn the_third_crash_in_place_of_a_day_is_a_problem_unless_the_engine_has_stopped() {
+    let repeated = "Warning tasks: shop_web fails again and again";
+
+    for (interval, engine_stopped, report) in
+        [(DAY / 6, false, repeated), (DAY / 6, true, ""), (DAY, false, "")]
+    {
+        let (world, _) = world_with_task(TaskState::Running, |task| {
+            task.running_since = Some(START);
+            for number in 1..=3 {
+                let mut status = swarm_fixtures::crashed(task.status.clone());
+                status.restarts.get_or_insert_default().cause.engine_stopped = engine_stopped;
+                task.record_status(swarm_fixtures::healed(status), at(number * interval));
+            }
+        });
+
+        assert_eq!(world.report(4 * interval), report);
+        assert_eq!(world.report(6 * interval), "");
+    }
+}

@@ -221,6 +221,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         }
         self.planning.expect_changes(self.sidecar_count);
         task.spec = self.service().spec_for(&task).template;
+        task.inherit_late_failures(self.tasks(key).iter().map(|other| &**other));
 
         if task.is_part_of_update()
             && let Some(rollout) = &self.service().rollout

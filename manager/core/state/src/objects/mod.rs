@@ -9,6 +9,7 @@ mod service;
 mod task;
 mod task_crashes;
 mod task_health;
+mod task_late_failures;
 mod task_marks;
 mod task_restore;
 

@@ -56,6 +56,9 @@ pub struct Task {
     /// many failures last. It includes the failures after which this task restarted in place.
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub failures: ThinVec<NodeFailure>,
+    /// Read it with [`Task::late_failures`].
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub(super) late_failures: ThinVec<Timestamp>,
     /// Whether the task has given up its slot: it has a successor, or the planner stopped it. An
     /// ended task without this flag keeps its slot, because the restart policy allows no
     /// replacement.
@@ -194,6 +197,7 @@ impl Task {
             ignores_quorum: false,
             running_since: None,
             crash_times: None,
+            late_failures: ThinVec::new(),
             claim_rank: 0,
             has_stale_claim: false,
             health_times: None,

@@ -80,6 +80,8 @@ impl Task {
 
     /// Stores the status that the agent reports. `now` is the leader's time.
     pub fn record_status(&mut self, status: TaskStatus, now: Timestamp) {
+        self.record_late_failure(&status, now);
+
         if status.restarts_since(&self.status) > 0 && status.last_crash().is_some() {
             self.crash_times = Some(Box::new(CrashTimes {
                 first_at: self.first_crash_at().unwrap_or(now),
@@ -107,6 +109,10 @@ impl Task {
 
     /// Corrects the times of the crashes, after a leader with a fast clock has written them.
     pub fn correct_crash_times(&mut self, correct: impl Fn(Timestamp) -> Timestamp) {
+        for at in &mut self.late_failures {
+            *at = correct(*at);
+        }
+
         let Some(times) = &mut self.crash_times else { return };
 
         times.first_at = correct(times.first_at);

@@ -329,3 +329,27 @@ fn only_the_leader_calls_a_heartbeat_and_writes_nothing() {
     leader.tracker = AlertTracker::without_heartbeats();
     assert_eq!(leader.run(300), NOTHING);
 }
+
+#[test]
+fn a_crash_every_few_minutes_is_one_message_and_one_all_clear() {
+    let mut leader = Leader::with_nodes(1);
+    leader.world.run_seconds = 320;
+
+    leader.world.deploy("web", "crash", replicas(1));
+    assert_eq!(leader.run(900), NOTHING);
+    leader.elect();
+    assert_eq!(leader.run(1200), ["ops < Warning: web fails again and again"]);
+
+    leader.world.error = None;
+    assert_eq!(leader.run(1200), ["ops < Resolved: web fails again and again"]);
+}
+
+#[test]
+fn a_worker_that_recycles_itself_is_no_problem() {
+    let mut world = World::with_nodes(1);
+    world.run_seconds = 45;
+
+    world.deploy("worker", "exit", replicas(1));
+
+    assert_eq!(world.run(300), [""]);
+}

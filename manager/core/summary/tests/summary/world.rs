@@ -21,7 +21,9 @@ pub(crate) struct World {
     pub(crate) now: Timestamp,
     pub(crate) usage: LatestUsage,
     pub(crate) findings: Vec<Finding>,
-    /// The error of the image `crash`, which runs for two seconds. With `None` it keeps running.
+    /// The length of a run of the images `crash` and `exit`.
+    pub(crate) run_seconds: u64,
+    /// The error of the image `crash`. With `None` it keeps running.
     pub(crate) error: Option<&'static str>,
     /// Accompanies `error`.
     pub(crate) cause: TaskCause,
@@ -43,6 +45,7 @@ impl World {
             now,
             usage: LatestUsage::default(),
             findings: Vec::new(),
+            run_seconds: 2,
             error: Some("task: non-zero exit (3)"),
             cause: TaskCause::default(),
             ids,
@@ -115,7 +118,9 @@ impl World {
             .state
             .node(task.node_id?)
             .filter(|node| node.api.status.state == NodeState::Ready && is_on_node(task))?;
-        let has_run = task.running_since.is_some_and(|since| self.now.since(since).as_secs() >= 2);
+        let has_run = task
+            .running_since
+            .is_some_and(|since| self.now.since(since).as_secs() >= self.run_seconds);
         let (state, err) =
             match &*self.view.state.spec(task.spec)?.template.container_spec.as_ref()?.image {
                 _ if !is_desired(task) => (TaskState::Shutdown, ""),

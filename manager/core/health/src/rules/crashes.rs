@@ -1,0 +1,69 @@
+//! Reports a service that works most of the time, and fails again and again.
+//!
+//! For example, a leak kills `web.1` every 320 seconds, and each restart takes five. The problem
+//! begins with the third failure, and lasts until the slot has had none for 960 seconds.
+
+use crate::{
+    Observations, Problem, Reason, has_container, health_output, reasons::describe_age, slot_key,
+};
+use std::time::Duration;
+use swarm_planner::predicates::last_end;
+use swarm_state::{Service, Task};
+use swarm_types::{TaskState, Timestamp};
+
+/// Two failures in a day may be chance.
+const FAILURES_MIN: usize = 3;
+/// The problem ends after this many of the longest interval, because the intervals follow the load.
+const QUIET_INTERVALS: u32 = 3;
+const QUIET_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Has the key of the service's present fault, so that both are one alert.
+pub(super) fn check_repeated_failures(
+    inputs: &Observations<'_>,
+    service: &Service,
+) -> Option<Problem> {
+    let Observations { view, now, .. } = *inputs;
+    let tally = &inputs.tally.services[&service.id];
+    if tally.fault.is_some() {
+        return None;
+    }
+
+    let task = tally.relapsing_task.as_ref()?;
+    let first_at = *task.late_failures().first()?;
+    let last_failure = view
+        .state
+        .tasks_of_service(service.id)
+        .filter(|other| slot_key(other) == slot_key(task))
+        .filter_map(|other| last_end(other))
+        .filter(|ended| ended.status.state == TaskState::Failed)
+        .max_by_key(|ended| ended.updated_at);
+    // The task history may be off.
+    let last_failure = last_failure.as_deref();
+    let reason = last_failure.map(|ended| Reason::of(&view.state, ended, now)).unwrap_or_default();
+
+    let title = format!("{} fails again and again", service.current.spec.name);
+    let cause = format!(
+        "One of its tasks has failed {} times in {}. {}",
+        task.late_failures().len(),
+        describe_age(first_at, now),
+        reason.to_sentence(view)
+    );
+    Some(Problem {
+        task_id: last_failure.filter(|ended| has_container(ended)).map(|ended| ended.id),
+        health_output: last_failure.map(|ended| health_output(view, ended)).unwrap_or_default(),
+        ..Problem::of_service(service, first_at, title, cause.trim_end(), reason.advice)
+    })
+}
+
+/// Whether the history of the task's slot makes another failure likely.
+pub(crate) fn is_relapsing(task: &Task, now: Timestamp) -> bool {
+    let failures = task.late_failures();
+    let Some(last_at) = failures.last() else { return false };
+    if failures.len() < FAILURES_MIN {
+        return false;
+    }
+
+    let longest_interval = failures.windows(2).map(|pair| pair[1].since(pair[0])).max();
+    let quiet_period = (longest_interval.unwrap_or_default() * QUIET_INTERVALS).min(QUIET_MAX);
+    now.since(*last_at) < quiet_period
+}
