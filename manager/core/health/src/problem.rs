@@ -45,6 +45,10 @@ pub struct Problem {
     /// The doctor's text, if the title adds nothing to it.
     #[serde(skip)]
     pub(crate) message: Option<String>,
+    /// Grows in a few steps as the problem gets worse within its severity. Each step repeats its
+    /// alert.
+    #[serde(skip)]
+    pub(crate) extent: u32,
     /// A task starts slowly and has no error.
     #[serde(skip)]
     pub(crate) is_slow_start: bool,
@@ -138,6 +142,7 @@ impl Problem {
         }
 
         self.since = self.since.min(other.since);
+        self.extent = self.extent.max(other.extent);
         self.parts = parts;
     }
 

@@ -99,7 +99,21 @@ fn wait_for_all_clear(installation: &Installation, may_remain: fn(&Value) -> boo
         let page = installation.cluster.query(&Request::get("/swarm/summaries/problems"))?;
         let problems = page["Rows"].as_array().context("the list of problems has no rows")?;
         let alerts = installation.webhook.alerts();
-        let open = problems.iter().chain(open_alerts(&alerts, Instant::now()));
+        let now = Instant::now();
+
+        // The faults of the run repeat, so their problems and alerts rightly outlast it.
+        let status = installation.cluster.query(&Request::get("/swarm/alerts"))?;
+        let repeated =
+            status["Alerts"].as_array().into_iter().flatten().chain(problems).filter(|alert| {
+                alert["EndedAt"].is_null()
+                    && alert["Title"]
+                        .as_str()
+                        .is_some_and(|title| title.ends_with("again and again"))
+            });
+        let repeated_keys = Vec::from_iter(repeated.map(|alert| &alert["Key"]));
+
+        let open = problems.iter().chain(open_alerts(&alerts, now));
+        let open = open.filter(|problem| !repeated_keys.contains(&&problem["Key"]));
         let open =
             Vec::from_iter(open.filter(|problem| !may_remain(problem)).map(Value::to_string));
         ensure!(open.is_empty(), "\n{}", open.join("\n"));

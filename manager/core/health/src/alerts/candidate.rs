@@ -1,12 +1,15 @@
 //! Turns a current problem into what may become an alert: its texts, its owners, and the time for
 //! which it is expected.
 
-use super::{NodeChecks, cut_text};
+use super::{
+    NodeChecks, cut_text,
+    level::{Level, LevelHistory},
+};
 use crate::{Kind, Problem, Reference};
 use std::time::Duration;
 use swarm_state::{Node, State};
 use swarm_types::{
-    Availability, NodeId, NodeState, REBOOT_LABEL, Severity, Timestamp,
+    Availability, NodeId, NodeState, REBOOT_LABEL, Timestamp,
     access::stack_of,
     alerts::{Alert, AlertChannel},
 };
@@ -24,8 +27,8 @@ pub(super) struct Candidate {
     pub(super) node: Option<NodeId>,
     /// The monotonic time since which each survey has listed the problem.
     pub(super) listed_since: Duration,
-    /// The same for the severity `error`.
-    pub(super) error_since: Option<Duration>,
+    pub(super) level: Level,
+    pub(super) levels: LevelHistory,
     pub(super) is_silenced: bool,
     pub(super) stack: Option<String>,
     object: Option<Reference>,
@@ -84,6 +87,7 @@ impl Candidate {
         let advice = to_line(&problem.advice);
         let path = page_of(problem.object.as_ref());
 
+        let level = Level::of_problem(&problem);
         let Problem { key, check, severity, since, object, is_slow_start, .. } = problem;
         Self {
             alert: Alert {
@@ -99,7 +103,8 @@ impl Candidate {
             },
             node,
             listed_since: listed_at,
-            error_since: (severity == Severity::Error).then_some(listed_at),
+            level,
+            levels: LevelHistory::default(),
             is_silenced,
             stack,
             object,
@@ -134,7 +139,7 @@ pub(super) fn is_ready(node: &Node) -> bool {
 
 /// Whether the operator has announced the problem, with `swarm host reboot` or with a drain before
 /// a shutdown.
-fn is_maintenance(state: &State, problem: &Problem) -> bool {
+pub(super) fn is_maintenance(state: &State, problem: &Problem) -> bool {
     let is_drained = |node: &Node| node.api.spec.availability == Availability::Drain;
     let is_rebooting =
         |node: &Node| is_drained(node) && node.api.spec.labels.contains_key(REBOOT_LABEL);

@@ -2,7 +2,7 @@
 //! it has no rules of its own.
 //!
 //! Invariants:
-//! - A channel receives a problem once, and then its end. Only a higher severity or a reminder
+//! - A channel receives a problem once, and then its end. Only a higher level or a reminder
 //!   repeats it.
 //! - A delivery is recorded at its start and confirmed after its success, so an election loses
 //!   neither a message nor its all-clear.
@@ -11,6 +11,8 @@
 //! - Each channel has at most one open delivery, and no channel waits for another.
 
 mod candidate;
+mod flapping;
+mod level;
 mod message;
 mod tracker;
 

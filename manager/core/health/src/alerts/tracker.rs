@@ -1,11 +1,15 @@
 //! Follows the problems over time, and decides which deliveries are due.
 //!
-//! A *change* is what a channel has not received yet: a problem, its higher severity, a reminder or
+//! A *change* is what a channel has not received yet: a problem, its higher level, a reminder or
 //! its end. A message is due when a change has lasted for the wait of the channel. It carries all
 //! changes that have lasted for half of that wait, and a younger change holds it back for at most
 //! another half. So the consequences of one fault share a message.
 
-use super::candidate::{Candidate, is_ready};
+use super::{
+    candidate::{Candidate, is_ready},
+    flapping::FlapDetector,
+    level::{Level, LevelHistory},
+};
 use crate::{Problem, problem::UPDATE_KEY_SUFFIX};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::{AlertLog, Notice, OpenAlert, State};
@@ -66,7 +70,9 @@ pub struct AlertTracker {
     log: AlertLog,
     /// The texts of an alert change often, so they alone cause no write.
     is_unsaved: bool,
-    skips_heartbeats: bool,
+    /// Such a manager sends no heartbeats, and surveys too irregularly to tell a flapping problem.
+    is_follower: bool,
+    flapping: FlapDetector,
     candidates: BTreeMap<String, Candidate>,
     /// The first survey without the problem, for each open alert that has none.
     absences: BTreeMap<String, ClockReading>,
@@ -77,6 +83,8 @@ pub struct AlertTracker {
 struct ChannelProgress {
     /// The alerts of the open delivery.
     sending: Option<Vec<Alert>>,
+    /// The levels of its firing alerts, by key.
+    sending_levels: BTreeMap<String, Level>,
     /// The keys whose notices the open delivery has created. An unconfirmed notice of an earlier
     /// leader may stand for a received message.
     new_notices: Vec<String>,
@@ -93,7 +101,7 @@ impl AlertTracker {
     /// For a manager that does not lead. A heartbeat proves that the cluster has a leader.
     #[must_use]
     pub fn without_heartbeats() -> Self {
-        Self { skips_heartbeats: true, ..Self::default() }
+        Self { is_follower: true, ..Self::default() }
     }
 
     /// Takes all current problems, errors first, and returns the deliveries that are due.
@@ -108,7 +116,7 @@ impl AlertTracker {
         self.observe(state, problems, checks, clock);
         self.close_alerts(state, clock);
 
-        let skipped = self.skips_heartbeats.then_some(ChannelKind::Heartbeat);
+        let skipped = self.is_follower.then_some(ChannelKind::Heartbeat);
         let channels =
             state.alerts().channels().filter(|channel| Some(channel.api.kind) != skipped);
         channels.filter_map(|channel| self.plan_delivery(&channel.api, clock)).collect()
@@ -149,13 +157,10 @@ impl AlertTracker {
         self.is_unsaved |= self.log.failures.remove(&channel.id).is_some() || !alerts.is_empty();
         for alert in alerts {
             let Some(open) = self.log.open.get_mut(&alert.key) else { continue };
-            let earlier =
-                open.notices.remove(&channel.id).map(|notice| notice.severity).unwrap_or_default();
-            if alert.ended_at.is_none() {
-                open.notices.insert(
-                    channel.id,
-                    Notice { at: clock.wall, severity: alert.severity.max(earlier) },
-                );
+            let earlier = open.notices.remove(&channel.id).as_ref().map(Level::of_notice);
+            if let Some(sent) = progress.sending_levels.remove(&alert.key) {
+                let Level { severity, extent } = sent.max(earlier.unwrap_or_default());
+                open.notices.insert(channel.id, Notice { at: clock.wall, severity, extent });
             }
         }
     }
@@ -197,8 +202,13 @@ impl AlertTracker {
         checks: NodeChecks,
         clock: ClockReading,
     ) {
-        let earlier = std::mem::take(&mut self.candidates);
+        let mut earlier = std::mem::take(&mut self.candidates);
         let Some(wait) = state.alerts().shortest_wait() else { return };
+
+        if !self.is_follower {
+            let pausing = self.flapping.find_pausing(state, &problems, wait, clock.monotonic);
+            problems.extend(pausing);
+        }
 
         // The open alerts come first, so that they count towards the limit of their stack.
         problems.sort_by_key(|problem| !self.log.open.contains_key(&problem.key));
@@ -214,15 +224,20 @@ impl AlertTracker {
                 continue;
             }
 
-            if let Some(earlier) = earlier.get(&key) {
+            if let Some(earlier) = earlier.remove(&key) {
                 candidate.listed_since = earlier.listed_since;
                 candidate.alert.since = candidate.alert.since.min(earlier.alert.since);
-                candidate.error_since =
-                    candidate.error_since.map(|since| earlier.error_since.unwrap_or(since));
+                candidate.levels = earlier.levels;
+            } else if let Some(open) = self.log.open.get(&key) {
+                candidate.levels = LevelHistory::of_notices(open.notices.values(), clock.monotonic);
             }
+            candidate.levels.record(candidate.level, clock.monotonic, wait / 2);
 
             if let Some(open) = self.log.open.get_mut(&key) {
                 self.is_unsaved |= open.api.ended_at.is_some();
+                // `alert ls` reads the log, and must tell the pause of a problem from its episode.
+                self.is_unsaved |= self.flapping.has_switched(&key, clock.monotonic);
+                self.is_unsaved |= lower_notices(open, candidate.levels.peak());
                 candidate.alert.since = candidate.alert.since.min(open.api.since);
                 open.api = candidate.alert.clone();
             } else if candidate.unexpected_for(clock.monotonic - candidate.listed_since, wait)
@@ -306,12 +321,17 @@ impl AlertTracker {
                 .get_mut(&alert.key)
                 .filter(|open| !open.notices.contains_key(&channel.id))
             {
-                open.notices.insert(channel.id, Notice { at: clock.wall, severity: UNCONFIRMED });
+                open.notices.insert(
+                    channel.id,
+                    Notice { at: clock.wall, severity: UNCONFIRMED, extent: 0 },
+                );
                 progress.new_notices.push(alert.key.clone());
                 self.is_unsaved = true;
             }
         }
 
+        let firing = alerts.iter().filter_map(|alert| self.candidates.get_key_value(&alert.key));
+        progress.sending_levels = firing.map(|(key, firing)| (key.clone(), firing.level)).collect();
         progress.sending = Some(alerts.clone());
         Some(Delivery { channel: channel.id, alerts })
     }
@@ -358,14 +378,14 @@ impl AlertTracker {
                 };
                 let received =
                     notice_of(&alert.key).filter(|notice| notice.severity != UNCONFIRMED);
+                let worse_since = received
+                    .and_then(|notice| candidate.levels.worse_since(Level::of_notice(notice)));
 
-                let listed_for = match (received, candidate.error_since) {
+                let listed_for = match (received, worse_since) {
                     // The channel does not know of the problem.
                     (None, _) => clock.monotonic - candidate.listed_since,
-                    // The channel has received a warning, which has become an error.
-                    (Some(notice), Some(since)) if notice.severity < Severity::Error => {
-                        clock.monotonic - since
-                    }
+                    // The problem has become worse than the channel knows.
+                    (Some(_), Some(since)) => clock.monotonic - since,
                     // Only a reminder can be due.
                     (Some(notice), _) => clock.wall.since(notice.at).checked_sub(reminder)?,
                 };
@@ -383,6 +403,18 @@ impl AlertTracker {
 
         firing.chain(ended).collect()
     }
+}
+
+/// Forgets that the channels know of a level above `peak`, so that its return is sent again.
+/// Returns whether a notice has changed.
+fn lower_notices(open: &mut OpenAlert, peak: Level) -> bool {
+    let mut has_changed = false;
+    for notice in open.notices.values_mut().filter(|notice| Level::of_notice(notice) > peak) {
+        notice.severity = peak.severity;
+        notice.extent = peak.extent;
+        has_changed = true;
+    }
+    has_changed
 }
 
 /// Returns `false` if the log is full.

@@ -87,7 +87,8 @@ fn report_full_disk(node: &Node, now: Timestamp, problems: &mut Vec<Problem>) {
         ),
     };
 
-    problems.push(describe_node(&finding, node, now));
+    // Little free space may have been an error already.
+    problems.push(Problem { extent: 1, ..describe_node(&finding, node, now) });
 }
 
 fn rank(problem: &Problem) -> impl Ord {

@@ -114,6 +114,7 @@ fn describe_fault(
         },
         task_id: has_container(task).then_some(task.id),
         health_output: health_output(inputs.view, task),
+        extent: measure_outage(tally, *kind),
         is_slow_start: *kind == FaultKind::Slow,
         suggests_rollback: task.spec == service.current.template
             && tally.lost_node.is_none()
@@ -126,6 +127,14 @@ fn describe_fault(
             &advice,
         )
     }
+}
+
+/// Counts a step for each quarter of the tasks that is missing, and one if no restart will follow.
+fn measure_outage(tally: &ServiceTally, kind: FaultKind) -> u32 {
+    let missing = tally.desired.saturating_sub(tally.steady + tally.completed);
+    let quarters = (missing.saturating_mul(4) / tally.desired.max(1)) as u32;
+
+    quarters + u32::from(kind == FaultKind::NotRestarted)
 }
 
 /// A global service has no waiting task that could explain this.

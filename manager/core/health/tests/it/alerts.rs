@@ -159,3 +159,22 @@ fn a_failed_delivery_is_retried_and_is_a_problem() {
         "Error node: n1 is down\nWarning alert: The alert channel ops fails"
     );
 }
+
+#[test]
+fn a_problem_that_comes_and_goes_becomes_one_alert() {
+    for (down_for, early_messages) in [(40, 1), (90, 7)] {
+        let mut leader = Leader::new(|_| {});
+
+        let mut messages = Vec::new();
+        for start in (0..3 * HOUR).step_by(300) {
+            leader.world.edit_node("n1", |node| node.status.state = NodeState::Down);
+            messages.extend(leader.run_until(start + down_for));
+            leader.world.edit_node("n1", |node| node.status.state = NodeState::Ready);
+            messages.extend(leader.run_until(start + 300));
+        }
+
+        assert_eq!(messages.len(), early_messages, "{messages:?}");
+        let ends = leader.run_until(4 * HOUR);
+        assert!(matches!(&ends[..], [only] if only.contains("Resolved: n1 is down")), "{ends:?}");
+    }
+}

@@ -30,4 +30,7 @@ pub struct OpenAlert {
 pub struct Notice {
     pub at: Timestamp,
     pub severity: Severity,
+    /// Orders the states of a problem within one severity. A higher one is sent again.
+    #[serde(default)]
+    pub extent: u32,
 }

@@ -353,3 +353,27 @@ fn a_worker_that_recycles_itself_is_no_problem() {
 
     assert_eq!(world.run(300), [""]);
 }
+
+#[test]
+fn an_outage_that_grows_is_sent_again_but_not_each_time() {
+    let mut leader = Leader::with_nodes(2);
+    leader.add_channel("web", ChannelKind::Webhook, &["web"]);
+    leader.edit_settings(|settings| settings.channels.retain(|channel| channel.api.name == "web"));
+    let mut spec = replicas(3);
+    spec["TaskTemplate"]["Placement"]["MaxReplicas"] = 1.into();
+    leader.world.deploy("web", "app", spec);
+    assert_eq!(leader.run(100), ["web < Error: web runs 2 of 3 tasks"]);
+
+    let worse = vec!["web < Error: web runs 1 of 3 tasks"];
+    for (pause, expected) in [(0, worse.clone()), (600, Vec::new()), (3600, worse)] {
+        leader.elapsed += Duration::from_secs(pause);
+        assert_eq!(leader.run(10), NOTHING);
+
+        leader.set_node_state("n1", NodeState::Down);
+        assert_eq!(leader.run(100), expected);
+
+        leader.set_node_state("n1", NodeState::Ready);
+        leader.elect();
+        assert_eq!(leader.run(100), NOTHING);
+    }
+}
