@@ -56,7 +56,7 @@ check_dumps() {
 	swarm service exec db sh -c 'seq 300000 >/data/table; chown 7:8 /data; chmod 710 /data'
 	expect_failed_dump true 'printed nothing'
 	expect_failed_dump 'cat /data/table; echo no disk >&2; exit 3' 'exited with 3: no disk'
-	expect_failed_dump 'tar c -C /data table | head -c 1500000' truncated
+	expect_failed_dump 'tar cf /whole.tar -C /data table; head -c 1500000 /whole.tar' truncated
 	set_label 'dump=/data:tar c -C /data table'
 	swarm backup run rows
 	swarm service exec db rm /data/table
