@@ -992,6 +992,12 @@ paths:
         required: false
         schema:
           type: string
+      - description: Counts the nodes of the backup as down, without a wait for them.
+        in: query
+        name: HostsGone
+        required: false
+        schema:
+          type: boolean
       requestBody:
         content:
           application/octet-stream:
@@ -1051,6 +1057,12 @@ paths:
         required: false
         schema:
           type: string
+      - description: Counts the nodes of the backup as down, without a wait for them.
+        in: query
+        name: HostsGone
+        required: false
+        schema:
+          type: boolean
       requestBody:
         content:
           application/json:
@@ -1552,6 +1564,230 @@ paths:
         default:
           $ref: '#/components/responses/Error'
       summary: Store the session of a link
+      x-right: cluster
+      x-served-by: manager
+  /swarm/sso:
+    get:
+      description: The response has no secrets.
+      operationId: listSso
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SsoListing'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the providers and the rules of single sign-on
+      x-right: users
+      x-served-by: manager
+  /swarm/sso/login:
+    get:
+      description: Only the API port serves it, without a credential.
+      operationId: listSsoChoices
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  type: string
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the providers at which people log in
+      x-right: read
+      x-served-by: manager
+    post:
+      description: Only the API port serves it, without a credential. A refusal has status 401, and names the claim that has failed.
+      operationId: finishSsoLogin
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/SsoLoginRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SsoLogin'
+          description: Success.
+        '502':
+          $ref: '#/components/responses/Error'
+          description: The provider is unavailable.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Exchange a code or the token of a job for a credential
+      x-right: read
+      x-served-by: manager
+  /swarm/sso/providers/{id}:
+    delete:
+      description: Its logins end at once.
+      operationId: removeSsoProvider
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove a provider with its rules
+      x-right: cluster
+      x-served-by: manager
+    post:
+      description: Serves `swarm sso add`. A provider that the leader cannot use gets status 502, and is not stored.
+      operationId: storeSsoProvider
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/SsoProviderRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SsoProviderStatus'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Add a provider, or change its settings
+      x-right: cluster
+      x-served-by: manager
+  /swarm/sso/providers/{id}/resume:
+    post:
+      description: A restore and a forced cluster suspend them.
+      operationId: resumeSsoProvider
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Accept the logins of a provider again
+      x-right: cluster
+      x-served-by: manager
+  /swarm/sso/providers/{id}/rules:
+    post:
+      description: Serves `swarm sso allow`. An equal rule is renewed instead.
+      operationId: createSsoRule
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: Restricts a stack even if its running services lack grants.
+        in: query
+        name: force
+        required: false
+        schema:
+          type: boolean
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/SsoRuleSpec'
+        required: true
+      responses:
+        '201':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SsoRuleCreated'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Add a rule to a provider
+      x-right: users
+      x-served-by: manager
+  /swarm/sso/rules/{id}:
+    delete:
+      description: Its logins end at once.
+      operationId: removeSsoRule
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove a rule
+      x-right: users
+      x-served-by: manager
+  /swarm/sso/start:
+    post:
+      description: Only the API port serves it, without a credential.
+      operationId: startSsoLogin
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/SsoTarget'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SsoAuthorization'
+          description: Success.
+        '502':
+          $ref: '#/components/responses/Error'
+          description: The provider is unavailable.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start the login of a person
+      x-right: read
+      x-served-by: manager
+  /swarm/sso/verified-logins:
+    post:
+      description: Managers call it for `POST /swarm/sso/login`. The API port does not serve it.
+      operationId: storeSsoLogin
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema: true
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SsoLogin'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Store a verified login
       x-right: cluster
       x-served-by: manager
   /swarm/stacks:
@@ -2214,6 +2450,29 @@ paths:
       summary: List the running moves of volumes, and the last ended ones
       x-right: read
       x-served-by: manager
+  /swarm/volume-restore-plan:
+    get:
+      description: Serves `swarm volume restore --all`, which starts them.
+      operationId: planNodeRestore
+      parameters:
+      - description: The host name or the id of the node, which may be removed.
+        in: query
+        name: from
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/NodeRestorePlan'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the restores that bring back all data of a lost node
+      x-right: cluster
+      x-served-by: manager
   /swarm/volume-uses:
     get:
       description: Serves `swarm node drain` and `swarm service inspect --pretty`.
@@ -2332,8 +2591,18 @@ paths:
         required: false
         schema:
           type: string
+      - description: Accepts a copy that is older than the current data.
+        in: query
+        name: force
+        required: false
+        schema:
+          type: boolean
       responses:
         '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AdoptedVolume'
           description: Success.
         default:
           $ref: '#/components/responses/Error'
@@ -2567,6 +2836,16 @@ components:
             type: object
       description: The request has failed.
   schemas:
+    AdoptedVolume:
+      properties:
+        Warnings:
+          description: Names the replaced copies that may have writes which the adopted one lacks.
+          items:
+            type: string
+          type: array
+      required:
+      - Warnings
+      type: object
     Alert:
       description: A problem that has lasted.
       properties:
@@ -2807,6 +3086,9 @@ components:
           type:
           - string
           - 'null'
+        TakeOver:
+          description: Takes the target from another swarm, whose backups then stop.
+          type: boolean
         Target:
           $ref: '#/components/schemas/BackupTarget'
         Timezone:
@@ -2933,6 +3215,7 @@ components:
         IsVerification:
           type: boolean
         Omissions:
+          description: After the end of a backup, what a restore would lack. Covers all services that the client sees, also those without data in this run.
           items:
             $ref: '#/components/schemas/BackupOmission'
           type: array
@@ -2955,6 +3238,7 @@ components:
       - EndedAt
       - Steps
       - Warnings
+      - Omissions
       type: object
     BackupSelection:
       description: An empty field selects everything that the client sees.
@@ -2978,11 +3262,26 @@ components:
           - integer
           - 'null'
         NextRunAt:
-          description: Null while backups are disabled, and in a rehearsal.
+          description: Null while backups are disabled or another swarm owns the target, and in a rehearsal.
           format: date-time
           type:
           - string
           - 'null'
+        Owner:
+          description: Null while backups are disabled, and in a rehearsal. Release 0.2.0 sends none.
+          enum:
+          - pending
+          - this swarm
+          - other swarm
+          - null
+          type:
+          - string
+          - 'null'
+        RestoredFrom:
+          anyOf:
+          - $ref: '#/components/schemas/RestoredState'
+          - type: 'null'
+          description: Null unless `swarm restore URL` has started the swarm.
         Schedule:
           type: string
         Timezone:
@@ -2997,6 +3296,8 @@ components:
       - Keep
       - MinAge
       - NextRunAt
+      - Owner
+      - RestoredFrom
       type: object
     BackupShare:
       description: What the backups of a stack take in the target.
@@ -3061,6 +3362,7 @@ components:
           - string
           - 'null'
         IsMissing:
+          description: Whether the row is not covered, and so makes the backups incomplete.
           type: boolean
         Kind:
           enum:
@@ -3070,7 +3372,7 @@ components:
           - bind
           type: string
         Name:
-          description: '`state`, `images`, the name of a volume or the path of a bind.'
+          description: '`state`, `images`, the name of a volume or of an image, or the path of a bind.'
           type: string
         Node:
           description: A host name. Empty for the state and the images.
@@ -3110,6 +3412,7 @@ components:
       - Stack
       - Condition
       - Reason
+      - IsMissing
       - Repository
       - SnapshotCount
       - Snapshots
@@ -3135,7 +3438,7 @@ components:
           - bind
           type: string
         Name:
-          description: '`state`, `images`, the name of a volume or the path of a bind.'
+          description: '`state`, `images`, the name of a volume or of an image, or the path of a bind.'
           type: string
         Node:
           description: A host name. Empty for the state and the images.
@@ -3423,6 +3726,17 @@ components:
       - Channel
       - Failure
       type: object
+    ClaimCondition:
+      description: Holds if the claim has this value, or is a list with it.
+      properties:
+        Claim:
+          type: string
+        Value:
+          type: string
+      required:
+      - Claim
+      - Value
+      type: object
     ClusterMap:
       properties:
         Letters:
@@ -3453,8 +3767,14 @@ components:
       type: object
     ClusterRestore:
       additionalProperties: false
-      description: Starts the cluster of the newest backup in a target, with its volumes and images.
+      description: Starts the cluster of a backup in a target, with its volumes and images.
       properties:
+        At:
+          description: Selects the newest state until this time, in place of the newest of all.
+          format: date-time
+          type:
+          - string
+          - 'null'
         Key:
           $ref: '#/components/schemas/BackupKey'
         Rehearsal:
@@ -4796,6 +5116,35 @@ components:
       - TaggedAt
       - ExposedPorts
       type: object
+    NodeRestorePlan:
+      description: How the data of a lost node returns.
+      properties:
+        Obstacles:
+          description: One sentence for each volume that needs a decision of the operator.
+          items:
+            type: string
+          type: array
+        Omissions:
+          description: One sentence for each saved volume that no task misses.
+          items:
+            type: string
+          type: array
+        Restores:
+          description: The restores to start. No two of them have a volume in common.
+          items:
+            $ref: '#/components/schemas/PlannedRestore'
+          type: array
+        Running:
+          description: The restores that an earlier request has started, and that have not ended.
+          items:
+            $ref: '#/components/schemas/StartedVolumeMove'
+          type: array
+      required:
+      - Restores
+      - Running
+      - Obstacles
+      - Omissions
+      type: object
     NodeRole:
       enum:
       - leader
@@ -5006,6 +5355,24 @@ components:
       - complete
       - stopped
       type: string
+    PlannedRestore:
+      properties:
+        From:
+          description: The node whose backups count.
+          type: string
+        Volume:
+          description: The volume or the bind that the request names.
+          type: string
+        Volumes:
+          description: All data that returns with this request.
+          items:
+            type: string
+          type: array
+      required:
+      - Volume
+      - From
+      - Volumes
+      type: object
     Platform:
       description: An operating system and architecture, as the engine names them.
       properties:
@@ -5253,6 +5620,20 @@ components:
       - Path
       - Files
       - Obstacle
+      type: object
+    RestoredState:
+      description: The state from which `swarm restore URL` has started a swarm.
+      properties:
+        NewestAt:
+          description: The time of the newest state that the target had then, of any swarm.
+          format: date-time
+          type: string
+        SavedAt:
+          format: date-time
+          type: string
+      required:
+      - SavedAt
+      - NewestAt
       type: object
     Revision:
       description: An entry in the history of a stack or a service.
@@ -6119,6 +6500,269 @@ components:
       - Usage
       - Earlier
       - History
+      type: object
+    SsoAuthorization:
+      description: The start of a person's login. The cluster stores nothing of it, so any manager can finish it.
+      properties:
+        State:
+          description: The client must refuse a redirect with another `state`.
+          type: string
+        URL:
+          description: The page of the provider.
+          type: string
+        Verifier:
+          description: The secret of PKCE, which the client returns with the code.
+          type: string
+      required:
+      - URL
+      - State
+      - Verifier
+      type: object
+    SsoIdentity:
+      description: Marks a user that a login has created.
+      properties:
+        IsJob:
+          type: boolean
+        ProviderID:
+          type: string
+        Rules:
+          description: The rules from which the last login has its rights.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        Subject:
+          description: The claim `sub`.
+          type: string
+        URL:
+          description: The address of the cluster at the last login.
+          type: string
+      required:
+      - ProviderID
+      - Subject
+      - IsJob
+      - Rules
+      - URL
+      type: object
+    SsoListing:
+      description: The response of `GET /swarm/sso`.
+      properties:
+        CACertificate:
+          description: The root that verifies the API port, PEM. Empty if the port has never been on.
+          type: string
+        Providers:
+          items:
+            $ref: '#/components/schemas/SsoProviderStatus'
+          type: array
+        Rules:
+          description: The rules whose rights those of the client include.
+          items:
+            $ref: '#/components/schemas/SsoRuleStatus'
+          type: array
+        URLs:
+          description: The addresses for a login, the preferred one first. Each is a valid audience.
+          items:
+            type: string
+          type: array
+      required:
+      - Providers
+      - Rules
+      - URLs
+      - CACertificate
+      type: object
+    SsoLogin:
+      description: The result of a login.
+      properties:
+        Addresses:
+          description: The `host:port` of each way to the API port, the preferred one first.
+          items:
+            type: string
+          type: array
+        CACertificate:
+          description: The root that verifies the API port, PEM.
+          type: string
+        Certificate:
+          description: PEM. Empty for a browser.
+          type: string
+        ExpiresAt:
+          format: date-time
+          type: string
+        LinkCode:
+          description: The code for `POST /swarm/session`. Empty with a certificate.
+          type: string
+        Rights:
+          $ref: '#/components/schemas/Rights'
+        User:
+          type: string
+        Warnings:
+          items:
+            type: string
+          type: array
+      required:
+      - User
+      - Rights
+      - ExpiresAt
+      - Addresses
+      - CACertificate
+      - Certificate
+      - LinkCode
+      - Warnings
+      type: object
+    SsoLoginRequest:
+      description: The body of `POST /swarm/sso/login`. It has either a token, or a code with its verifier.
+      properties:
+        Code:
+          type: string
+        PublicKey:
+          description: The key to certify, PEM. Without one, the response has the code of a login link.
+          type: string
+        Stack:
+          description: Considers only the rules that reach this stack. Empty for all rules.
+          type: string
+        Target:
+          $ref: '#/components/schemas/SsoTarget'
+        Token:
+          description: The ID token of a job.
+          type: string
+        Verifier:
+          type: string
+      type: object
+    SsoProviderRequest:
+      description: The body of `POST /swarm/sso/providers/{id}`.
+      properties:
+        ClientSecret:
+          description: Empty keeps the secret of the same client. A public client has none.
+          type: string
+        Spec:
+          $ref: '#/components/schemas/SsoProviderSpec'
+      type: object
+    SsoProviderSpec:
+      description: The settings of a provider of OpenID Connect, without its secret.
+      properties:
+        CACertificate:
+          description: The roots that verify the provider, PEM. Empty for those of the manager's host.
+          type: string
+        ClientID:
+          description: Empty for a CI system. A provider serves either people or jobs.
+          type: string
+        Expiry:
+          description: The validity of a login in nanoseconds. Zero stands for 8 hours, or 15 minutes for a job.
+          format: int64
+          type: integer
+        Issuer:
+          description: Must equal the claim `iss`, including a final slash.
+          type: string
+        Scope:
+          description: The scopes, separated by spaces. Empty keeps the stored text, because Gitea binds the approval of a person to it. A new provider gets the usual scopes that it supports.
+          type: string
+      required:
+      - Issuer
+      - ClientID
+      - Scope
+      - CACertificate
+      - Expiry
+      type: object
+    SsoProviderStatus:
+      properties:
+        Error:
+          description: Why the leader's last request to the provider has failed, or empty.
+          type: string
+        Name:
+          type: string
+        RedirectURIs:
+          description: What the provider must allow for the preferred address. Empty for a CI system.
+          items:
+            type: string
+          type: array
+        Spec:
+          $ref: '#/components/schemas/SsoProviderSpec'
+        Suspended:
+          description: Set by a restore or a forced cluster, whose state may lack the removal of a rule.
+          type: boolean
+      required:
+      - Name
+      - Spec
+      - RedirectURIs
+      - Suspended
+      - Error
+      type: object
+    SsoRule:
+      properties:
+        ExpiresAt:
+          description: The expiry of the author's credential. `null` for the rule of an admin of the cluster.
+          format: date-time
+          type:
+          - string
+          - 'null'
+        ID:
+          type: string
+        Origin:
+          $ref: '#/components/schemas/CredentialOrigin'
+          description: The author and its issuers. They become the issuers of each credential from this rule.
+        Spec:
+          $ref: '#/components/schemas/SsoRuleSpec'
+      required:
+      - ID
+      - Spec
+      - Origin
+      - ExpiresAt
+      type: object
+    SsoRuleCreated:
+      properties:
+        ID:
+          type: string
+        Warnings:
+          items:
+            type: string
+          type: array
+      required:
+      - ID
+      - Warnings
+      type: object
+    SsoRuleSpec:
+      description: Gives its rights to each login that meets all its conditions.
+      properties:
+        Conditions:
+          items:
+            $ref: '#/components/schemas/ClaimCondition'
+          type: array
+          uniqueItems: true
+        Rights:
+          $ref: '#/components/schemas/Rights'
+      required:
+      - Conditions
+      - Rights
+      type: object
+    SsoRuleStatus:
+      properties:
+        Error:
+          description: Why the rule admits no login now, or empty.
+          type: string
+        Provider:
+          type: string
+        Rule:
+          $ref: '#/components/schemas/SsoRule'
+      required:
+      - Provider
+      - Rule
+      - Error
+      type: object
+    SsoTarget:
+      description: Determines where a provider sends the browser after a login.
+      properties:
+        LoopbackPort:
+          description: The port on which the command line listens. `null` for the web UI.
+          maximum: 65535
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        Provider:
+          description: Empty for a job, whose token names its issuer.
+          type: string
+        URL:
+          description: 'The address at which the client has verified the cluster: `https://HOST[:PORT]`.'
+          type: string
       type: object
     StackCheck:
       description: 'The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the others by name.'
@@ -7125,6 +7769,11 @@ components:
           type: string
         Rights:
           $ref: '#/components/schemas/Rights'
+        SSO:
+          anyOf:
+          - $ref: '#/components/schemas/SsoIdentity'
+          - type: 'null'
+          description: Absent for a user that an admin has created.
         UpdatedAt:
           format: date-time
           type: string
@@ -7209,7 +7858,7 @@ components:
           - integer
           - 'null'
         State:
-          description: Empty, `moving`, `incomplete`, `missing`, `lost`, `outdated`, `left behind`, `unreachable` or `kept copy`. A kept copy may also be missing or unreachable.
+          description: Empty, `moving`, `incomplete`, `missing`, `lost`, `outdated`, `left behind`, `unreachable`, `kept copy` or `newer copy`. The last two may also be missing or unreachable.
           type: string
       required:
       - Name
@@ -7333,6 +7982,7 @@ components:
           - current
           - moving
           - kept copy
+          - newer copy
           - unreachable
           - lost
           - outdated
