@@ -30,6 +30,7 @@ mod usage;
 
 mod clean_exit;
 mod reasons;
+mod relapses;
 mod slots;
 mod tally;
 

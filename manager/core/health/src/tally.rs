@@ -2,7 +2,7 @@
 //! most summaries need, so they share it.
 
 use crate::{
-    rules::crashes::is_relapsing,
+    relapses::is_relapsing,
     slots::{
         Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, last_ended, slot_holders,
         slot_key,

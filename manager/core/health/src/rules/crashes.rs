@@ -1,21 +1,11 @@
 //! Reports a service that works most of the time, and fails again and again.
-//!
-//! For example, a leak kills `web.1` every 320 seconds, and each restart takes five. The problem
-//! begins with the third failure, and lasts until the slot has had none for 960 seconds.
 
 use crate::{
     Observations, Problem, Reason, has_container, health_output, reasons::describe_age, slot_key,
 };
-use std::time::Duration;
 use swarm_planner::predicates::last_end;
-use swarm_state::{Service, Task};
-use swarm_types::{TaskState, Timestamp};
-
-/// Two failures in a day may be chance.
-const FAILURES_MIN: usize = 3;
-/// The problem ends after this many of the longest interval, because the intervals follow the load.
-const QUIET_INTERVALS: u32 = 3;
-const QUIET_MAX: Duration = Duration::from_secs(24 * 3600);
+use swarm_state::Service;
+use swarm_types::TaskState;
 
 /// Has the key of the service's present fault, so that both are one alert.
 pub(super) fn check_repeated_failures(
@@ -53,17 +43,4 @@ pub(super) fn check_repeated_failures(
         health_output: last_failure.map(|ended| health_output(view, ended)).unwrap_or_default(),
         ..Problem::of_service(service, first_at, title, cause.trim_end(), reason.advice)
     })
-}
-
-/// Whether the history of the task's slot makes another failure likely.
-pub(crate) fn is_relapsing(task: &Task, now: Timestamp) -> bool {
-    let failures = task.late_failures();
-    let Some(last_at) = failures.last() else { return false };
-    if failures.len() < FAILURES_MIN {
-        return false;
-    }
-
-    let longest_interval = failures.windows(2).map(|pair| pair[1].since(pair[0])).max();
-    let quiet_period = (longest_interval.unwrap_or_default() * QUIET_INTERVALS).min(QUIET_MAX);
-    now.since(*last_at) < quiet_period
 }

@@ -4,7 +4,7 @@ mod alerts;
 mod backup_files;
 mod backup_owner;
 mod backups;
-pub(crate) mod crashes;
+mod crashes;
 mod data;
 mod deployment;
 mod identity;
