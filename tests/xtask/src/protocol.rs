@@ -38,6 +38,12 @@ const FOREIGN_PHRASES: &[&str] = &[
     "No such container:",
     "Error grabbing logs: ",
     "could not find a network matching network mode",
+    // dockerd, for a pull that fails without a response of the registry
+    "dial tcp",
+    "handshake timeout",
+    "i/o timeout",
+    "deadline exceeded",
+    "no space left",
     // Registries
     "authentication required",
     "incorrect username",
@@ -79,6 +85,7 @@ const OTHER_PHRASES: &[&str] = &[
 const HARMLESS_SEARCHES: &[(&str, &str)] = &[
     // The error is that of dockerd, of Docker's swarm, or of Go's templates.
     ("driver_check.rs", "error.contains(pattern)"),
+    ("registry_attempts.rs", "engine_error.contains(words)"),
     ("standalone.rs", "error.contains(source)"),
     ("wait.rs", "error.contains(text)"),
     ("parser.rs", r#"message.ends_with(" action")"#),

@@ -23,7 +23,7 @@ const PROVIDERS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 32;
 const TEXT_BYTES_MAX: usize = 1024;
 const CA_BYTES_MAX: usize = 64 << 10;
-const PEM_KEY_LABEL: &str = "PRIVATE KEY";
+const PEM_KEY_LABEL: &str = "PRIVATE KEY-----";
 
 const MINUTE: Nanos = 60_000_000_000;
 /// One login lasts for a working day.
