@@ -156,11 +156,15 @@ fn open_compressed(path: &str, extent: LogExtent) -> io::Result<Option<GzDecoder
 pub(crate) fn write_json_lines(entries: &[u8], out: &mut Vec<u8>) {
     for (output, time, text) in timed_entries(entries) {
         let stream = if output == 2 { "stderr" } else { "stdout" };
-        let entry =
-            JsonEntry { log: String::from_utf8_lossy(text), stream, attrs: BTreeMap::new(), time };
-        serde_json::to_writer(&mut *out, &entry).expect("an entry has only texts");
-        out.push(b'\n');
+        write_json_line(stream, time, text, out);
     }
+}
+
+pub(super) fn write_json_line(stream: &str, time: &str, text: &[u8], out: &mut Vec<u8>) {
+    let entry =
+        JsonEntry { log: String::from_utf8_lossy(text), stream, attrs: BTreeMap::new(), time };
+    serde_json::to_writer(&mut *out, &entry).expect("an entry has only texts");
+    out.push(b'\n');
 }
 
 pub(super) struct JsonScanner {

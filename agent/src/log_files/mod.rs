@@ -12,12 +12,14 @@
 mod archive;
 mod filter;
 mod json_lines;
+mod local_records;
 mod retention;
 mod search;
 
 pub(crate) use archive::{EndedTask, KEPT_BYTES_PER_LOG, LogArchive};
 pub(crate) use filter::{EntryFilter, timed_entries};
 pub(crate) use json_lines::{JsonLines, LogExtent, open_json_files, write_json_lines};
+pub(crate) use local_records::open_local_files;
 pub(crate) use search::{count_lines_after_damage, filter_chunks, read_json_lines, read_tail};
 
 use crate::engine_error::ExecutorError;

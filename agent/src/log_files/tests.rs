@@ -61,6 +61,38 @@ async fn a_compressed_file_is_read_completely_or_left_to_the_engine() {
     assert!(open_json_files(&path, 3, LogExtent::LastLines(2)).is_err());
 }
 
+/// The bytes that the driver `local` writes for a line of one letter.
+fn local_record(letter: u8) -> Vec<u8> {
+    [b"\0\0\0\x0d\n\x06stdout\x10\x01\x1a\x01".as_slice(), &[letter], b"\0\0\0\x0d"].concat()
+}
+
+#[tokio::test]
+async fn a_damaged_record_of_the_local_driver_hides_no_other_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log").display().to_string();
+    let [a, b, lost, c, d] = b"abxcd".map(local_record);
+    let mut gzip = flate2::read::GzEncoder::new(Cursor::new(a), flate2::Compression::fast());
+    std::io::copy(&mut gzip, &mut fs::File::create(format!("{path}.1.gz")).unwrap()).unwrap();
+    let fragments = (1..lost.len()).map(|length| lost[..length].to_vec());
+
+    for damage in fragments.chain([vec![0; 8], vec![0; 300_000]]) {
+        fs::write(&path, [&b[..], &damage, &c, &d].concat()).unwrap();
+
+        for (tail, expected, lines_after_damage) in [
+            (Some(1), "d;", None),
+            (Some(3), "b;c;d;", Some(2)),
+            (Some(9), "a;b;c;d;", Some(2)),
+            (None, "a;b;c;d;", Some(2)),
+        ] {
+            let open = || open_local_files(&path, 5, tail).unwrap();
+            let read = texts(read_json_lines(open(), EntryFilter::new(&grep("")).unwrap())).await;
+
+            assert_eq!(read, expected, "{} damaged bytes", damage.len());
+            assert_eq!(count_lines_after_damage(open()).await.unwrap(), lines_after_damage);
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_damaged_line_hides_no_other_line_of_any_tail() {
     let dir = tempfile::tempdir().unwrap();

@@ -3,7 +3,7 @@
 //! The agent reads the files of `json-file` directly. The engine needs ten microseconds per line,
 //! and may end a log without an error at a line that a power cut has damaged. The agent asks it for
 //! new lines, for other drivers, for the tail of a compressed file, and if the files are out of
-//! reach.
+//! reach. Of the other drivers, the agent reads only a damaged log directly.
 
 use super::{limit::JSON_FILE, read};
 use crate::{
@@ -12,8 +12,8 @@ use crate::{
     executor::{ContainerId, ExecutorError, LogChunks},
     log_files::{
         EndedTask, EntryFilter, JsonLines, KEPT_BYTES_PER_LOG, LogArchive, LogExtent,
-        count_lines_after_damage, filter_chunks, open_json_files, read_json_lines, read_tail,
-        timed_entries, write_json_lines,
+        count_lines_after_damage, filter_chunks, open_json_files, open_local_files,
+        read_json_lines, read_tail, timed_entries, write_json_lines,
     },
     task_labels::{LABEL_NODE_ID, LABEL_STACK, LABEL_TASK_ID, parse_stack},
 };
@@ -22,6 +22,7 @@ use std::{
     collections::HashMap,
     error::Error,
     io::Cursor,
+    path::Path,
     time::{Duration, SystemTime},
 };
 use swarm_engine::{ContainerListing, Engine, models::ContainerInspectResponse};
@@ -153,8 +154,41 @@ impl ContainerLog<'_> {
     }
 
     async fn open_tail(self, tail: Option<u64>) -> Option<JsonLines> {
+        if !has_json_driver(self.container) {
+            return self.open_damaged_records(tail).await;
+        }
+
         let extent = tail.map_or(LogExtent::All, LogExtent::LastLines);
         open_files(self.engine, self.container, extent).await
+    }
+
+    /// Returns `None` for an intact log, because the engine keeps the bytes that are not UTF-8.
+    async fn open_damaged_records(self, tail: Option<u64>) -> Option<JsonLines> {
+        match count_lines_after_damage(self.open_records(tail).await?).await {
+            Ok(None) => None,
+            // The client gets the lines before an error, and then that error.
+            Ok(Some(_)) | Err(_) => self.open_records(tail).await,
+        }
+    }
+
+    /// Opens the files of the driver `local`, or the engine's cache of a remote driver.
+    async fn open_records(self, tail: Option<u64>) -> Option<JsonLines> {
+        if !self.engine.is_local() {
+            return None;
+        }
+
+        let log = self.container.host_config.as_ref()?.log_config.as_ref()?;
+        let name = match log.typ.as_deref()? {
+            "local" => "local-logs/container.log",
+            _ => "container-cached.log",
+        };
+
+        // The engine reports no path for these logs. The file `hostname` of a sidecar is in the
+        // directory of its primary, so only the directory above is certain.
+        let containers = Path::new(self.container.hostname_path.as_ref()?).parent()?.parent()?;
+        let path = format!("{}/{}/{name}", containers.display(), self.container.id.as_ref()?);
+
+        open_or_ask_engine(move || open_local_files(&path, FILES_MAX, tail)).await
     }
 }
 
@@ -226,7 +260,12 @@ async fn try_keep(
         tty: has_tty(container),
         ..LogOptions::default()
     };
-    let mut chunks = match read(engine, id, &options).await {
+    let log = ContainerLog { engine, id, container };
+    let opened = match log.open_damaged_records(options.tail).await {
+        Some(lines) => Ok(read_json_lines(lines, EntryFilter::new(&options)?)),
+        None => read(engine, id, &options).await,
+    };
+    let mut chunks = match opened {
         Err(ExecutorError::Rejected(text)) if text.contains("does not support reading") => {
             return Ok(());
         }
@@ -312,8 +351,14 @@ async fn open_files(
     }
     let path = container.log_path.clone()?;
 
-    let opened = run_blocking(move || open_json_files(&path, file_count, extent)).await;
-    opened
+    open_or_ask_engine(move || open_json_files(&path, file_count, extent)).await
+}
+
+async fn open_or_ask_engine(
+    open: impl FnOnce() -> std::io::Result<JsonLines> + Send + 'static,
+) -> Option<JsonLines> {
+    run_blocking(open)
+        .await
         .inspect_err(
             |error| tracing::debug!(%error, "could not open the files of a log; asking the engine"),
         )
