@@ -15,10 +15,29 @@ use crate::error::Error;
 use crate::names::Prefix;
 use crate::report::Report;
 
+/// The least idle times in seconds. The kernel then forgets a connection, and so its translation.
+const TIMEOUTS_MIN: [(&str, u64); 2] = [
+    // A client has sent its request and a FIN, and waits for a slow response. The default of 60
+    // seconds loses that response. A FIN beyond the window causes the same state.
+    ("nf_conntrack_tcp_timeout_close_wait", 3600),
+    // This applies from a RST beyond the window until the next segment, and is 300 by default.
+    // Docker's swarm mode keeps an idle connection for 900.
+    ("nf_conntrack_tcp_timeout_unacknowledged", 900),
+];
+
 /// Makes tracking liberal in the calling thread's namespace, also for the existing connections.
+/// Raises the short timeouts, and keeps a longer one of the operator.
+///
 /// Call it after the rules are loaded, because they load the kernel module that has the setting.
 pub(crate) fn ensure_liberal_tracking(report: &mut Report) -> Result<(), Error> {
-    ensure_setting("netfilter/nf_conntrack_tcp_be_liberal", "1", report)
+    ensure_setting("netfilter/nf_conntrack_tcp_be_liberal", "1", report)?;
+
+    for (timeout, seconds_min) in TIMEOUTS_MIN {
+        if read_number(timeout)? < seconds_min {
+            ensure_setting(&format!("netfilter/{timeout}"), &seconds_min.to_string(), report)?;
+        }
+    }
+    Ok(())
 }
 
 /// The numbers of connections that the kernel tracks for one agent.

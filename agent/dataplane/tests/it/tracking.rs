@@ -134,6 +134,24 @@ fn the_path_of_the_proxy_survives_a_stray_segment() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_half_closed_connection_is_tracked_for_an_hour_or_for_the_longer_time_of_the_operator() {
+    let states = plain_states();
+    let mut bed = set_up(&states);
+    let setting = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait";
+    let host = bed.pin("h1");
+    host.enter(|| Ok(std::fs::write(setting, "7200"))).expect("a namespace").expect("a setting");
+
+    bed.planes[0] = bed.plane(1, host);
+    assert_eq!(bed.planes[0].update(&states[0]).errors, Vec::<String>::new());
+
+    let network = bed.planes[0].namespace(NET).expect("the network");
+    let read = || Ok(std::fs::read_to_string(setting).expect("a setting"));
+    assert_eq!(network.enter(read).expect("a namespace"), "3600\n");
+    assert_eq!(bed.pin("h1").enter(read).expect("a namespace"), "7200\n");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn the_connections_of_an_overlay_are_counted() {
     let mut bed = set_up(&plain_states());
     let client = bed.container(1, CLIENT);
