@@ -8,7 +8,10 @@
 
 use crate::order::{DependencyGraph, sort_topologically};
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_planner::{accounting::resolve_partners, scheduler::preview_placement};
+use swarm_planner::{
+    accounting::resolve_partners,
+    scheduler::{LastingObstacle, preview_placement},
+};
 use swarm_state::{Service, State};
 use swarm_types::{ServiceId, deploy::Dependency, placement::WITH_LABEL};
 
@@ -51,10 +54,8 @@ impl PlannedStack<'_> {
         found
     }
 
-    /// A deployment judges all other services by their tasks, but it awaits no run of a schedule.
-    /// An unchanged job counts too, because new replicas may give its volume several copies.
     fn find_jobs_without_node(&self) -> Vec<Infeasibility> {
-        if self.services.iter().all(|(service, _)| service.schedule.is_none()) {
+        if self.services.iter().all(|(service, _)| !service.current.spec.mode.is_job()) {
             return Vec::new();
         }
 
@@ -64,12 +65,32 @@ impl PlannedStack<'_> {
         let mut found = Vec::new();
         for failure in forecast.failures {
             let Some(job) = self.after.service(failure.service) else { continue };
-            if job.schedule.is_some() && forecast.unplaceable.contains(&job.id) {
+            let Some(obstacle) = forecast.unplaceable.get(&job.id) else { continue };
+            if self.should_refuse_job(job, *obstacle) {
                 let reason = failure.reason;
                 found.push(Infeasibility::JobWithoutNode { job: name_of(job), reason });
             }
         }
         found
+    }
+
+    fn should_refuse_job(&self, service: &Service, obstacle: LastingObstacle) -> bool {
+        // A deployment awaits no run of a schedule. An unchanged job counts too, because new
+        // replicas may give its volume several copies.
+        if service.schedule.is_some() {
+            return true;
+        }
+
+        // A job that has completed runs again only after a change.
+        let spec = &service.current.spec;
+        let old = self.before.service(service.id);
+        let is_changed = old.is_none_or(|old| old.current.spec.task_template != spec.task_template);
+
+        match obstacle {
+            LastingObstacle::DataOnSeveralNodes => spec.mode.is_job() && is_changed,
+            // As with Docker, the node may join or get its label while the deployment waits.
+            LastingObstacle::NoMatchingNode => false,
+        }
     }
 
     fn find_missing_partner(&self, follower: &Service) -> Option<Infeasibility> {

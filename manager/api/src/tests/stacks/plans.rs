@@ -211,6 +211,24 @@ services:
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_job_without_a_schedule_is_refused_if_no_further_node_would_help() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let file = "volumes: {data: {}}
+services:
+  seed: {image: job, depends_on: [db], volumes: ['data:/data'], deploy: {mode: replicated-job, placement: {constraints: [RULE]}}}
+  db: {image: db, volumes: ['data:/data'], deploy: {replicas: 2, labels: {swarm.volume.sticky: 'true'}}}";
+
+    for (constraint, refusal) in [
+        ("", "could never run: volume shop_data is on 2 nodes"),
+        ("node.role==manager", ""),
+        ("node.labels.a==b", ""),
+    ] {
+        expect_refusal(&admin, &file.replace("RULE", constraint), refusal).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_whose_partner_comes_later_or_never_is_refused() {
     const LATE: &str = "shop_a: it must run with shop_b (swarm.placement.with), which is deployed";
     let (world, deployer) = shop().await;

@@ -26,7 +26,10 @@ use crate::{
         warnings::{autoscale_warning, departure_warnings, replacement_warnings},
     },
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
     NodeId, ServiceId, TaskId, TaskState, claims::DataClaim, sidecar::is_sidecar,
@@ -42,9 +45,18 @@ const DATA_PLACEMENT_COST: usize = 20;
 pub struct PlacementForecast {
     pub failures: Vec<PlacementFailure>,
     /// The services with a failure that outlasts every outage, drain, move and other task.
-    pub unplaceable: BTreeSet<ServiceId>,
+    pub unplaceable: BTreeMap<ServiceId, LastingObstacle>,
     /// Names the data that the new tasks leave behind or endanger.
     pub data_warnings: Vec<(ServiceId, String)>,
+}
+
+/// Why a task would find no node even if all nodes were ready and idle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastingObstacle {
+    /// The volumes of the task lead to no single node, so a further node would not help.
+    DataOnSeveralNodes,
+    /// No node has the labels, the platform or the resources. A new node or label may end that.
+    NoMatchingNode,
 }
 
 /// Places the missing tasks of the stored services in this order, partners first, as if their
@@ -61,7 +73,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
         loads: Loads::default(),
         records: VolumeRecords::new(state),
         placements_left: PLACEMENTS_MAX,
-        unplaceable: BTreeSet::new(),
+        unplaceable: BTreeMap::new(),
     };
     preview.loads.affinities = Affinities::of(state);
     state.nodes().for_each(|node| preview.loads.set_node(node.id(), Some(node.clone())));
@@ -141,7 +153,7 @@ struct PlacementPreview<'a> {
     templates: Templates,
     loads: Loads,
     placements_left: usize,
-    unplaceable: BTreeSet<ServiceId>,
+    unplaceable: BTreeMap<ServiceId, LastingObstacle>,
 }
 
 impl PlacementPreview<'_> {
@@ -193,8 +205,8 @@ impl PlacementPreview<'_> {
                 }
                 Err(_) if may_claim && node_to_claim(state, &request, home, loads).is_some() => {}
                 Err(reason) => {
-                    if is_unplaceable(state, &request, &binding) {
-                        unplaceable.insert(service.id);
+                    if let Some(obstacle) = find_lasting_obstacle(state, &request, &binding) {
+                        unplaceable.insert(service.id, obstacle);
                     }
                     failure
                         .get_or_insert(PlacementFailure { service: service.id, tasks: 0, reason })
@@ -269,8 +281,8 @@ impl PlacementPreview<'_> {
         if unplaced == 0 {
             return None;
         }
-        if is_unplaceable(state, &request, &Binding::Unbound) {
-            unplaceable.insert(service.id);
+        if let Some(obstacle) = find_lasting_obstacle(state, &request, &Binding::Unbound) {
+            unplaceable.insert(service.id, obstacle);
         }
         Some(PlacementFailure {
             service: service.id,
@@ -280,19 +292,24 @@ impl PlacementPreview<'_> {
     }
 }
 
-/// Whether a task without a node would also find none if all nodes were ready and idle.
-fn is_unplaceable(state: &State, request: &PlacementRequest<'_>, binding: &Binding) -> bool {
-    match binding {
-        // The records lead to no single node.
+/// Returns `None` if a task without a node only waits for an outage, a move or another task.
+fn find_lasting_obstacle(
+    state: &State,
+    request: &PlacementRequest<'_>,
+    binding: &Binding,
+) -> Option<LastingObstacle> {
+    let may_fit = match binding {
         Binding::Blocked(VolumeObstacle::Ambiguous { .. } | VolumeObstacle::Scattered { .. }) => {
-            true
+            return Some(LastingObstacle::DataOnSeveralNodes);
         }
         // The data of a removed node may return with a restore.
         Binding::Node { node, .. } => {
-            state.node(*node).is_some_and(|node| !request.fits_when_idle(node))
+            state.node(*node).is_none_or(|node| request.fits_when_idle(node))
         }
-        _ => !state.nodes().any(|node| request.fits_when_idle(node)),
-    }
+        _ => state.nodes().any(|node| request.fits_when_idle(node)),
+    };
+
+    if may_fit { None } else { Some(LastingObstacle::NoMatchingNode) }
 }
 
 /// Returns the node of each missing task of a global service or a sidecar. The new tasks of a
