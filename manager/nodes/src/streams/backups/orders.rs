@@ -48,7 +48,7 @@ impl RepositoryOrder {
 pub struct BackupOrder {
     pub node: NodeId,
     pub hostname: String,
-    /// The time of all snapshots.
+    /// The present time. All snapshots get this one, plus the duration of the preloads.
     pub time: Timestamp,
     /// `None` if all data has a dump command.
     pub freeze: Option<FreezeProof>,

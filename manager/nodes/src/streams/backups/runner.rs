@@ -25,7 +25,7 @@ use swarm_backup_job::{
 use swarm_protocol::volumes::{CHUNK_BYTES, VolumeError};
 use swarm_state::{SavedImage, State};
 use swarm_types::Timestamp;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// An agent of 0.2.0 sends no heartbeat while a dump command is silent, and waits 50 minutes for
@@ -46,6 +46,10 @@ impl BackupRunner for NodeStreams {
                 }
                 None => Vec::new(),
             };
+
+            // A restore recognizes the snapshots of one order by their equal time.
+            let time = snapshots.first().map_or(order.time, |frozen| frozen.time);
+            let order = &BackupOrder { time, ..order.clone() };
 
             for (index, data) in order.data.iter().enumerate() {
                 let Some(dump) = &data.dump else { continue };
@@ -115,10 +119,12 @@ async fn save_from_node(
     request: ProvenRequest,
     data: &[&DataOrder],
 ) -> Result<Vec<Snapshot>, VolumeError> {
+    let started_at = Instant::now();
     let silence_max = if request.is_dump() { DUMP_TIMEOUT } else { STALL_TIMEOUT };
     let mut stream = VolumeStream::open(streams, request).await?;
     let mut step = wait_for_step(&mut stream.reader, silence_max).await?;
 
+    let mut time = order.time;
     let mut preloaded = vec![0; data.len()];
     for (data, preloaded_bytes) in data.iter().zip(&mut preloaded) {
         // A dump has no preload, and neither has an agent of 0.2.0.
@@ -130,6 +136,9 @@ async fn save_from_node(
         *preloaded_bytes =
             serve_transfer(streams, &mut stream, &data.destination, access).await?.added_bytes;
         data.charge_budget(*preloaded_bytes);
+
+        // A preload may take hours, and a restore to a time within them must not get later data.
+        time = order.time.after(started_at.elapsed());
 
         // The frozen copy counts no bytes, so it needs the time limit of a start.
         data.destination.progress_tx.send_replace(Progress::default());
@@ -143,7 +152,7 @@ async fn save_from_node(
         }
 
         let access = Access::Append {
-            time: order.time,
+            time,
             hostname: order.hostname.clone(),
             limit: data.growth_limit(),
             preloaded_bytes,
