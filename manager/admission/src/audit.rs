@@ -176,7 +176,9 @@ pub(crate) fn add_record(
     let is_local = request.subject == Subject::Local;
     let is_log_on = state.cluster().is_some_and(|cluster| is_on(cluster, is_local));
 
-    let keeps_spec = ["service.run", "service.suspend", "service.resume"].contains(&request.action);
+    // An adoption may move the tie of a Compose project, which is no update.
+    let keeps_spec = ["service.run", "service.suspend", "service.resume", "volume.adopt"]
+        .contains(&request.action);
     for change in changes.iter_mut() {
         if !keeps_spec && let Change::Put { object: Object::Service(service), .. } = change {
             let service = Arc::make_mut(service);

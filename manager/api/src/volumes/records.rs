@@ -14,7 +14,7 @@ use swarm_admission::{
 use swarm_nodes::streams::volumes::{list_volumes, name_filters};
 use swarm_planner::{
     orchestrator::predict_file_losses,
-    volume_moves::{cancel_move, start_move},
+    volume_moves::{add_tie_return, cancel_move, start_move},
     volumes::{
         VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, newer_copies,
         require_not_older, volume_uses, warn_of_cut_off_node,
@@ -152,7 +152,7 @@ pub(crate) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult 
             require_not_older(&view.state, &request.target, node)?;
         }
 
-        let changes = match request.query.get("slot") {
+        let mut changes = match request.query.get("slot") {
             "" => adopt_volume(
                 &view.state,
                 &request.target,
@@ -166,15 +166,19 @@ pub(crate) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult 
             }
         };
 
+        let warnings =
+            add_tie_return(&view.state, &request.target, node, &mut changes, crate::now());
+
         Ok(WritePlan {
             detail: node.api.description.hostname.clone(),
-            ..WritePlan::new(changes, ())
+            ..WritePlan::new(changes, warnings)
         })
     };
 
-    commit(&context.committer, request, plan_write).await?;
+    let tie_warnings = commit(&context.committer, request, plan_write).await?;
 
-    let warnings = warn_of_newer_copies(&context.store.state(), &request.target);
+    let mut warnings = warn_of_newer_copies(&context.store.state(), &request.target);
+    warnings.extend(tie_warnings);
     json(StatusCode::OK, &AdoptedVolume { warnings })
 }
 

@@ -5,7 +5,7 @@
 //! results. `orchestrator/causes/volume_move.rs` stops the tasks. `member_restore` and
 //! `start_order` bring back a service that replicates itself. `node_restore` lists the restores
 //! for all data of a node. `ties` takes the constraints of a Compose project along, and
-//! `lost_hosts` does so for a project without data.
+//! `lost_hosts` does so for a project without data. `tie_return` takes them back.
 //!
 //! Invariants:
 //! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.
@@ -22,9 +22,11 @@ mod restore_group;
 pub(crate) mod restore_outcome;
 pub(crate) mod restores;
 mod start_order;
+mod tie_return;
 mod ties;
 
 pub use moves::{cancel_move, end_copy_pass, start_move};
 pub use node_restore::plan_node_restore;
 pub use recovery::{advance_data_recovery, plan_data_recovery};
 pub use restores::{RestoreRequest, StartedRestore, start_restore};
+pub use tie_return::add_tie_return;

@@ -98,7 +98,7 @@ impl<'a> ProjectTie<'a> {
         changes
     }
 
-    fn holds(self, spec: &ServiceSpec) -> bool {
+    pub(super) fn holds(self, spec: &ServiceSpec) -> bool {
         ProjectTie::of_spec(spec) == Some(self)
     }
 }

@@ -1,6 +1,7 @@
 //! Tests that the tie of a Compose project follows its data, and that no rollback undoes that.
 
 use super::*;
+use swarm_planner::volume_moves::add_tie_return;
 use swarm_state::Task;
 use swarm_types::{STACK_LABEL, deploy::COMPOSE_LABEL, restart::RESTART_LABEL};
 
@@ -142,4 +143,50 @@ fn the_backups_of_a_job_stay_with_its_restored_bind() {
 
     let covered = Coverage::of(&world.state).covered;
     assert_eq!(Vec::from_iter(covered.iter().map(|data| &data.location.hostname)), ["n2"]);
+}
+
+/// The project runs on n2 from its backups, and n1 is back with newer files.
+fn with_returned_host(services: &[(&str, &str)]) -> World {
+    let mut world = project(services);
+    world.add_node("n2");
+    world.down("n1");
+    restore(&mut world, of("/data"), "");
+    complete(&mut world);
+    world.settle_for(30);
+
+    world.node_state("n1", NodeState::Ready);
+    world.settle_for(30);
+    world
+}
+
+/// Follows the advice of the doctor, and returns the warnings.
+fn return_to_n1(world: &mut World, service: &str, path: &str) -> Vec<String> {
+    world.scale(service, 0);
+    world.settle_for(30);
+
+    let node = world.node("n1");
+    let mut changes = adopt_volume(&world.state, path, node, "", world.now).expect("no task runs");
+    let warnings = add_tie_return(&world.state, path, node, &mut changes, world.now);
+    world.commit(Actor::Operator, changes);
+
+    world.scale(service, 1);
+    world.settle_for(30);
+    warnings
+}
+
+#[test]
+fn a_project_returns_to_its_former_host_with_the_last_adopted_path() {
+    let mut world = with_returned_host(&[SHOP.as_slice(), &[("app", "/uploads")]].concat());
+
+    let first_warnings = return_to_n1(&mut world, "db", "/data");
+    assert!(first_warnings[0].ends_with("run `swarm volume adopt /uploads n1`"));
+    assert_eq!(location(&mut world, "app.1"), "n2");
+
+    let last_warnings = return_to_n1(&mut world, "app", "/uploads");
+    let nodes = ["db.1", "app.1", "web.1", "port.1"].map(|slot| location(&mut world, slot));
+    let covered = Coverage::of(&world.state).covered;
+
+    assert!(last_warnings.is_empty());
+    assert_eq!(nodes, ["n1"; 4]);
+    assert_eq!(Vec::from_iter(covered.iter().map(|data| &data.location.hostname)), ["n1"; 3]);
 }

@@ -1,0 +1,138 @@
+//! Takes a Compose project back to the host on which the operator adopts its former data.
+//!
+//! For example, a restore has moved `./data`, `./uploads` and the tie of a project from n1 to n2.
+//! n1 returns with newer files. The operator adopts both paths there, and the second command ties
+//! the project to n1 again.
+//!
+//! Invariant: the tie stays while its node has data that one of its services claims. Only the
+//! operator chooses between two copies of such data.
+
+use super::ties::ProjectTie;
+use crate::{
+    backups::follow_data,
+    volumes::{
+        commands::transfer_slots, mounts::slot_data, records::VolumeRecords,
+        replaced_copies::record_replacement,
+    },
+};
+use std::collections::BTreeSet;
+use swarm_state::{Change, CopyState, Node, Object, ReplacingData, State, VolumeCopy};
+use swarm_types::{NodeId, Timestamp, claims::is_bind_path};
+
+/// Completes `adoption`, the changes with which `target` adopts the data `name`. Returns a warning
+/// for each project that stays, with the adoptions that it still needs.
+#[must_use]
+pub fn add_tie_return(
+    state: &State,
+    name: &str,
+    target: &Node,
+    adoption: &mut Vec<Change>,
+    now: Timestamp,
+) -> Vec<String> {
+    // A host that never had the project may lack its other paths and its devices. A deployment
+    // checks those.
+    let former_copy = state.volumes().named(name).and_then(|volume| volume.state_on(target.id()));
+    if former_copy != Some(CopyState::Kept) {
+        return Vec::new();
+    }
+
+    let mut warnings = Vec::new();
+    for tie in ProjectTie::list(state) {
+        let mut staying = list_claimed_data(state, tie);
+        let uses_adopted_data = staying.remove(name);
+        if !uses_adopted_data || !replaces_copy(adoption, name, tie.node) {
+            continue;
+        }
+        if !staying.is_empty() {
+            warnings.push(describe_staying_tie(state, tie, &staying, target));
+            continue;
+        }
+
+        // The adoption stores the absent tasks unchanged, and a batch has each task only once.
+        let tie_move = tie.plan_move(state, target.id());
+        adoption.retain(|change| tie_move.iter().all(|other| other.key() != change.key()));
+
+        adoption.extend(tie_move);
+        adoption.extend(return_unclaimed_binds(state, tie, name, target, now));
+    }
+
+    warnings
+}
+
+/// With `--from` or `--slot`, the copy on `node` may stay current.
+fn replaces_copy(adoption: &[Change], name: &str, node: NodeId) -> bool {
+    adoption.iter().any(|change| match change {
+        Change::Put { object: Object::Volume(volume), .. } => {
+            volume.name == name && volume.state_on(node) == Some(CopyState::Kept)
+        }
+        _ => false,
+    })
+}
+
+/// Lists only the data that is current on the node of the tie.
+fn list_claimed_data(state: &State, tie: ProjectTie<'_>) -> BTreeSet<String> {
+    let models = tie.model_tasks(state);
+    let claimed = models.iter().flat_map(|model| slot_data(state, model.spec, model.slot));
+    claimed.filter(|name| find_current_copy(state, tie, name).is_some()).collect()
+}
+
+fn find_current_copy<'a>(
+    state: &'a State,
+    tie: ProjectTie<'_>,
+    name: &str,
+) -> Option<&'a VolumeCopy> {
+    let (_, copy) = state.volumes().named(name)?.homes().find(|(node, _)| *node == tie.node)?;
+    Some(copy)
+}
+
+/// The restore has given each read-only bind a record, which would keep its service on that node.
+fn return_unclaimed_binds(
+    state: &State,
+    tie: ProjectTie<'_>,
+    adopted: &str,
+    target: &Node,
+    now: Timestamp,
+) -> Vec<Change> {
+    let mut records = VolumeRecords::new(state);
+    let mut changes = Vec::new();
+
+    for path in tie.list_data(state).iter().filter(|name| is_bind_path(name) && *name != adopted) {
+        let Some(copy) = find_current_copy(state, tie, path) else { continue };
+
+        let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
+        let has_other_user = users.any(|service| !tie.holds(&service.current.spec));
+        let is_being_restored = records.get(path).is_some_and(|volume| volume.move_id.is_some());
+        if has_other_user || is_being_restored {
+            continue;
+        }
+
+        // The operator may have edited the files since the restore, so they are a newer copy.
+        let volume = records.edit(path);
+        let successor = Some(target.id());
+        record_replacement(state, volume, tie.node, ReplacingData::OtherFiles, successor, now);
+        transfer_slots(volume, &[tie.node], target, now);
+        changes.extend(follow_data(state, path, tie.node, target.id()));
+    }
+
+    changes.extend(records.changes());
+    changes
+}
+
+fn describe_staying_tie(
+    state: &State,
+    tie: ProjectTie<'_>,
+    staying: &BTreeSet<String>,
+    target: &Node,
+) -> String {
+    let host = &target.api.description.hostname;
+    let commands =
+        Vec::from_iter(staying.iter().map(|name| format!("`swarm volume adopt {name} {host}`")));
+
+    format!(
+        "stack {} stays tied to {}, so its tasks cannot start on this copy until its other data \
+         follows: run {}",
+        tie.stack,
+        state.hostname(tie.node),
+        commands.join(", ")
+    )
+}
