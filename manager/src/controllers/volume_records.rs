@@ -11,7 +11,7 @@ use swarm_planner::volumes::{
 };
 use swarm_state::{Event, Object};
 use swarm_store::{ProposeError, Store};
-use swarm_types::{Actor, NodeId, NodeState};
+use swarm_types::{Actor, NodeId, NodeState, claims::is_bind_path};
 use tokio::time::{Instant, sleep, timeout};
 
 const CONCURRENT_NODES_MAX: usize = 64;
@@ -47,7 +47,7 @@ impl VolumeRecords {
             }
 
             let response =
-                timeout(CONFIRMATION_TIMEOUT, ask_node(store, &*self.copier, node, &names));
+                timeout(CONFIRMATION_TIMEOUT, find_copies(store, &*self.copier, node, &names));
             let present = match response.await.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
                 Ok(present) => present,
                 Err(error) => {
@@ -133,6 +133,23 @@ async fn search_nodes(
     });
 
     requests.buffer_unordered(CONCURRENT_NODES_MAX).collect().await
+}
+
+/// A node lists only volumes. Each bind counts as present, because a needless warning does less harm
+/// than a forgotten database.
+async fn find_copies(
+    store: &Store,
+    copier: &dyn VolumeCopier,
+    node: NodeId,
+    names: &[String],
+) -> Result<Vec<String>, String> {
+    let (mut present, volumes): (Vec<_>, Vec<_>) =
+        names.iter().cloned().partition(|name| is_bind_path(name));
+
+    if !volumes.is_empty() {
+        present.extend(ask_node(store, copier, node, &volumes).await?);
+    }
+    Ok(present)
 }
 
 async fn ask_node(

@@ -222,9 +222,10 @@ fn forget_copy(
         return Ok(Vec::new());
     }
 
-    // A newer copy becomes an ordinary leftover, which `volume rm` can remove.
-    let is_removable = state.node(node).is_some() && !is_bind_path(name);
-    if copy.is_newer() && is_removable {
+    // A newer copy becomes an ordinary leftover, which `adopt` takes only with consent. A path that
+    // was set aside needs no such record, because no service binds it.
+    let is_path_set_aside = is_bind_path(name) && copy.state != CopyState::Kept;
+    if copy.is_newer() && state.node(node).is_some() && !is_path_set_aside {
         settle_copy(records.edit(name), node);
         return Ok(Vec::new());
     }

@@ -166,7 +166,7 @@ pub fn list_copies_to_confirm(state: &State) -> BTreeMap<NodeId, Vec<String>> {
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
 
     for volume in state.volumes().iter() {
-        if is_bind_path(&volume.name) || !volume.copies.values().any(VolumeCopy::is_newer) {
+        if !volume.copies.values().any(VolumeCopy::is_newer) {
             continue;
         }
 

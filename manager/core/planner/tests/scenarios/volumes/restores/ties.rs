@@ -2,6 +2,7 @@
 
 use super::*;
 use swarm_planner::volume_moves::add_tie_return;
+use swarm_planner::volumes::{list_copies_to_confirm, newer_copies, require_not_older};
 use swarm_state::Task;
 use swarm_types::{STACK_LABEL, deploy::COMPOSE_LABEL, restart::RESTART_LABEL};
 
@@ -189,4 +190,25 @@ fn a_project_returns_to_its_former_host_with_the_last_adopted_path() {
     assert!(last_warnings.is_empty());
     assert_eq!(nodes, ["n1"; 4]);
     assert_eq!(Vec::from_iter(covered.iter().map(|data| &data.location.hostname)), ["n1"; 3]);
+}
+
+#[test]
+fn a_bind_that_was_given_up_is_adopted_only_with_consent() {
+    let mut world = with_returned_host(&SHOP);
+
+    world.commit(Actor::Operator, forget_volume(&world.state, "/data", "n1", world.now).unwrap());
+
+    assert!(newer_copies(&world.state, world.state.volumes().named("/data").unwrap()).is_empty());
+    assert!(require_not_older(&world.state, "/data", world.node("n1")).is_err());
+}
+
+#[test]
+fn a_host_that_joins_again_may_have_its_newer_bind() {
+    let mut world = with_returned_host(&SHOP);
+
+    world.remove_node("n1");
+    world.add_node("n3");
+    world.edit_node("n3", |node| node.api.description.hostname = "n1".into());
+
+    assert_eq!(Vec::from_iter(list_copies_to_confirm(&world.state).into_values()), [["/data"]]);
 }
