@@ -339,7 +339,7 @@ fn add_idle_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
     for service in state.services() {
         let unrecorded = Vec::from_iter(
             DataClaim::of_spec(&service.current.spec)
-                .filter(|claim| !claim.has_home() && claim.storage != Storage::Anonymous),
+                .filter(|claim| exists_without_record(state, service, *claim)),
         );
         if unrecorded.is_empty() || state.tasks_of_service(service.id).any(|task| runs(task)) {
             continue;
@@ -353,6 +353,17 @@ fn add_idle_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
             }
         }
     }
+}
+
+fn exists_without_record(state: &State, service: &Service, claim: DataClaim<'_>) -> bool {
+    if !claim.has_home() {
+        return claim.storage != Storage::Anonymous;
+    }
+
+    // A writable bind gets its record from its first task. The `./archive` of a monthly job has its
+    // files before that, on the node of its project.
+    let is_tied = tied_node(&service.current.spec.task_template).is_some();
+    claim.storage == Storage::Bind && is_tied && state.volumes().named(claim.source()).is_none()
 }
 
 /// Finds the nodes that have the files of a mount without a record.

@@ -212,3 +212,16 @@ fn a_host_that_joins_again_may_have_its_newer_bind() {
 
     assert_eq!(Vec::from_iter(list_copies_to_confirm(&world.state).into_values()), [["/data"]]);
 }
+
+#[test]
+fn a_writable_bind_has_a_backup_before_its_first_task() {
+    let world = World::with_nodes(1);
+    let tie = format!("node.id=={}", world.node_id("n1"));
+
+    let world = world.service_with("archive", 0, |spec| {
+        constrain(&[&tie])(spec);
+        bind(spec, "/data");
+    });
+
+    assert_eq!(Coverage::of(&world.state).covered[0].location.name, "/data");
+}
