@@ -15,6 +15,7 @@ use swarm_types::backups::status::{BackupCondition, BackupListing, BackupTargetO
 /// A claim takes a few requests. It never succeeds with credentials that may only read.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const SECOND_NANOS: i64 = 1_000_000_000;
 
 pub(crate) fn parse_restore_time(text: &str) -> CliResult<Timestamp> {
     // An unset variable in a script must not select another state.
@@ -23,7 +24,16 @@ pub(crate) fn parse_restore_time(text: &str) -> CliResult<Timestamp> {
     }
 
     let time = rfc_3339("at", text, Timestamp::from_system(SystemTime::now()))?;
-    Timestamp::parse(&time).map_err(CliError::new)
+    let at = Timestamp::parse(&time).map_err(CliError::new)?;
+
+    // A rehearsal prints the time of its state without the fraction. That text must not select the
+    // state of the night before, so it stands for the whole second.
+    let has_fraction = at.as_nanos() % SECOND_NANOS != 0;
+    if has_fraction {
+        Ok(at)
+    } else {
+        Ok(Timestamp::from_nanos(at.as_nanos().saturating_add(SECOND_NANOS - 1)))
+    }
 }
 
 /// Waits for the claim, so that the former swarm saves no backup after the command has returned.
@@ -76,5 +86,21 @@ async fn wait_for_claim(cli: &Cli) -> CliResult<BackupListing> {
         }
 
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_printed_time_of_a_state_selects_that_state() {
+        let saved_at = Timestamp::parse("2027-01-03T03:00:12.513514074Z").unwrap();
+
+        let of_list = parse_restore_time(&saved_at.to_string()).unwrap();
+        let of_rehearsal = parse_restore_time(&to_seconds_text(saved_at)).unwrap();
+
+        assert_eq!(of_list, saved_at);
+        assert!(of_rehearsal >= saved_at);
     }
 }
