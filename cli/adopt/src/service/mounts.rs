@@ -5,7 +5,10 @@ use super::draft::ServiceDraft;
 use crate::inventory::{Choices, ContainerMount, EngineContainer};
 use crate::plan::Handover;
 use std::{collections::BTreeSet, path::Path};
-use swarm_types::{Mount, MountType, volumes::expand_source};
+use swarm_types::{
+    Mount, MountType,
+    volumes::{TIED_LABEL, expand_source},
+};
 
 pub(crate) const AGENT_SOCKET: &str = "/run/swarm/swarm.sock";
 /// Every host has these. Any other path may be missing on another node, even one without data, such
@@ -162,7 +165,17 @@ pub(super) fn stay_on_current_nodes(draft: &mut ServiceDraft, source: &str) {
         }
     }
 
+    let eligible_count = draft.eligible_nodes.len();
     draft.restrict_to(&nodes, source);
+
+    // A constraint of the user gets no label, and so stays after a restore.
+    if draft.eligible_nodes.len() < eligible_count {
+        draft.plan.spec.labels.insert(TIED_LABEL.to_owned(), true.to_string());
+        draft.note(format!(
+            "gets the label {TIED_LABEL}=true, so that its constraint follows a restore.{}",
+            draft.file_advice()
+        ));
+    }
     draft.plan.data_nodes.extend(nodes);
 }
 

@@ -96,6 +96,10 @@ fn binds_and_shared_storage_become_constraints() {
         world("/srv").running(1, 2).running(2, 3).constraints("app"),
         "node.hostname in (h2, h3)"
     );
+    assert_eq!(
+        world("/srv").running(1, 2).running(2, 3).planned("app").spec.labels["swarm.volume.tied"],
+        "true"
+    );
     assert_eq!(world("/etc/localtime").running(1, 2).constraints("app"), "");
     world("/srv").assert_blocked("which node has the data in /srv");
     let mut world = World::new().service("app", 1, mount("volume", "files")).running(1, 2);
@@ -107,6 +111,7 @@ fn binds_and_shared_storage_become_constraints() {
         (world.constraints("app"), locations(&world, "app")),
         ("node.hostname==h2".into(), vec![])
     );
+    assert!(!world.planned("app").spec.labels.contains_key("swarm.volume.tied"));
 }
 
 #[test]

@@ -187,6 +187,12 @@ const LABELS: &[Label] = &[
     },
     Label { name: PIN_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
     Label {
+        name: volumes::TIED_LABEL,
+        since: Release::V0_3,
+        expected: "true",
+        parse: |_, value| (value == "true").then_some(()),
+    },
+    Label {
         name: volumes::STICKY_LABEL,
         since: Release::FIRST,
         expected: "true or false",

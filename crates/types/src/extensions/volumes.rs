@@ -10,6 +10,10 @@ use serde::{Deserialize, Serialize};
 /// the cluster.
 pub const STICKY_LABEL: &str = "swarm.volume.sticky";
 
+/// Says that the constraint on `node.hostname` only keeps the service with its data, so a restore
+/// on another node may change it. `swarm adopt` sets it with such a constraint.
+pub const TIED_LABEL: &str = "swarm.volume.tied";
+
 /// Keeps all slots of a sticky service on one copy of its data. Its value says whether more than
 /// one of them may write.
 pub const WRITERS_LABEL: &str = "swarm.volume.writers";

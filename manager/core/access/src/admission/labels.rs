@@ -17,7 +17,7 @@ use swarm_types::{
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
     restart::{NODE_WAIT_LABEL, RESTART_LABEL},
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
-    volumes::{STICKY_LABEL, WRITERS_LABEL},
+    volumes::{STICKY_LABEL, TIED_LABEL, WRITERS_LABEL},
 };
 
 /// Docker's labels, ours, and those of the reverse proxies that configure themselves from labels.
@@ -63,7 +63,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
         }
 
         match (name.as_str(), owner) {
-            (BUILT_LABEL | COMPOSE_LABEL, LabelOwner::Service) => {}
+            (BUILT_LABEL | COMPOSE_LABEL | TIED_LABEL, LabelOwner::Service) => {}
             // `--compose` sets it, and needs this release anyway.
             (MIN_RELEASE_LABEL, LabelOwner::Service)
                 if Release::parse(value) == Some(Release::V0_2) => {}

@@ -97,6 +97,20 @@ impl Constraint {
             && matches!(&self.condition, Condition::OneOf(values) if values.len() == 1)
     }
 
+    /// Returns the host names of which a node must have one, in lower case.
+    pub(crate) fn required_hostnames(&self) -> Option<&[String]> {
+        self.required_values(&Subject::Hostname)
+    }
+
+    fn required_values(&self, subject: &Subject) -> Option<&[String]> {
+        match &self.condition {
+            Condition::OneOf(values) if self.subject == *subject && !self.is_negated => {
+                Some(values)
+            }
+            _ => None,
+        }
+    }
+
     fn parse_extended(text: &str) -> Result<Self, ConstraintError> {
         let key_end = text
             .find(|c: char| c.is_whitespace() || "<>=".contains(c))

@@ -5,7 +5,8 @@
 //! results. `orchestrator/causes/volume_move.rs` stops the tasks. `member_restore` and
 //! `start_order` bring back a service that replicates itself. `node_restore` lists the restores
 //! for all data of a node. `ties` takes the constraints of a Compose project along, and
-//! `lost_hosts` does so for a project without data. `tie_return` takes them back.
+//! `lost_hosts` does so for a project without data. `hostname_ties` serves adopted services, and
+//! `tie_move` rewrites the specs for both kinds.
 //!
 //! Invariants:
 //! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.
@@ -13,6 +14,7 @@
 //! - So do the members of a service, unless the operator names one shard.
 //! - The leader restores only data that a restored cluster lacks, and replaces no files with it.
 
+mod hostname_ties;
 mod lost_hosts;
 mod member_restore;
 pub(crate) mod moves;
@@ -22,6 +24,7 @@ mod restore_group;
 pub(crate) mod restore_outcome;
 pub(crate) mod restores;
 mod start_order;
+mod tie_move;
 mod tie_return;
 mod ties;
 

@@ -298,7 +298,8 @@ impl<'a> RestoreGroup<'a> {
     /// Returns the ties that keep the users of the data on its node.
     pub(super) fn ties(self, names: &BTreeSet<String>) -> BTreeSet<ProjectTie<'a>> {
         let users = names.iter().flat_map(|name| self.users(name));
-        let ties = users.filter_map(|user| ProjectTie::of_spec(&user.service.current.spec));
+        let ties =
+            users.filter_map(|user| ProjectTie::of_spec(self.state, &user.service.current.spec));
         ties.filter(|tie| tie.node == self.home).collect()
     }
 }

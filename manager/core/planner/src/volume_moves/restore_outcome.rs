@@ -6,7 +6,7 @@
 //! Invariant: no task starts on a part of a restore. One that fails while it exchanges the files of
 //! the tasks stays in the phase `cancelling` until the node has undone that.
 
-use super::restore_group::RestoreGroup;
+use super::{hostname_ties::plan_hostname_ties, restore_group::RestoreGroup};
 use crate::{
     backups::follow_data,
     predicates::is_node_gone,
@@ -49,6 +49,7 @@ pub(super) fn end_restore_pass(
             for (part, target) in parts.iter().zip(targets) {
                 changes.extend(complete_part(&mut records, state, part, target, now));
             }
+            changes.extend(plan_hostname_ties(state, moving));
             records.put_move(enter(MovePhase::Completed));
         }
         // The node has undone the installation.

@@ -4,6 +4,7 @@
 //! is down, the backup goes to a node that can run `db.1`, with all other volumes of that task.
 
 use super::{
+    hostname_ties::lift_hostname_tie,
     member_restore::{
         find_member_volume, find_partial_service, plan_member_restore, selects_all_members,
     },
@@ -433,10 +434,12 @@ pub(super) fn find_tie_target(state: &State, tie: ProjectTie<'_>) -> Option<Node
 pub(super) fn count_loads(state: &State) -> TargetCheck<'_> {
     let mut placement = TargetCheck::new(state);
     for template in state.specs() {
-        if let Some(tie) = ProjectTie::of_template(template)
+        if let Some(tie) = ProjectTie::of_template(state, template)
             && is_node_gone(state, tie.node)
         {
             placement.replace_template(tie.lift(template));
+        } else if let Some(lifted) = lift_hostname_tie(state, template) {
+            placement.replace_template(lifted);
         }
     }
 

@@ -100,7 +100,7 @@ fn return_unclaimed_binds(
         let Some(copy) = find_current_copy(state, tie, path) else { continue };
 
         let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
-        let has_other_user = users.any(|service| !tie.holds(&service.current.spec));
+        let has_other_user = users.any(|service| !tie.holds(state, &service.current.spec));
         let is_being_restored = records.get(path).is_some_and(|volume| volume.move_id.is_some());
         if has_other_user || is_being_restored {
             continue;

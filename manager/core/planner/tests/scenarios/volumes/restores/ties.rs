@@ -1,10 +1,13 @@
-//! Tests that the tie of a Compose project follows its data, and that no rollback undoes that.
+//! Tests that a tie follows its data, and that no rollback undoes that.
 
 use super::*;
 use swarm_planner::volume_moves::add_tie_return;
 use swarm_planner::volumes::{list_copies_to_confirm, newer_copies, require_not_older};
 use swarm_state::Task;
-use swarm_types::{STACK_LABEL, deploy::COMPOSE_LABEL, restart::RESTART_LABEL};
+use swarm_types::{
+    STACK_LABEL, StackPolicyId, access::StackPolicy, deploy::COMPOSE_LABEL, restart::RESTART_LABEL,
+    volumes::TIED_LABEL,
+};
 
 /// `path` is empty, or a bind with a backup. It is read-only if it is `/site`.
 fn bind(spec: &mut ServiceSpec, path: &str) {
@@ -224,4 +227,58 @@ fn a_writable_bind_has_a_backup_before_its_first_task() {
     });
 
     assert_eq!(Coverage::of(&world.state).covered[0].location.name, "/data");
+}
+
+#[test]
+fn a_host_name_follows_the_data_only_with_the_label() {
+    for (name, expected) in [(TIED_LABEL, "/data@n1#1 to n2"), ("other", "")] {
+        let mut world = restored(saved(World::with_nodes(1).service_with("db", 1, |spec| {
+            label(name, "true")(spec);
+            constrain(&["node.hostname==n1"])(spec);
+            bind(spec, "/data");
+        })));
+        world.add_node("n2");
+        world.remove_node("n1");
+
+        assert_eq!(recover(&mut world), expected);
+        complete(&mut world);
+
+        assert_eq!(location(&mut world, "db.1") == "n2", name == TIED_LABEL);
+    }
+}
+
+#[test]
+fn a_tie_to_several_hosts_keeps_the_live_ones_and_their_tasks() {
+    let mut world = saved(World::with_nodes(2).service_with("web", 2, |spec| {
+        label(TIED_LABEL, "true")(spec);
+        label(swarm_types::volumes::STICKY_LABEL, "true")(spec);
+        constrain(&["node.hostname in (n1, n2)"])(spec);
+        bind(spec, "/data");
+    }));
+    let survivor = world.newest("web.2").id;
+    world.add_node("n3");
+    world.down("n1");
+
+    let request = RestoreRequest { from: "n1", ..of("/data") };
+    assert_eq!(restore(&mut world, request, ""), "/data@n1#1 to n3");
+    complete(&mut world);
+
+    assert_eq!(["web.1", "web.2"].map(|slot| location(&mut world, slot)), ["n3", "n2"]);
+    assert_eq!(world.newest("web.2").id, survivor);
+    let placement = world.get("web").current.spec.task_template.placement.as_ref().unwrap();
+    assert_eq!(placement.constraints, ["node.hostname in (n2, n3)"]);
+}
+
+#[test]
+fn a_restore_keeps_the_constraint_that_an_admin_has_set_for_the_stack() {
+    let mut world = project(&SHOP);
+    let mut policy = StackPolicy::new(StackPolicyId::from_random([1; 16]), "shop");
+    policy.constraints.insert(format!("node.id=={}", world.node_id("n1")));
+    world.commit(Actor::Operator, vec![Change::create(Object::StackPolicy(Arc::new(policy)))]);
+    world.add_node("n2");
+    world.down("n1");
+
+    let refusal = restore(&mut world, of("/data"), "");
+
+    assert!(refusal.contains("constraints not satisfied"), "{refusal}");
 }
