@@ -2,7 +2,7 @@
 
 use super::{
     faults::find_faults,
-    omissions::{IncompleteService, find_incomplete_services},
+    omissions::{IncompleteService, find_incomplete_services, warn_of_hostnames},
     visibility::{name_source, redact_backup_error, shows_backup_source},
 };
 use crate::reasons::to_sentence;
@@ -82,6 +82,10 @@ pub fn describe_backup_run(
     let is_verification = kind != BackupRunKind::Backup;
     let is_ended_backup = ended_at.is_some() && !is_verification;
     let omissions = if is_ended_backup { list_omissions(view) } else { Vec::new() };
+    if is_ended_backup && let Some(coverage) = &coverage {
+        warnings.extend(warn_of_hostnames(view, coverage));
+    }
+
     Some(BackupRunStatus { id, is_verification, started_at, ended_at, steps, warnings, omissions })
 }
 

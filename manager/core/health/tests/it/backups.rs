@@ -178,3 +178,27 @@ fn a_mount_that_does_not_come_back_is_a_problem_until_a_label_decides() {
         assert!(world.problems(&world.viewer("bank"), 0).is_empty());
     }
 }
+
+#[test]
+fn a_constraint_that_no_new_host_can_meet_is_a_problem() {
+    for (text, label, is_missing) in [
+        ("node.id==ID", "other", true),
+        ("node.id in (ID, other)", "other", true),
+        ("node.id==ID", "swarm.compose", false),
+        ("node.id!=other", "other", false),
+        ("node.id==finished", "other", false),
+        ("node.hostname==n1", "other", false),
+    ] {
+        let mut world = world_with_source(|_| {});
+        let id = world.admin().state.nodes().next().unwrap().id();
+
+        world.add_service("web", |spec| {
+            spec.labels.insert(label.into(), "true".into());
+            spec.labels.insert(swarm_types::STACK_LABEL.into(), "shop".into());
+            let placement = spec.task_template.placement.get_or_insert_default();
+            placement.constraints.push(text.replace("ID", id.as_str()));
+        });
+
+        assert_eq!(world.report(0).contains("backup-coverage"), is_missing, "{text} {label}");
+    }
+}

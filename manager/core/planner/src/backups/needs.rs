@@ -4,8 +4,8 @@
 //! each host has its own `/proc`. Nothing brings `/srv/import` back, so the backups are incomplete
 //! until a label includes or excludes it.
 //!
-//! A task needs its spec, its mounts and its image. The state has the spec, with its secrets,
-//! configs and networks.
+//! A task needs its spec, its mounts, its image and a node. The state has the spec, with its
+//! secrets, configs and networks. `volume_moves/fixed_hosts.rs` judges the constraints.
 //!
 //! Invariant: whatever is not saved has a [`CoverageGap`]. Only [`CoverageGap::is_omission`] decides
 //! that a backup is complete without it.
@@ -45,7 +45,7 @@ const HOST_TREES: [&str; 6] = [
     "/var/log/journal",
 ];
 
-/// Why a restore does not bring a mount or an image back. The text has the remedy.
+/// Why a restore does not bring a mount, an image or a node back. The text has the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum CoverageGap {
     #[error("a bind needs its target in the label {INCLUDE_LABEL} or {EXCLUDE_LABEL}")]
@@ -82,6 +82,8 @@ pub enum CoverageGap {
     UnsharedImage,
     #[error("no node can fetch an image by its id; give it a tag")]
     ImageId,
+    #[error("no new host can meet its constraint on node.id; use a label of the node")]
+    NodeId,
 }
 
 impl CoverageGap {
@@ -101,7 +103,8 @@ impl CoverageGap {
             | Self::Shared
             | Self::WorkerImage(_)
             | Self::UnsharedImage
-            | Self::ImageId => true,
+            | Self::ImageId
+            | Self::NodeId => true,
         }
     }
 }

@@ -102,6 +102,11 @@ impl Constraint {
         self.required_values(&Subject::Hostname)
     }
 
+    /// Returns the ids of which a node must have one.
+    pub(crate) fn required_ids(&self) -> Option<&[String]> {
+        self.required_values(&Subject::Id)
+    }
+
     fn required_values(&self, subject: &Subject) -> Option<&[String]> {
         match &self.condition {
             Condition::OneOf(values) if self.subject == *subject && !self.is_negated => {

@@ -6,7 +6,8 @@
 //! `start_order` bring back a service that replicates itself. `node_restore` lists the restores
 //! for all data of a node. `ties` takes the constraints of a Compose project along, and
 //! `lost_hosts` does so for a project without data. `hostname_ties` serves adopted services, and
-//! `tie_move` rewrites the specs for both kinds.
+//! `tie_move` rewrites the specs for both kinds. `fixed_hosts` finds the constraints that stay.
+//! `tie_return` takes a project back to its former host.
 //!
 //! Invariants:
 //! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.
@@ -14,6 +15,7 @@
 //! - So do the members of a service, unless the operator names one shard.
 //! - The leader restores only data that a restored cluster lacks, and replaces no files with it.
 
+mod fixed_hosts;
 mod hostname_ties;
 mod lost_hosts;
 mod member_restore;
@@ -28,6 +30,7 @@ mod tie_move;
 mod tie_return;
 mod ties;
 
+pub use fixed_hosts::{FixedHost, find_fixed_host};
 pub use moves::{cancel_move, end_copy_pass, start_move};
 pub use node_restore::plan_node_restore;
 pub use recovery::{advance_data_recovery, plan_data_recovery};

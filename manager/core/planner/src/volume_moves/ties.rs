@@ -110,7 +110,7 @@ pub(super) fn model_task(service: &Service, spec: SpecId, slot: u64) -> Task {
     })
 }
 
-fn constraint_for(node: NodeId) -> String {
+pub(super) fn constraint_for(node: NodeId) -> String {
     format!("{NODE_CONSTRAINT}{node}")
 }
 

@@ -1,0 +1,54 @@
+//! Finds the constraints that name a host, and that no restore changes.
+//!
+//! For example, the author of `db` has written `node.id==n1`. A new host gets another id, so `db`
+//! would never start there, although its data is saved.
+
+use super::{
+    hostname_ties::{is_tied, parse_tie},
+    ties::{ProjectTie, constraint_for},
+};
+use crate::{backups::Coverage, specs::Constraint};
+use swarm_state::State;
+use swarm_types::ServiceSpec;
+
+/// How a service names its hosts. A later variant is the greater obstacle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FixedHost {
+    /// The operator can give the name to a new host.
+    Hostname,
+    /// No new host can have it.
+    Id,
+}
+
+/// Returns `None` if the service can start on hosts with other names.
+#[must_use]
+pub fn find_fixed_host(
+    state: &State,
+    coverage: &Coverage,
+    spec: &ServiceSpec,
+) -> Option<FixedHost> {
+    let constraints = &spec.task_template.placement.as_ref()?.constraints;
+    let project_tie = ProjectTie::of_spec(state, spec).map(|tie| constraint_for(tie.node));
+    let follows_data = is_tied(state, spec)
+        && coverage.covered.iter().any(|data| data.location.slots.contains_key(&spec.name));
+
+    let fixed = constraints.iter().filter(|text| {
+        let is_hostname_tie = follows_data && parse_tie(state, &spec.labels, text).is_some();
+        !is_hostname_tie && Some(*text) != project_tie.as_ref()
+    });
+    fixed.filter_map(|text| classify_constraint(state, text)).max()
+}
+
+fn classify_constraint(state: &State, text: &str) -> Option<FixedHost> {
+    let constraint = Constraint::parse(text).ok()?;
+    let kind = if constraint.required_ids().is_some() {
+        FixedHost::Id
+    } else if constraint.required_hostnames().is_some() {
+        FixedHost::Hostname
+    } else {
+        return None;
+    };
+
+    // `node.id==finished` keeps an adopted job from running again, also on the present hosts.
+    state.nodes().any(|node| constraint.matches(node)).then_some(kind)
+}
