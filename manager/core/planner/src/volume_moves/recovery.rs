@@ -328,8 +328,7 @@ impl<'a> MissingCopy<'a> {
         None
     }
 
-    /// Whether the copy had no files, or is not sticky and has the label of each user for a start
-    /// without it.
+    /// Whether the copy had no files, or has the label of each user for a start without it.
     fn is_dispensable(&self, records: &VolumeRecords<'_>, users: &[UsingSlot<'_>]) -> bool {
         if self.copy.condition == CopyCondition::Empty {
             return true;
@@ -344,8 +343,14 @@ impl<'a> MissingCopy<'a> {
             let spec = &user.service.current.spec;
             let mut writes =
                 user.mounts.iter().filter(|data| data.name == self.name && !data.mount.read_only);
-            !records.is_sticky_data(self.name, spec)
-                && (accepts_loss(spec) || writes.all(|data| is_excluded(data.labels, data.mount)))
+            let excludes = writes.all(|data| is_excluded(data.labels, data.mount));
+
+            if records.is_sticky_data(self.name, spec) {
+                // A node that is only down may still return with the files.
+                excludes && self.group.state.node(self.group.home).is_none()
+            } else {
+                excludes || accepts_loss(spec)
+            }
         };
 
         let has_writer = users

@@ -506,3 +506,20 @@ fn a_failed_download_starts_a_verification() {
             .any(|run| run.kind == swarm_state::BackupRunKind::RegularVerification)
     );
 }
+
+#[test]
+fn a_restored_sticky_task_waits_for_excluded_data_until_its_node_is_removed() {
+    let spec = both(sticky("data cache"), label(EXCLUDE_LABEL, "/cache"));
+    let mut world = restored(saved(World::with_nodes(1).service_with("db", 1, spec)));
+    world.add_node("n2");
+    world.down("n1");
+    recover(&mut world);
+    complete(&mut world);
+    recover(&mut world);
+    assert_waits(&mut world, "db.1", "volume cache was on node n1, and has no backup");
+
+    world.remove_node("n1");
+    recover(&mut world);
+
+    assert_eq!(location(&mut world, "db.1"), "n2");
+}
