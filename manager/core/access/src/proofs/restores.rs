@@ -11,10 +11,13 @@ use super::{
 };
 use crate::{Denial, Principal, StackNames, View, grants::Field};
 use std::collections::BTreeSet;
-use swarm_planner::{backups::SpecAuthor, volumes::mounting_tasks};
+use swarm_planner::{
+    backups::SpecAuthor,
+    volumes::{mounting_tasks, resolve_bound_volume},
+};
 use swarm_state::{DataLocation, Requester, RestoreKind, State, VolumeMove, VolumeRestore};
 use swarm_types::{
-    VolumeOptions,
+    NodeId, VolumeOptions,
     access::{GrantKind, MountScope, Right},
     claims::{Storage, bound_device, is_bind_path},
 };
@@ -81,7 +84,7 @@ impl RestoreProof {
             .ok_or_else(|| ProofRefusal::UnknownBackup(volume.to_owned()))?;
         let prove = |scope, origin_scope| Self {
             bound_volume: match scope {
-                MountScope::Any => find_bound_volume(state, restore, volume),
+                MountScope::Any => find_bound_volume(state, restore, volume, moving.target),
                 _ => None,
             },
             destination: MountProof::new(volume, moving.target, scope),
@@ -136,6 +139,7 @@ fn find_bound_volume(
     state: &State,
     restore: &VolumeRestore,
     volume: &str,
+    target: NodeId,
 ) -> Option<VolumeOptions> {
     let origin = find_origin(state, restore, volume).ok()?;
     let primaries = origin.slots.keys().filter_map(|name| state.service_named(name));
@@ -149,12 +153,23 @@ fn find_bound_volume(
         }
     });
 
-    trusted
-        .flat_map(|service| &service.current.spec.task_template.container_spec)
-        .flat_map(|container| &container.mounts)
-        .filter(|mount| mount.source == volume && Storage::of(mount) == Some(Storage::Volume))
-        .filter_map(|mount| mount.volume_options.clone())
-        .find(|options| path_of(options).is_some_and(|path| !path.contains("{{")))
+    // A job and a global service list no slot.
+    let slot = origin.slots.values().flatten().next().copied();
+    for service in trusted {
+        let spec = &service.current.spec;
+        let slot = slot.unwrap_or(u64::from(!spec.mode.is_global()));
+
+        let mounts = spec.task_template.container_spec.iter().flat_map(|own| &own.mounts);
+        for mount in mounts.filter(|mount| Storage::of(mount) == Some(Storage::Volume)) {
+            if let Some((name, options)) = resolve_bound_volume(state, service, mount, slot, target)
+                && name == volume
+            {
+                return Some(options);
+            }
+        }
+    }
+
+    None
 }
 
 fn path_of(options: &VolumeOptions) -> Option<&str> {

@@ -8,7 +8,7 @@ use swarm_state::{
     Cluster, DataLocation, Object,
 };
 use swarm_types::{
-    BackupSourceId, ClusterId, Mount, MountType, TaskState, Version,
+    BackupSourceId, ClusterId, Driver, Mount, MountType, TaskState, Version,
     backups::{BackupKey, BackupTarget, status::BackupCondition},
 };
 
@@ -200,5 +200,27 @@ fn a_constraint_that_no_new_host_can_meet_is_a_problem() {
         });
 
         assert_eq!(world.report(0).contains("backup-coverage"), is_missing, "{text} {label}");
+    }
+}
+
+#[test]
+fn a_volume_that_would_lose_its_driver_options_is_a_problem() {
+    for (flags, device, is_missing) in [
+        ("noatime", "/dev/sdb1", true),
+        ("bind", "/srv/{{.Task.Slot}}", false),
+        ("bind", "/srv/{{index .Service.Labels `disk`}}", true),
+    ] {
+        let mut world = world_with_source(|_| {});
+        let options = [("o".into(), flags.into()), ("device".into(), device.into())].into();
+        let mut mount =
+            Mount { source: "files".into(), target: "/files".into(), ..Mount::default() };
+        mount.volume_options.get_or_insert_default().driver_config =
+            Some(Driver { name: "local".into(), options });
+
+        let service =
+            world.add_service("web", |spec| container_of(spec).mounts.push(mount.clone()));
+        world.add_task(&service, TaskState::Running, |_| {});
+
+        assert_eq!(world.report(0).contains("backup-coverage"), is_missing, "{device}");
     }
 }

@@ -12,7 +12,9 @@ use super::{
 use crate::{
     predicates::{is_desired, is_node_gone, may_run_tasks},
     volumes::{
-        anonymous::has_lasting_slot, missing_data::find_restored_mount, mounts::resolve_on_node,
+        anonymous::has_lasting_slot,
+        missing_data::find_restored_mount,
+        mounts::{resolve_bound_volume, resolve_on_node},
     },
 };
 use std::{
@@ -122,11 +124,10 @@ impl Coverage {
                     uses.retain(|used| used.demand == BackupDemand::Backup);
                     wanted.push((name.clone(), node, uses.clone()));
 
-                    let affected = services_of(uses.iter().filter(|used| used.has_node_name));
-                    if affected.is_empty() {
+                    let Some(gap) = uses.iter().find_map(|used| used.form_gap.clone()) else {
                         continue;
-                    }
-                    (CoverageGap::NodeName, affected)
+                    };
+                    (gap, services_of(uses.iter().filter(|used| used.form_gap.is_some())))
                 }
             };
 
@@ -234,7 +235,7 @@ struct DataUse<'a> {
     user: DataUser<'a>,
     target: &'a str,
     is_reader: bool,
-    has_node_name: bool,
+    form_gap: Option<CoverageGap>,
     demand: BackupDemand,
 }
 
@@ -315,8 +316,7 @@ fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
             && own.iter().all(|(name, _)| !name.starts_with(&prefix))
         {
             let demand = anonymous.clone();
-            let of_image =
-                DataUse { user, target: "", is_reader: false, has_node_name: false, demand };
+            let of_image = DataUse { user, target: "", is_reader: false, form_gap: None, demand };
             own.push((format!("{prefix}VOLUME"), of_image));
         }
 
@@ -459,11 +459,13 @@ impl<'a> DataUser<'a> {
 
         let copy =
             name.as_ref().and_then(|name| state.volumes().named(name)?.copies.get(&self.node));
+        let bound_volume = resolve_bound_volume(state, self.service, mount, self.slot, self.node);
         let need = MountNeed {
             mount,
             labels: self.labels(),
             has_name: name.is_some(),
             is_exempt: copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt),
+            is_bound_volume: bound_volume.is_some(),
         };
         let demand = need.judge()?;
 
@@ -476,7 +478,7 @@ impl<'a> DataUser<'a> {
             user: self,
             target: &mount.target,
             is_reader: mount.read_only,
-            has_node_name: need.has_node_name(),
+            form_gap: need.find_form_gap(),
             demand,
         };
         Some((name, used))

@@ -60,6 +60,13 @@ pub enum CoverageGap {
          the label {INCLUDE_LABEL} accepts that"
     )]
     NodeName,
+    /// The files are saved. On a new host the same device may be another disk, so no restore
+    /// writes to it.
+    #[error(
+        "its files would return in a plain volume, without the driver options; \
+         the label {INCLUDE_LABEL} accepts that"
+    )]
+    DriverOptions,
     #[error("no backup reads a mount of this type; the label {EXCLUDE_LABEL} accepts that")]
     MountType,
     #[error("it is not on a disk of the node")]
@@ -99,6 +106,7 @@ impl CoverageGap {
             | Self::Anonymous
             | Self::Template
             | Self::NodeName
+            | Self::DriverOptions
             | Self::MountType
             | Self::Shared
             | Self::WorkerImage(_)
@@ -125,6 +133,8 @@ pub(super) struct MountNeed<'a> {
     pub(super) has_name: bool,
     /// The node has found a socket or network storage at the source.
     pub(super) is_exempt: bool,
+    /// Whether a restore can create the volume with its option `o: bind`.
+    pub(super) is_bound_volume: bool,
 }
 
 impl MountNeed<'_> {
@@ -160,11 +170,20 @@ impl MountNeed<'_> {
         })
     }
 
-    /// Whether [`CoverageGap::NodeName`] applies to the saved files.
-    pub(super) fn has_node_name(&self) -> bool {
+    /// Returns why saved files would not return in the form of the mount.
+    pub(super) fn find_form_gap(&self) -> Option<CoverageGap> {
         let mut templates = self.mount.source.split("{{").skip(1);
-        templates.any(|template| template.contains(".Node."))
-            && !declares(self.labels, INCLUDE_LABEL, self.mount)
+        let mut drivers = self.mount.volume_options.iter().flat_map(|own| &own.driver_config);
+
+        if declares(self.labels, INCLUDE_LABEL, self.mount) {
+            None
+        } else if templates.any(|template| template.contains(".Node.")) {
+            Some(CoverageGap::NodeName)
+        } else if !self.is_bound_volume && drivers.any(|driver| !driver.options.is_empty()) {
+            Some(CoverageGap::DriverOptions)
+        } else {
+            None
+        }
     }
 }
 

@@ -49,7 +49,8 @@ pub use conditions::{
 pub use members::has_backup_name;
 pub use missing_data::{advise_restore, backup_of, last_awaited_backup};
 pub use mounts::{
-    awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks, volume_users,
+    awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks,
+    resolve_bound_volume, volume_users,
 };
 pub use queries::{move_status, volume_uses};
 pub use replaced_copies::{

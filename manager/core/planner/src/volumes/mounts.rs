@@ -4,8 +4,8 @@ use super::anonymous::{first_kept_mount, has_slot_volumes, keeps_anonymous_volum
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 use swarm_state::{Service, State, Task, VolumeMove};
 use swarm_types::{
-    Labels, Mount, NodeId, ServiceId, ServiceSpec, SpecId, TaskState,
-    claims::{DISPOSABLE_LABEL, DataClaim, Storage, declared_targets},
+    Labels, Mount, NodeId, ServiceId, ServiceSpec, SpecId, TaskState, VolumeOptions,
+    claims::{DISPOSABLE_LABEL, DataClaim, Storage, bound_device, declared_targets},
     volumes::{expand_source, is_generated_name, local_volume_sources, resolve_name, sticky_label},
 };
 
@@ -172,6 +172,31 @@ pub(crate) fn resolve_on_node(
         ".Node.Hostname" => node.map(|id| state.hostname(id)),
         _ => resolve_name(&format!("{{{{{field}}}}}"), service_id, service_name, slot),
     })
+}
+
+/// Returns the name and the options of a volume that binds a path of the host, as the task of this
+/// slot would create it on `node`. `None` for another mount, or for a template beyond plain fields.
+#[must_use]
+pub fn resolve_bound_volume(
+    state: &State,
+    service: &Service,
+    mount: &Mount,
+    slot: u64,
+    node: NodeId,
+) -> Option<(String, VolumeOptions)> {
+    let identity = (Some(service.id), service.current.spec.name.as_str());
+    let resolve = |text: &str| resolve_on_node(state, text, identity, slot, Some(node));
+
+    let mut options = mount.volume_options.clone()?;
+    let driver = options.driver_config.as_mut()?;
+    for text in driver.options.values_mut().chain(options.labels.values_mut()) {
+        if text.contains("{{") {
+            *text = resolve(text)?;
+        }
+    }
+
+    bound_device(&driver.options)?;
+    Some((resolve(&mount.source)?, options))
 }
 
 /// Returns the tasks of a node whose slots mount one of the names, in the order of their ids.
