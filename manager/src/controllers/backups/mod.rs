@@ -14,14 +14,14 @@ use swarm_backup_job::{Operation, Repository, Snapshot};
 use swarm_health::SlowBackup;
 use swarm_monitoring::backups::progress::BackupProgress;
 use swarm_nodes::streams::{
-    backups::{BackupRunner, RepositoryOrder, ShareBudget},
+    backups::{BackupOrder, BackupRunner, RepositoryOrder, ShareBudget},
     volumes::orders::CopyError,
 };
 use swarm_planner::backups::{
-    BackupError, BackupStep, Coverage, ProgressWatch, QUEUE_NOTICE, RunningStep, StepAction,
-    StepOutput, VERIFICATION_PARTS, WorkVerdict, begin_steps, find_long_waits, find_spare_shares,
-    list_unmeasured_sources, next_steps, plan_backups, record_step, snapshots_to_delete,
-    target_owner,
+    BackupError, BackupStep, Coverage, CoveredData, ProgressWatch, QUEUE_NOTICE, RunningStep,
+    StepAction, StepOutput, VERIFICATION_PARTS, WorkVerdict, begin_steps, find_long_waits,
+    find_spare_shares, list_unmeasured_sources, next_steps, plan_backups, record_step,
+    snapshots_to_delete, target_owner,
 };
 use swarm_state::{BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, Key, State, Table};
 use swarm_store::{ProposeError, Store};
@@ -308,11 +308,7 @@ impl StepJob {
 
         match &step.action {
             StepAction::Fail(reason) => Err(CopyError::Refused(reason.clone())),
-            StepAction::SaveData(_, data) => {
-                let budgets = self.measure_shares().await?;
-                let order = prove_order(&self.store, step, data, orders, &budgets, time).await?;
-                runner.save_data(&order).await.map(to_output)
-            }
+            StepAction::SaveData(_, data) => self.save_data(data).await,
             StepAction::SaveImages => {
                 let (snapshot, images) = runner.save_images(order, time).await?;
                 Ok(StepOutput { images, ..to_output(vec![snapshot]) })
@@ -349,6 +345,39 @@ impl StepJob {
                 Ok(StepOutput { stored_bytes: self.measure(order).await?, ..StepOutput::default() })
             }
         }
+    }
+
+    /// Repeats a backup that the node has refused without the step's optional binds.
+    async fn save_data(&self, data: &[CoveredData]) -> Result<StepOutput, CopyError> {
+        let optional = self.step.find_optional_binds();
+
+        let order = self.prepare_order(data).await?;
+        let error = match self.runner.save_data(&order).await {
+            // After an overrun the tasks must not be paused again at once.
+            Err(CopyError::Refused(error))
+                if !optional.is_empty() && !is_freeze_overrun(&error) =>
+            {
+                error
+            }
+            outcome => return outcome.map(to_output),
+        };
+
+        let mut order = self.prepare_order(data).await?;
+        for &index in optional.iter().rev() {
+            order.data.remove(index);
+        }
+        if order.data.iter().all(|data| data.dump.is_some()) {
+            order.freeze = None;
+        }
+
+        let snapshots = self.runner.save_data(&order).await?;
+        let failures = optional.into_iter().map(|index| (index, error.clone())).collect();
+        Ok(StepOutput { failures, ..to_output(snapshots) })
+    }
+
+    async fn prepare_order(&self, data: &[CoveredData]) -> Result<BackupOrder, CopyError> {
+        let budgets = self.measure_shares().await?;
+        prove_order(&self.store, &self.step, data, &self.orders, &budgets, crate::now()).await
     }
 
     /// `swarm-backup` compares only the epochs. So a new epoch needs its claim before the first

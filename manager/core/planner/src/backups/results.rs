@@ -11,7 +11,10 @@ use super::{
     steps::{BackupStep, StepAction, VERIFICATION_PARTS},
 };
 use crate::clock_skew::SKEW_MAX;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_state::{
     BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables,
     Change, Cluster, Object, Requester, SavedImage, State,
@@ -23,6 +26,9 @@ pub struct StepOutput {
     /// After a backup, the new snapshot of each source in their order. Otherwise all that the
     /// repository lists.
     pub snapshots: Vec<BackupSnapshot>,
+    /// The errors of the sources that a backup has left out, by their position in the step.
+    /// `snapshots` skips them.
+    pub failures: BTreeMap<usize, String>,
     /// The contents of a snapshot of the images.
     pub images: Vec<SavedImage>,
     /// The records in a snapshot of the state.
@@ -55,7 +61,11 @@ pub fn record_step(
     let mut saved = Vec::new();
     for (index, before) in step.sources.iter().enumerate() {
         let Some(source) = sources.edit(before.id) else { continue };
-        let outcome = outcome.as_ref().map_err(|error| explain_failure(step, error));
+        let outcome = match outcome {
+            Ok(output) => output.failures.get(&index).map_or(Ok(output), Err),
+            Err(error) => Err(error),
+        };
+        let outcome = outcome.map_err(|error| explain_failure(step, error));
 
         let result = match &step.action {
             StepAction::Verify(part) => record_verification(source, *part, outcome, now),
@@ -157,8 +167,9 @@ fn record_snapshot(
     index: usize,
     now: Timestamp,
 ) -> Result<(), String> {
+    let position = index - output.failures.range(..index).count();
     let mut snapshot =
-        output.snapshots.get(index).ok_or("the backup ended without a snapshot")?.clone();
+        output.snapshots.get(position).ok_or("the backup ended without a snapshot")?.clone();
     if snapshot.time.since(now) > SKEW_MAX {
         snapshot.clock_time = Some(now);
     }

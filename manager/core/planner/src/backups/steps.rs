@@ -20,7 +20,7 @@ use std::{
 use swarm_state::{BackupRun, BackupRunKind, BackupSource, BackupSubject, DataLocation, State};
 use swarm_types::{
     BackupRunId, BackupSourceId, NodeId, NodeState, TaskId, Timestamp,
-    backups::policy::LEADER_FREEZE_LIMIT,
+    backups::policy::LEADER_FREEZE_LIMIT, claims::is_bind_path,
 };
 
 /// The regular verification reads one part per day, and so all data in four weeks.
@@ -63,6 +63,22 @@ pub enum StepAction {
 }
 
 impl BackupStep {
+    /// Returns the positions of the binds without a snapshot, if the step has other data too.
+    ///
+    /// A project gains `./media`, which is a symbolic link or too large. That must not end the
+    /// backups of the task's volumes. No restore can mix them with an older snapshot of that bind.
+    #[must_use]
+    pub fn find_optional_binds(&self) -> Vec<usize> {
+        let mut positions = Vec::new();
+        for (index, source) in self.sources.iter().enumerate() {
+            if is_bind_path(source.name()) && source.snapshots.is_empty() {
+                positions.push(index);
+            }
+        }
+
+        if positions.len() < self.sources.len() { positions } else { Vec::new() }
+    }
+
     fn new(runs: Vec<BackupRunId>, source: &Arc<BackupSource>, action: StepAction) -> Self {
         Self { runs, sources: vec![Arc::clone(source)], action, is_interim: false }
     }

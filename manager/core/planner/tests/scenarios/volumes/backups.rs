@@ -552,3 +552,31 @@ fn a_restore_ends_only_the_failure_of_the_state_backup() {
         assert_eq!(leader.work_after(DAY), "data, state");
     }
 }
+
+#[test]
+fn a_bind_without_a_snapshot_can_fail_alone() {
+    let world = World::with_nodes(1).service_with("db", 1, |spec| {
+        mount("data")(spec);
+        label(INCLUDE_LABEL, "/media")(spec);
+        spec.task_template.container_spec.get_or_insert_default().mounts.push(Mount {
+            kind: MountType::Bind,
+            source: "/srv/media".into(),
+            target: "/media".into(),
+            ..Mount::default()
+        });
+    });
+    let mut leader = Leader::new(world, "last=3");
+    leader.world.advance(DAY);
+    let step = leader.steps().into_iter().find(|step| step.sources.len() == 2).unwrap();
+    let [bind] = step.find_optional_binds()[..] else { panic!("the bind is optional") };
+
+    let mut output = leader.execute(&step).unwrap();
+    output.snapshots.remove(bind);
+    output.failures.insert(bind, "it is a link".to_owned());
+    let changes = backups::record_step(&leader.world.state, &step, &Ok(output), leader.world.now);
+    leader.world.commit(Actor::Planner, changes);
+
+    let saved =
+        leader.world.state.backups().sources().filter(|source| !source.snapshots.is_empty());
+    assert_eq!(Vec::from_iter(saved.map(|source| source.name())), ["data"]);
+}
