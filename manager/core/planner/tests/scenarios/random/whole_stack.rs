@@ -37,7 +37,8 @@ use swarm_state::{Change, Object, Task};
 use swarm_types::{
     access::{QuotaResource, StackPolicy},
     autoscale::{AUTOSCALE_LABEL, AutoscalePolicy, ScalingDecision},
-    deploy::RollbackScope,
+    backups::policy::INCLUDE_LABEL,
+    deploy::{COMPOSE_LABEL, RollbackScope, tied_node},
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
     volumes::{MovePhase, STICKY_LABEL, WRITERS_LABEL},
     *,
@@ -53,6 +54,9 @@ const MEMBERS_INDEX: u8 = 5;
 const SINGLETON: &str = "shop_lock";
 const JOB: &str = "shop_report";
 const VOLUME: &str = "data";
+/// A Compose project that starts tied to n1. The first service binds [`PROJECT_BIND`].
+const PROJECT: [&str; 2] = ["blog_db", "blog_port"];
+const PROJECT_BIND: &str = "/srv/blog";
 const REPLICAS_QUOTA: u64 = 26;
 
 /// The first number selects a service or a node.
@@ -74,6 +78,8 @@ enum Command {
     BackUp,
     RestoreVolume(u8),
     RestoreNode(u8),
+    /// Takes the node of [`PROJECT`] down, and restores the bind on another one.
+    RestoreProject,
     CancelMove,
     RunJob,
     EndTask(u8),
@@ -134,6 +140,7 @@ fn command() -> impl Strategy<Value = Command> {
         1 => Just(BackUp),
         2 => any::<u8>().prop_map(RestoreVolume),
         1 => any::<u8>().prop_map(RestoreNode),
+        1 => Just(RestoreProject),
         1 => Just(CancelMove),
         1 => Just(RunJob),
         3 => any::<u8>().prop_map(EndTask),
@@ -258,6 +265,7 @@ fn start_stack() -> Chaos {
         }
         Operator(&mut world).put(spec).expect("the stack is valid");
     }
+    let mut world = add_project(world);
     (0..5).for_each(|_| run_round(&mut world));
     back_up(&mut world);
     world.add_node("n3");
@@ -267,6 +275,33 @@ fn start_stack() -> Chaos {
     }
     settle(&mut world);
     Chaos { world, shrunk: Default::default(), nodes: 4, services: 0 }
+}
+
+fn add_project(mut world: World) -> World {
+    let tie = format!("node.id=={}", world.node_id("n1"));
+    for name in PROJECT {
+        world = world.service_with(name, 1, |spec| {
+            label(STACK_LABEL, "blog")(spec);
+            label(COMPOSE_LABEL, "true")(spec);
+            spec.task_template.placement.get_or_insert_default().constraints.push(tie.clone());
+
+            if name == PROJECT[0] {
+                label(STICKY_LABEL, "true")(spec);
+                label(INCLUDE_LABEL, "/data")(spec);
+                spec.task_template.container_spec.get_or_insert_default().mounts.push(Mount {
+                    kind: MountType::Bind,
+                    source: PROJECT_BIND.into(),
+                    target: "/data".into(),
+                    ..Mount::default()
+                });
+            }
+        });
+    }
+    world
+}
+
+fn tie_of(world: &World, name: &str) -> NodeId {
+    tied_node(&world.get(name).current.spec.task_template).expect("no command removes a tie")
 }
 
 fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
@@ -354,6 +389,14 @@ fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
                     start_restore(&chaos.world.state, request, now, &mut chaos.world.ids)?;
                 chaos.world.commit(Actor::Operator, started.changes);
             }
+        }
+        Command::RestoreProject => {
+            let host = state.hostname(tie_of(&chaos.world, PROJECT[0]));
+            chaos.world.down(&host);
+
+            let request = RestoreRequest { volume: PROJECT_BIND, ..RestoreRequest::default() };
+            let started = start_restore(&chaos.world.state, request, now, &mut chaos.world.ids)?;
+            chaos.world.commit(Actor::Operator, started.changes);
         }
         Command::CancelMove => {
             chaos.world.commit(Actor::Operator, cancel_move(&state, VOLUME, now)?.1)
@@ -490,6 +533,12 @@ fn check_stack(chaos: &Chaos) {
     let started = tasks_of(SINGLETON)
         .filter(|task| task.desired_state == TaskState::Running && is_on_node(task));
     assert!(started.count() <= 1, "the singleton runs twice:\n{}", world.tasks(SINGLETON));
+
+    let bind = state.volumes().named(PROJECT_BIND).expect("the bind has a record");
+    let homes = Vec::from_iter(bind.current_copies().map(|(node, _)| node));
+    for name in PROJECT {
+        assert_eq!(homes, [tie_of(world, name)], "{name} is not tied to the node of the data");
+    }
 
     let named = list_named_members(state, world.get(MEMBERS));
     assert!(named.len() <= 1, "the name leads to several members: {named:?}");
@@ -659,7 +708,7 @@ proptest! {
         let world = &chaos.world;
         assert_paired(world, "shop_log");
         assert_paired(world, MEMBER_SIDECAR);
-        for name in ["shop_web", "shop_api", "shop_db", "shop_agent", MEMBERS, SINGLETON] {
+        for name in ["shop_web", "shop_api", "shop_db", "shop_agent", MEMBERS, SINGLETON].into_iter().chain(PROJECT) {
             let service = world.get(name);
             let is_current = |task: &&Arc<Task>| is_desired(task) && task.status.state == TaskState::Running && is_up_to_date(&world.state, task);
             let current = world.state.tasks_of_service(service.id).filter(is_current).count();
@@ -710,4 +759,15 @@ fn the_stack_accepts_each_command() {
     let refusal = run_command(&mut chaos, Autoscale(1, 5)).expect_err("the quota is used up");
     assert!(refusal.to_string().contains("quota"), "{refusal}");
     assert!(chaos.world.state.volumes().moves().all(|moving| moving.phase == MovePhase::Completed));
+}
+
+#[test]
+fn the_project_follows_its_data() {
+    let mut chaos = start_stack();
+
+    run_command(&mut chaos, Command::RestoreProject).expect("the bind has a backup");
+    (0..20).for_each(|_| run_round(&mut chaos.world));
+
+    check_stack(&chaos);
+    assert_ne!(tie_of(&chaos.world, PROJECT[1]), chaos.world.node_id("n1"));
 }
