@@ -36,11 +36,17 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
         check_delegation(&view.principal, &spec.rights)?;
         let mut provider = resolve_provider(&view.state, &request.target)?;
 
+        // A rule is no key that its author keeps, so that of a cluster's admin outlasts a login.
+        let expires_at = if view.principal.is_cluster_admin() {
+            None
+        } else {
+            expiry_max(view, request.subject)
+        };
         let new = SsoRule {
             id: SsoRuleId::from_random(rand::random()),
             spec: spec.clone(),
             origin: plan_origin(view, request.subject, None)?,
-            expires_at: expiry_max(view, request.subject),
+            expires_at,
         };
         let rule = insert_rule(&view.state, &mut provider, new)?;
 

@@ -4,7 +4,8 @@
 use super::credentials;
 use std::{sync::Arc, time::Duration};
 use swarm_access::{
-    Denial, DeploymentAuthors, Principal, View, check_promotion, credential_rights, plan_origin,
+    Denial, DeploymentAuthors, Principal, View, check_promotion, credential_rights,
+    depends_on_login, plan_origin,
 };
 use swarm_admission::{
     commit::{WritePlan, require_cluster},
@@ -67,8 +68,8 @@ pub(crate) fn plan_rights(
     let gains_rights = !user.api.rights.includes(rights);
     if gains_rights && expiry_max(view, request.subject).is_some_and(outlives) {
         return Err(Denial(format!(
-            "a credential of user {name} outlives that of {principal}; run \
-             `swarm user rotate {name}` first"
+            "a credential of user {name} outlives that of {principal}; run this command \
+             on a manager, or shorten the credential with `swarm user rotate {name}` first"
         ))
         .into());
     }
@@ -254,7 +255,7 @@ pub(crate) fn plan_credential(
     if let Some(end) = expiry_max(view, subject).filter(|end| *end < expires_at) {
         warnings.push(format!(
             "the credential expires with your own, at {end}; an admin of the cluster can issue a \
-             longer one"
+             longer one on a manager"
         ));
         expires_at = end;
     }
@@ -327,9 +328,10 @@ pub(crate) fn plan_credential(
 }
 
 /// Returns the expiry of the client's own credential. An admin of the cluster has no such limit,
-/// because it is root on the managers.
+/// because it is root on the managers. With single sign-on it has one, or a person would keep a
+/// certificate after leaving the company.
 pub(crate) fn expiry_max(view: &View, subject: Subject) -> Option<Timestamp> {
-    if view.principal.is_cluster_admin() {
+    if view.principal.is_cluster_admin() && !depends_on_login(&view.state, subject) {
         return None;
     }
 

@@ -8,7 +8,7 @@ use crate::Context;
 use admission::{check_name, plan_credential, plan_rights};
 use http::StatusCode;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_access::{Denial, View, users_behind};
+use swarm_access::{Denial, View, depends_on_login, users_behind};
 use swarm_admission::{
     ApiError,
     commit::{WritePlan, commit, require_cluster},
@@ -142,11 +142,13 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
             && user.api.name != own_name
             && users_behind(&view.state, request.subject).any(|id| id == user.api.id);
         if removes_own_issuer {
-            let reason = format!(
-                "your own access would end with its issuer {}; first run \
-                 `swarm user rotate {own_name}`",
-                user.api.name
-            );
+            let advice = if depends_on_login(&view.state, request.subject) {
+                "run this command on a manager".to_owned()
+            } else {
+                format!("first run `swarm user rotate {own_name}`")
+            };
+            let reason =
+                format!("your own access would end with its issuer {}; {advice}", user.api.name);
             return Err(Denial(reason).into());
         }
 

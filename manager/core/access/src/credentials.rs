@@ -20,6 +20,7 @@ const ISSUERS_MAX: usize = 8;
 /// has no holder.
 ///
 /// An admin of the cluster starts a new chain, because it can also use the socket of a manager.
+/// The users of single sign-on stay in the chain, because their provider decides on their access.
 pub fn plan_origin(
     View { state, principal }: &View,
     subject: Subject,
@@ -28,7 +29,10 @@ pub fn plan_origin(
     let mut origin = CredentialOrigin { issuers: Vec::new(), complete: true };
     for (user, credential) in credentials_behind(state, subject) {
         let mut issuers = vec![Issuer { id: user.id, name: user.name.clone() }];
-        if !principal.is_cluster_admin() {
+        if principal.is_cluster_admin() {
+            let earlier = credential.origin.issuers.iter();
+            issuers.extend(earlier.filter(|issuer| is_from_login(state, issuer.id)).cloned());
+        } else {
             issuers.extend_from_slice(&credential.origin.issuers);
             origin.complete &= credential.origin.complete;
         }
@@ -53,6 +57,16 @@ pub fn users_behind(state: &State, subject: Subject) -> impl Iterator<Item = Use
     credentials.flat_map(|(user, credential)| {
         credential.origin.issuers.iter().map(|issuer| issuer.id).chain([user.id])
     })
+}
+
+/// Whether the client, or an issuer of its credential, has its rights from single sign-on.
+#[must_use]
+pub fn depends_on_login(state: &State, subject: Subject) -> bool {
+    users_behind(state, subject).any(|user| is_from_login(state, user))
+}
+
+fn is_from_login(state: &State, user: UserId) -> bool {
+    state.access().user(user).is_some_and(|user| user.api.sso.is_some())
 }
 
 /// A session also rests on the client that has requested its link.

@@ -66,7 +66,9 @@ pub use admission::{
     check_task_access, complete_admin_limits, stack_host_access,
 };
 pub use client_group::ClientGroup;
-pub use credentials::{check_promotion, plan_origin, plan_suspension, users_behind};
+pub use credentials::{
+    check_promotion, depends_on_login, plan_origin, plan_suspension, users_behind,
+};
 pub use expiry::{DeploymentAuthors, expiry_cutoff};
 pub use grants::{InvalidGrant, missing_registry_grant};
 pub use names::{NameOverlap, StackNames, check_stack_names};

@@ -23,6 +23,21 @@ async fn add_provider(world: &World) -> SsoProviderId {
     id
 }
 
+/// Creates the user `job` as a login would.
+async fn log_in_job(world: &World, rights: Value) -> IssuedCredential {
+    let job = create_user(world, "job", rights, "certificate").await;
+    let mut user = (**world.store.state().access().user_named("job").unwrap()).clone();
+    user.api.sso = Some(SsoIdentity {
+        provider: add_provider(world).await,
+        subject: "job".into(),
+        is_job: true,
+        rules: [].into(),
+        url: "https://swarm.test".into(),
+    });
+    world.put(Object::User(Arc::new(user))).await;
+    job
+}
+
 #[tokio::test]
 async fn the_admin_of_a_stack_manages_only_rules_within_its_rights_and_its_time() {
     let world = World::new();
@@ -52,16 +67,7 @@ async fn the_admin_of_a_stack_manages_only_rules_within_its_rights_and_its_time(
 async fn only_the_connection_that_has_deployed_outlasts_an_expiry_and_none_a_revocation() {
     let world = World::new();
     let dialer = Dialer::listen(&world).await;
-    let job = create_user(&world, "job", of_stack("admin", "shop"), "certificate").await;
-    let mut user = (**world.store.state().access().user_named("job").unwrap()).clone();
-    user.api.sso = Some(SsoIdentity {
-        provider: add_provider(&world).await,
-        subject: "job".into(),
-        is_job: true,
-        rules: [].into(),
-        url: "https://swarm.test".into(),
-    });
-    world.put(Object::User(Arc::new(user))).await;
+    let job = log_in_job(&world, of_stack("admin", "shop")).await;
 
     let stream = TokioIo::new(dialer.connect(&job).await.unwrap());
     let (mut sender, connection) = http1::handshake(stream).await.unwrap();
@@ -85,4 +91,22 @@ async fn only_the_connection_that_has_deployed_outlasts_an_expiry_and_none_a_rev
 
     world.delete("/swarm/users/job").await;
     assert_eq!(send("GET /tasks", Value::Null).await, 401);
+}
+
+#[tokio::test]
+async fn no_credential_outlasts_the_login_of_an_admin_of_the_cluster() {
+    let world = World::new();
+    let dialer = Dialer::listen(&world).await;
+    let job = log_in_job(&world, of_cluster("admin")).await;
+    let token = json!({"Kind": "token"});
+    let user = json!({"Name": "spare", "Rights": of_cluster("admin"), "Credential": token});
+
+    let (_, created) = dialer.call(&job, "POST /swarm/users/create", user).await;
+    let created: IssuedCredential = serde_json::from_value(created).unwrap();
+    let (_, rotated) = dialer.call(&created, "POST /swarm/users/spare/rotate", token).await;
+    let rotated: IssuedCredential = serde_json::from_value(rotated).unwrap();
+    world.delete("/swarm/users/job").await;
+
+    assert_eq!([created.expires_at, rotated.expires_at], [job.expires_at; 2]);
+    assert_eq!(dialer.call(&rotated, "GET /tasks", Value::Null).await.0, 401);
 }
