@@ -123,11 +123,8 @@ fn describe_dependents(
     issuer: &User,
     effect: &str,
 ) -> Option<String> {
-    let visible = state
-        .access()
-        .users()
-        .map(|user| &user.api)
-        .filter(|user| principal.rights.includes(&user.rights));
+    let visible =
+        state.access().users().map(|user| &user.api).filter(|user| principal.covers_user(user));
     issuer.api.describe_dependents(visible, effect, crate::now())
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
         .state
         .access()
         .users()
-        .filter(|user| view.principal.rights.includes(&user.api.rights))
+        .filter(|user| view.principal.covers_user(&user.api))
         .cloned()
         .collect();
     users.sort_by(|a, b| a.api.name.cmp(&b.api.name));

@@ -205,6 +205,14 @@ impl Principal {
         self.rights.has(Right::Cluster)
     }
 
+    /// Whether the user is within the scope of this client. A person whose rule was revoked has no
+    /// stack, and is thus in the scope of no stack's admin.
+    #[must_use]
+    pub fn covers_user(&self, user: &User) -> bool {
+        let shares_scope = self.rights.cluster || !user.rights.stacks.is_empty();
+        shares_scope && self.rights.includes(&user.rights)
+    }
+
     pub fn require(&self, right: Right) -> Result<(), Denial> {
         if self.rights.has(right) {
             return Ok(());

@@ -94,7 +94,7 @@ pub fn user<'a>(view: &'a View, input: &str) -> Result<&'a Arc<User>, ResolveErr
     single_match(
         "user",
         input,
-        candidates.filter(|user| view.principal.rights.includes(&user.api.rights)).take(1),
+        candidates.filter(|user| view.principal.covers_user(&user.api)).take(1),
     )
 }
 

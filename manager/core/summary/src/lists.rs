@@ -333,7 +333,7 @@ pub(crate) fn visible_users(view: &View) -> impl Iterator<Item = &User> {
         .access()
         .users()
         .map(|user| &user.api)
-        .filter(|user| rights.has(Right::Users) && rights.includes(&user.rights))
+        .filter(|user| rights.has(Right::Users) && view.principal.covers_user(user))
 }
 
 pub fn audit(view: &View, parameters: &Parameters) -> Result<Page<Arc<AuditRecord>>, SummaryError> {

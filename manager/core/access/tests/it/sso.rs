@@ -248,3 +248,16 @@ fn a_recovery_revives_neither_a_rule_nor_a_used_token() {
     });
     assert_eq!(cluster.log_in(json!({"id": 1})), Err(LoginRefusal::BeforeRecovery));
 }
+
+#[test]
+fn the_end_of_a_rule_hands_its_people_to_no_admin_of_a_stack() {
+    let mut cluster = Cluster::new(PEOPLE);
+    cluster.allow("sub=ann", Admin, "shop");
+    cluster.log_in(json!({"sub": "ann"})).unwrap();
+
+    cluster.world.commit(plan_logouts(&cluster.world.state, cluster.provider, None));
+
+    let ann = &cluster.world.state.access().user_named("id:ann").unwrap().api;
+    assert!(!principal(Admin, &["blog"]).covers_user(ann));
+    assert!(Principal::local().covers_user(ann));
+}
