@@ -15,12 +15,16 @@ const CONDITIONS_MAX: usize = 16;
 /// A refusal quotes this much of a claim.
 const QUOTED_CHARS_MAX: usize = 120;
 /// A stranger gets a token with any value of these. For example, every repository on GitHub can
-/// have a branch `main` and an environment `production`.
+/// have a branch `main` and an environment `production`. The actor of a job is among them, because
+/// your comment in the repository of a stranger starts a job there in your name.
 const FREELY_CHOSEN_CLAIMS: &str = "iss aud azp typ acr amr nonce email_verified name given_name \
     family_name nickname locale ref ref_path ref_type ref_protected base_ref head_ref sha \
     environment environment_protected environment_action deployment_tier event_name \
     pipeline_source workflow workflow_sha job_workflow_ref job_workflow_sha run_number \
-    run_attempt runner_environment repository_visibility project_visibility user_access_level";
+    run_attempt runner_environment repository_visibility project_visibility user_access_level \
+    job_source runner_id ci_config_ref_uri ci_config_sha issuer_scope actor actor_id user_id \
+    user_login user_email groups_direct middle_name picture profile website gender birthdate \
+    zoneinfo phone_number_verified ver scope";
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRule {

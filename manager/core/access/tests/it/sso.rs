@@ -136,6 +136,8 @@ fn a_rule_that_a_stranger_could_meet_is_refused() {
         ("", Err(InvalidRule::NoCondition)),
         ("repository_id=", Err(InvalidRule::Malformed)),
         ("ref=refs/heads/main environment=production", Err(InvalidRule::NoIdentity)),
+        ("job_source=push runner_id=12", Err(InvalidRule::NoIdentity)),
+        ("actor=ann ref=refs/heads/main", Err(InvalidRule::NoIdentity)),
         ("ref=refs/heads/main repository_id=1", Ok(())),
     ] {
         assert_eq!(check_conditions(&conditions(text)), expected, "{text}");
