@@ -28,7 +28,9 @@ pub use host_options::stack_host_access;
 pub use restriction::{ProxyCompiler, check_restriction};
 pub use sidecars::check_sidecar_group;
 
-use crate::{Denial, PrincipalName, StackNames, View, grants::is_stack_name};
+use crate::{
+    Denial, PrincipalName, StackNames, View, grants::is_stack_name, principal::provider_of,
+};
 use checker::{Checker, Origin, Risk, StackFile};
 use refusal::AdmissionRefusal;
 use std::sync::Arc;
@@ -78,9 +80,12 @@ impl<'a> Admission<'a> {
             Some(stack) if view.covers(labels) => return Ok(Some(Self::of_stack(view, stack))),
             // A deployer of `shop` deploys to `bank`.
             Some(stack) => match &principal.name {
-                PrincipalName::User(user) => {
-                    AdmissionRefusal::UserLacksStack { principal, stack, user }
-                }
+                PrincipalName::User(user) => match provider_of(user) {
+                    Some(provider) => {
+                        AdmissionRefusal::LoginLacksStack { principal, stack, provider }
+                    }
+                    None => AdmissionRefusal::UserLacksStack { principal, stack, user },
+                },
                 _ => AdmissionRefusal::AccountLacksStack { principal, stack },
             },
         };

@@ -20,6 +20,11 @@ pub(super) enum AdmissionRefusal<'a> {
          `swarm user update {user} --stack-add {stack}`"
     )]
     UserLacksStack { principal: &'a Principal, stack: &'a str, user: &'a str },
+    #[error(
+        "{principal} has no rights for stack {stack}; an admin grants them with a rule \
+         (`swarm sso allow {provider}`), and `swarm login --stack {stack}` selects it"
+    )]
+    LoginLacksStack { principal: &'a Principal, stack: &'a str, provider: &'a str },
     #[error("{principal} has no rights for stack {stack}")]
     AccountLacksStack { principal: &'a Principal, stack: &'a str },
     #[error("task {task} belongs to no service of {principal}")]
