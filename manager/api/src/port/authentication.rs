@@ -86,7 +86,7 @@ pub(super) async fn authenticate(
                 .ok_or((Subject::Anonymous, InvalidCredential::Unknown))?,
         };
 
-        let caller = caller.clone().with_grace(deploying.grace(subject, purpose));
+        let caller = caller.clone().with_grace(deploying.grace(state, subject, purpose));
         let principal = Principal::of(state, subject, expiry_cutoff(&caller, crate::now()))
             .map_err(|error| (subject, error))?;
         Ok(Client { subject, group: ClientGroup::of(state, &principal), principal, caller, source })

@@ -110,3 +110,20 @@ async fn no_credential_outlasts_the_login_of_an_admin_of_the_cluster() {
     assert_eq!([created.expires_at, rotated.expires_at], [job.expires_at; 2]);
     assert_eq!(dialer.call(&rotated, "GET /tasks", Value::Null).await.0, 401);
 }
+
+#[tokio::test]
+async fn an_expired_login_reads_the_outcome_of_its_deployment_on_a_new_connection() {
+    let world = World::new();
+    let dialer = Dialer::listen(&world).await;
+    let job = log_in_job(&world, of_cluster("admin")).await;
+    let mut service = spec("shop_web");
+    service["Labels"] = json!({"com.docker.stack.namespace": "shop"});
+    let file = json!({"Services": [{"Spec": service}]});
+    let (status, body) = dialer.call(&job, "POST /swarm/stacks/shop/deploy", file).await;
+    assert!(status.is_success(), "{body}");
+
+    expire(&world, "job").await;
+
+    assert_eq!(dialer.call(&job, "GET /swarm/stacks/shop/deployment", Value::Null).await.0, 200);
+    assert_eq!(dialer.call(&job, "GET /swarm/stacks/shop/source", Value::Null).await.0, 401);
+}
