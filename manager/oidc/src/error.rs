@@ -34,6 +34,11 @@ pub enum ProviderError {
     NoKeys,
     #[error("the provider has no login for people; add a CI system without --client-id")]
     NoLogin,
+    #[error(
+        "the provider refuses the client with {error}; check its id, its secret, and its redirect \
+         URI {redirect_uri}"
+    )]
+    Client { error: String, redirect_uri: String },
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -73,6 +73,39 @@ impl Providers {
     }
 }
 
+impl Discovery {
+    /// Tests the id and the secret of the client with an invented code, since a provider checks
+    /// the client first. `url` is an address of this cluster. Takes at most 4 seconds.
+    pub async fn check_client(
+        &self,
+        provider: &SsoProvider,
+        url: String,
+    ) -> Result<(), ProviderError> {
+        let invented = BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
+        let request = SsoLoginRequest {
+            target: SsoTarget { url, provider: provider.name.clone(), loopback_port: None },
+            code: invented.clone(),
+            verifier: invented,
+            ..SsoLoginRequest::default()
+        };
+
+        match redeem_code(self, provider, &request).await {
+            Err(VerifyError::Token(InvalidToken::Code(error))) if blames_client(&error) => {
+                Err(ProviderError::Client { error, redirect_uri: request.target.redirect_uri() })
+            }
+            Err(VerifyError::Provider(error @ ProviderError::Unreachable { .. })) => Err(error),
+            // Each provider has its own way to refuse the code.
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The standard's error is `invalid_client`. Gitea sends `unauthorized_client` for a wrong secret
+/// and for a wrong code, so only its description tells them apart.
+fn blames_client(error: &str) -> bool {
+    error.contains("invalid_client") || error.to_ascii_lowercase().contains("invalid client")
+}
+
 async fn redeem_code(
     Discovery { client, document, .. }: &Discovery,
     provider: &SsoProvider,
@@ -133,4 +166,17 @@ fn derive_nonce(verifier: &str, target: &SsoTarget) -> String {
 
 fn digest(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_code_is_no_fault_of_the_client() {
+        assert!(blames_client("invalid_client: client authentication failed"));
+        assert!(blames_client("unauthorized_client: invalid client secret"));
+        assert!(!blames_client("unauthorized_client: client is not authorized"));
+        assert!(!blames_client("invalid_grant: grant request is invalid"));
+    }
 }

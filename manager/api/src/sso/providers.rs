@@ -8,6 +8,7 @@ use swarm_access::{View, sso::plan_logouts};
 use swarm_admission::{
     ApiError,
     commit::{WritePlan, commit, linearizable_state},
+    port_addresses::login_urls,
     request::ApiRequest,
     status::{ApiResult, SsoError, empty, json},
 };
@@ -38,9 +39,14 @@ pub(crate) async fn store(context: &Context, request: &ApiRequest) -> ApiResult 
 
     let state = linearizable_state(&context.store).await?;
     let draft = plan_provider(&state, &request.target, &body)?;
-    let discovery = Discovery::fetch(&draft.spec)
-        .await
-        .map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error))?;
+
+    let bad_gateway = |error| ApiError::with_status(StatusCode::BAD_GATEWAY, error);
+    let discovery = Discovery::fetch(&draft.spec).await.map_err(bad_gateway)?;
+    if !draft.spec.serves_jobs()
+        && let Some(url) = login_urls(&context.store).into_iter().next()
+    {
+        discovery.check_client(&draft, url).await.map_err(bad_gateway)?;
+    }
 
     let plan_write = |View { state, .. }: &View| {
         let mut provider = plan_provider(state, &request.target, &body)?;
