@@ -111,7 +111,7 @@ impl TlsMaterial {
                 }
             }
             None => {
-                if let Some(bundle) = SYSTEM_ROOTS.iter().find_map(|path| fs::read(path).ok()) {
+                if let Some(bundle) = read_system_roots() {
                     // Some bundles contain unparsable certificates, which are skipped.
                     let all = certificates("the certificate authorities", &bundle)?;
                     roots.add_parsable_certificates(all);
@@ -132,6 +132,13 @@ impl fmt::Debug for TlsMaterial {
             .field("skip_verify", &self.skip_verify)
             .finish()
     }
+}
+
+/// `SSL_CERT_FILE` comes first, as for the docker CLI. A CI runner names a private CA with it.
+fn read_system_roots() -> Option<Vec<u8>> {
+    let chosen = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let mut bundles = chosen.into_iter().chain(SYSTEM_ROOTS.map(PathBuf::from));
+    bundles.find_map(|path| fs::read(path).ok())
 }
 
 fn certificates(what: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
