@@ -29,18 +29,16 @@ pub fn add_tie_return(
     adoption: &mut Vec<Change>,
     now: Timestamp,
 ) -> Vec<String> {
-    // A host that never had the project may lack its other paths and its devices. A deployment
-    // checks those.
-    let former_copy = state.volumes().named(name).and_then(|volume| volume.state_on(target.id()));
-    if former_copy != Some(CopyState::Kept) {
-        return Vec::new();
-    }
-
     let mut warnings = Vec::new();
     for tie in ProjectTie::list(state) {
         let mut staying = list_claimed_data(state, tie);
         let uses_adopted_data = staying.remove(name);
         if !uses_adopted_data || !replaces_copy(adoption, name, tie.node) {
+            continue;
+        }
+        // A host that never had the project may lack its other paths and its devices. A deployment
+        // checks those.
+        if !is_return(state, tie, name, target.id()) {
             continue;
         }
         if !staying.is_empty() {
@@ -57,6 +55,23 @@ pub fn add_tie_return(
     }
 
     warnings
+}
+
+fn is_return(state: &State, tie: ProjectTie<'_>, name: &str, target: NodeId) -> bool {
+    let Some(adopted) = state.volumes().named(name) else { return false };
+    if adopted.state_on(target) == Some(CopyState::Kept) {
+        return true;
+    }
+
+    // A bind that no task had used before the restore has no record on the former host. The restore
+    // has pinned it, and the operator may adopt it after the other data.
+    let mut others =
+        tie.list_data(state).into_iter().filter_map(|name| state.volumes().named(&name));
+    let has_begun = others.any(|other| {
+        other.state_on(tie.node) == Some(CopyState::Kept)
+            && other.state_on(target) == Some(CopyState::InUse)
+    });
+    adopted.is_pinned && has_begun
 }
 
 /// With `--from` or `--slot`, the copy on `node` may stay current.

@@ -196,6 +196,19 @@ fn a_project_returns_to_its_former_host_with_the_last_adopted_path() {
 }
 
 #[test]
+fn the_last_adopted_path_needs_no_record_on_the_former_host() {
+    let mut world = with_returned_host(&[("db", "/data"), ("app", "/uploads")]);
+    let mut record = Volume::clone(world.state.volumes().named("/uploads").unwrap());
+    record.copies.remove(&world.node_id("n1"));
+    world.commit(Actor::Operator, vec![Change::update(Object::Volume(Arc::new(record)))]);
+
+    return_to_n1(&mut world, "db", "/data");
+    return_to_n1(&mut world, "app", "/uploads");
+
+    assert_eq!(["db.1", "app.1"].map(|slot| location(&mut world, slot)), ["n1"; 2]);
+}
+
+#[test]
 fn a_bind_that_was_given_up_is_adopted_only_with_consent() {
     let mut world = with_returned_host(&SHOP);
 
