@@ -188,22 +188,22 @@ impl RecordReader {
     }
 }
 
-/// Returns the message if `bytes` begins with a complete record.
+/// Returns the encoded entry if `bytes` begins with a complete record.
 fn parse_record(bytes: &[u8]) -> Option<&[u8]> {
     /// The first field is `stdout` or `stderr`. Without this check, zeros would be records.
-    const MESSAGE_START: &[u8] = b"\n\x06std";
+    const ENTRY_START: &[u8] = b"\n\x06std";
 
     let (header, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
     let length = usize::try_from(u32::from_be_bytes(*header)).ok()?;
-    let (message, footer) = rest.split_at_checked(length)?;
+    let (entry, footer) = rest.split_at_checked(length)?;
 
     // A record that has lost its footer is followed by a header, which may have the same length.
     let following = footer.strip_prefix(header)?;
-    if following.starts_with(MESSAGE_START) {
+    if following.starts_with(ENTRY_START) {
         return None;
     }
 
-    message.starts_with(MESSAGE_START).then_some(message)
+    entry.starts_with(ENTRY_START).then_some(entry)
 }
 
 #[derive(prost::Message)]
