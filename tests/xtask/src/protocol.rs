@@ -47,6 +47,8 @@ const FOREIGN_PHRASES: &[&str] = &[
     // Registries
     "authentication required",
     "incorrect username",
+    // Gitea, whose code for a wrong client secret is ambiguous
+    "invalid client",
     // dns-update
     "truncated HMACs",
     "TSIG signature record not found",
@@ -89,6 +91,8 @@ const HARMLESS_SEARCHES: &[(&str, &str)] = &[
     ("standalone.rs", "error.contains(source)"),
     ("wait.rs", "error.contains(text)"),
     ("parser.rs", r#"message.ends_with(" action")"#),
+    // The text is a code of OAuth.
+    ("people.rs", r#"error.contains("invalid_client")"#),
     // Hides the target of the backups.
     ("view.rs", "error.contains(address)"),
     // Avoids printing the name of a host twice.
