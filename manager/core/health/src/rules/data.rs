@@ -61,6 +61,11 @@ pub(super) fn check_newer_copies(Observations { view, .. }: &Observations<'_>) -
         for NewerCopy { node, replaced_at, cause, advice } in newer_copies(&view.state, volume) {
             let subject = Reference::new(Kind::Volume, &format!("{name}@{node}"), name);
             let title = format!("Node {} has a newer copy", view.state.hostname(node));
+            let advice = if view.principal.is_cluster_admin() {
+                advice
+            } else {
+                format!("ask an admin of the cluster to {advice}")
+            };
 
             let problem = Problem::warning(subject, replaced_at, title, &cause, &advice);
             problems.push(Problem { node: Some(node), ..problem });

@@ -6,7 +6,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use swarm_state::Node;
+use swarm_planner::volume_moves::plan_node_restore;
+use swarm_state::{Node, State};
 use swarm_template::human;
 use swarm_types::{
     Availability, Finding, NodeState, Severity, Timestamp, status_text::without_proxy_prefix,
@@ -35,7 +36,8 @@ pub(super) fn check_nodes(
         .state
         .nodes()
         .filter(|node| node.api.status.state == NodeState::Down || !reporting.contains(&node.id()));
-    let mut problems: Vec<_> = others.filter_map(|node| check_status(node, now)).collect();
+    let mut problems: Vec<_> =
+        others.filter_map(|node| check_status(&view.state, node, now)).collect();
 
     for finding in visible.filter(|finding| finding.severity != Severity::Ok) {
         match finding.node_id {
@@ -98,7 +100,19 @@ fn rank(problem: &Problem) -> impl Ord {
         .map(|node| (problem.check != "node", &problem.check, NaturalOrder(&node.name)))
 }
 
-fn check_status(node: &Node, now: Timestamp) -> Option<Problem> {
+/// Returns the sentence for a node that is down, if a backup can bring some of its data back.
+fn advise_node_restore(state: &State, node: &Node) -> Option<String> {
+    state.backups().settings()?;
+
+    let has_restores =
+        plan_node_restore(state, node.id().as_str()).is_ok_and(|plan| !plan.restores.is_empty());
+    let host = &node.api.description.hostname;
+    has_restores.then(|| {
+        format!("If it is lost, `swarm volume restore --all --from {host}` restores its backups")
+    })
+}
+
+fn check_status(state: &State, node: &Node, now: Timestamp) -> Option<Problem> {
     let status = &node.api.status;
     let advice = || {
         format!(
@@ -116,10 +130,14 @@ fn check_status(node: &Node, now: Timestamp) -> Option<Problem> {
             } else {
                 Finding::error
             };
+            let advice = match advise_node_restore(state, node) {
+                Some(restore) => format!("{}. {restore}", advice()),
+                None => advice(),
+            };
             let finding = finding(
                 "node",
                 format!("the node has been down for {time} ({})", status.message),
-                advice(),
+                advice,
             );
             return Some(Problem {
                 cause: NO_HEARTBEAT.to_owned(),

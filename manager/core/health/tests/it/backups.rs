@@ -224,3 +224,15 @@ fn a_volume_that_would_lose_its_driver_options_is_a_problem() {
         assert_eq!(world.report(0).contains("backup-coverage"), is_missing, "{device}");
     }
 }
+
+#[test]
+fn the_advice_for_a_dead_node_with_backups_restores_all_its_data() {
+    for (host, has_backups) in [("n1", true), ("n2", false)] {
+        let mut world = world_with_source(|_| {});
+        world.edit_node(host, |node| node.status.state = swarm_types::NodeState::Down);
+
+        let command = format!("`swarm volume restore --all --from {host}`");
+        let problems = world.problems(&world.admin(), 0);
+        assert_eq!(problems.iter().any(|problem| problem.advice.contains(&command)), has_backups);
+    }
+}

@@ -1,7 +1,9 @@
 //! Tests the checks `volume` and `data`.
 
 use crate::world::{HOUR, START, World, container_of};
-use swarm_state::{CopyState, Departure, Object, Volume, VolumeCopy, VolumeMove};
+use swarm_state::{
+    CopyReplacement, CopyState, Departure, Object, ReplacingData, Volume, VolumeCopy, VolumeMove,
+};
 use swarm_types::{
     Mount, MountType, Version, VolumeMoveId, claims::CopyCondition, volumes::MovePhase,
 };
@@ -80,5 +82,25 @@ fn data_that_is_lost_outdated_or_left_behind_is_a_problem_of_its_service() {
         ));
 
         assert_eq!(world.report(0), report);
+    }
+}
+
+#[test]
+fn a_client_that_cannot_settle_a_newer_copy_learns_who_can() {
+    let mut world = World::new();
+    let node = world.node("n1");
+    let by = ReplacingData::Backup(START);
+    let copy = VolumeCopy {
+        replacement: Some(CopyReplacement { at: START, by, successor: None, is_settled: false }),
+        ..VolumeCopy::new(&node, CopyState::InUse, START)
+    };
+    let copies = [(node.id(), copy)].into();
+    world.put(Object::Volume(
+        Volume { copies, stack: "shop".into(), ..Volume::new("db.replaced.1") }.into(),
+    ));
+
+    for (view, names_admin) in [(world.admin(), false), (world.viewer("shop"), true)] {
+        let advice = world.problems(&view, 0).remove(0).advice;
+        assert_eq!(advice.contains("an admin of the cluster"), names_admin, "{advice}");
     }
 }
