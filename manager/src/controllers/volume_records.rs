@@ -11,7 +11,10 @@ use swarm_planner::volumes::{
 };
 use swarm_state::{Event, Object};
 use swarm_store::{ProposeError, Store};
-use swarm_types::{Actor, NodeId, NodeState, claims::is_bind_path};
+use swarm_types::{
+    Actor, NodeId, NodeState,
+    claims::{CopyCondition, is_bind_path},
+};
 use tokio::time::{Instant, sleep, timeout};
 
 const CONCURRENT_NODES_MAX: usize = 64;
@@ -76,15 +79,21 @@ impl Controller for VolumeRecords {
             matches!((&event.old, &event.new), (Some(Object::Service(_)), None));
         let has_node_registered = match (&event.old, &event.new) {
             (Some(Object::Node(old)), Some(Object::Node(new))) => {
-                old.api.status.state == NodeState::Unknown
-                    && new.api.status.state == NodeState::Ready
+                old.api.status.state != NodeState::Ready && new.api.status.state == NodeState::Ready
             }
+            _ => false,
+        };
+        let has_unknown_move = match &event.new {
+            Some(Object::Volume(volume)) => volume
+                .current_copies()
+                .any(|(_, copy)| matches!(copy.condition, CopyCondition::Superseded(_))),
             _ => false,
         };
 
         task.is_some_and(|task| awaits_volume_search(task))
             || is_service_removed
             || has_node_registered
+            || has_unknown_move
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {

@@ -179,6 +179,7 @@ pub(super) fn a_restore_avoids_the_outdated_copy(cluster: &Cluster) -> Result<()
         cluster.containers("saved_db")?.iter().all(|(host, _)| *host == 3),
         "a task runs without the newest data"
     );
+    wait_for_doctor(cluster, |report| report.contains("saved_data on node h3 may have writes"))?;
     stack.swarm("volume adopt saved_data h2")?.fails_with("is older than the current data")?;
     stack.swarm("volume adopt saved_data h3")?.ok()?;
     expect_rows(cluster, &wait_for_replacement(cluster, "saved_db", &moved)?, 3, "first\nsecond")

@@ -17,7 +17,7 @@ use swarm_planner::{
     volume_moves::{add_tie_return, cancel_move, start_move},
     volumes::{
         VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, newer_copies,
-        require_not_older, volume_uses, warn_of_cut_off_node,
+        require_known_age, require_not_older, volume_uses, warn_of_cut_off_node,
     },
 };
 use swarm_protocol::volumes::replaced_volume_name;
@@ -150,6 +150,11 @@ pub(crate) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult 
         let node = optional_node(view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?;
         if !request.query.lenient_flag("force") {
             require_not_older(&view.state, &request.target, node)?;
+
+            // The adoption of one slot replaces no copy.
+            if request.query.get("slot").is_empty() {
+                require_known_age(&view.state, &request.target, node, request.query.get("from"))?;
+            }
         }
 
         let mut changes = match request.query.get("slot") {

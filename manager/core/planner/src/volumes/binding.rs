@@ -266,7 +266,7 @@ impl VolumeRecords<'_> {
         };
 
         let moving = if is_bind_path(name) {
-            format!("copy the files and run `swarm volume adopt {from} NODE`")
+            format!("copy the files and run `swarm volume adopt --force {from} NODE`")
         } else {
             format!("run `swarm volume move {from} NODE`")
         };

@@ -47,7 +47,7 @@ pub enum VolumeError {
     Sibling { volume: String, service: String, node: String },
     #[error(
         "{0} is a path of its host, which no move copies: \
-         copy it yourself, and run `swarm volume adopt {0} NODE`"
+         copy it yourself, and run `swarm volume adopt --force {0} NODE`"
     )]
     Bind(String),
     #[error(
@@ -55,6 +55,11 @@ pub enum VolumeError {
          since {since}: to start its tasks without them, add --force"
     )]
     OlderCopy { volume: String, node: String, since: String },
+    #[error(
+        "the age of {volume} on node {node} is unknown, so it may lack writes of the current data: \
+         to start its tasks on these files, add --force"
+    )]
+    UnknownAge { volume: String, node: String },
     #[error(
         "volume {volume} on node {node} is a newer copy, which may have writes that exist nowhere \
          else: to give them up, run `swarm volume forget --node {node} {volume}` first"
@@ -328,7 +333,7 @@ fn require_mountable(state: &State, name: &str, node: &Node) -> Result<(), Volum
 }
 
 /// Returns the nodes whose copies become outdated when `target` adopts the volume.
-fn find_replaced_copies(
+pub(super) fn find_replaced_copies(
     state: &State,
     name: &str,
     target: &Node,

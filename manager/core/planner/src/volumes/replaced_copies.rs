@@ -11,7 +11,11 @@
 //!
 //! An older copy becomes a newer one if its successor is lost, and no later backup replaces that.
 
-use super::{commands::VolumeError, records::VolumeRecords};
+use super::{
+    commands::{VolumeError, find_replaced_copies},
+    mounts::slot_mounts,
+    records::{COPIES_MAX, VolumeRecords},
+};
 use crate::predicates::is_node_gone;
 use std::collections::BTreeMap;
 use swarm_state::{
@@ -113,11 +117,19 @@ pub(crate) fn record_set_aside(
 ///
 /// # Errors
 /// [`VolumeError::OlderCopy`] says since when the copy lacks the writes.
+/// [`VolumeError::UnknownAge`] is for a copy that a restored swarm has found.
 pub fn require_not_older(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
     let Some(volume) = state.volumes().named(name) else { return Ok(()) };
     let copy =
         volume.copies.get(&node.id()).or_else(|| find_copy_of_former_node(state, volume, node));
     let Some(copy) = copy.filter(|copy| needs_consent(volume, copy)) else { return Ok(()) };
+
+    if is_found_after_restore(copy) {
+        return Err(VolumeError::UnknownAge {
+            volume: name.to_owned(),
+            node: copy.hostname.clone(),
+        });
+    }
 
     let since = match (copy.replacement, copy.condition) {
         (Some(CopyReplacement { at, .. }), _) | (None, CopyCondition::Superseded(at)) => {
@@ -128,12 +140,48 @@ pub fn require_not_older(state: &State, name: &str, node: &Node) -> Result<(), V
     Err(VolumeError::OlderCopy { volume: name.to_owned(), node: copy.hostname.clone(), since })
 }
 
+/// Refuses files without a record in place of data that is intact and within reach. The operator
+/// may overrule that.
+///
+/// # Errors
+/// [`VolumeError::UnknownAge`], or why `from` selects no copy.
+pub fn require_known_age(
+    state: &State,
+    name: &str,
+    node: &Node,
+    from: &str,
+) -> Result<(), VolumeError> {
+    let Some(volume) = state.volumes().named(name) else { return Ok(()) };
+    if volume.copies.contains_key(&node.id())
+        || find_copy_of_former_node(state, volume, node).is_some()
+    {
+        return Ok(());
+    }
+
+    let replaces_live_data = find_replaced_copies(state, name, node, from)?.into_iter().any(|id| {
+        let copy = &volume.copies[&id];
+        let has_files = matches!(copy.condition, CopyCondition::Unchecked | CopyCondition::Present);
+        copy.state == CopyState::InUse && has_files && is_connected(state, id)
+    });
+    if replaces_live_data {
+        let node = node.api.description.hostname.clone();
+        return Err(VolumeError::UnknownAge { volume: name.to_owned(), node });
+    }
+
+    Ok(())
+}
+
 fn needs_consent(volume: &Volume, copy: &VolumeCopy) -> bool {
     if copy.state != CopyState::Kept {
         return matches!(copy.condition, CopyCondition::Superseded(_));
     }
 
     match copy.replacement {
+        // The data has moved away, and only one node can have been the target.
+        Some(_) if is_found_after_restore(copy) => {
+            let candidates = volume.copies.values().filter(|other| other.is_newer()).count();
+            candidates > 1 || !volume.copies.values().any(has_moved_away)
+        }
         // The operator has preferred other files once, and they may be the newer ones.
         Some(own) if own.by == ReplacingData::OtherFiles => true,
         // Of several copies that are newer than the current one, only the last is the newest.
@@ -159,14 +207,14 @@ fn find_copy_of_former_node<'v>(
     of_host.map(|(_, copy)| copy).max_by_key(|copy| copy.recorded_at)
 }
 
-/// Returns the newer copies that each ready node has if its host has joined again. Only the node
-/// can tell, because a new host may have taken the name.
+/// Returns the newer copies that each ready node has if its host has joined again, or if it was the
+/// target of a move that a restored state lacks. Only the node can tell.
 #[must_use]
 pub fn list_copies_to_confirm(state: &State) -> BTreeMap<NodeId, Vec<String>> {
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
 
     for volume in state.volumes().iter() {
-        if !volume.copies.values().any(VolumeCopy::is_newer) {
+        if !volume.copies.values().any(|copy| copy.is_newer() || has_moved_away(copy)) {
             continue;
         }
 
@@ -189,24 +237,75 @@ pub fn confirm_copies(state: &State, node: NodeId, names: &[String]) -> Vec<Chan
     let mut records = VolumeRecords::new(state);
     for volume in names.iter().filter_map(|name| state.volumes().named(name)) {
         if let Some(copy) = find_unconfirmed_copy(state, volume, node) {
-            records.edit(&volume.name).copies.insert(node.id(), copy.clone());
+            records.edit(&volume.name).copies.insert(node.id(), copy);
         }
     }
 
     records.changes()
 }
 
-fn find_unconfirmed_copy<'v>(
-    state: &State,
-    volume: &'v Volume,
-    node: &Node,
-) -> Option<&'v VolumeCopy> {
+fn find_unconfirmed_copy(state: &State, volume: &Volume, node: &Node) -> Option<VolumeCopy> {
     // The files of the node are known, or may be those that a move has just installed.
     if volume.copies.contains_key(&node.id()) || volume.move_id.is_some() {
         return None;
     }
 
-    find_copy_of_former_node(state, volume, node).filter(|copy| copy.is_newer())
+    match find_copy_of_former_node(state, volume, node) {
+        Some(former) => former.is_newer().then(|| former.clone()),
+        None => suspect_move_target(state, volume, node),
+    }
+}
+
+/// Returns the record for files that may have moved to `node` after the backup of a restored state.
+fn suspect_move_target(state: &State, volume: &Volume, node: &Node) -> Option<VolumeCopy> {
+    let restored_at = state.cluster()?.restored_at?;
+    if is_bind_path(&volume.name) || volume.copies.len() >= COPIES_MAX {
+        return None;
+    }
+
+    // The source has reported the move, or was replaced before it could.
+    let may_have_moved = volume.copies.values().any(|copy| {
+        let is_replaced_since = copy.recorded_at <= restored_at
+            && copy.replacement.is_some_and(|replacement| replacement.at >= restored_at);
+        has_moved_away(copy) || (is_replaced_since && copy.is_newer())
+    });
+    if !may_have_moved {
+        return None;
+    }
+
+    // The task of a global service, for example, has its own volume without a record.
+    let is_of_own_task = state.tasks_of_node(node.id()).any(|task| {
+        let mounts = slot_mounts(state, task.spec, task.slot, task.node_id);
+        mounts.iter().any(|mount| mount.name == volume.name)
+    });
+    if is_of_own_task {
+        return None;
+    }
+
+    let by = ReplacingData::OtherFiles;
+    Some(VolumeCopy {
+        replacement: Some(CopyReplacement {
+            at: restored_at,
+            by,
+            successor: None,
+            is_settled: false,
+        }),
+        ..VolumeCopy::new(node, CopyState::Kept, Timestamp::default())
+    })
+}
+
+/// Whether the record is from [`suspect_move_target`], and unsettled. It has neither a time nor a
+/// successor.
+fn is_found_after_restore(copy: &VolumeCopy) -> bool {
+    let lacks_successor = copy
+        .replacement
+        .is_some_and(|own| own.by == ReplacingData::OtherFiles && own.successor.is_none());
+    copy.is_newer() && copy.recorded_at.is_zero() && lacks_successor
+}
+
+/// Whether the state takes the copy for current, while its node knows of a later move.
+fn has_moved_away(copy: &VolumeCopy) -> bool {
+    copy.state != CopyState::Kept && matches!(copy.condition, CopyCondition::Superseded(_))
 }
 
 /// Marks the copies that a restore of release 0.2.0 has replaced, if the state still lists it.
@@ -267,9 +366,13 @@ pub fn newer_copies(state: &State, volume: &Volume) -> Vec<NewerCopy> {
             ReplacingData::EmptyVolume => "an empty volume".to_owned(),
             ReplacingData::Move | ReplacingData::OtherFiles => "other files".to_owned(),
         };
+        let reason = if is_found_after_restore(copy) {
+            "it may have moved there after the backup of the swarm".to_owned()
+        } else {
+            format!("its tasks have continued with {current}")
+        };
         let cause = format!(
-            "{} on node {} may have writes that exist nowhere else, \
-             because its tasks have continued with {current}",
+            "{} on node {} may have writes that exist nowhere else, because {reason}",
             volume.name, copy.hostname
         );
 

@@ -70,7 +70,7 @@ enum HomeError {
     #[error(
         "no node has all data and satisfies the constraints: {locations}; change the constraints, \
          move a volume with `swarm volume move`, or copy a path and run \
-         `swarm volume adopt PATH NODE`"
+         `swarm volume adopt --force PATH NODE`"
     )]
     Scattered { locations: String },
     #[error("the data or the use of the host needs one node, and none satisfies all constraints")]

@@ -3,7 +3,7 @@
 use super::*;
 use swarm_planner::volumes::{
     confirm_copies, derive_missing_replacements, list_copies_to_confirm, newer_copies,
-    require_not_older,
+    require_known_age, require_not_older,
 };
 
 /// Returns the reported copies, without the number of one that was set aside.
@@ -27,6 +27,12 @@ fn needs_force(world: &World, node: &str) -> bool {
 fn forget(world: &mut World, node: &str) {
     let changes = forget_volume(&world.state, "data", node, world.now).expect("no task runs there");
     world.commit(Actor::Operator, changes);
+}
+
+/// The node has all that the leader asks it for.
+fn confirm(world: &mut World, node: swarm_types::NodeId) {
+    let names = &list_copies_to_confirm(&world.state)[&node];
+    world.commit(Actor::Planner, confirm_copies(&world.state, node, names));
 }
 
 fn move_to_n2(world: &mut World) {
@@ -134,13 +140,12 @@ fn a_removed_host_brings_its_newer_copy_back_to_a_restored_swarm() {
     assert_eq!(list_newer(&world), "");
 
     world.add_node("n5");
+    let node = world.node_id("n5");
     world.edit_node("n5", |node| node.api.description.hostname = "n1".into());
-    for (node, names) in list_copies_to_confirm(&world.state) {
-        world.commit(Actor::Planner, confirm_copies(&world.state, node, &names));
-    }
+    confirm(&mut world, node);
 
     assert_eq!(list_newer(&world), "data@n1");
-    assert!(list_copies_to_confirm(&world.state).is_empty());
+    assert!(!list_copies_to_confirm(&world.state).contains_key(&node));
 }
 
 #[test]
@@ -170,4 +175,32 @@ fn a_restored_state_takes_no_possible_target_of_a_later_move_for_a_leftover() {
     world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
 
     assert_eq!(list_newer(&world), "data@n1");
+}
+
+#[test]
+fn a_restored_swarm_protects_a_copy_that_may_have_moved_from_a_lost_node() {
+    let mut world = restored(saved(database()));
+    world.add_node("n4");
+    world.remove_node("n1");
+    recover(&mut world);
+    complete(&mut world);
+
+    world.node_state("n2", NodeState::Ready);
+    let node = world.node_id("n2");
+    confirm(&mut world, node);
+
+    assert_eq!(list_newer(&world), "data@n2");
+    assert!(claimed_copies(&world.state)[&node][0].is_protected);
+    assert!(needs_force(&world, "n2"));
+}
+
+#[test]
+fn files_without_a_record_replace_live_data_only_with_consent() {
+    let mut world = database();
+    let is_refused =
+        |world: &World| require_known_age(&world.state, "data", world.node("n2"), "").is_err();
+    assert!(is_refused(&world));
+
+    world.down("n1");
+    assert!(!is_refused(&world));
 }
