@@ -17,7 +17,7 @@ use super::{
     records::{COPIES_MAX, VolumeRecords},
 };
 use crate::predicates::is_node_gone;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 use swarm_state::{
     Change, CopyReplacement, CopyState, Node, ReplacingData, State, Volume, VolumeCopy,
 };
@@ -26,6 +26,9 @@ use swarm_types::{
     claims::{CopyCondition, is_bind_path},
     volumes::{MovePhase, replaced_volume_name},
 };
+
+/// A former node that never connects to a restored swarm is down within this time.
+const RESTORE_SILENCE_MAX: Duration = Duration::from_secs(600);
 
 /// Notes what takes the place of the current copy on `node`. Every command that replaces a copy
 /// calls this while that copy is still current.
@@ -214,7 +217,9 @@ pub fn list_copies_to_confirm(state: &State) -> BTreeMap<NodeId, Vec<String>> {
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
 
     for volume in state.volumes().iter() {
-        if !volume.copies.values().any(|copy| copy.is_newer() || has_moved_away(copy)) {
+        let is_unsettled =
+            volume.copies.values().any(|copy| copy.is_newer() || has_moved_away(copy));
+        if !is_unsettled && !has_silent_home(state, volume) {
             continue;
         }
 
@@ -269,7 +274,10 @@ fn suspect_move_target(state: &State, volume: &Volume, node: &Node) -> Option<Vo
             && copy.replacement.is_some_and(|replacement| replacement.at >= restored_at);
         has_moved_away(copy) || (is_replaced_since && copy.is_newer())
     });
-    if !may_have_moved {
+    // Files on a new node are those that the operator has brought for `adopt`.
+    let is_former_node = node.api.created_at < restored_at;
+    let is_suspect = may_have_moved || (is_former_node && has_silent_home(state, volume));
+    if !is_suspect {
         return None;
     }
 
@@ -291,6 +299,21 @@ fn suspect_move_target(state: &State, volume: &Volume, node: &Node) -> Option<Vo
             is_settled: false,
         }),
         ..VolumeCopy::new(node, CopyState::Kept, Timestamp::default())
+    })
+}
+
+/// Whether a slot has its data on a node that has not connected since the restore of the swarm.
+fn has_silent_home(state: &State, volume: &Volume) -> bool {
+    let Some(restored_at) = state.cluster().and_then(|cluster| cluster.restored_at) else {
+        return false;
+    };
+
+    volume.homes().any(|(id, copy)| {
+        let is_silent = !is_connected(state, id)
+            && state
+                .node(id)
+                .is_none_or(|node| node.state_since <= restored_at.after(RESTORE_SILENCE_MAX));
+        is_silent && copy.recorded_at <= restored_at && !copy.slots.is_empty()
     })
 }
 

@@ -204,3 +204,25 @@ fn files_without_a_record_replace_live_data_only_with_consent() {
     world.down("n1");
     assert!(!is_refused(&world));
 }
+
+#[test]
+fn a_possible_target_is_protected_while_the_source_is_silent() {
+    let mut world = database();
+    world.advance(1);
+    let mut world = restored(world);
+    let (source, target) = (world.node_id("n1"), world.node_id("n2"));
+
+    world.node_state("n2", NodeState::Ready);
+    confirm(&mut world, target);
+    assert!(claimed_copies(&world.state)[&target][0].is_protected);
+    assert!(needs_force(&world, "n2"));
+
+    world.node_state("n1", NodeState::Ready);
+    let report = swarm_types::claims::CopyReport {
+        name: "data".into(),
+        recorded_at: claimed_copies(&world.state)[&source][0].recorded_at,
+        condition: swarm_types::claims::CopyCondition::Superseded(world.now),
+    };
+    world.commit(Actor::Planner, record_conditions(&world.state, source, &[report], world.now));
+    assert!(!needs_force(&world, "n2"), "the source has confirmed the move");
+}
