@@ -56,9 +56,12 @@ fn may_change_claims(event: &Event) -> bool {
         (Some(Object::Service(old)), Some(Object::Service(new))) => {
             !old.active_specs().eq(new.active_specs())
         }
+        (Some(Object::Node(old)), Some(Object::Node(new))) => {
+            old.api.description.hostname != new.api.description.hostname
+        }
         _ => matches!(
             event.key,
-            Key::Volume(_) | Key::VolumeMove(_) | Key::Service(_) | Key::Cluster
+            Key::Volume(_) | Key::VolumeMove(_) | Key::Service(_) | Key::Node(_) | Key::Cluster
         ),
     }
 }

@@ -23,11 +23,12 @@ use swarm_types::{
 /// Bounds a time that a node reports, because the numbers of later moves exceed it.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Returns the copies of all nodes. The result depends on the volumes, their moves, the services
-/// and the settings of the cluster.
+/// Returns the copies of all nodes. The result depends on the volumes, their moves, the services,
+/// the host names of the nodes and the settings of the cluster.
 #[must_use]
 pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
     let records = VolumeRecords::new(state);
+    let latest_nodes = latest_node_by_hostname(state);
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
 
     for volume in state.volumes().iter() {
@@ -65,9 +66,34 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
             };
             add(*node, role, copy.recorded_at, copy.condition);
         }
+
+        // A host that joins again, or restores the swarm, is a new node with the former files. They
+        // may be the only current ones, and have no record until the operator adopts them.
+        let rejoined_nodes: BTreeSet<NodeId> = volume
+            .copies
+            .values()
+            .filter(|copy| copy.state == CopyState::InUse)
+            .filter_map(|copy| latest_nodes.get(copy.hostname.as_str()).copied())
+            .filter(|node| !volume.copies.contains_key(node) && !targets.contains(node))
+            .collect();
+        for node in rejoined_nodes {
+            add(node, CopyRole::Expected, Timestamp::default(), CopyCondition::Unchecked);
+        }
     }
 
     by_node
+}
+
+/// Returns the node that has joined last under each host name.
+fn latest_node_by_hostname(state: &State) -> BTreeMap<&str, NodeId> {
+    let mut nodes = Vec::from_iter(state.nodes());
+    nodes.sort_by_key(|node| node.api.created_at);
+
+    let mut latest = BTreeMap::new();
+    for node in nodes {
+        latest.insert(node.api.description.hostname.as_str(), node.id());
+    }
+    latest
 }
 
 /// Returns a service that needs the data, even if it has no task.

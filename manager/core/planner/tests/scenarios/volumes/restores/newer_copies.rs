@@ -149,6 +149,23 @@ fn a_removed_host_brings_its_newer_copy_back_to_a_restored_swarm() {
 }
 
 #[test]
+fn a_host_that_joins_again_prunes_no_current_data_of_its_former_node() {
+    let mut world = restored(saved(database()));
+    world.advance(1);
+
+    world.add_node("n4");
+    let node = world.node_id("n4");
+    let joined_at = world.now;
+    world.edit_node("n4", |node| {
+        node.api.description.hostname = "n1".into();
+        node.api.created_at = joined_at;
+    });
+
+    let claims = &claimed_copies(&world.state)[&node];
+    assert!(claims.iter().any(|claim| claim.name == "data" && claim.is_protected));
+}
+
+#[test]
 fn a_restore_of_the_last_release_has_left_a_newer_copy_too() {
     let mut world = with_returned_host();
     let mut record = Volume::clone(world.state.volumes().named("data").unwrap());
