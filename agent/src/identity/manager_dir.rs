@@ -127,8 +127,8 @@ impl ManagerDir {
             Finding::warning(
                 CHECK,
                 message,
-                "Read it as docs/guides/backup.md describes, or delete it, because it contains the \
-                 secrets",
+                "Read it as docs/concepts/recovery.md describes, or delete it, because it contains \
+                 the secrets",
             )
         };
         entries.filter(is_set_aside).map(describe).collect()

@@ -224,7 +224,7 @@ fn wait_for_worker_of(cluster: &Cluster, manager: u8) -> Result<()> {
     })
 }
 
-/// Follows `docs/guides/backup.md` with the state that h2 had before the forced cluster.
+/// Follows `docs/concepts/recovery.md` with the state that h2 had before the forced cluster.
 fn set_aside_state_runs_again(cluster: &Cluster) -> Result<()> {
     cluster.host(2).disconnect()?;
     cluster.agent(2).stop()?;
