@@ -121,7 +121,7 @@ impl TargetSurvey {
         }
     }
 
-    /// Returns `None` if the swarm of the state has never claimed the target.
+    /// Returns `None` if the swarm of the state has no claim, and has succeeded none.
     fn rank_of(&self, saved: &SavedState) -> Option<(u64, u64)> {
         let epoch = match saved.epoch {
             Some(epoch) => epoch,
@@ -129,6 +129,24 @@ impl TargetSurvey {
             None => self.claims.iter().find(|claim| claim.sequence == 0)?.epoch,
         };
 
-        self.claims.iter().filter(|claim| claim.epoch == epoch).map(TargetClaim::rank).max()
+        let own_claims = self.claims.iter().filter(|claim| claim.epoch == epoch);
+        if let Some(rank) = own_claims.map(TargetClaim::rank).max() {
+            return Some(rank);
+        }
+
+        // The claim was deleted. Its swarm ranks above its predecessor, and below the next claim.
+        let predecessors = self.claims.iter().filter(|claim| self.is_of_successor(saved, claim));
+        let sequence = predecessors.map(|claim| claim.sequence).max()?;
+        Some((sequence, u64::MAX))
+    }
+
+    /// Whether a swarm that came after `claim` has saved the state, and its own claim is missing.
+    /// The operator deletes a damaged claim, and any writer of the bucket can delete an intact one.
+    #[must_use]
+    pub fn is_of_successor(&self, saved: &SavedState, claim: &TargetClaim) -> bool {
+        let Some(epoch) = saved.epoch else { return false };
+
+        let has_claim = self.claims.iter().any(|other| other.epoch == epoch);
+        !has_claim && epoch > claim.epoch && saved.time > claim.states_until
     }
 }

@@ -129,7 +129,8 @@ fn find_unknown_history(
         .chain(known.map(|known| known.states_until))
         .fold(last.states_until, Timestamp::max);
     let unknown = survey.states.iter().filter(|saved| {
-        saved.epoch == Some(last.epoch) && saved.time > known_until && has_unknown_run(state, saved)
+        let is_of_owner = saved.epoch == Some(last.epoch) || survey.is_of_successor(saved, last);
+        is_of_owner && saved.time > known_until && has_unknown_run(state, saved)
     });
 
     let seen_at = unknown.map(|saved| saved.time).max()?;

@@ -122,6 +122,20 @@ fn the_later_restore_wins_whatever_its_clock_says() {
 }
 
 #[test]
+fn a_deleted_claim_does_not_return_the_target_to_the_old_site() {
+    let (mut old, mut target) = first_site();
+    let mut new = restore(&target, 10);
+    assert!(new.survey(&mut target));
+    let saved_at = new.save_night(&mut target);
+
+    target.claims.retain(|claim| claim.epoch != 10);
+
+    assert_eq!(choose(&target, None), Ok(saved_at));
+    assert!(!old.survey(&mut target));
+    assert!(new.survey(&mut target));
+}
+
+#[test]
 fn a_copy_of_the_managers_stops_until_it_takes_over() {
     let (mut original, mut target) = first_site();
     let (mut copy, _) = first_site();
