@@ -25,7 +25,14 @@ use swarm_protocol::volumes::{CHUNK_BYTES, DumpRequest, Message};
 
 /// This much of the output decides whether it is an archive of the volume.
 const HEAD_BYTES: usize = 1 << 20;
-const EMPTY_GZIP_BYTES: usize = 20;
+/// The name of each compressor, the start of its output, and the size of that for an empty input.
+const EMPTY_OUTPUTS: [(&str, &[u8], usize); 5] = [
+    ("gzip", b"\x1f\x8b", 20),
+    ("zstd", b"\x28\xb5\x2f\xfd", 13),
+    ("xz", b"\xfd7zXZ", 32),
+    ("bzip2", b"BZh", 14),
+    ("lz4", b"\x04\x22\x4d\x18", 15),
+];
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn save_dump(
@@ -96,14 +103,16 @@ pub(super) fn classify_dump(
     location: &DataPath,
     name: &str,
 ) -> Result<SnapshotContents> {
-    if head.is_empty() {
+    // `echo "$(pg_dumpall)"` hides the failure, and prints an empty line.
+    if head.len() < HEAD_BYTES && head.trim_ascii().is_empty() {
         return Err(refused("the dump command printed nothing"));
     }
 
-    // The failed pipeline may be inside a script, which no option of the outer shell reaches. The
-    // last bytes of a gzip file are the checksum and the length of its contents.
-    if head.len() == EMPTY_GZIP_BYTES && head.starts_with(b"\x1f\x8b") && head.ends_with(&[0; 8]) {
-        return Err(refused("the dump command printed an empty gzip file"));
+    // The failed pipeline may be inside a script, which no option of the outer shell reaches.
+    for (compressor, magic, bytes) in EMPTY_OUTPUTS {
+        if head.starts_with(magic) && head.len() <= bytes {
+            return Err(refused(format!("the dump command printed an empty {compressor} file")));
+        }
     }
 
     let tree = location.tree();

@@ -321,6 +321,20 @@ fn only_an_archive_of_the_volume_counts_as_its_files() {
     assert_refused(read_archive(&mut &archive[..2048], None), "truncated");
 }
 
+#[test]
+fn a_dump_without_contents_is_refused() {
+    let node = Node::with_files("seq 999 >table");
+    let location = DataPath::require(&node.engine, NAME).unwrap();
+
+    let classify = |output: &[u8]| classify_dump(output, &location, NAME);
+
+    assert_refused(classify(b"\n"), "printed nothing");
+    assert_refused(classify(&node.shell("true | gzip")), "empty gzip");
+    assert_refused(classify(b"\x28\xb5\x2f\xfd\x24\0\x01\0\0\x99\xe9\xd8\x51"), "empty zstd");
+    assert_refused(classify(b"BZh9\x17rE8P\x90\0\0\0\0"), "empty bzip2");
+    classify(&node.shell("echo | gzip")).unwrap();
+}
+
 /// The snapshot has one file with `text`. Without a text the download fails.
 fn restore_as(node: &Node, name: &str, is_final: bool, text: Option<&str>) -> Result {
     restore(
