@@ -7,8 +7,8 @@ use swarm_planner::{
     backups::{Coverage, CoverageGap, list_uncovered_images},
     volume_moves::{FixedHost, find_fixed_host},
 };
-use swarm_state::Service;
-use swarm_types::access::stack_of;
+use swarm_state::{Service, State};
+use swarm_types::{NetworkId, ServiceSpec, access::stack_of, bound_ports::BoundPort};
 
 pub(crate) struct IncompleteService<'a> {
     pub(crate) service: &'a Service,
@@ -55,24 +55,59 @@ pub(crate) fn find_incomplete_services(view: &View) -> Vec<IncompleteService<'_>
     by_name.into_values().collect()
 }
 
-/// A new host can take the name of a lost one, so these services leave the backup complete.
-pub(super) fn warn_of_hostnames(view: &View, coverage: &Coverage) -> Option<String> {
-    let specs = view.state.services().map(|service| &service.current.spec);
-    let names = BTreeSet::from_iter(
-        specs
-            .filter(|spec| view.principal.rights.covers(stack_of(&spec.labels)))
-            .filter(|spec| {
-                find_fixed_host(&view.state, coverage, spec) == Some(FixedHost::Hostname)
-            })
-            .map(|spec| spec.name.as_str()),
-    );
-    if names.is_empty() {
-        return None;
+/// Names what the operator must give to the new hosts. A new host can have each of these, so the
+/// backup stays complete.
+pub(super) fn warn_of_host_needs(view: &View, coverage: &Coverage) -> Vec<String> {
+    let mut services_by_need = BTreeMap::<String, BTreeSet<&str>>::new();
+    for service in view.state.services() {
+        let spec = &service.current.spec;
+        if !view.principal.rights.covers(stack_of(&spec.labels)) {
+            continue;
+        }
+
+        for need in list_host_needs(&view.state, coverage, spec) {
+            services_by_need.entry(need).or_default().insert(spec.name.as_str());
+        }
     }
 
-    Some(format!(
-        "A restore of {} needs hosts with the present names, or a change of the constraints on \
-         node.hostname.",
-        Vec::from_iter(names).join(", ")
-    ))
+    let mut warnings = Vec::new();
+    for (need, services) in services_by_need {
+        let names = Vec::from_iter(services).join(", ");
+        warnings.push(format!("A restore of {names} needs {need}."));
+    }
+    warnings
+}
+
+/// Each text continues `A restore of SERVICE needs`.
+fn list_host_needs(state: &State, coverage: &Coverage, spec: &ServiceSpec) -> Vec<String> {
+    let mut needs = Vec::new();
+    if find_fixed_host(state, coverage, spec) == Some(FixedHost::Hostname) {
+        needs.push(
+            "hosts with the present names, or a change of the constraints on node.hostname"
+                .to_owned(),
+        );
+    }
+
+    // Each host has the loopback, and the addresses that no node reports, such as that of `docker0`.
+    for port in BoundPort::of(&spec.labels) {
+        let address = port.published.ip();
+        let is_reported = state.nodes().any(|node| node.host_addresses.contains(&address));
+        if is_reported && !address.is_loopback() {
+            needs
+                .push(format!("a host with the address {address}, or a change of the ports on it"));
+        }
+    }
+
+    // Only the engine of each host stores a config-only network.
+    for attachment in &spec.task_template.networks {
+        let Ok(id) = NetworkId::parse(&attachment.target) else { continue };
+        let Some(network) = state.network(id) else { continue };
+
+        let config = &network.spec.config_from.network;
+        if !config.is_empty() {
+            needs.push(format!("the config-only network {config} on the new hosts"));
+        }
+    }
+
+    needs
 }

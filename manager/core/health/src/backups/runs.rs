@@ -2,7 +2,7 @@
 
 use super::{
     faults::find_faults,
-    omissions::{IncompleteService, find_incomplete_services, warn_of_hostnames},
+    omissions::{IncompleteService, find_incomplete_services, warn_of_host_needs},
     visibility::{name_source, redact_backup_error, shows_backup_source},
 };
 use crate::reasons::to_sentence;
@@ -83,7 +83,7 @@ pub fn describe_backup_run(
     let is_ended_backup = ended_at.is_some() && !is_verification;
     let omissions = if is_ended_backup { list_omissions(view) } else { Vec::new() };
     if is_ended_backup && let Some(coverage) = &coverage {
-        warnings.extend(warn_of_hostnames(view, coverage));
+        warnings.extend(warn_of_host_needs(view, coverage));
     }
 
     Some(BackupRunStatus { id, is_verification, started_at, ended_at, steps, warnings, omissions })

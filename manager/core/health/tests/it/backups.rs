@@ -2,13 +2,13 @@
 
 use crate::world::{DAY, HOUR, START, World, container_of};
 use std::time::Duration;
-use swarm_health::{SlowBackup, list_backups};
+use swarm_health::{SlowBackup, describe_backup_run, list_backups};
 use swarm_state::{
-    BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupSubject,
-    Cluster, DataLocation, Object,
+    BackupAttempt, BackupFailure, BackupRun, BackupRunKind, BackupSettings, BackupSnapshot,
+    BackupSource, BackupSubject, Cluster, DataLocation, Object,
 };
 use swarm_types::{
-    BackupSourceId, ClusterId, Driver, Mount, MountType, TaskState, Version,
+    BackupRunId, BackupSourceId, ClusterId, Driver, Mount, MountType, TaskState, Version,
     backups::{BackupKey, BackupTarget, status::BackupCondition},
 };
 
@@ -235,4 +235,31 @@ fn the_advice_for_a_dead_node_with_backups_restores_all_its_data() {
         let problems = world.problems(&world.admin(), 0);
         assert_eq!(problems.iter().any(|problem| problem.advice.contains(&command)), has_backups);
     }
+}
+
+#[test]
+fn a_run_warns_of_a_port_on_the_address_of_a_host() {
+    let mut world = world_with_source(|_| {});
+    let mut node = world.node("n1");
+    node.host_addresses = vec![[10, 0, 0, 5].into()];
+    world.put(Object::Node(node.into()));
+    world.add_service("web", |spec| {
+        spec.labels.insert("swarm.publish".into(), "10.0.0.5:80:80,127.0.0.1:81:81".into());
+    });
+
+    let view = world.admin();
+    let run = BackupRun {
+        id: BackupRunId::from_random([1; 16]),
+        version: Version::default(),
+        kind: BackupRunKind::Backup,
+        started_at: START,
+        ended_at: Some(START),
+        results: view.state.backups().sources().map(|source| (source.id, Some(Ok(())))).collect(),
+        requester: Default::default(),
+    };
+    let status = describe_backup_run(&view, &run, |_| None, START).unwrap();
+
+    let need = "a host with the address 10.0.0.5, or a change of the ports on it";
+    assert_eq!(status.warnings, [format!("A restore of web needs {need}.")]);
+    assert!(status.omissions.is_empty());
 }
