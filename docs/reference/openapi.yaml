@@ -4505,7 +4505,7 @@ components:
           description: The action that the operator should take. A check that has passed has one only if it is a note.
           type: string
         Check:
-          description: A stable name for scripts. `docs/guides/troubleshooting.md` lists the names.
+          description: A stable name for scripts. `docs/reference/doctor.md` lists the names.
           type: string
         Hostname:
           description: Empty for the whole cluster.

@@ -25,7 +25,7 @@ pub struct Finding {
     pub node_id: Option<NodeId>,
     /// Empty for the whole cluster.
     pub hostname: String,
-    /// A stable name for scripts. `docs/guides/troubleshooting.md` lists the names.
+    /// A stable name for scripts. `docs/reference/doctor.md` lists the names.
     pub check: String,
     /// What the check observed.
     pub message: String,
