@@ -73,7 +73,6 @@ pub struct Dataplane {
     forwarded: BTreeSet<Family>,
     /// The host has no objects of the routing mesh.
     mesh_is_clear: bool,
-    // COMPAT_0_1: Goes with `restore_main_table`.
     /// The main table has none of the routes of 0.1.0.
     is_main_table_restored: bool,
     tunnel: Option<Tunnel>,

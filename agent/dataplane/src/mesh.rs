@@ -228,7 +228,7 @@ pub(crate) fn without_host_addresses(mesh: &Mesh) -> Result<Mesh, Error> {
     Ok(mesh.filter_backends(|task| !addresses.iter().any(|(_, address)| address.addr() == *task)))
 }
 
-// COMPAT_0_1: Cleans up after an agent of 0.1.
+/// The routes of an agent of 0.1 stay in the kernel of a host that has skipped release 0.2.
 pub(crate) fn restore_main_table(prefix: Prefix) -> Result<(), Error> {
     Kernel::with_connection(async |kernel| mesh_routes::restore_main_table(kernel, prefix).await)
 }

@@ -129,8 +129,8 @@ impl Images {
         let _turn = transfer.turn.lock().await;
 
         let search = self.managers()?.find(&request).await?;
-        // COMPAT_0_1: A manager of 0.1 ignores the service, and would offer the copies of other
-        // stacks.
+        // A manager of 0.1 still accepts this agent. It ignores the service, and would offer the
+        // copies of other stacks.
         if search.sources.is_empty()
             || (kind == SearchKind::ForRestrictedTask && search.recorded_configs.is_empty())
         {

@@ -72,7 +72,7 @@ enum BackupCommand {
 }
 
 pub(crate) async fn run(args: &BackupArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    // COMPAT_0_1: A script of release 0.1 that saves to a file named `ls` must not seem to succeed.
+    // A script that saves to a file named `ls` must not seem to succeed.
     if args.command.is_some() && args.save.has_flags() {
         return Err(invocation.flag_error(
             "the flags before the subcommand belong to a backup to a file; write such a file \

@@ -163,9 +163,8 @@ pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
     Ok(())
 }
 
-// COMPAT_0_1: After 0.1, only a client that gets no preview at all needs this.
-/// Replaces the warnings that the preview of 0.1 lacks.
-pub(crate) async fn describe_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<DrainWarning>> {
+/// Replaces the warnings for a client that gets no preview.
+async fn describe_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<DrainWarning>> {
     let uses = read_volume_uses(node, cli).await?;
     let warnings =
         uses.iter().map(|used| used.describe_drain(vec![used.slot_name()], Some(!used.sticky)));

@@ -208,9 +208,8 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
     }
 }
 
-// COMPAT_0_1: Later managers apply or refuse the flag.
-/// An older manager ignores `--encrypt` and applies the other flags. Call this last, so that the
-/// operator still gets a new unlock key.
+/// A manager of Docker or of 0.1 ignores `--encrypt`, and applies the other flags. Call this last,
+/// so that the operator still gets a new unlock key.
 async fn confirm_encryption(flags: &SpecFlags, cli: &Cli) -> CliResult {
     if flags.encrypt != Some(true) {
         return Ok(());
@@ -355,18 +354,6 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
 
     let body = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&body)).await?;
-
-    // COMPAT_0_1: An older leader accepts the update and drops the entry points.
-    let has_entry_points = |spec: &swarm_types::SwarmSpec| {
-        spec.proxy.as_ref().is_some_and(|proxy| proxy.entry_points.is_some())
-    };
-    let adds_entry_points = has_entry_points(&spec) && !has_entry_points(&swarm.spec);
-    if adds_entry_points && !has_entry_points(&cli.api.get::<Swarm>("/swarm").await?.spec) {
-        return Err(
-            "the leader has ignored the settings of the entry points; upgrade all managers first"
-                .into(),
-        );
-    }
 
     print_line("Swarm updated.")?;
     print_hints(&args.spec)?;

@@ -56,11 +56,6 @@ pub struct LogSubscription {
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub struct LogSubscriptionQuery {
     pub id: SubscriptionId,
-    // COMPAT_0_1: Later agents always set it. A manager of 0.2 still reads it.
-    /// Whether the agent knows `grep`, `until` and [`LogCommand::ListKept`]. An agent of 0.1 would
-    /// ignore them.
-    #[serde(default)]
-    pub can_search: bool,
 }
 
 /// From the manager to the node.

@@ -31,7 +31,7 @@
 //! - The proxy's settings add the entry points (`compile/entry_points.rs`) and middlewares without
 //!   a service. `cli/src/route/import` derives them from Traefik's files, and
 //!   `manager/api/src/routes/import.rs` stores them with the certificates in one batch.
-//! - `route_encoding.rs` keeps a route readable for the nodes of the last release.
+//! - `route_encoding.rs` decodes the routes of the last release.
 
 mod go_syntax;
 mod meter;

@@ -45,7 +45,7 @@ pub struct Route {
     /// Set in the routes of the web UI, which have no backends and belong to no stored service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub managers: Option<ManagerPorts>,
-    /// Set only in the encoding.
+    /// Set only in the encoding of release 0.2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) extension: Option<Box<RouteExtension>>,
 }

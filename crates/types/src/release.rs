@@ -19,6 +19,10 @@ impl Release {
 
     pub const V0_3: Self = Self::new(0, 3);
 
+    /// The oldest release whose managers may join, and whose agents get a session. The files of all
+    /// releases stay readable.
+    pub const OLDEST_PEER: Self = Self::V0_2;
+
     pub const CURRENT: Self = match (
         u32::from_str_radix(env!("CARGO_PKG_VERSION_MAJOR"), 10),
         u32::from_str_radix(env!("CARGO_PKG_VERSION_MINOR"), 10),

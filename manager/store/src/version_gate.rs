@@ -71,6 +71,16 @@ pub fn check_joining_manager(min_release: Release, version: &str) -> Result<(), 
     }
 }
 
+/// Refuses a new member that is older than [`Release::OLDEST_PEER`]. A present member stays, because
+/// the quorum may depend on it.
+pub fn check_new_member(version: &str) -> Result<(), ManagerTooOld> {
+    match Release::of_version(version) {
+        Some(_) => check_joining_manager(Release::OLDEST_PEER, version),
+        // Each release reports a valid version, so this is no outdated one.
+        None => Ok(()),
+    }
+}
+
 /// Returns why a manager with this version may lack the release.
 fn obstacle(required: Release, version: Option<&str>) -> Option<String> {
     if required <= Release::FIRST {
@@ -123,6 +133,14 @@ mod tests {
                 check_members(&requirement, &members).err().map(|error| error.obstacles);
             assert_eq!(obstacles.unwrap_or_default(), expected, "{versions:?}");
         }
+    }
+
+    #[test]
+    fn a_manager_of_0_1_becomes_no_member() {
+        let refusal = check_new_member("0.1.0").expect_err("refused").to_string();
+
+        assert!(refusal.contains("need release 0.2 or later, but this node runs 0.1"), "{refusal}");
+        assert_eq!(check_new_member("0.2.0"), Ok(()));
     }
 
     #[test]

@@ -151,7 +151,6 @@ async fn delete_rules(
     Ok(())
 }
 
-// COMPAT_0_1: Later agents have a routing table of their own.
 /// Removes the routes that 0.1.0 put into the main table. If one has replaced the route of an
 /// interface, restores that.
 pub(crate) async fn restore_main_table(kernel: &Kernel, prefix: Prefix) -> Result<(), Error> {

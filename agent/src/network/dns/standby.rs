@@ -92,7 +92,8 @@ fn run(arguments: &[OsString]) -> Result<(), HelperError> {
         let mut checks = 0;
         while checks < CHECKS_BEFORE_EXIT {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            // COMPAT_0_1: An agent of 0.1 knows no marker, and needs the ports for itself.
+            // A host that has skipped 0.2 may go back to 0.1, whose agent knows no marker and needs
+            // the ports for itself.
             let has_older_agent =
                 is_locked(&state_dir.join(AGENT_LOCK)) && !is_locked(&state_dir.join(MARKER));
             let is_dismissed = has_older_agent || marker.metadata()?.nlink() == 0;

@@ -23,8 +23,6 @@ state=installed
 [ "$file" != swarm.deb ] || dpkg-query --status swarm 2>/dev/null | grep -q '^Status: .* ok installed' || state=new
 for program in swarm swarm-agent swarm-manager swarm-proxy swarm-backup; do
 	path=/usr/bin/$program
-	# The operator can go back to 0.1, which lacks this program.
-	[ $program != swarm-backup ] || [ -f root$path ] || continue
 	[ -f root$path ] || fail "the package has no program $program"
 	[ "$(architecture root$path)" = "$(architecture /bin/sh)" ] ||
 		fail "the package is for $(architecture root$path), but the host is $(uname -m); name another one with --package"

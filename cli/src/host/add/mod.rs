@@ -171,7 +171,7 @@ async fn create_swarm(
     progress.set(host.name(), "ready as a manager");
 
     let target = TargetSwarm::of_manager(host).await?;
-    // COMPAT_0_1: A host with 0.1 ignores the request for encryption.
+    // A host that already has 0.1 ignores the request, and would send plain text.
     if is_encrypted && target.swarm.spec.encrypt_data_path != Some(true) {
         return Err(host
             .error(

@@ -3,7 +3,7 @@
 use super::cluster::{edit_node, print_step};
 use crate::cli::{Api, Cli};
 use crate::error::CliResult;
-use crate::node::drain::{describe_volume_uses, move_volumes, wait_until_empty};
+use crate::node::drain::{move_volumes, wait_until_empty};
 use crate::query::Filters;
 use crate::quorum::QuorumFlag;
 use crate::wait::{outlast_outage, require, wait_for, within};
@@ -41,15 +41,8 @@ pub(super) async fn check_drain(
     cli: &Cli,
 ) -> CliResult<Vec<String>> {
     let PreviewPage { rows, warnings, .. } = read_preview(member, policy, cli).await?;
-    let warnings = match warnings {
-        Some(warnings) => warnings,
-        None => {
-            // COMPAT_0_1: Later managers always send the warnings.
-            let problem = "a manager of 0.1 does not check bind mounts and anonymous volumes; \
-                upgrade it, or use --leave-data";
-            require(policy.leave_data || rows.iter().all(|row| row.detail.is_empty()), problem)?;
-            describe_volume_uses(member.id, cli).await?
-        }
+    let Some(warnings) = warnings else {
+        return Err("the manager runs release 0.1; upgrade the hosts to release 0.2 first".into());
     };
 
     let effects = DrainEffects::of(&rows, &warnings, policy);

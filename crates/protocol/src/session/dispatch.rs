@@ -34,21 +34,22 @@ pub enum LeaderMessage {
     },
     /// A refused copy of the node's host runs at this address.
     CopyNotice { node_id: NodeId, address: HostAddress },
+    /// The sender has refused the node's agent, because its release is too old. The node still runs
+    /// its tasks.
+    OutdatedAgent { node_id: NodeId },
     /// The description of a node changed.
     Description { node_id: NodeId, description: Box<NodeDescription> },
     /// The problems of a node changed. The list replaces the previous one.
     Problems {
         node_id: NodeId,
         problems: Vec<String>,
-        /// Set if the sender has refused the node's session. Only a leader of 0.1.0 then reads
-        /// `problems`.
+        /// Set if the sender has refused the node's session. `problems` is then empty.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         epoch_claim: Option<EpochClaim>,
     },
     /// Task statuses. The leader ignores tasks of other nodes.
     Statuses { node_id: NodeId, reports: Vec<StatusReport> },
-    /// The leader responds before it commits them. A leader of 0.1.0 refuses it, and the agent
-    /// repeats them.
+    /// The leader responds before it commits them. The agent repeats lost reports.
     Copies { node_id: NodeId, reports: Vec<CopyReport> },
     /// All open sessions of the sender, and the sessions that closed since its last digest.
     Digest { connected: Vec<(NodeId, SessionId)>, closed: Vec<ClosedSession> },

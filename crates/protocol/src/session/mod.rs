@@ -26,13 +26,9 @@ use swarm_types::{
 /// Increases by at most one per release. Optional fields and messages that the receiver may skip
 /// need no new version.
 pub const PROTOCOL_VERSION: u32 = 2;
-// COMPAT_0_1: Only 0.1 speaks protocol 1.
-/// An earlier agent ignores [`DataPathNode::encrypts_all`](crate::DataPathNode::encrypts_all), and
-/// would send plain text.
-pub const ENCRYPTION_PROTOCOL_MIN: u32 = 2;
-// COMPAT_0_1: Only 0.1 speaks protocol 1.
-/// An earlier agent ignores the label `swarm.publish`, and would start a task without these ports.
-pub const BOUND_PORTS_PROTOCOL_MIN: u32 = 2;
+/// The protocol of [`Release::OLDEST_PEER`](swarm_types::Release::OLDEST_PEER). An earlier agent
+/// would send plain text on an encrypted data path, and could not decode each route.
+pub const PROTOCOL_VERSION_MIN: u32 = 2;
 /// Keeps a [`FromAgent::Copies`] below 1 MiB. The other reports follow when these are stored.
 pub const COPY_REPORTS_MAX: usize = 1000;
 /// The longest pause of an agent between two attempts to reach a leader. The value is Docker's.
@@ -42,7 +38,7 @@ pub const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(8);
 /// the newer side adapts to the older one.
 #[must_use]
 pub fn is_compatible_protocol(version: u32) -> bool {
-    version != 0 && version.abs_diff(PROTOCOL_VERSION) <= 1
+    version >= PROTOCOL_VERSION_MIN && version.abs_diff(PROTOCOL_VERSION) <= 1
 }
 
 /// Identifies the state that a message was derived from. Generations are ordered by epoch, then by
@@ -165,9 +161,9 @@ pub struct Hello {
     /// stream calls for images.
     #[serde(default)]
     pub has_images: bool,
-    // COMPAT_0_1: Later agents always set it. A manager of 0.2 still reads it.
     /// Whether the agent accepts frames up to
-    /// [`LARGE_FRAME_BYTES_MAX`](crate::LARGE_FRAME_BYTES_MAX).
+    /// [`LARGE_FRAME_BYTES_MAX`](crate::LARGE_FRAME_BYTES_MAX). Each agent sets it, because a
+    /// manager of 0.2 reads it.
     #[serde(default)]
     pub accepts_large_frames: bool,
     /// The newest [`FromManager::History`]. A manager whose history lacks it refuses the session.

@@ -116,30 +116,28 @@ fn forwardauth_takes_an_alias_only_from_its_own_stack_or_network() {
 }
 
 #[test]
-fn a_node_of_the_last_release_keeps_the_guards_and_closes_a_route_with_tls_to_tasks() {
-    #[derive(serde::Deserialize)]
+fn a_route_of_the_last_release_gets_the_values_of_its_extension() {
+    #[derive(serde::Serialize)]
     struct ReleasedRoute {
-        middlewares: Vec<Middleware>,
-        closed: Option<String>,
+        #[serde(flatten)]
+        plain: Route,
+        extension: Extension,
     }
+    #[derive(serde::Serialize)]
+    struct Extension {
+        closed: Option<String>,
+        middlewares: Vec<(usize, Middleware)>,
+    }
+
     let labels = "r.a.middlewares=e,g,b; m.e.errors.status=403; m.e.errors.service=a; m.g.ipallowlist.sourcerange=::1; \
-                  m.b.buffering.maxrequestbodybytes=1";
-    for scheme in ["http", "https"] {
-        let route = Cluster::new(&[routed(
-            "a",
-            "Host(`a.test`)",
-            &format!("{labels}; s.a.server.scheme={scheme}"),
-        )])
-        .set
-        .routes
-        .remove(0);
-        assert_eq!((route.middlewares.len(), &route.closed), (3, &None));
-        let encoded = rmp_serde::to_vec_named(&route).unwrap();
-        assert_eq!(rmp_serde::from_slice::<Route>(&encoded).unwrap(), route);
-        let released: ReleasedRoute = rmp_serde::from_slice(&encoded).unwrap();
-        assert_eq!(
-            (&released.middlewares[..], released.closed.is_some()),
-            (&route.middlewares[1..2], scheme == "https")
-        );
+                  m.b.buffering.maxrequestbodybytes=1; s.a.server.scheme=https";
+    let route = Cluster::new(&[routed("a", "Host(`a.test`)", labels)]).set.routes.remove(0);
+    let mut plain = route.clone();
+    let middlewares = vec![(0, plain.middlewares.remove(0)), (2, plain.middlewares.remove(1))];
+    plain.closed = Some("the node's release has no TLS to tasks".to_owned());
+    let released = ReleasedRoute { plain, extension: Extension { closed: None, middlewares } };
+
+    for encoded in [rmp_serde::to_vec_named(&released), rmp_serde::to_vec_named(&route)] {
+        assert_eq!(rmp_serde::from_slice::<Route>(&encoded.unwrap()).unwrap(), route);
     }
 }

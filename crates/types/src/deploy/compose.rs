@@ -23,6 +23,6 @@ pub fn tied_node(template: &TaskSpec) -> Option<NodeId> {
 /// keep data in place and ports closed.
 pub fn add_compose_labels(labels: &mut Labels) {
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
-    // COMPAT_0_1: Later leaders know the labels of a Compose project.
+    // The stored services have this label, so a deployment without it would change them all.
     labels.entry(MIN_RELEASE_LABEL.to_owned()).or_insert_with(|| Release::V0_2.to_string());
 }

@@ -301,9 +301,8 @@ pub struct EngineDescription {
     /// has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
-    // COMPAT_0_1: It is false for each later agent.
-    /// The agent is of release 0.1, and ignores the newer labels. The manager of its session sets
-    /// this. Docker has no such field.
+    /// The agent is of release 0.1, and ignores the newer labels. Only a manager of 0.2 gives it a
+    /// session, and sets this. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outdated_agent: bool,
     /// The agent is older than release 0.3, and gives each task new anonymous volumes. The manager

@@ -132,7 +132,6 @@ impl ProxySpec {
         had_tls_options || self.definition_options().count() < count
     }
 
-    // COMPAT_0_1: Later managers keep these settings.
     /// Whether a manager of 0.1 would drop a guard or a redirect. Without the default `both`, it
     /// only serves fewer requests.
     pub(crate) fn needs_release_0_2(&self) -> bool {

@@ -43,14 +43,14 @@ fn find_obstacle(node: &Node, findings: &[Finding]) -> Option<String> {
     let problem = of_check(Finding::WIREGUARD)
         .chain(of_check(Finding::WIREGUARD_PATH))
         .find(|finding| finding.severity != Severity::Ok);
+    let has_both_checks = [Finding::WIREGUARD, Finding::WIREGUARD_PATH]
+        .into_iter()
+        .all(|check| of_check(check).next().is_some());
 
     let obstacle = if findings.is_empty() && node.api.status.state != NodeState::Ready {
         "it is not ready. Start it, or remove it with `swarm node rm`"
-    } else if of_check(Finding::WIREGUARD_PATH).next().is_none() {
+    } else if !has_both_checks {
         "it could not test its paths. Run `swarm doctor --local` on that host"
-    } else if of_check(Finding::WIREGUARD).next().is_none() {
-        // COMPAT_0_1: Later agents always report this check.
-        "it runs release 0.1. Upgrade it"
     } else if node.tunnel.is_none() {
         "it has no WireGuard key. Read the log of its agent"
     } else {
@@ -78,7 +78,7 @@ mod tests {
                 None,
             ),
             (NodeState::Ready, vec![support.clone(), path.clone(), closed], Some("closed")),
-            (NodeState::Ready, vec![path], Some("it runs release 0.1")),
+            (NodeState::Ready, vec![path], Some("it could not test its paths")),
             (NodeState::Ready, vec![support], Some("it could not test its paths")),
             (NodeState::Down, vec![], Some("it is not ready")),
         ] {

@@ -122,18 +122,7 @@ pub(crate) async fn log_in(context: &Context, request: &ApiRequest) -> ApiResult
     };
     commit(&context.committer, request, plan_write).await?;
 
-    // The state does not have the releases of the workers.
-    let has_workers =
-        context.store.state().nodes().any(|node| node.role == swarm_types::Role::Worker);
-    let mut warnings = Vec::from_iter(warning);
-    // COMPAT_0_1: Later workers can use a helper.
-    if has_workers && !body.helper.is_empty() {
-        warnings.push(
-            "a worker that still runs release 0.1 cannot use a helper, and pulls from this \
-             registry without a login"
-                .to_owned(),
-        );
-    }
+    let warnings = Vec::from_iter(warning);
     json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
 }
 

@@ -201,6 +201,17 @@ impl Liveness {
         }
     }
 
+    /// Like [`Self::extend_deadline`], but also for a node that still counts as connected. The
+    /// manager of its last session may have stopped without reporting the end.
+    pub(super) fn keep_up(&mut self, node: NodeId, until: Timestamp) {
+        if let Some(
+            NodeLiveness::Connected { deadline, .. } | NodeLiveness::Disconnected { deadline, .. },
+        ) = self.nodes.get_mut(&node)
+        {
+            *deadline = until.max(*deadline);
+        }
+    }
+
     /// A node appeared in the state.
     pub(crate) fn added(&mut self, node: NodeId, grace: Duration, now: Timestamp) {
         let deadline = now.after(grace * 2);

@@ -24,7 +24,7 @@ use std::{sync::Arc, time::Duration};
 use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
 use swarm_state::{Key, Node, Object};
 use swarm_store::{Leadership, Store, loops::Loops};
-use swarm_types::{NodeId, NodeState, Timestamp, limits::truncate_status_text};
+use swarm_types::{NodeId, NodeState, Release, Timestamp, limits::truncate_status_text};
 use tokio::{
     sync::{broadcast, mpsc, oneshot, watch},
     time::Instant,
@@ -39,8 +39,9 @@ const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 /// After a restore, nodes have this much more time to connect. The operator may have to point each
 /// of them to the new manager.
 const RESTORE_GRACE: Duration = Duration::from_secs(120);
-/// A node that knows a newer state keeps running its tasks, so it stays up for this long after each
-/// refused session. Its agent dials all lost managers between two attempts.
+/// A node that knows a newer state, or whose release is too old, keeps running its tasks. So it
+/// stays up for this long after each refused session. Its agent dials all lost managers between two
+/// attempts.
 const REFUSAL_GRACE: Duration = Duration::from_secs(120);
 /// After a manager has moved, no node goes down for this long. Its agents must notice their dead
 /// connections, and may dial old addresses.
@@ -143,6 +144,16 @@ async fn run(
             term.tick();
         }
     }
+}
+
+/// The agent and the status of its node both show this text.
+pub(crate) fn describe_outdated_agent() -> String {
+    format!(
+        "a manager of release {} refuses the agent of this host, which is too old: upgrade the \
+         host to release {} first; its tasks keep running, and receive no changes",
+        Release::CURRENT,
+        Release::OLDEST_PEER
+    )
 }
 
 /// A manager that advertises a host name changes only its data path address.
@@ -383,6 +394,11 @@ impl LeaderTerm {
             LeaderMessage::CopyNotice { node_id, address } => {
                 self.copy_deadlines.extend((node_id, address.ip()), at);
                 self.writes.queue_request(node_id, NodeUpdate::CopyRuns(address), response_tx);
+            }
+            LeaderMessage::OutdatedAgent { node_id } => {
+                self.liveness.keep_up(node_id, at.after(REFUSAL_GRACE));
+                let problem = NodeUpdate::Problems(describe_outdated_agent());
+                self.writes.queue_request(node_id, problem, response_tx);
             }
             LeaderMessage::Description { node_id, description } => self.writes.queue_request(
                 node_id,

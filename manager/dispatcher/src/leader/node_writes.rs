@@ -80,7 +80,7 @@ impl NodeUpdate {
             Self::CopyRuns(address) => record_copy(node, address, at),
             Self::CopyGone(ip) => node.hosts.copies.retain(|copy| copy.address.ip() != *ip),
             Self::Description(description) => {
-                // COMPAT_0_1: Only the hello of a session tells the release of the agent.
+                // Only the hello of a session tells the release of the agent.
                 let is_outdated = node.api.description.engine.outdated_agent;
                 let ignores_slot_volumes = node.api.description.engine.ignores_slot_volumes;
                 set_description(node, description);

@@ -186,7 +186,6 @@ impl Session {
             return end;
         }
         self.delivered = hello.generation;
-        // COMPAT_0_1: Later agents always accept large frames.
         self.frame_bytes_max =
             if hello.accepts_large_frames { LARGE_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
 
@@ -244,19 +243,19 @@ impl Session {
         peer: &NodeIdentity,
     ) -> Result<(), SessionEnd> {
         let refused = |text: String| Err(SessionEnd::Close(CloseReason::Refused(text)));
+        if hello.node_id.as_str() != peer.node_id {
+            return refused("the node id in the hello does not match the certificate".into());
+        }
+        if hello.protocol < swarm_protocol::PROTOCOL_VERSION_MIN {
+            return Err(SessionEnd::Close(self.shared.refuse_outdated_agent(hello.node_id).await));
+        }
         if !is_compatible_protocol(hello.protocol) {
             return refused(format!(
                 "this manager speaks protocol {PROTOCOL_VERSION}, not {}: upgrade the older host",
                 hello.protocol
             ));
         }
-        if hello.node_id.as_str() != peer.node_id {
-            return refused("the node id in the hello does not match the certificate".into());
-        }
         check_description(&hello.description)?;
-        // COMPAT_0_1: The scheduler gives an agent of 0.1 no port with an address.
-        hello.description.engine.outdated_agent =
-            hello.protocol < swarm_protocol::BOUND_PORTS_PROTOCOL_MIN;
         // Each agent from release 0.3 on sends its standing.
         hello.description.engine.ignores_slot_volumes = hello.standing.is_none();
 
@@ -310,14 +309,6 @@ impl Session {
 
         if state.node(hello.node_id).is_none() {
             return Err(SessionEnd::Close(CloseReason::Removed));
-        }
-        // COMPAT_0_1: An agent of 0.1 would send plain text.
-        if state.encrypts_data_path() && hello.protocol < swarm_protocol::ENCRYPTION_PROTOCOL_MIN {
-            return refused(
-                "this swarm encrypts its data path, which needs release 0.2 or later: \
-                 upgrade this host"
-                    .into(),
-            );
         }
 
         Ok(())

@@ -1,9 +1,12 @@
-//! Refuses a node that has seen more than this cluster has, and records that for the doctor.
+//! Refuses a node that has seen more than this cluster has, or whose release is too old, and
+//! records that for the doctor.
 
-use crate::{epoch_choice, history::HistoryError, shared::DispatcherState};
+use crate::{
+    epoch_choice, history::HistoryError, leader::describe_outdated_agent, shared::DispatcherState,
+};
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
-    LeaderMessage,
+    CloseReason, LeaderMessage,
     history::{HistoryMarks, HistoryVerdict},
 };
 use swarm_state::State;
@@ -11,6 +14,17 @@ use swarm_store::epochs;
 use swarm_types::{EpochClaim, NodeId};
 
 impl DispatcherState {
+    /// Reports the node to the leader, which then starts no second copy of its tasks.
+    ///
+    /// An agent shows both kinds of refusal. After [`CloseReason::Refused`] it would pause for 30 s,
+    /// and its node would go down although another manager may still accept it.
+    pub(super) async fn refuse_outdated_agent(&self, node_id: NodeId) -> CloseReason {
+        // The agent's next attempt repeats a lost report.
+        drop(self.link.send(LeaderMessage::OutdatedAgent { node_id }).await);
+
+        CloseReason::TryAnotherManager(describe_outdated_agent())
+    }
+
     /// Fails if a node with these marks must not follow this manager. `caller` is `None` for a node
     /// whose certificate has expired.
     pub(crate) async fn check_history(
@@ -59,12 +73,8 @@ impl DispatcherState {
         ));
         tracing::warn!(%node_id, ?claim, "{reason}");
 
-        let message = LeaderMessage::Problems {
-            node_id,
-            // COMPAT_0_1: Later leaders read only the claim.
-            problems: vec![reason.clone()],
-            epoch_claim: Some(claim),
-        };
+        let message =
+            LeaderMessage::Problems { node_id, problems: Vec::new(), epoch_claim: Some(claim) };
         // The agent's next attempt repeats a lost report.
         drop(self.link.send(message).await);
         reason

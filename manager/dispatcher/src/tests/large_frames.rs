@@ -1,4 +1,4 @@
-//! Tests that a node stays ready while its assignment exceeds the frame of release 0.1.
+//! Tests that a node stays ready while its assignment exceeds the frame that its agent accepts.
 
 use super::world::{Agent, World, node, node_state, put, task, world};
 use std::{sync::Arc, time::Duration};

@@ -100,6 +100,7 @@ pub(crate) struct World {
     /// The source address of the next session.
     pub(crate) source: [u8; 4],
     pub(crate) interface_addresses: Vec<std::net::IpAddr>,
+    pub(crate) protocol: u32,
     pub(crate) accepts_large_frames: bool,
     /// The marks in the next Hello.
     pub(crate) history: HistoryMarks,
@@ -169,6 +170,7 @@ pub(crate) async fn world_with(timing: Timing) -> World {
         certified_epoch: 0,
         source: [127, 0, 0, 1],
         interface_addresses: Vec::new(),
+        protocol: PROTOCOL_VERSION,
         accepts_large_frames: true,
         history: HistoryMarks::default(),
         is_disk_full,
@@ -256,7 +258,7 @@ impl Agent {
             ..NodeDescription::default()
         };
         let hello = Hello {
-            protocol: PROTOCOL_VERSION,
+            protocol: world.protocol,
             node_id: hello,
             description,
             generation,

@@ -21,8 +21,6 @@ type CommandSender = mpsc::Sender<Result<Bytes, Infallible>>;
 
 pub(super) struct IncomingConnection {
     pub(super) node: NodeId,
-    // COMPAT_0_1: It is true for each later agent.
-    pub(super) can_search: bool,
     /// The connection closes when the node's certificate expires.
     pub(super) valid_for: Duration,
     pub(super) frames: BodyDataStream,
@@ -77,9 +75,7 @@ impl Connection {
         all.mark_changed();
 
         send_command(&incoming.commands, &LogCommand::Credit(self.credit)).await?;
-        if incoming.can_search
-            && let Some(selector) = self.logs.requested_listing()
-        {
+        if let Some(selector) = self.logs.requested_listing() {
             send_command(&incoming.commands, &LogCommand::ListKept(selector)).await?;
         }
 

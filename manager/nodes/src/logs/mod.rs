@@ -126,7 +126,7 @@ impl Logs {
     pub async fn accept_connection(
         &self,
         node: NodeId,
-        LogSubscriptionQuery { id, can_search }: LogSubscriptionQuery,
+        LogSubscriptionQuery { id }: LogSubscriptionQuery,
         valid_for: Duration,
         frames: Body,
     ) -> Option<Response> {
@@ -135,7 +135,7 @@ impl Logs {
 
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
         let frames = frames.into_data_stream();
-        let incoming = IncomingConnection { node, can_search, valid_for, frames, commands };
+        let incoming = IncomingConnection { node, valid_for, frames, commands };
         incoming_tx.send(incoming).await.ok()?;
 
         Some(Response::new(Body::from_stream(ReceiverStream::new(commands_rx))))

@@ -44,9 +44,6 @@ const NODE_CREDIT_BYTES: (usize, usize) = (2 * CHUNK_BYTES, 16 * CHUNK_BYTES);
 const INCOMPLETE: &str =
     "warning: incomplete log stream. some logs could not be retrieved for the following reasons: ";
 
-const CANNOT_SEARCH: &str = "its agent is too old to search logs";
-const CANNOT_LIST: &str = "its agent is too old to keep the logs of removed tasks";
-
 struct ClientDisconnected;
 
 /// What a line tells about its task.
@@ -183,11 +180,7 @@ impl Subscription {
             // All branches are cancel-safe.
             tokio::select! {
                 () = out.closed() => return Err(ClientDisconnected),
-                Some(incoming) = incoming_rx.recv() => {
-                    if self.check_version(incoming.node, incoming.can_search).await? {
-                        self.accept(incoming);
-                    }
-                }
+                Some(incoming) = incoming_rx.recv() => self.accept(incoming),
                 Some(ended) = self.connections.join_next_with_id() => match ended {
                     Ok((id, received_data)) => self.handle_disconnect(id, received_data),
                     Err(error) => self.handle_disconnect(error.id(), false),
@@ -364,36 +357,6 @@ impl Subscription {
         if self.selection.is_none() || !self.query.follow {
             self.tracked_tasks.insert(task);
         }
-    }
-
-    // COMPAT_0_1: Later agents can always search.
-    /// Reports what an agent of 0.1 cannot do. Returns whether the subscription may use the
-    /// connection.
-    async fn check_version(
-        &mut self,
-        node: NodeId,
-        can_search: bool,
-    ) -> Result<bool, ClientDisconnected> {
-        if can_search {
-            return Ok(true);
-        }
-        let Some(source_node) = self.nodes.get(&node) else { return Ok(true) };
-
-        let is_search = self.options(self.query.since, None).is_search();
-        let error = if is_search {
-            let is_open = !source_node.logs.have_ended();
-            source_node.logs.abandon();
-            is_open.then_some(CANNOT_SEARCH)
-        } else {
-            source_node.logs.receive_listing(Vec::new()).then_some(CANNOT_LIST)
-        };
-
-        if let Some(error) = error {
-            let names = TaskNames::of_node(&self.store.state(), node);
-            let reason = format!("node {node}: {error}");
-            self.report_incomplete(reason, &self.origin_of(node), &names, Some(error)).await?;
-        }
-        Ok(!is_search)
     }
 
     /// Docker's client looks up the task of each line, so a warning names a task if the node has

@@ -112,15 +112,6 @@ impl NodeLogs {
         logs
     }
 
-    /// Gives up the list and all logs that have not ended.
-    pub(super) fn abandon(&self) {
-        self.receive_listing(Vec::new());
-        self.take_listing();
-        for log in self.all.borrow().iter() {
-            self.end(log, String::new());
-        }
-    }
-
     pub(super) fn add(&self, log: TaskLogCursor) {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.all.send_modify(|all| all.push(Arc::new(log)));

@@ -132,10 +132,7 @@ impl World {
     }
 
     async fn connect(&self, n: u8, id: SubscriptionId) -> Agent {
-        self.connect_with(n, LogSubscriptionQuery { id, can_search: true }).await
-    }
-
-    async fn connect_with(&self, n: u8, query: LogSubscriptionQuery) -> Agent {
+        let query = LogSubscriptionQuery { id };
         let (frames, queue) = mpsc::channel::<Result<Bytes, Infallible>>(1000);
         let body = Body::from_stream(ReceiverStream::new(queue));
         let response = self
@@ -230,7 +227,7 @@ async fn the_response_merges_the_logs_of_all_nodes() {
     texts.sort();
     assert_eq!(texts, ["a\n", "b\n"]);
     assert_eq!((one.next_read().await, two.next_read().await), (None, None));
-    let late = LogSubscriptionQuery { id: subscription_id, can_search: true };
+    let late = LogSubscriptionQuery { id: subscription_id };
     assert!(
         world
             .logs

@@ -29,7 +29,7 @@ use swarm_protocol::{MemberStatus, RaftJoinRequest, calls};
 use swarm_state::{Batch, Change, Event, Key, Node, Object};
 use swarm_store::{
     Committed, Leadership, Peer, ProposeError, Store,
-    version_gate::{ManagerTooOld, check_joining_manager},
+    version_gate::{ManagerTooOld, check_joining_manager, check_new_member},
 };
 use swarm_types::{Actor, NodeId, RemoteManager, Role, Timestamp, Version};
 use tokio::sync::broadcast;
@@ -117,6 +117,9 @@ impl Membership {
             self.check_desired_role(request)?;
             version = self.check_reachable(request).await?.version;
             check_joining_manager(self.store.state().min_release(), &version)?;
+            if self.store.peers().iter().all(|peer| peer.raft_id != request.raft_id) {
+                check_new_member(&version)?;
+            }
 
             self.remove_previous_ids(request).await?;
             let known = self.store.peers().into_iter().find(|p| p.raft_id == request.raft_id);

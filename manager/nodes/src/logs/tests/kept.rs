@@ -86,31 +86,3 @@ async fn a_hidden_service_looks_like_an_unknown_one() {
         "{texts:?}"
     );
 }
-
-#[tokio::test]
-async fn an_old_agent_is_reported_and_never_asked_to_search() {
-    for (grep, reason) in
-        [("x", "too old to search logs"), ("", "too old to keep the logs of removed tasks")]
-    {
-        let mut world = World::new().await;
-        world.put_task(1, 1).await;
-        let response = world.logs.read(LogQuery {
-            grep: grep.into(),
-            ..with_kept(&world, LogSource::Service(service()), None)
-        });
-        let (_, id) = world.first_notification().await;
-        let mut two = world.connect(2, id).await;
-        two.send(&LogMessage::Kept(Vec::new())).await;
-        let mut old = world.connect_with(1, LogSubscriptionQuery { id, can_search: false }).await;
-        assert_eq!(old.next_read().await.is_some(), grep.is_empty());
-        if grep.is_empty() {
-            old.end(1, "").await;
-        }
-        let texts = remainder(response).await;
-        assert!(
-            texts.len() == 1
-                && texts[0].contains(&format!("node {}: its agent is {reason}", node(1))),
-            "{texts:?}"
-        );
-    }
-}
