@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds endurance compose traefik chaos data databases backups upgrades acme engines sso containerd wireguard packages guests arm64"
+all_parts="test seeds endurance compose traefik chaos data databases tutorial backups upgrades acme engines sso containerd wireguard packages guests arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 life_seeds=${SWARM_LIFE_SEEDS:-}
 engine_seeds=${SWARM_ENGINE_SEEDS:-0..8}
@@ -83,6 +83,11 @@ run_data() (
 run_databases() {
 	sh scripts/fetch.sh oldest-docker sshd moto && sh examples/images.sh --make etcd patroni redis galera wordpress || return
 	run_checks SWARM_DATABASES=yes "databases, ${SWARM_DATABASES:-}" --jobs 1
+}
+
+run_tutorial() {
+	sh scripts/fetch.sh newest-docker sshd moto ntfy && sh examples/images.sh --make etcd patroni || return
+	run_checks SWARM_TUTORIAL=yes tutorial:
 }
 
 # Unlike the S3 server of `make test-all`, these check signatures. Garage ignores the conditions of a write, rclone

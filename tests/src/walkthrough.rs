@@ -6,7 +6,7 @@
 //! only `…` matches any lines.
 //!
 //! A command in a `console wait` block is retried until its output matches. Every other command
-//! runs once and must succeed.
+//! runs once and must succeed. Each command has a shell of its own, which first reads [`PROFILE`].
 
 use std::fs;
 use std::ops::Range;
@@ -17,6 +17,10 @@ use anyhow::{Context, Result, bail, ensure};
 use swarm_testkit::{Cluster, Output, repository_root, run_with_timeout, target_dir, until};
 
 pub use swarm_testkit::{build_images, load_image};
+
+/// An optional script in the home directory of the testbed. It sets the variables whose values a
+/// document leaves to its reader.
+pub const PROFILE: &str = ".walkthrough";
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(400);
 /// How long a command of a `console wait` block is retried. Beside the other tests the examples run
@@ -138,7 +142,10 @@ fn run_step(cluster: &Cluster, step: &Step) -> Result<Output> {
     };
     // Hosts cannot reach a package mirror. They find the built images in the target directory.
     command.env("CARGO_TARGET_DIR", target_dir());
-    command.args(["-c", &format!("cd '{}'\n{}", repository_root().display(), step.command)]);
+
+    let read_profile = format!("[ ! -e ~/{PROFILE} ] || . ~/{PROFILE}");
+    let script = format!("cd '{}'; {read_profile}\n{}", repository_root().display(), step.command);
+    command.args(["-c", &script]);
     run_with_timeout(command, COMMAND_TIMEOUT, None)
 }
 

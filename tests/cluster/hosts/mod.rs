@@ -5,6 +5,7 @@ pub(crate) mod adoption;
 mod laptop;
 mod maintenance;
 pub(crate) mod single_host;
+mod tutorial;
 
 use swarm_testkit::Cluster;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
@@ -31,10 +32,12 @@ const CHECKS: &[Check<Cluster>] = &[
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new(
+    let mut scenarios = vec![Scenario::new(
         "hosts",
         CheckOrder::Sequence,
         || Cluster::up(4).and_then(|cluster| cluster.start_sshd().map(|()| cluster)),
         CHECKS,
-    )]
+    )];
+    scenarios.extend(tutorial::scenario());
+    scenarios
 }
