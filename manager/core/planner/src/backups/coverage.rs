@@ -363,7 +363,15 @@ fn exists_without_record(state: &State, service: &Service, claim: DataClaim<'_>)
     // A writable bind gets its record from its first task. The `./archive` of a monthly job has its
     // files before that, on the node of its project.
     let is_tied = tied_node(&service.current.spec.task_template).is_some();
-    claim.storage == Storage::Bind && is_tied && state.volumes().named(claim.source()).is_none()
+    if claim.storage != Storage::Bind || !is_tied {
+        return false;
+    }
+
+    // A restore also creates a record, which lists no slot until that first task.
+    match state.volumes().named(claim.source()) {
+        Some(volume) => volume.homes().all(|(_, copy)| copy.slots.is_empty()),
+        None => true,
+    }
 }
 
 /// Finds the nodes that have the files of a mount without a record.

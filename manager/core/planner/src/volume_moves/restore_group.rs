@@ -13,7 +13,10 @@ use crate::{
         mounts::{SlotMount, slot_mounts},
     },
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 use swarm_state::{
     BackupSnapshot, BackupSource, RestoredSnapshot, Service, State, Task, VolumeCopy,
 };
@@ -117,7 +120,7 @@ impl<'a> RestoreGroup<'a> {
     }
 
     /// Returns the data that leaves a lost node together. A tie takes all its services along, so
-    /// they need their data too.
+    /// they need their data too. So does a bind inside another one.
     pub(super) fn leaving_with(self, name: &str) -> BTreeSet<String> {
         let mut names = self.mounted_with(name);
 
@@ -126,18 +129,54 @@ impl<'a> RestoreGroup<'a> {
             return names;
         }
 
-        for other in self.ties(&names).into_iter().flat_map(|tie| tie.list_data(self.state)) {
-            // A read-only bind has no record. A record without the copy says that it is given up.
-            let is_here = match self.state.volumes().named(&other) {
-                Some(_) => self.copy(&other).is_some(),
-                None => self.has_current_backup(&other),
-            };
-            if is_here && !names.contains(&other) && !self.needs_dump(&other) {
-                names.extend(self.mounted_with(&other));
+        // The added data may have further ties and nested binds.
+        loop {
+            let mut related = Vec::from_iter(names.iter().flat_map(|own| self.nested_with(own)));
+            related.extend(self.ties(&names).into_iter().flat_map(|tie| tie.list_data(self.state)));
+
+            let known_count = names.len();
+            for other in related {
+                if self.is_at_home(&other) && !names.contains(&other) && !self.needs_dump(&other) {
+                    names.extend(self.mounted_with(&other));
+                }
+            }
+            if names.len() == known_count {
+                return names;
             }
         }
+    }
 
-        names
+    /// A read-only bind has no record. A record without the copy says that it is given up.
+    fn is_at_home(self, name: &str) -> bool {
+        match self.state.volumes().named(name) {
+            Some(_) => self.copy(name).is_some(),
+            None => self.has_current_backup(name),
+        }
+    }
+
+    /// Returns the saved binds of the same stack that contain this one, or lie inside it. After a
+    /// restore of `/srv/shop/uploads` alone, the node would refuse `/srv/shop` as not empty.
+    fn nested_with(self, name: &str) -> Vec<String> {
+        // The target has its own copy of the bind of a global service.
+        let is_global = |bind: &str| self.users(bind).iter().any(|user| user.number == 0);
+        if !is_bind_path(name) || is_global(name) {
+            return Vec::new();
+        }
+        let Some(own) = self.backup(name).and_then(BackupSource::location) else {
+            return Vec::new();
+        };
+
+        let path = Path::new(name);
+        let current = self.state.backups().sources().filter(|source| !source.is_retired);
+        current
+            .filter_map(|source| source.location())
+            .filter(|other| other.node == own.node && other.stack == own.stack)
+            .filter(|other| {
+                path.starts_with(&other.name) || Path::new(&other.name).starts_with(path)
+            })
+            .filter(|other| !is_global(&other.name))
+            .map(|other| other.name.clone())
+            .collect()
     }
 
     pub(super) fn has_current_backup(self, name: &str) -> bool {

@@ -243,6 +243,39 @@ fn a_writable_bind_has_a_backup_before_its_first_task() {
 }
 
 #[test]
+fn a_bind_that_no_task_has_used_keeps_its_backups_after_a_restore() {
+    let world = World::with_nodes(1);
+    let tie = format!("node.id=={}", world.node_id("n1"));
+    let mut world = restored(saved(world.service_with("archive", 0, |spec| {
+        label(COMPOSE_LABEL, "true")(spec);
+        label(STACK_LABEL, "shop")(spec);
+        constrain(&[&tie])(spec);
+        bind(spec, "/data");
+    })));
+    world.add_node("n2");
+    world.remove_node("n1");
+
+    assert_eq!(recover(&mut world), "/data@n1#1 to n2");
+    complete(&mut world);
+
+    let covered = Coverage::of(&world.state).covered;
+    assert_eq!(Vec::from_iter(covered.iter().map(|data| &data.location.hostname)), ["n2"]);
+}
+
+#[test]
+fn nested_binds_of_two_services_return_together() {
+    let world = World::with_nodes(1)
+        .service_with("app", 1, |spec| bind(spec, "/app"))
+        .service_with("uploads", 1, |spec| bind(spec, "/app/uploads"));
+    let mut world = restored(saved(world));
+    world.add_node("n2");
+
+    world.remove_node("n1");
+
+    assert_eq!(recover(&mut world), "/app@n1#1 /app/uploads@n1#1 to n2");
+}
+
+#[test]
 fn a_host_name_follows_the_data_only_with_the_label() {
     for (name, expected) in [(TIED_LABEL, "/data@n1#1 to n2"), ("other", "")] {
         let mut world = restored(saved(World::with_nodes(1).service_with("db", 1, |spec| {
