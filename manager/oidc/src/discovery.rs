@@ -51,7 +51,7 @@ impl Discovery {
             return Err(ProviderError::Issuer { configured: spec.issuer.clone(), announced });
         }
         if !spec.serves_jobs() {
-            document.login_page()?;
+            document.check_endpoints()?;
         }
 
         let KeySet { keys } = client.fetch(&document.jwks_uri, None, None).await?;
@@ -77,11 +77,51 @@ impl Discovery {
 }
 
 impl Document {
+    /// A provider behind a proxy may announce its inner addresses, which start with `http://`.
+    fn check_endpoints(&self) -> Result<(), ProviderError> {
+        self.login_page()?;
+        require_https(self.token_endpoint.as_deref().ok_or(ProviderError::NoLogin)?)?;
+
+        match self.userinfo_endpoint.as_deref() {
+            None | Some("") => Ok(()),
+            Some(endpoint) => require_https(endpoint),
+        }
+    }
+
     pub(crate) fn login_page(&self) -> Result<Url, ProviderError> {
         let endpoint = self.authorization_endpoint.as_deref().ok_or(ProviderError::NoLogin)?;
 
         // A browser opens it, so it must not be a script.
         require_https(endpoint)?;
         endpoint.parse().map_err(|_| ProviderError::NoLogin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_provider_for_people_needs_https_at_each_endpoint_of_a_login() {
+        for (token, userinfo, is_usable) in [
+            (Some("https://id.test/token"), Some("https://id.test/me"), true),
+            (Some("https://id.test/token"), Some(""), true),
+            (Some("https://id.test/token"), None, true),
+            (Some("https://id.test/token"), Some("http://id.test/me"), false),
+            (Some("http://id.test/token"), None, false),
+            (None, None, false),
+        ] {
+            let document: Document = serde_json::from_value(json!({
+                "issuer": "https://id.test",
+                "jwks_uri": "https://id.test/keys",
+                "authorization_endpoint": "https://id.test/login",
+                "token_endpoint": token,
+                "userinfo_endpoint": userinfo,
+            }))
+            .unwrap();
+
+            assert_eq!(document.check_endpoints().is_ok(), is_usable, "{token:?}, {userinfo:?}");
+        }
     }
 }

@@ -8,6 +8,7 @@ use base64::{
     Engine as _,
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
+use http::StatusCode;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use swarm_access::sso::{Claims, VerifiedToken};
@@ -93,10 +94,21 @@ impl Discovery {
             Err(VerifyError::Token(InvalidToken::Code(error))) if blames_client(&error) => {
                 Err(ProviderError::Client { error, redirect_uri: request.target.redirect_uri() })
             }
-            Err(VerifyError::Provider(error @ ProviderError::Unreachable { .. })) => Err(error),
-            // Each provider has its own way to refuse the code.
+            Err(VerifyError::Provider(error)) if !may_refuse_code(&error) => Err(error),
             _ => Ok(()),
         }
+    }
+}
+
+/// Each provider has its own way to refuse an invented code. Any other error, such as a redirect or
+/// the status 404, would also end a real login.
+fn may_refuse_code(error: &ProviderError) -> bool {
+    match error {
+        ProviderError::Status { status, .. } => {
+            [StatusCode::BAD_REQUEST, StatusCode::INTERNAL_SERVER_ERROR].contains(status)
+        }
+        ProviderError::Malformed { .. } => true,
+        _ => false,
     }
 }
 
@@ -178,5 +190,15 @@ mod tests {
         assert!(blames_client("unauthorized_client: invalid client secret"));
         assert!(!blames_client("unauthorized_client: client is not authorized"));
         assert!(!blames_client("invalid_grant: grant request is invalid"));
+    }
+
+    #[test]
+    fn a_token_endpoint_that_cannot_work_is_no_refusal_of_the_code() {
+        let with_status = |status| ProviderError::Status { url: String::new(), status };
+
+        assert!(may_refuse_code(&with_status(StatusCode::BAD_REQUEST)));
+        for status in [StatusCode::FOUND, StatusCode::UNAUTHORIZED, StatusCode::NOT_FOUND] {
+            assert!(!may_refuse_code(&with_status(status)), "{status}");
+        }
     }
 }
