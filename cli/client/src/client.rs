@@ -13,7 +13,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::sync::OnceCell;
 use tower::util::BoxCloneSyncService;
 
-use crate::connect::{Connection, dial, find_tls_error, tls_reason};
+use crate::connect::{Connection, LastAddress, dial, dial_again, find_tls_error, tls_reason};
 use crate::endpoint::Endpoint;
 use crate::error::{ClientError, ConnectError};
 use crate::request::{RequestBody, RequestBuilder};
@@ -66,9 +66,10 @@ impl Client {
     /// Like [`Client::new`]. Invalid headers are skipped, as in Docker.
     pub fn with_options(endpoint: Endpoint, options: ClientOptions) -> Client {
         let target = endpoint.clone();
+        let last = LastAddress::default();
         Client::with_dialer(endpoint, options, move || {
-            let target = target.clone();
-            async move { dial(&target).await }
+            let (target, last) = (target.clone(), last.clone());
+            async move { dial_again(&target, &last).await }
         })
     }
 

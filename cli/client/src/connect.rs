@@ -1,14 +1,15 @@
 //! Opens Unix, TCP, TLS and ssh connections.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustls::CertificateError;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -29,12 +30,43 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 /// A raw connection to a daemon. Shutdown closes only the write half.
 pub type Connection = Box<dyn ByteStream>;
 
+/// Keeps the connections of a client on one address of a name, for as long as that accepts them.
+///
+/// A name may lead to several managers. Only the one on which a command has begun to deploy lets
+/// that command outlast the expiry of its login.
+#[derive(Clone, Default)]
+pub(crate) struct LastAddress(Arc<Mutex<Option<SocketAddr>>>);
+
+impl LastAddress {
+    async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+        let last = *self.0.lock().expect("the lock is not poisoned");
+
+        let connected = with_connect_timeout(async {
+            let mut addresses = Vec::from_iter(lookup_host((host, port)).await?);
+            addresses.sort_by_key(|address| Some(*address) != last);
+            TcpStream::connect(addresses.as_slice()).await
+        })
+        .await;
+
+        let address = connected.as_ref().ok().and_then(|stream| stream.peer_addr().ok());
+        *self.0.lock().expect("the lock is not poisoned") = address;
+        connected
+    }
+}
+
 /// Connects to `endpoint` without sending a request.
 pub async fn dial(endpoint: &Endpoint) -> Result<Connection, ConnectError> {
+    dial_again(endpoint, &LastAddress::default()).await
+}
+
+pub(crate) async fn dial_again(
+    endpoint: &Endpoint,
+    last: &LastAddress,
+) -> Result<Connection, ConnectError> {
     let name = endpoint.to_string();
     match &endpoint.transport {
         Transport::Unix { path } => unix(path, name).await,
-        Transport::Tcp { host, port, tls } => tcp(host, *port, tls.as_ref(), name).await,
+        Transport::Tcp { host, port, tls } => tcp(host, *port, tls.as_ref(), last, name).await,
         Transport::Ssh(target) => {
             let stream = ssh::connect(target)
                 .map_err(|source| ConnectError::Ssh { endpoint: name, source: Arc::new(source) })?;
@@ -60,6 +92,7 @@ async fn tcp(
     host: &str,
     port: u16,
     tls: Option<&TlsMaterial>,
+    last: &LastAddress,
     endpoint: String,
 ) -> Result<Connection, ConnectError> {
     let config = tls
@@ -67,17 +100,16 @@ async fn tcp(
         .transpose()
         .map_err(|error| ConnectError::Tls(Arc::new(error)))?;
 
-    let stream =
-        with_connect_timeout(TcpStream::connect((host, port))).await.map_err(|source| {
-            let endpoint = endpoint.clone();
-            let source = Arc::new(source);
-            match source.kind() {
-                io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut => {
-                    ConnectError::Unreachable { endpoint, source }
-                }
-                _ => ConnectError::Dial { endpoint, source },
+    let stream = last.connect(host, port).await.map_err(|source| {
+        let endpoint = endpoint.clone();
+        let source = Arc::new(source);
+        match source.kind() {
+            io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut => {
+                ConnectError::Unreachable { endpoint, source }
             }
-        })?;
+            _ => ConnectError::Dial { endpoint, source },
+        }
+    })?;
 
     // Requests are small, so Nagle's algorithm would delay them.
     let dial_error =
