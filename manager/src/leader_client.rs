@@ -198,6 +198,23 @@ impl swarm_api::Forwarder for LeaderClient {
     fn forward<'a>(
         &'a self,
         to: &'a RemoteManager,
+        request: Request<Body>,
+    ) -> swarm_api::ForwardFuture<'a> {
+        Box::pin(async move {
+            tokio::select! {
+                response = self.send_to_manager(to, request) => response,
+                () = self.wait_until_deposed(to) => Err(swarm_api::ForwardError {
+                    to: to.clone(),
+                    reason: "it lost the leadership before it responded".into(),
+                    sent: true,
+                }),
+            }
+        })
+    }
+
+    fn send_to_manager<'a>(
+        &'a self,
+        to: &'a RemoteManager,
         mut request: Request<Body>,
     ) -> swarm_api::ForwardFuture<'a> {
         Box::pin(async move {
@@ -221,14 +238,9 @@ impl swarm_api::Forwarder for LeaderClient {
                 request.headers_mut().remove(hop);
             }
 
-            let response = tokio::select! {
-                response = self.peers.send(&to.addr, request) => {
-                    response.map_err(|error| failed(crate::chain(&error), !error.is_unreachable()))?
-                }
-                () = self.wait_until_deposed(to) => {
-                    return Err(failed("it lost the leadership before it responded".into(), true));
-                }
-            };
+            let response = self.peers.send(&to.addr, request).await;
+            let response =
+                response.map_err(|error| failed(crate::chain(&error), !error.is_unreachable()))?;
             Ok(response.map(Body::new))
         })
     }

@@ -28,8 +28,18 @@ pub type ForwardFuture<'a> = BoxFuture<'a, Result<Response<Body>, ForwardError>>
 
 /// Sends requests to other managers.
 pub trait Forwarder: Send + Sync {
-    /// Returns the response unchanged, including error statuses.
+    /// Returns the response unchanged, including error statuses. Fails soon after `to` has lost the
+    /// leadership.
     fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a>;
+
+    /// Like `forward`, but `to` may be a follower, so the caller must limit the time.
+    fn send_to_manager<'a>(
+        &'a self,
+        to: &'a RemoteManager,
+        request: Request<Body>,
+    ) -> ForwardFuture<'a> {
+        self.forward(to, request)
+    }
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -31,13 +31,15 @@ use swarm_types::{ApiVersion, ConfigId, SecretId, access::Right};
 
 pub(crate) const AUDIT_RECORDS_PATH: &str = "/swarm/audit/records";
 pub(crate) const CREATE_SESSION_PATH: &str = "/swarm/sessions/create";
+pub(crate) const SSO_FAULTS_PATH: &str = "/swarm/sso/faults";
 pub(crate) const STORE_SSO_LOGIN_PATH: &str = "/swarm/sso/verified-logins";
 pub(crate) const VOLUME_IMPORTS_PATH: &str = "/swarm/volume-imports";
 /// Only managers call these, so the API port does not serve them.
-pub(crate) const INTERNAL_PATHS: [&str; 5] = [
+pub(crate) const INTERNAL_PATHS: [&str; 6] = [
     AUDIT_RECORDS_PATH,
     CREATE_SESSION_PATH,
     LEADER_FAULTS_PATH,
+    SSO_FAULTS_PATH,
     STORE_SSO_LOGIN_PATH,
     VOLUME_IMPORTS_PATH,
 ];
@@ -270,6 +272,10 @@ declare_endpoints! {
     endpoint("DELETE", "/swarm/users/{id}", "user.remove", Users, Write(|c, r| users::remove(c, r).boxed())) => remove_user() -> 204;
     /// List the providers and the rules of single sign-on. The response has no secrets.
     endpoint("GET", "/swarm/sso", "sso.list", Users, LeaderRead(sso::list)) => list_sso() -> 200 SsoListing;
+    /// Test the providers from this manager. The leader calls it for the doctor. The API port does
+    /// not serve it.
+    endpoint("GET", SSO_FAULTS_PATH, "sso.faults", Cluster, FanOutRead(|c, _, v| sso::diagnosis::read_faults(c, v).boxed()))
+        => read_sso_faults() -> 200 serde_json::Value;
     /// Add a provider, or change its settings. Serves `swarm sso add`. A provider that the leader
     /// cannot use gets status 502, and is not stored.
     endpoint("POST", "/swarm/sso/providers/{id}", "sso.add", Cluster, Write(|c, r| sso::providers::store(c, r).boxed()))

@@ -55,6 +55,21 @@ impl Providers {
         join_all(caches.iter().map(|cache| cache.fetch_since(now))).await;
     }
 
+    /// Fails if no login at this provider can succeed on this manager. A provider for people may
+    /// log the test of the client. `url` is an address of this cluster.
+    pub async fn check_login(
+        &self,
+        provider: &SsoProvider,
+        url: &str,
+    ) -> Result<(), ProviderError> {
+        let discovery = self.cache(provider).fetch_since(Instant::now()).await?;
+        if provider.spec.serves_jobs() {
+            return Ok(());
+        }
+
+        discovery.check_client(provider, url.to_owned()).await
+    }
+
     /// Returns the error of this manager's last fetch. It sends no request.
     #[must_use]
     pub fn last_error(&self, provider: &SsoProvider) -> Option<ProviderError> {

@@ -1,6 +1,6 @@
 //! Serves `swarm doctor`. Unlike the web UI and the metrics, it waits for the checks of the nodes.
 
-use crate::Context;
+use crate::{Context, sso::diagnosis::check_logins};
 use http::StatusCode;
 use swarm_access::View;
 use swarm_admission::{
@@ -23,12 +23,11 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let survey = ClusterSurvey::new(view, context.store.peers());
 
-    let (mut diagnoses, ()) = tokio::join!(
+    let (mut diagnoses, mut findings) = tokio::join!(
         context.nodes.ask::<Diagnose>(Selection::All, &DiagnoseRequest::CHECKS),
-        context.status.sso_providers.refresh(&view.state),
+        Box::pin(check_logins(context, &view.state)),
     );
 
-    let mut findings = Vec::new();
     for node in view.state.nodes() {
         let id = Some(node.id());
         let of_node = match diagnoses.by_node.remove(&node.id()) {

@@ -1,6 +1,7 @@
 //! Handles the providers and the rules of single sign-on, and stores the logins that
 //! `port/sso.rs` has verified.
 
+pub(crate) mod diagnosis;
 pub(crate) mod logins;
 pub(crate) mod providers;
 pub(crate) mod rules;

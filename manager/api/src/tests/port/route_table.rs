@@ -62,6 +62,7 @@ const EXPECTATIONS: &str = "
     POST /swarm/registries/{id}/login root 400 403
     DELETE /swarm/registries/{id} root 400 403
     GET /swarm/sso admin 200 200
+    GET /swarm/sso/faults none 403 403
     POST /swarm/sso/providers/{id} root 400 403
     POST /swarm/sso/providers/{id}/resume root 404 403
     DELETE /swarm/sso/providers/{id} root 404 403
