@@ -91,6 +91,7 @@ impl Connection {
         stop: CancellationToken,
     ) -> Arc<Self> {
         let caller = caller.on_connection(rand::random());
+        let deploying = DeployingLogin::new(port.commands.clone());
         Arc::new(Self {
             port,
             peer,
@@ -98,7 +99,7 @@ impl Connection {
             signals: ConnectionSignals { stop, ..ConnectionSignals::default() },
             share: SetOnce::new(),
             login_began: Notify::new(),
-            deploying: DeployingLogin::default(),
+            deploying,
         })
     }
 

@@ -2,7 +2,10 @@
 //!
 //! Example: `docker stack deploy` updates three services, one request after the other, and the
 //! login of the job expires after the first. The command keeps its connection, so it finishes and
-//! waits for its tasks. The next command has a new connection, and is refused.
+//! waits for its tasks. The next command starts after that connection has closed, and is refused.
+//!
+//! A command may have several connections, as `swarm service update` has while it waits. It counts
+//! as running on this manager until the last of them closes.
 //!
 //! `swarm stack deploy` only waits for the leader, and connects anew if its manager restarts. The
 //! author of a deployment therefore reads the progress on any connection.
@@ -10,7 +13,10 @@
 use super::path_version::split_version;
 use axum::body::Body;
 use http::Request;
-use std::sync::OnceLock;
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, Weak},
+};
 use swarm_protocol::{ExpiryGrace, Subject};
 use swarm_state::State;
 
@@ -44,15 +50,48 @@ impl RequestPurpose {
     }
 }
 
-/// The login that has deployed on one connection.
-#[derive(Default)]
-pub(super) struct DeployingLogin(OnceLock<Subject>);
+/// The logins with a deploying command on this manager. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct RunningCommands(Arc<Mutex<HashMap<Subject, Weak<Subject>>>>);
+
+impl RunningCommands {
+    fn find(&self, subject: Subject) -> Option<Arc<Subject>> {
+        self.lock().get(&subject)?.upgrade()
+    }
+
+    /// The command runs until all clones of the result are dropped.
+    fn begin(&self, subject: Subject) -> Arc<Subject> {
+        let mut commands = self.lock();
+        if let Some(running) = commands.get(&subject).and_then(Weak::upgrade) {
+            return running;
+        }
+
+        commands.retain(|_, command| command.strong_count() > 0);
+        let command = Arc::new(subject);
+        commands.insert(subject, Arc::downgrade(&command));
+        command
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Subject, Weak<Subject>>> {
+        self.0.lock().expect("the lock is not poisoned")
+    }
+}
+
+/// The login whose deploying command uses one connection.
+pub(super) struct DeployingLogin {
+    commands: RunningCommands,
+    command: OnceLock<Arc<Subject>>,
+}
 
 impl DeployingLogin {
+    pub(super) fn new(commands: RunningCommands) -> Self {
+        Self { commands, command: OnceLock::new() }
+    }
+
     /// Ignores a credential that does not come from a login, because that lasts for months.
     pub(super) fn record(&self, state: &State, subject: Subject) {
         if is_login(state, subject) {
-            self.0.get_or_init(|| subject);
+            self.command.get_or_init(|| self.commands.begin(subject));
         }
     }
 
@@ -62,18 +101,25 @@ impl DeployingLogin {
         subject: Subject,
         purpose: RequestPurpose,
     ) -> ExpiryGrace {
-        let has_deployed_here = self.0.get() == Some(&subject);
+        if !is_login(state, subject) {
+            return ExpiryGrace::None;
+        }
+
         let continues_command = match purpose {
-            RequestPurpose::Deploys | RequestPurpose::FollowsDeployment => has_deployed_here,
-            RequestPurpose::AwaitsOutcome => has_deployed_here || is_author(state, subject),
+            RequestPurpose::Deploys | RequestPurpose::FollowsDeployment => self.join(subject),
+            RequestPurpose::AwaitsOutcome => self.join(subject) || is_author(state, subject),
             RequestPurpose::Other => false,
         };
+        if continues_command { ExpiryGrace::Command } else { ExpiryGrace::None }
+    }
 
-        if continues_command && is_login(state, subject) {
-            ExpiryGrace::Command
-        } else {
-            ExpiryGrace::None
-        }
+    /// Returns `false` if the login has no running command. Otherwise this connection keeps the
+    /// command running too, because the pool of a client may close the first one.
+    fn join(&self, subject: Subject) -> bool {
+        let Some(command) = self.commands.find(subject) else { return false };
+
+        self.command.get_or_init(|| command);
+        true
     }
 }
 
@@ -87,4 +133,25 @@ fn is_author(state: &State, subject: Subject) -> bool {
     state.stacks().iter().any(|stack| {
         Subject::from_header(Some(stack.deployment.author.subject.as_bytes())) == subject
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_runs_until_its_last_connection_closes() {
+        let commands = RunningCommands::default();
+        let connect = || DeployingLogin::new(commands.clone());
+        let first = commands.begin(Subject::Local);
+        let second = connect();
+
+        assert!(second.join(Subject::Local));
+        assert!(!connect().join(Subject::Anonymous));
+        drop(first);
+        assert!(connect().join(Subject::Local));
+        drop(second);
+
+        assert!(!connect().join(Subject::Local));
+    }
 }

@@ -48,6 +48,7 @@ use std::sync::Arc;
 pub struct Port {
     context: Arc<Context>,
     limits: Arc<limits::Limits>,
+    commands: deploying::RunningCommands,
     watchdog: open_request::Watchdog,
     web_files: &'static [WebFile],
 }
@@ -58,6 +59,7 @@ impl Port {
         Self {
             watchdog: open_request::Watchdog::new(context.store.clone()),
             limits: Arc::default(),
+            commands: deploying::RunningCommands::default(),
             context: Arc::new(context),
             web_files: &[],
         }

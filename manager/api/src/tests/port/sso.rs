@@ -64,7 +64,7 @@ async fn the_admin_of_a_stack_manages_only_rules_within_its_rights_and_its_time(
 }
 
 #[tokio::test]
-async fn only_the_connection_that_has_deployed_outlasts_an_expiry_and_none_a_revocation() {
+async fn a_command_that_has_deployed_outlasts_an_expiry_and_no_revocation() {
     let world = World::new();
     let dialer = Dialer::listen(&world).await;
     let job = log_in_job(&world, of_stack("admin", "shop")).await;
@@ -86,11 +86,23 @@ async fn only_the_connection_that_has_deployed_outlasts_an_expiry_and_none_a_rev
     assert_eq!(send("POST /v1.44/secrets/create", secret("shop_b")).await, 201);
     assert_eq!(send("GET /tasks", Value::Null).await, 200);
     assert_eq!(send("GET /swarm/users", Value::Null).await, 401);
-    let (_, refusal) = dialer.call(&job, "GET /tasks", Value::Null).await;
-    assert!(message(&refusal).contains("`swarm login https://swarm.test`"), "{refusal}");
+    // The command opens a second connection.
+    assert_eq!(dialer.call(&job, "GET /tasks", Value::Null).await.0, 200);
 
     world.delete("/swarm/users/job").await;
     assert_eq!(send("GET /tasks", Value::Null).await, 401);
+}
+
+#[tokio::test]
+async fn an_expired_login_without_a_running_command_learns_how_to_renew() {
+    let world = World::new();
+    let dialer = Dialer::listen(&world).await;
+    let job = log_in_job(&world, of_stack("admin", "shop")).await;
+
+    expire(&world, "job").await;
+
+    let (_, refusal) = dialer.call(&job, "GET /tasks", Value::Null).await;
+    assert!(message(&refusal).contains("`swarm login https://swarm.test`"), "{refusal}");
 }
 
 #[tokio::test]
@@ -126,4 +138,28 @@ async fn an_expired_login_reads_the_outcome_of_its_deployment_on_a_new_connectio
 
     assert_eq!(dialer.call(&job, "GET /swarm/stacks/shop/deployment", Value::Null).await.0, 200);
     assert_eq!(dialer.call(&job, "GET /swarm/stacks/shop/source", Value::Null).await.0, 401);
+}
+
+/// A follower that cannot reach the provider `ci`.
+struct FirewalledFollower;
+
+impl Forwarder for FirewalledFollower {
+    fn forward<'a>(&'a self, _: &'a RemoteManager, _: Request<Body>) -> ForwardFuture<'a> {
+        Box::pin(async { Ok(Response::new(Body::from(r#"{"ci": "no route"}"#))) })
+    }
+}
+
+#[tokio::test]
+async fn the_doctor_names_a_follower_that_cannot_reach_a_provider() {
+    let world = World::with(World::new().store.state(), Arc::new(FirewalledFollower));
+    add_provider(&world).await;
+    world.put(Object::Node(Arc::new(node(2, "m2", Role::Manager)))).await;
+    world.log.set_peers(vec![peer(1, true, true), peer(2, false, true)]);
+
+    let findings = world.get("/swarm/doctor").await.1.to_string();
+
+    assert!(findings.contains("the provider ci admits no login on m2: no route"), "{findings}");
+    // The leader's own error has one finding.
+    assert!(findings.contains("the provider ci is unavailable"), "{findings}");
+    assert!(!findings.contains("admits no login on m1"), "{findings}");
 }
