@@ -9,7 +9,8 @@ use crate::command_line::Invocation;
 use crate::error::CliResult;
 use crate::output::{print, warn};
 use swarm_client::paths;
-use swarm_types::{Node, NodeId, Swarm, access::User, backups::ClusterRestore};
+use swarm_types::access::{SsoListing, User};
+use swarm_types::{Node, NodeId, Swarm, backups::ClusterRestore};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RestoreArgs {
@@ -143,15 +144,40 @@ pub(super) async fn warn_of_lost_revocations(cli: &Cli) -> CliResult {
          --rotate`, `node rm` and `stack revoke` since.",
     );
 
-    let suspended =
-        users.iter().filter(|user| user.credentials.iter().any(|credential| credential.suspended));
-    let names: Vec<_> = suspended.map(|user| user.name.as_str()).collect();
+    let names: Vec<_> =
+        users.iter().filter(|user| needs_resume(user)).map(|user| user.name.as_str()).collect();
     if !names.is_empty() {
         warn(
             "WARNING: the credentials of all users are suspended. Repeat each `swarm user rm`, \
              `rotate` and `update` since, and then run:",
         );
         warn(&format!("    swarm user resume {}", names.join(" ")));
+    }
+
+    warn_of_suspended_providers(cli).await
+}
+
+/// The next CI job logs in as a new user, and the leader may delete an old one at any time.
+fn needs_resume(user: &User) -> bool {
+    let is_job = user.sso.as_ref().is_some_and(|identity| identity.is_job);
+    !is_job && user.credentials.iter().any(|credential| credential.suspended)
+}
+
+async fn warn_of_suspended_providers(cli: &Cli) -> CliResult {
+    // A manager of 0.2 has no single sign-on.
+    let Some(listing) = cli.api.find::<SsoListing>(paths::LIST_SSO).await? else { return Ok(()) };
+    let suspended: Vec<_> =
+        listing.providers.iter().filter(|provider| provider.suspended).collect();
+    if suspended.is_empty() {
+        return Ok(());
+    }
+
+    warn(
+        "WARNING: single sign-on admits no login. Repeat each `swarm sso revoke` and `sso rm` \
+         since, and then run:",
+    );
+    for provider in suspended {
+        warn(&format!("    swarm sso resume {}", provider.name));
     }
     Ok(())
 }
