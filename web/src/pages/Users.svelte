@@ -11,6 +11,11 @@
 
   const source = live("users", tableParams);
   const columns = { User: "name", Role: "role", Scope: "", Credentials: "", Actions: "" };
+
+  /** After a provider's expiry was shortened, an earlier login outlasts the newest one. */
+  function longestLasting<T extends { ExpiresAt: string }>(logins: T[]): T[] {
+    return logins.toSorted((a, b) => Date.parse(a.ExpiresAt) - Date.parse(b.ExpiresAt)).slice(-1);
+  }
 </script>
 
 <Heading title="Users"
@@ -24,8 +29,8 @@
       >
       <RightsCells rights={user.Rights} />
       <td
-        >{#each user.SSO ? user.Credentials.slice(-1) : user.Credentials as { Kind, ExpiresAt, Origin, Suspended }}<p>
-            {user.SSO ? "Last login" : capitalize(Kind)} <span class="muted">expires</span>
+        >{#each user.SSO ? longestLasting(user.Credentials) : user.Credentials as { Kind, ExpiresAt, Origin, Suspended }}<p>
+            {user.SSO ? "Login" : capitalize(Kind)} <span class="muted">expires</span>
             <Time time={ExpiresAt} />
             {#if Suspended}<strong>Suspended</strong>{/if}
             {#if Origin?.Issuers.length}<small>within the rights of {Origin.Issuers.map(({ Name }) => Name).join(", ")}</small>{/if}
