@@ -21,6 +21,8 @@ use crate::tls::TlsMaterial;
 /// Applies to connecting and to the TLS handshake. Docker uses the same value, and even a distant
 /// daemon needs less than a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Applies to each address of a name but the last, so two dead managers leave time for a third.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The transport of a [`Connection`]: a socket, a TLS session or an ssh process.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -44,7 +46,7 @@ impl LastAddress {
         let connected = with_connect_timeout(async {
             let mut addresses = Vec::from_iter(lookup_host((host, port)).await?);
             addresses.sort_by_key(|address| Some(*address) != last);
-            TcpStream::connect(addresses.as_slice()).await
+            connect_to_any(&addresses).await
         })
         .await;
 
@@ -52,6 +54,21 @@ impl LastAddress {
         *self.0.lock().expect("the lock is not poisoned") = address;
         connected
     }
+}
+
+/// Tries the addresses in order, and returns the error of the last one.
+async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let Some((last, others)) = addresses.split_last() else {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the name has no address"));
+    };
+
+    // A host that is off may drop the packets instead of refusing them.
+    for address in others {
+        if let Ok(Ok(stream)) = timeout(ADDRESS_TIMEOUT, TcpStream::connect(*address)).await {
+            return Ok(stream);
+        }
+    }
+    TcpStream::connect(*last).await
 }
 
 /// Connects to `endpoint` without sending a request.
@@ -188,4 +205,26 @@ pub(crate) fn find_tls_error<'e>(
     }
 
     None
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+    use tokio::net::{TcpListener, TcpSocket};
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_leaves_time_for_the_next() {
+        // Linux drops the packets to a listener whose queue is full.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let silent = socket.listen(0).unwrap();
+        let _queued = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
+        let live = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = [silent.local_addr().unwrap(), live.local_addr().unwrap()];
+
+        let stream = with_connect_timeout(connect_to_any(&addresses)).await.unwrap();
+
+        assert_eq!(stream.peer_addr().unwrap(), addresses[1]);
+    }
 }
