@@ -48,9 +48,10 @@ pub fn record_replacement(
     let replacement = CopyReplacement { at: now, by, successor, is_settled: false };
     copy.replacement = Some(match copy.condition {
         CopyCondition::Unchecked | CopyCondition::Present => replacement,
-        // Its node has seen a move that the restored state lacks.
+        // Its node has seen a replacement that the restored state lacks. The node cannot tell a
+        // move from a restore, after which this copy had the only one of its last writes.
         CopyCondition::Superseded(at) => {
-            CopyReplacement { at, by: ReplacingData::Move, ..replacement }
+            CopyReplacement { at, by: ReplacingData::OtherFiles, ..replacement }
         }
         // It has no files.
         CopyCondition::Lost | CopyCondition::Empty | CopyCondition::Exempt => {
@@ -120,18 +121,23 @@ pub(crate) fn record_set_aside(
 ///
 /// # Errors
 /// [`VolumeError::OlderCopy`] says since when the copy lacks the writes.
-/// [`VolumeError::UnknownAge`] is for a copy that a restored swarm has found.
+/// [`VolumeError::UnknownAge`] is for a copy that a restored swarm has found, and for its rivals.
 pub fn require_not_older(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
     let Some(volume) = state.volumes().named(name) else { return Ok(()) };
     let copy =
         volume.copies.get(&node.id()).or_else(|| find_copy_of_former_node(state, volume, node));
-    let Some(copy) = copy.filter(|copy| needs_consent(volume, copy)) else { return Ok(()) };
+    let unknown_age = VolumeError::UnknownAge {
+        volume: name.to_owned(),
+        node: node.api.description.hostname.clone(),
+    };
 
+    let copy = match copy {
+        Some(copy) if needs_consent(volume, copy) => copy,
+        _ if has_found_rival(volume, copy) => return Err(unknown_age),
+        _ => return Ok(()),
+    };
     if is_found_after_restore(copy) {
-        return Err(VolumeError::UnknownAge {
-            volume: name.to_owned(),
-            node: copy.hostname.clone(),
-        });
+        return Err(unknown_age);
     }
 
     let since = match (copy.replacement, copy.condition) {
@@ -196,6 +202,11 @@ fn needs_consent(volume: &Volume, copy: &VolumeCopy) -> bool {
         }
         _ => true,
     }
+}
+
+/// Whether a restored swarm has found another copy than `own`, to which the data may have moved.
+fn has_found_rival(volume: &Volume, own: Option<&VolumeCopy>) -> bool {
+    !own.is_some_and(is_found_after_restore) && volume.copies.values().any(is_found_after_restore)
 }
 
 /// A host that joins again is a new node with the former host name. Returns its latest copy.
@@ -436,7 +447,8 @@ fn advise_settlement(state: &State, volume: &Volume, node: NodeId) -> String {
         return format!("{save}, and then {give_up}");
     }
 
-    let force = if needs_consent(volume, copy) { " --force" } else { "" };
+    let needs_force = needs_consent(volume, copy) || has_found_rival(volume, Some(copy));
+    let force = if needs_force { " --force" } else { "" };
     format!(
         "{save}, and then {give_up}; or scale its services to 0, \
          and return to this copy with `swarm volume adopt{force} {name} {host}`"

@@ -195,6 +195,25 @@ fn a_restored_state_takes_no_possible_target_of_a_later_move_for_a_leftover() {
 }
 
 #[test]
+fn a_copy_that_was_replaced_after_the_restored_state_stays_a_newer_one() {
+    let mut world = database();
+    world.scale("db", 0);
+    world.settle();
+    let node = world.node_id("n1");
+    let report = swarm_types::claims::CopyReport {
+        name: "data".into(),
+        recorded_at: claimed_copies(&world.state)[&node][0].recorded_at,
+        condition: swarm_types::claims::CopyCondition::Superseded(world.now),
+    };
+    world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
+
+    let changes = adopt_volume(&world.state, "data", world.node("n2"), "", world.now).unwrap();
+    world.commit(Actor::Operator, changes);
+
+    assert_eq!(list_newer(&world), "data@n1");
+}
+
+#[test]
 fn a_restored_swarm_protects_a_copy_that_may_have_moved_from_a_lost_node() {
     let mut world = restored(saved(database()));
     world.add_node("n4");
@@ -233,6 +252,7 @@ fn a_possible_target_is_protected_while_the_source_is_silent() {
     confirm(&mut world, target);
     assert!(claimed_copies(&world.state)[&target][0].is_protected);
     assert!(needs_force(&world, "n2"));
+    assert!(needs_force(&world, "n1"), "its data may have moved to n2");
 
     world.node_state("n1", NodeState::Ready);
     let report = swarm_types::claims::CopyReport {
