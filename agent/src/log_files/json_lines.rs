@@ -2,9 +2,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's or the engine's")]
 
-use super::filter::{EntryFilter, timed_entries};
+use super::{
+    compressed::CompressedLog,
+    filter::{EntryFilter, timed_entries},
+};
 use bytes::BytesMut;
-use flate2::read::GzDecoder;
 use serde::{Deserialize, Serialize};
 use std::{
     borrow::Cow,
@@ -21,6 +23,8 @@ use swarm_protocol::logs::{CHUNK_BYTES, ENTRY_BYTES_MAX};
 const BLOCK_BYTES: u64 = CHUNK_BYTES as u64;
 /// A longer line is damaged, because the engine splits a text at 16 KiB.
 pub(super) const LINE_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
+/// Stands for damaged bytes. It is no JSON, so the readers of lines see the damage too.
+pub(super) const DAMAGED_LINE: &[u8] = b"\0\n";
 
 /// Blocking input with one entry per line.
 pub(crate) type JsonLines = Box<dyn Read + Send>;
@@ -142,11 +146,11 @@ pub(crate) fn open_json_files(
 
 /// With `compress=true` the engine replaces each rotated file. Returns `None` if the file is missing
 /// or not needed. Fails if only its end is needed, because gzip cannot be read backwards.
-fn open_compressed(path: &str, extent: LogExtent) -> io::Result<Option<GzDecoder<File>>> {
+fn open_compressed(path: &str, extent: LogExtent) -> io::Result<Option<CompressedLog>> {
     let Some(file) = ignore_not_found(File::open(path))? else { return Ok(None) };
 
     match extent {
-        LogExtent::All => Ok(Some(GzDecoder::new(file))),
+        LogExtent::All => Ok(Some(CompressedLog::new(file))),
         LogExtent::LastBytes(0) | LogExtent::LastLines(0) => Ok(None),
         LogExtent::LastBytes(_) | LogExtent::LastLines(_) => Err(io::ErrorKind::NotSeekable.into()),
     }

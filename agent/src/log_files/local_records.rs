@@ -7,9 +7,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are the engine's")]
 
-use super::json_lines::{JsonLines, write_json_line};
+use super::{
+    compressed::CompressedLog,
+    json_lines::{DAMAGED_LINE, JsonLines, write_json_line},
+};
 use bytes::{Buf as _, Bytes};
-use flate2::read::GzDecoder;
 use prost::Message as _;
 use std::{
     collections::BTreeSet,
@@ -23,8 +25,6 @@ use swarm_types::Timestamp;
 const LENGTH_BYTES: usize = 4;
 /// A longer record is damaged, because the engine splits a text at 16 KiB.
 const RECORD_BYTES_MAX: usize = 64 << 10;
-/// Stands for damaged bytes. It is no JSON, so the readers of lines see the damage too.
-const DAMAGED_LINE: &[u8] = b"\0\n";
 
 /// Returns the last `tail` entries, or all, of the log at `path` and its rotated files. Bytes that
 /// are not UTF-8 are replaced. `file_count` includes the current file. Blocks.
@@ -104,7 +104,11 @@ impl RecordFile {
 
         let file = file.take(self.length - offset);
         Ok(RecordReader {
-            input: if self.is_compressed { Box::new(GzDecoder::new(file)) } else { Box::new(file) },
+            input: if self.is_compressed {
+                Box::new(CompressedLog::new(file))
+            } else {
+                Box::new(file)
+            },
             is_eof: false,
             unparsed: Bytes::new(),
             lines: Cursor::default(),

@@ -10,6 +10,7 @@
 //!   never prevents a removal.
 
 mod archive;
+mod compressed;
 mod filter;
 mod json_lines;
 mod local_records;

@@ -61,6 +61,24 @@ async fn a_compressed_file_is_read_completely_or_left_to_the_engine() {
     assert!(open_json_files(&path, 3, LogExtent::LastLines(2)).is_err());
 }
 
+#[tokio::test]
+async fn a_compressed_file_that_is_cut_off_hides_no_newer_line() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log").display().to_string();
+    let read = |lines| texts(read_json_lines(lines, EntryFilter::new(&grep("")).unwrap()));
+    let header = b"\x1f\x8b\x08\0\0\0\0\0\0\xff";
+
+    for remains in [&header[..0], &header[..], &[0; 4096][..]] {
+        fs::write(format!("{path}.1.gz"), remains).unwrap();
+
+        fs::write(&path, json(1, "a")).unwrap();
+        assert_eq!(read(open_json_files(&path, 3, LogExtent::All).unwrap()).await, "a;");
+
+        fs::write(&path, local_record(b'b')).unwrap();
+        assert_eq!(read(open_local_files(&path, 3, None).unwrap()).await, "b;");
+    }
+}
+
 /// The bytes that the driver `local` writes for a line of one letter.
 fn local_record(letter: u8) -> Vec<u8> {
     [b"\0\0\0\x0d\n\x06stdout\x10\x01\x1a\x01".as_slice(), &[letter], b"\0\0\0\x0d"].concat()
