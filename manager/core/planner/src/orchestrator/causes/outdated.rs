@@ -28,7 +28,8 @@ pub(crate) enum UpdateWork {
     Failed(Arc<Task>),
 }
 
-/// Slots without a running task go first, and then those on a drained node.
+/// Slots without a running task go first, and then those on a drained node. Those on a full disk go
+/// last, because their successors may wait for space and would hold back all others.
 pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
     let service = pass.service();
     if service.rollout.is_none() || !service.is_rolling() {
@@ -64,11 +65,13 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             start_first,
             on_failure: OnFailure::FailUpdate,
         };
-        ranked.push((running.is_some(), replacement));
+        let node = running.and_then(|task| pass.planning.state.node(task.node_id?));
+        let is_disk_full = node.is_some_and(|node| node.api.description.engine.disk_full);
+        ranked.push(((running.is_some(), is_disk_full), replacement));
     }
 
-    ranked.sort_by_key(|(runs, replacement)| {
-        (*runs, Reverse((replacement.parallelism, replacement.urgency)))
+    ranked.sort_by_key(|(rank, replacement)| {
+        (*rank, Reverse((replacement.parallelism, replacement.urgency)))
     });
     ranked.into_iter().map(|(_, replacement)| replacement).collect()
 }

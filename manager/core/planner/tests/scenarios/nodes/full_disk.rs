@@ -32,6 +32,21 @@ fn a_task_without_another_node_starts_and_returns_after_a_crash() {
 }
 
 #[test]
+fn a_full_disk_holds_back_no_update_on_the_other_nodes() {
+    for full_node in ["n1", "n2", "n3"] {
+        let mut world = World::with_nodes(3).global("web").settled();
+        set_full(&mut world, full_node, true);
+
+        world.image("web", "image:2");
+        world.settle_for(30);
+
+        let template = world.get("web").current.template;
+        let updated = world.state.tasks().filter(|task| task.spec == template && task.is_running());
+        assert_eq!((updated.count(), world.running("web")), (2, 3), "{full_node}");
+    }
+}
+
+#[test]
 fn an_update_stops_no_task_that_it_cannot_replace() {
     for world in [World::with_nodes(1).service("web", 1), World::with_nodes(1).global("web")] {
         let mut world = world.settled();
