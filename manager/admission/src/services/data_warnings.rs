@@ -1,14 +1,15 @@
 //! Names what a single creation or update does to local data. The plan of a stack does so for all
 //! its services together.
 
+use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_deploy::count_tasks;
 use swarm_planner::{
-    scheduler::{PlacementForecast, preview_placement},
+    scheduler::{LastingObstacle, PlacementForecast, preview_placement},
     volumes::{contested_sticky_data, group_claims, has_anonymous_data},
 };
 use swarm_state::{Batch, Change, State};
-use swarm_types::{Actor, ServiceId, ServiceSpec, claims::DataClaim};
+use swarm_types::{Actor, ServiceId, ServiceSpec, access::stack_of, claims::DataClaim};
 
 pub(super) fn describe_second_writer(view: &View, spec: &ServiceSpec) -> Option<String> {
     let writes_local_data =
@@ -51,8 +52,42 @@ pub(super) fn add_data_warnings(
     );
 
     let forecast = describe_forecast(preview_placement(&after, &[id])).map(|(_, line)| line);
-    let lines = Vec::from_iter(warning.into_iter().chain(forecast));
+    let of_jobs = describe_blocked_jobs(&after, id);
+    let lines = Vec::from_iter(warning.into_iter().chain(forecast).chain(of_jobs));
     if lines.is_empty() { None } else { Some(lines.join("\n")) }
+}
+
+/// Names the scheduled jobs of the same stack that lose their node to the copies of this service's
+/// data. For example, `docker stack deploy` creates `backup` first, and then three replicas of `db`.
+fn describe_blocked_jobs(after: &State, id: ServiceId) -> Vec<String> {
+    let Some(service) = after.service(id) else { return Vec::new() };
+    let stack = stack_of(&service.current.spec.labels);
+    let local_data = group_claims(after, service).filter(|claim| claim.has_home());
+    let sources = BTreeSet::from_iter(local_data.map(DataClaim::source));
+
+    let mut previewed = vec![id];
+    for job in after.services().filter(|other| other.id != id && other.schedule.is_some()) {
+        let shares_data = group_claims(after, job).any(|claim| sources.contains(claim.source()));
+        if shares_data && stack_of(&job.current.spec.labels) == stack {
+            previewed.push(job.id);
+        }
+    }
+    if previewed.len() == 1 {
+        return Vec::new();
+    }
+
+    let forecast = preview_placement(after, &previewed);
+    let mut lines = Vec::new();
+    for failure in forecast.failures.iter().filter(|failure| failure.service != id) {
+        let obstacle = forecast.unplaceable.get(&failure.service);
+        if obstacle == Some(&LastingObstacle::DataOnSeveralNodes)
+            && let Some(job) = after.service(failure.service)
+        {
+            let name = &job.current.spec.name;
+            lines.push(format!("the scheduled job {name} could never run: {}", failure.reason));
+        }
+    }
+    lines
 }
 
 pub fn describe_forecast(forecast: PlacementForecast) -> impl Iterator<Item = (ServiceId, String)> {

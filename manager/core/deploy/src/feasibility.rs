@@ -9,11 +9,14 @@
 use crate::order::{DependencyGraph, sort_topologically};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::{
-    accounting::resolve_partners,
+    accounting::{resolve_partners, resolve_rivals},
     scheduler::{LastingObstacle, preview_placement},
 };
 use swarm_state::{Service, State};
 use swarm_types::{ServiceId, deploy::Dependency, placement::WITH_LABEL};
+
+/// Bounds the search through the partners of one service. Further ones count as compatible.
+const TOGETHER_MAX: usize = 16;
 
 /// Why a deployment is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,6 +33,11 @@ pub enum Infeasibility {
          after {awaited}; remove the label, or change depends_on so that {partner} comes first"
     )]
     LatePartner { follower: String, partner: String, awaited: String },
+    #[error(
+        "service {follower}: it needs a node with both {one} and {other} ({WITH_LABEL}), which must \
+         never run together; remove one of these labels"
+    )]
+    RivalPartners { follower: String, one: String, other: String },
 }
 
 /// The result of a dry run.
@@ -49,6 +57,7 @@ impl PlannedStack<'_> {
         let mut found = self.find_jobs_without_node();
         for (service, _) in &self.services {
             found.extend(self.find_missing_partner(service));
+            found.extend(self.find_rival_partners(service));
         }
         found.extend(self.find_late_partner());
         found
@@ -112,6 +121,39 @@ impl PlannedStack<'_> {
             if is_missing {
                 let follower = name_of(follower);
                 return Some(Infeasibility::MissingPartner { follower, partner: name });
+            }
+        }
+        None
+    }
+
+    /// For example, `cache` must run with `web` and `db`, and `web` must never run with `db`.
+    fn find_rival_partners(&self, follower: &Service) -> Option<Infeasibility> {
+        if !needs_node(follower) {
+            return None;
+        }
+
+        // The node of a task also has the partners of its partners.
+        let mut together = BTreeMap::from([(follower.id, follower)]);
+        let mut unvisited = vec![follower];
+        while let Some(service) = unvisited.pop() {
+            for (_, partner) in resolve_partners(self.after, &service.current.spec) {
+                let Some(partner) = partner else { continue };
+                let partner: &Service = partner;
+                if together.len() < TOGETHER_MAX && together.insert(partner.id, partner).is_none() {
+                    unvisited.push(partner);
+                }
+            }
+        }
+
+        for one in together.values() {
+            let rivals = resolve_rivals(self.after, &one.current.spec);
+            let is_needed = |id: ServiceId| id != one.id && together.contains_key(&id);
+            if let Some(other) = rivals.into_iter().find(|other| is_needed(other.id)) {
+                return Some(Infeasibility::RivalPartners {
+                    follower: name_of(follower),
+                    one: name_of(one),
+                    other: name_of(other),
+                });
             }
         }
         None

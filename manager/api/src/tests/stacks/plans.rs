@@ -211,6 +211,42 @@ services:
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_replicas_warn_of_the_scheduled_job_that_they_block() {
+    let (world, _) = shop().await;
+    let mounts = json!([{"Type": "volume", "Source": "data", "Target": "/data"}]);
+    let job = with_container(spec("backup"), "Mounts", mounts.clone());
+    let job = with(job, "/Mode", json!({"ReplicatedJob": {}}));
+    let job = with(job, "/Labels/swarm.schedule", json!("@daily"));
+    allowed(world.post("/services/create", &job).await);
+
+    let db = with_container(spec("db"), "Mounts", mounts);
+    let db = with(db, "/Labels/swarm.volume.sticky", json!("true"));
+    let created = allowed(world.post("/services/create", &db).await);
+
+    let warnings = created["Warnings"].to_string();
+    assert!(warnings.contains("the scheduled job backup could never run"), "{created}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_job_is_refused_if_another_service_excludes_it_for_good() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let file = "services:
+  report: {image: job, deploy: {mode: replicated-job, labels: {swarm.schedule: '@daily', swarm.placement.RULE: other}, placement: {constraints: [node.role==manager]}}}
+  other: {image: x, deploy: {OTHER}}";
+
+    for (rule, other, refusal) in [
+        ("with", "placement: {constraints: [node.role==worker]}", "could never run"),
+        ("with", "placement: {constraints: [node.role==manager]}", ""),
+        ("never-with", "mode: global", "could never run"),
+        // These replicas vacate a node.
+        ("never-with", "replicas: 2", ""),
+    ] {
+        expect_refusal(&admin, &file.replace("RULE", rule).replace("OTHER", other), refusal).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_without_a_schedule_is_refused_if_no_further_node_would_help() {
     let (world, _) = shop().await;
     let admin = Client::admin(&world);
@@ -238,6 +274,7 @@ async fn a_service_whose_partner_comes_later_or_never_is_refused() {
             .replace("OTHERS", others)
     };
     let dependent = "b: {image: x, depends_on: [a]}";
+    let rivals = "b: {image: x, deploy: {labels: {swarm.placement.with: c}}}, c: {image: x, deploy: {labels: {swarm.placement.never-with: a}}}";
     let migrated = "b: {image: x}, c: {image: x, depends_on: {a: {condition: service_completed_successfully}}}";
 
     for (mode, others, refusal) in [
@@ -247,6 +284,7 @@ async fn a_service_whose_partner_comes_later_or_never_is_refused() {
         ("replicated", "c: {image: x}", "which the stack lacks"),
         ("replicated", "b: {image: x, deploy: {replicas: 0}}", "scales to zero"),
         ("replicated", "b: {image: x, deploy: {labels: {swarm.placement.with: a}}}", ""),
+        ("replicated", rivals, "both shop_c and shop_a"),
         ("global", dependent, ""),
     ] {
         expect_refusal(&Client::admin(&world), &file(mode, others), refusal).await;

@@ -83,6 +83,13 @@ pub fn resolve_partners<'a>(
     names.iter().map(|name| (name.clone(), resolve(state, spec, name))).collect()
 }
 
+/// Returns the existing services in the label `swarm.placement.never-with`.
+#[must_use]
+pub fn resolve_rivals<'a>(state: &'a State, spec: &ServiceSpec) -> Vec<&'a Arc<Service>> {
+    let names = Affinity::of(&spec.labels).never_with;
+    names.iter().filter_map(|name| resolve(state, spec, name)).collect()
+}
+
 /// A sidecar stands for its primary, which decides the node.
 fn resolve<'a>(state: &'a State, spec: &ServiceSpec, name: &str) -> Option<&'a Arc<Service>> {
     let stack = stack_of(&spec.labels);

@@ -8,5 +8,5 @@ pub(crate) mod loads;
 pub(crate) mod quarantine;
 pub(crate) mod resources;
 
-pub use affinities::{resolve_partners, unresolved_affinities};
+pub use affinities::{resolve_partners, resolve_rivals, unresolved_affinities};
 pub use devices::{device_statuses, has_devices_for};

@@ -3,7 +3,7 @@
 
 use crate::{accounting::loads::Loads, predicates::may_run_tasks};
 use std::collections::BTreeSet;
-use swarm_state::Node;
+use swarm_state::{Node, State};
 use swarm_types::{NodeId, ServiceId};
 
 /// Any number of services may name one rival, and each of its pending tasks stores their names.
@@ -33,6 +33,26 @@ pub(super) fn has_rival(service: ServiceId, node: NodeId, loads: &Loads) -> bool
         |id| loads.of_service_on(id, node).all > 0 || loads.affinities.has_claimed(id, node);
     loads.affinities.rules(service).is_some_and(|rules| {
         rules.never_with.iter().any(|(id, rival)| !rival.is_displaced && holds_node(*id))
+    })
+}
+
+/// Whether a rule keeps the service from the node until a spec or a label changes: a partner cannot
+/// run there, or a rival holds the node and never moves.
+pub(super) fn is_excluded_for_good(
+    state: &State,
+    service: ServiceId,
+    node: &Node,
+    loads: &Loads,
+) -> bool {
+    let Some(rules) = loads.affinities.rules(service) else { return false };
+    if rules.with.values().any(|partner| !partner.template.fits(node)) {
+        return true;
+    }
+
+    rules.never_with.iter().any(|(id, rival)| {
+        let is_job = state.service(*id).is_some_and(|other| other.job.is_some());
+        let may_leave = is_job || rival.is_displaced || rival.is_stateless;
+        !may_leave && loads.of_service_on(*id, node.id()).staying > 0
     })
 }
 

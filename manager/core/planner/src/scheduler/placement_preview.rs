@@ -3,7 +3,7 @@
 
 use super::{
     NodeSource,
-    affinity::placement_order,
+    affinity::{is_excluded_for_good, placement_order},
     claims::node_to_claim,
     filters::{FilterFailures, PlacementRequest},
     full_disk::adapt_to_preview,
@@ -55,7 +55,8 @@ pub struct PlacementForecast {
 pub enum LastingObstacle {
     /// The volumes of the task lead to no single node, so a further node would not help.
     DataOnSeveralNodes,
-    /// No node has the labels, the platform or the resources. A new node or label may end that.
+    /// No node has the labels, the platform or the resources, and satisfies the rules about other
+    /// services. A new node or label may end that.
     NoMatchingNode,
 }
 
@@ -205,7 +206,8 @@ impl PlacementPreview<'_> {
                 }
                 Err(_) if may_claim && node_to_claim(state, &request, home, loads).is_some() => {}
                 Err(reason) => {
-                    if let Some(obstacle) = find_lasting_obstacle(state, &request, &binding) {
+                    if let Some(obstacle) = find_lasting_obstacle(state, &request, loads, &binding)
+                    {
                         unplaceable.insert(service.id, obstacle);
                     }
                     failure
@@ -281,7 +283,7 @@ impl PlacementPreview<'_> {
         if unplaced == 0 {
             return None;
         }
-        if let Some(obstacle) = find_lasting_obstacle(state, &request, &Binding::Unbound) {
+        if let Some(obstacle) = find_lasting_obstacle(state, &request, loads, &Binding::Unbound) {
             unplaceable.insert(service.id, obstacle);
         }
         Some(PlacementFailure {
@@ -296,17 +298,20 @@ impl PlacementPreview<'_> {
 fn find_lasting_obstacle(
     state: &State,
     request: &PlacementRequest<'_>,
+    loads: &Loads,
     binding: &Binding,
 ) -> Option<LastingObstacle> {
+    let may_take = |node: &Arc<Node>| {
+        request.fits_when_idle(node) && !is_excluded_for_good(state, request.service, node, loads)
+    };
+
     let may_fit = match binding {
         Binding::Blocked(VolumeObstacle::Ambiguous { .. } | VolumeObstacle::Scattered { .. }) => {
             return Some(LastingObstacle::DataOnSeveralNodes);
         }
         // The data of a removed node may return with a restore.
-        Binding::Node { node, .. } => {
-            state.node(*node).is_none_or(|node| request.fits_when_idle(node))
-        }
-        _ => state.nodes().any(|node| request.fits_when_idle(node)),
+        Binding::Node { node, .. } => state.node(*node).is_none_or(may_take),
+        _ => state.nodes().any(may_take),
     };
 
     if may_fit { None } else { Some(LastingObstacle::NoMatchingNode) }
