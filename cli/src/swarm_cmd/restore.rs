@@ -12,6 +12,9 @@ use swarm_client::paths;
 use swarm_types::access::{SsoListing, User};
 use swarm_types::{Node, NodeId, Swarm, backups::ClusterRestore};
 
+const CUT_OFF_HOST: &str = "A host that is only cut off keeps its tasks, and a database there may \
+    still accept writes: switch it off.";
+
 #[derive(clap::Args, Debug)]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
@@ -87,12 +90,10 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
     }
 
     if args.hosts_gone {
-        warn(
-            "WARNING: the former nodes count as down. A host that is only cut off keeps its \
-             tasks, and a database there may still accept writes: switch it off.",
-        );
+        warn(&format!("WARNING: the former nodes count as down. {CUT_OFF_HOST}"));
     } else if request.is_some() {
         print_recovery_instructions(cli, node).await?;
+        warn(&format!("WARNING: the data of a silent node returns elsewhere. {CUT_OFF_HOST}"));
     }
     warn_of_lost_revocations(cli).await
 }
