@@ -14,9 +14,9 @@ use swarm_planner::{
     rotations::rotated_version,
     volumes::move_status,
 };
-use swarm_state::{Node, Service, VolumeMove};
+use swarm_state::{Node, RestoreKind, Service, VolumeMove};
 use swarm_types::{
-    PIN_LABEL, TaskState, Timestamp,
+    NodeState, PIN_LABEL, TaskState, Timestamp,
     schedule::{RunState, format_duration},
     sidecar::primary_name,
     volumes::MovePhase,
@@ -252,6 +252,14 @@ fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
     };
     let name = ended.volumes.first()?;
     if ended.phase != MovePhase::Failed || is_repeated() {
+        return None;
+    }
+
+    // The host has survived after all. Another restore would take its live data back in time.
+    let is_recovery =
+        ended.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Recovery);
+    let source = view.state.node(ended.source);
+    if is_recovery && source.is_some_and(|node| node.api.status.state == NodeState::Ready) {
         return None;
     }
 

@@ -2,13 +2,18 @@
 
 use crate::world::{HOUR, START, World, container_of};
 use swarm_state::{
-    CopyReplacement, CopyState, Departure, Object, ReplacingData, Volume, VolumeCopy, VolumeMove,
+    CopyReplacement, CopyState, Departure, Object, ReplacingData, Requester, RestoreKind, Volume,
+    VolumeCopy, VolumeMove, VolumeRestore,
 };
 use swarm_types::{
     Mount, MountType, Version, VolumeMoveId, claims::CopyCondition, volumes::MovePhase,
 };
 
 fn add_move(world: &mut World, attempt: u64, phase: MovePhase) {
+    add_transfer(world, attempt, phase, None);
+}
+
+fn add_transfer(world: &mut World, attempt: u64, phase: MovePhase, restore: Option<VolumeRestore>) {
     let volume_move = VolumeMove {
         id: VolumeMoveId::from_random(world.next_id()),
         version: Version::default(),
@@ -20,7 +25,7 @@ fn add_move(world: &mut World, attempt: u64, phase: MovePhase) {
         phase_since: START,
         error: String::new(),
         started_at: START,
-        restore: None,
+        restore,
     };
     world.put(Object::VolumeMove(volume_move.into()));
 }
@@ -45,6 +50,22 @@ fn a_failed_move_is_a_problem_for_fifteen_minutes_or_until_the_next_attempt() {
 
     add_move(&mut world, 2, MovePhase::Copying);
     assert_eq!(world.report(899), "");
+}
+
+#[test]
+fn a_recovery_that_has_yielded_to_the_returned_host_is_no_problem() {
+    let mut world = World::new();
+    let restore = VolumeRestore {
+        kind: RestoreKind::Recovery,
+        origin: world.node("n1").id(),
+        snapshots: [].into(),
+        requester: Requester::default(),
+        members: None,
+    };
+
+    add_transfer(&mut world, 1, MovePhase::Failed, Some(restore));
+
+    assert_eq!(world.report(1), "");
 }
 
 #[test]
