@@ -202,6 +202,7 @@ mod tests {
             ("dockerd --default-network-opt bridge=a=b", r#"{"log-opts": {"a": "b"}}"#, ""),
             ("dockerd", r#"{"default-network-opts":{"overlay":{"a":1}}}"#, "default-network-opts"),
             ("dockerd --icc=false -G ops", r#"{"mtu": 1400}"#, "group icc mtu"),
+            ("dockerd", r#"{"init": true, "init-path": "/sbin/tini"}"#, "init"),
             ("dockerd --authorization-plugin opa", "", "authorization-plugins"),
             ("dockerd --new-flag", r#"{"new-key": 1}"#, "new-flag new-key"),
         ] {

@@ -88,7 +88,6 @@ const HONOURED: &[&str] = &[
     "default-ulimits",
     "exec-opts",
     "host-gateway-ips",
-    "init",
     "init-path",
     "no-new-privileges",
     "seccomp-profile",
@@ -212,6 +211,13 @@ const LIMITS: &[Limit] = &[
         is_harmful: false,
         effect: "does not separate the tasks of one overlay",
         advice: "Give the services separate networks",
+    },
+    Limit {
+        key: "init",
+        trigger: Unless(&["false"]),
+        is_harmful: false,
+        effect: "applies to the services of a stack file, but not to those of `service create`",
+        advice: "Create these services with --init",
     },
     Limit {
         key: "ip",
