@@ -4,7 +4,6 @@ use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
-use crate::query::escape;
 use swarm_client::paths;
 use swarm_types::volumes::AdoptedVolume;
 
@@ -32,9 +31,11 @@ pub(crate) struct AdoptArgs {
 pub(super) async fn forget(args: &ForgetArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let volume = invocation.one_arg(&args.names)?;
 
-    let node = escape(args.node.as_deref().unwrap_or_default());
-    let path = format!("{}?node={node}", paths::forget_volume(volume));
-    cli.api.post_empty(&path, None::<&()>).await?;
+    let query = [("node", args.node.as_deref().unwrap_or_default())];
+    let request = cli.api.client().post(&paths::forget_volume(volume)).queries(query);
+    let response = request.send().await?.text().await?;
+
+    print_warnings(&response)?;
     print_line(volume)
 }
 
@@ -49,11 +50,20 @@ pub(super) async fn adopt(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) 
     let request = cli.api.client().post(&paths::adopt_volume(volume)).queries(query);
     let response = request.send().await?.text().await?;
 
-    // A manager of 0.2.0 sends no body.
-    if !response.is_empty() {
-        let AdoptedVolume { warnings } = serde_json::from_str(&response)
-            .map_err(|error| format!("could not read the response: {error}"))?;
-        warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
-    }
+    print_warnings(&response)?;
     print_line(volume)
+}
+
+fn print_warnings(response: &str) -> CliResult {
+    // A manager of 0.2.0 sends no body.
+    if response.is_empty() {
+        return Ok(());
+    }
+
+    let AdoptedVolume { warnings } = serde_json::from_str(response)
+        .map_err(|error| format!("could not read the response: {error}"))?;
+    for warning in warnings {
+        warn(&format!("WARNING: {warning}"));
+    }
+    Ok(())
 }

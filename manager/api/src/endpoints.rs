@@ -222,7 +222,7 @@ declare_endpoints! {
     /// - `node`: The node of the copy, if several nodes have the volume.
     /// - 200: The slots of that copy start on an empty volume.
     endpoint("POST", "/swarm/volumes/{id}/forget", "volume.forget", Cluster, Write(|c, r| records::forget(c, r).boxed()))
-        => forget_volume() -> 200;
+        => forget_volume() -> 200 AdoptedVolume;
     /// Declare which node has the data of a volume. Serves `swarm volume adopt`.
     /// - `node`: The node that has the data.
     /// - `from`: The node of the copy, if several nodes have the volume.

@@ -9,7 +9,7 @@ use swarm_admission::{
     commit::{WritePlan, commit, linearizable_state},
     request::ApiRequest,
     resolve,
-    status::{ApiResult, empty, json},
+    status::{ApiResult, json},
 };
 use swarm_nodes::streams::volumes::{list_volumes, name_filters};
 use swarm_planner::{
@@ -18,6 +18,7 @@ use swarm_planner::{
     volumes::{
         VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, newer_copies,
         require_known_age, require_not_older, volume_uses, warn_of_cut_off_node,
+        warn_of_forgotten_writer,
     },
 };
 use swarm_protocol::volumes::replaced_volume_name;
@@ -133,14 +134,13 @@ pub(crate) async fn cancel(context: &Context, request: &ApiRequest) -> ApiResult
 pub(crate) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult {
     let node = request.query.get("node");
     let plan_write = |view: &View| {
-        Ok(WritePlan {
-            detail: node.to_owned(),
-            ..WritePlan::new(forget_volume(&view.state, &request.target, node, crate::now())?, ())
-        })
+        let changes = forget_volume(&view.state, &request.target, node, crate::now())?;
+        let warnings = Vec::from_iter(warn_of_forgotten_writer(&view.state, &request.target, node));
+        Ok(WritePlan { detail: node.to_owned(), ..WritePlan::new(changes, warnings) })
     };
 
-    commit(&context.committer, request, plan_write).await?;
-    Ok(empty(StatusCode::OK))
+    let warnings = commit(&context.committer, request, plan_write).await?;
+    json(StatusCode::OK, &AdoptedVolume { warnings })
 }
 
 pub(crate) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult {

@@ -14,6 +14,7 @@ use crate::{
     sidecars::sidecars_of,
     slots::SlotKey,
     specs::template::Templates,
+    volume_moves::find_project_node,
     volumes::{
         anonymous::has_slot_volumes, binding::Binding, commands::VolumeError, mounts::group_claims,
         obstacle::VolumeObstacle, records::VolumeRecords,
@@ -342,11 +343,16 @@ impl<'a> TargetCheck<'a> {
             });
         }
 
+        let project_node =
+            self.state.service(service).and_then(|own| find_project_node(self.state, own));
+        let is_tied_elsewhere = project_node.is_some_and(|tied| tied != node.id());
+
         let request = PlacementRequest::of(self.state, service, template);
         let generic = request.check(node.id(), &self.loads).map_err(|filter| {
             let node = node.api.description.hostname.clone();
             let service = template.spec.service_name.clone();
             match filter {
+                Filter::Constraint if is_tied_elsewhere => VolumeError::Tied { node, service },
                 Filter::Constraint => VolumeError::Constrained { node, service },
                 _ => VolumeError::Unfit { node, service, reason: filter.describe() },
             }

@@ -411,7 +411,7 @@ impl TargetChoice<'_> {
         successors.retain(|model| !runs_there(model));
 
         placement.check(&successors, target).map_err(|error| match error {
-            VolumeError::Constrained { node, service } => {
+            VolumeError::Constrained { node, service } | VolumeError::Tied { node, service } => {
                 VolumeError::Unfit { node, service, reason: "scheduling constraints not satisfied" }
             }
             other => other,

@@ -102,6 +102,12 @@ impl<'a> ProjectTie<'a> {
     }
 }
 
+/// Returns the node to which `--compose` has tied the service. Only a deployment lifts that tie for
+/// a move.
+pub(crate) fn find_project_node(state: &State, service: &Service) -> Option<NodeId> {
+    ProjectTie::of_spec(state, &service.current.spec).map(|tie| tie.node)
+}
+
 /// Returns a task that only serves to check a node.
 pub(super) fn model_task(service: &Service, spec: SpecId, slot: u64) -> Task {
     Task::new(TaskId::from_random([0; 16]), spec, Timestamp::default()).with(|task| {

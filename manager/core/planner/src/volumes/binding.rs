@@ -20,6 +20,7 @@ use crate::{
     predicates::{is_desired, is_node_gone, is_ready, may_become_ready},
     service_status::replicas,
     specs::{constraint::parse_constraints, template::Templates},
+    volume_moves::find_project_node,
 };
 use std::collections::BTreeSet;
 use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
@@ -267,6 +268,11 @@ impl VolumeRecords<'_> {
 
         let moving = if is_bind_path(name) {
             format!("copy the files and run `swarm volume adopt --force {from} NODE`")
+        } else if self.has_tied_user(name, node.id()) {
+            format!(
+                "give the tied services the constraint node.hostname==NODE, deploy with --detach, \
+                 run `swarm volume move {from} NODE`, and deploy again"
+            )
         } else {
             format!("run `swarm volume move {from} NODE`")
         };
@@ -281,6 +287,16 @@ impl VolumeRecords<'_> {
             _ => format!("cannot run the task ({failure}): change the service, or {moving}"),
         };
         format!("volume {name} is on node {}, which {detail}", node.api.description.hostname)
+    }
+
+    /// Whether `--compose` has tied a service of the copy to its node, which prevents a move.
+    fn has_tied_user(&self, name: &str, node: NodeId) -> bool {
+        let Some(copy) = self.get(name).and_then(|volume| volume.copies.get(&node)) else {
+            return false;
+        };
+
+        let mut users = copy.slots.keys().filter_map(|service| self.state.service_named(service));
+        users.any(|service| find_project_node(self.state, service) == Some(node))
     }
 }
 

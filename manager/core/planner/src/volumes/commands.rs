@@ -9,7 +9,9 @@ use super::{
     missing_data::backup_of,
     mounts::{slot_data, volume_users},
     records::{VolumeRecords, release_slot},
-    replaced_copies::{is_forgotten_while_away, record_replacement, settle_copy},
+    replaced_copies::{
+        is_forgotten_while_away, record_replacement, settle_copy, warn_of_cut_off_node,
+    },
 };
 use crate::predicates::{is_desired, is_node_gone, is_on_node};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -76,6 +78,12 @@ pub enum VolumeError {
          swarm.volume.sticky=true, and the task keeps running until you repeat the move"
     )]
     Constrained { node: String, service: String },
+    #[error(
+        "node {node} cannot run service {service}, which --compose has tied to another node: \
+         give the tied services the constraint node.hostname=={node}, deploy with --detach, \
+         repeat the move, and deploy again"
+    )]
+    Tied { node: String, service: String },
     #[error("the request names no node")]
     NoNode,
     #[error("the slot must have the form SERVICE.NUMBER")]
@@ -162,6 +170,20 @@ pub fn forget_volume(
     }
 
     Ok([records.changes(), absent_users].concat())
+}
+
+/// Returns a warning if [`forget_volume`] takes the slots from a copy whose node may still run
+/// their tasks. It takes the same arguments, and the state before that change.
+#[must_use]
+pub fn warn_of_forgotten_writer(state: &State, name: &str, node: &str) -> Option<String> {
+    let stored = state.volumes().named(name)?;
+    let node = select_copy(state, stored, node, "node").ok()?;
+    let copy = stored.copies.get(&node)?;
+
+    if copy.slots.is_empty() || stays_for_other_slots(copy) {
+        return None;
+    }
+    warn_of_cut_off_node(state, node, &copy.hostname)
 }
 
 /// Whether one slot has left a shared copy. Forgetting it then only acknowledges that departure.

@@ -324,7 +324,11 @@ pub(crate) fn explain_departure(
         .current_copies()
         .find(|(_, other)| has_task(other))
         .map_or("NODE", |(_, other)| &other.hostname);
-    let task = slot.map_or_else(|| service.clone(), |slot| format!("{service}.{slot}"));
+    let task = match slot {
+        Some(slot) => format!("{service}.{slot}"),
+        // The doctor would capitalize a bare name.
+        None => format!("a task of {service}"),
+    };
 
     let forget = format!("`swarm volume forget --node {host} {name}`");
     let advice = if is_bind_path(name) {

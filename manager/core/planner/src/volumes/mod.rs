@@ -41,7 +41,9 @@ pub(crate) mod writers;
 
 pub use anonymous::{keeps_anonymous_volumes, slot_volumes, task_mounts};
 pub use anonymous_records::{slot_holders, take_over_volumes};
-pub use commands::{VolumeError, adopt_slot_volume, adopt_volume, forget_volume};
+pub use commands::{
+    VolumeError, adopt_slot_volume, adopt_volume, forget_volume, warn_of_forgotten_writer,
+};
 pub use conditions::{
     UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies,
     unsettled_copies,

@@ -405,8 +405,10 @@ pub fn newer_copies(state: &State, volume: &Volume) -> Vec<NewerCopy> {
         } else {
             format!("its tasks have continued with {current}")
         };
+        // The doctor capitalizes the first word, so that must not be the name.
+        let noun = if is_bind_path(&volume.name) { "path" } else { "volume" };
         let cause = format!(
-            "{} on node {} may have writes that exist nowhere else, because {reason}",
+            "{noun} {} on node {} may have writes that exist nowhere else, because {reason}",
             volume.name, copy.hostname
         );
 

@@ -3,7 +3,7 @@
 use super::*;
 use swarm_planner::volumes::{
     confirm_copies, derive_missing_replacements, list_copies_to_confirm, newer_copies,
-    require_known_age, require_not_older,
+    require_known_age, require_not_older, warn_of_forgotten_writer,
 };
 
 /// Returns the reported copies, without the number of one that was set aside.
@@ -72,6 +72,27 @@ fn a_returned_copy_is_reported_and_protected_until_it_is_given_up() {
     assert_eq!(list_newer(&world), "");
     assert!(!is_protected(&world));
     assert!(needs_force(&world, "n1"));
+}
+
+#[test]
+fn the_report_of_a_newer_copy_does_not_start_with_its_name() {
+    let world = with_returned_host();
+
+    let newer = newer_copies(&world.state, world.state.volumes().named("data").unwrap());
+
+    assert!(newer[0].cause.starts_with("volume data on node n1"), "{}", newer[0].cause);
+}
+
+#[test]
+fn forgetting_the_copy_of_an_absent_node_warns_of_its_writers() {
+    let mut world = saved(database());
+    assert_eq!(warn_of_forgotten_writer(&world.state, "data", ""), None);
+
+    world.down("n1");
+    world.settle();
+
+    let warning = warn_of_forgotten_writer(&world.state, "data", "").unwrap();
+    assert!(warning.starts_with("if n1 is only cut off"), "{warning}");
 }
 
 #[test]

@@ -101,6 +101,28 @@ fn a_tie_without_data_moves_unless_its_node_has_returned_since_the_restore() {
 }
 
 #[test]
+fn a_refused_move_and_a_waiting_task_both_tell_how_to_lift_a_tie() {
+    let world = World::with_nodes(1);
+    let tie = format!("node.id=={}", world.node_id("n1"));
+    let world = world.service_with("db", 1, |spec| {
+        label(COMPOSE_LABEL, "true")(spec);
+        label(STACK_LABEL, "shop")(spec);
+        label(STICKY_LABEL, "true")(spec);
+        constrain(&[&tie])(spec);
+        mount("data")(spec);
+    });
+    let mut world = world.settled();
+    world.add_node("n2");
+
+    let refusal = start(&mut world, "data", "n2").unwrap_err();
+    world.drain("n1");
+    let reason = location(&mut world, "db.1");
+
+    assert!(refusal.contains("node.hostname==n2, deploy with --detach"), "{refusal}");
+    assert!(reason.contains("node.hostname==NODE, deploy with --detach"), "{reason}");
+}
+
+#[test]
 fn a_read_only_bind_keeps_its_backup_without_a_task() {
     let mut world = project(&[("web", "/site")]);
 
