@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::resolve::Environment;
 
@@ -68,8 +69,19 @@ impl ConfigFile {
             Err(source) => return Err(ConfigError::Read { path, source }),
         };
 
-        serde_json::from_slice(&text).map_err(|source| ConfigError::Parse { path, source })
+        parse_config(&text).map_err(|source| ConfigError::Parse { path, source })
     }
+}
+
+/// Parses the content of `config.json`. As for docker, a blank file has no settings.
+///
+/// # Errors
+/// The content is neither blank nor the JSON of a `T`.
+pub fn parse_config<T: DeserializeOwned + Default>(text: &[u8]) -> serde_json::Result<T> {
+    if text.iter().all(u8::is_ascii_whitespace) {
+        return Ok(T::default());
+    }
+    serde_json::from_slice(text)
 }
 
 /// Returns the directory of `config.json` and the contexts: `flag`, else `DOCKER_CONFIG`, else

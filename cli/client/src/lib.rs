@@ -25,7 +25,7 @@ mod ssh;
 mod tls;
 
 pub use client::{Client, ClientOptions, NEWEST_API_VERSION, Ping};
-pub use config::{ConfigError, ConfigFile, config_dir};
+pub use config::{ConfigError, ConfigFile, config_dir, parse_config};
 pub use connect::{ByteStream, Connection, dial};
 pub use context::{ContextError, context_metadata_path, context_tls_dir};
 pub use endpoint::{DEFAULT_SOCKET, Endpoint, EndpointError, SshTarget, Transport};

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use swarm_client::{context_metadata_path, context_tls_dir, go_reason};
+use swarm_client::{context_metadata_path, context_tls_dir, go_reason, parse_config};
 use swarm_files::beneath::{Directory, LinkPolicy, OutputFile, read_input_text, real_path};
 use swarm_files::ignore_not_found;
 use swarm_types::access::SsoLogin;
@@ -28,6 +28,9 @@ pub(super) struct LoginContext {
     /// Verifies `url`. `None` stands for the roots of this machine.
     pub(super) ca_certificate: Option<String>,
     pub(super) provider: Option<String>,
+    /// The last `--stack`. Empty if the rules of all stacks count.
+    #[serde(default)]
+    pub(super) stack: String,
 }
 
 pub(super) struct ContextStore {
@@ -48,15 +51,19 @@ impl ContextStore {
     }
 
     /// Returns the context of an earlier login at `url`, or else a new one that is not stored yet.
+    ///
+    /// Among several logins at `url`, the context `current` wins, because the command that an
+    /// expired login prints names only the address.
     pub(super) fn find_or_plan(
         &self,
         url: &ClusterUrl,
         name: Option<&str>,
+        current: &str,
     ) -> CliResult<LoginContext> {
-        let earlier = self.list()?.into_iter().find(|context| {
+        let earlier = self.list()?.into_iter().filter(|context| {
             context.url == url.to_string() && name.is_none_or(|name| name == context.name)
         });
-        if let Some(context) = earlier {
+        if let Some(context) = earlier.min_by_key(|context| context.name != current) {
             return Ok(context);
         }
 
@@ -72,7 +79,13 @@ impl ContextStore {
             .into());
         }
 
-        Ok(LoginContext { name, url: url.to_string(), ca_certificate: None, provider: None })
+        Ok(LoginContext {
+            name,
+            url: url.to_string(),
+            ca_certificate: None,
+            provider: None,
+            stack: String::new(),
+        })
     }
 
     fn list(&self) -> CliResult<Vec<LoginContext>> {
@@ -129,7 +142,7 @@ impl ContextStore {
         let mut config = Map::new();
         if let Some(text) = read_file(&path)? {
             config =
-                serde_json::from_str(&text).map_err(|error| file_error(&path, &error.into()))?;
+                parse_config(text.as_bytes()).map_err(|error| file_error(&path, &error.into()))?;
             // The file may be a link into a repository of settings.
             path = real_path(&path, LinkPolicy::Protected)
                 .map_err(|error| file_error(&path, &error))?;
@@ -175,4 +188,40 @@ fn write_file(path: &Path, text: &str) -> CliResult {
 
 fn file_error(path: &Path, error: &io::Error) -> CliError {
     CliError::new(format!("{}: {}", path.display(), go_reason(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swarm_client::ConfigFile;
+
+    #[test]
+    fn a_renewal_finds_the_stack_of_the_current_context() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = ContextStore::new(directory.path().to_owned());
+        let url = ClusterUrl::parse("https://swarm.test").unwrap();
+        for stack in ["blog", "shop"] {
+            let mut context = store.find_or_plan(&url, Some(stack), "default").unwrap();
+            context.stack = stack.to_owned();
+            let metadata = json!({"Name": stack, "Metadata": {METADATA_KEY: context}});
+            let path = context_metadata_path(directory.path(), stack);
+            write_file(&path, &metadata.to_string()).unwrap();
+        }
+
+        let renewed = ["blog", "shop"].map(|current| store.find_or_plan(&url, None, current));
+
+        assert_eq!(renewed.map(|context| context.unwrap().stack), ["blog", "shop"]);
+    }
+
+    #[test]
+    fn a_login_accepts_an_empty_configuration_file() {
+        let directory = tempfile::tempdir().unwrap();
+        write_file(&directory.path().join("config.json"), "").unwrap();
+
+        let before = ConfigFile::load(directory.path()).unwrap();
+        ContextStore::new(directory.path().to_owned()).make_current("prod").unwrap();
+
+        assert_eq!(before.current_context, "");
+        assert_eq!(ConfigFile::load(directory.path()).unwrap().current_context, "prod");
+    }
 }

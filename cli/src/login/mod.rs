@@ -41,7 +41,8 @@ pub(crate) struct LoginArgs {
     /// Log in as a person at this provider (default: the only one)
     #[arg(long, value_name = "string")]
     provider: Option<String>,
-    /// Take the role for this stack, if several rules match
+    /// Take the role for this stack, if several rules match (default: as at the last login; ""
+    /// for all stacks)
     #[arg(long, value_name = "string")]
     stack: Option<String>,
     #[arg(hide = true)]
@@ -60,13 +61,17 @@ pub(crate) async fn run(
 
     let name = args.name.as_deref().or(globals.context.as_deref());
     let no_flags = ConnectFlags::default();
+    let current = context_name(&no_flags, &environment, &config);
     let mut context = match &args.args[..] {
-        [url] => store.find_or_plan(&ClusterUrl::parse(url)?, name)?,
-        [] => store.require(name.unwrap_or(context_name(&no_flags, &environment, &config)))?,
+        [url] => store.find_or_plan(&ClusterUrl::parse(url)?, name, current)?,
+        [] => store.require(name.unwrap_or(current))?,
         _ => return Err(invocation.wrong_args("requires at most 1 argument")),
     };
     if let Some(path) = &args.ca_file {
         context.ca_certificate = Some(read_ca_file(path)?);
+    }
+    if let Some(stack) = &args.stack {
+        context.stack.clone_from(stack);
     }
 
     // A token works once, so a wrong address or a read-only directory must show before its use.
@@ -74,11 +79,19 @@ pub(crate) async fn run(
     let key = store.ensure_key(&context.name)?;
 
     let request = SsoLoginRequest {
-        stack: args.stack.clone().unwrap_or_default(),
+        stack: context.stack.clone(),
         public_key: key.public_key_pem(),
         ..prove_identity(args, &environment, &cluster, &mut context).await?
     };
-    let login = cluster.finish_login(&request).await?;
+    let login = match cluster.finish_login(&request).await {
+        Ok(login) => login,
+        Err(error) if request.stack.is_empty() => return Err(error),
+        // The refusal names the closest rule of this stack, which may be a typo or a stored choice.
+        Err(error) => {
+            let subject = format!("login with only the rules for --stack {}", request.stack);
+            return Err(error.context(&subject));
+        }
+    };
     let address = cluster.find_api_port(&login, &key).await?;
     store.save(&context, &login, &address)?;
     store.make_current(&context.name)?;
