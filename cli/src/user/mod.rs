@@ -13,8 +13,10 @@ use crate::render::inspect::{InspectArgs, print_objects};
 use crate::render::list::FORMAT_HELP;
 use credential::CredentialFlags;
 use swarm_client::paths;
-use swarm_types::Timestamp;
-use swarm_types::access::{CredentialRequest, Right, Rights, User, UserCreate, UserRole};
+use swarm_types::access::{
+    CredentialRequest, Right, Rights, SsoListing, SsoRuleStatus, User, UserCreate, UserRole,
+};
+use swarm_types::{Timestamp, UserId};
 
 const ROLE_HELP: &str = "Role of the user:
 'viewer':     Lists and inspects
@@ -251,7 +253,36 @@ async fn remove(names: &[String], cli: &Cli) -> CliResult {
         }
     }
 
+    // A removal may be urgent, so it never depends on this request. Release 0.2 has no rules.
+    match cli.api.find::<SsoListing>(paths::LIST_SSO).await {
+        Ok(listing) => {
+            let authors: Vec<_> = removed.iter().map(|user| user.id).collect();
+            let rules = listing.iter().flat_map(|listing| &listing.rules);
+            for warning in rules.filter_map(|status| describe_stopping_rule(status, &authors)) {
+                warn(&format!("WARNING: {warning}"));
+            }
+        }
+        Err(error) => warn(&format!("WARNING: cannot list the rules of single sign-on: {error}")),
+    }
+
     cli.api.delete_each(names, paths::remove_user).await
+}
+
+/// Returns `None` if the rule outlasts the `removed` users, or already admits no login.
+fn describe_stopping_rule(status: &SsoRuleStatus, removed: &[UserId]) -> Option<String> {
+    let SsoRuleStatus { provider, rule, error } = status;
+    if !error.is_empty() {
+        return None;
+    }
+
+    let author = rule.origin.issuers.iter().find(|issuer| removed.contains(&issuer.id))?;
+    Some(format!(
+        "rule {} ({}) stops with the removal of user {}; the same `swarm sso allow {provider}` on \
+         a manager keeps it",
+        rule.id,
+        rule.spec.describe_conditions(),
+        author.name
+    ))
 }
 
 /// A removal without effect is an error, because the admin would believe that a right has ended.
@@ -283,4 +314,29 @@ fn merge_rights(mut rights: Rights, args: &UpdateArgs) -> CliResult<Rights> {
     rights.allow.extend(&args.allow_add);
     rights.allow.retain(|right| !args.allow_rm.contains(right));
     Ok(rights)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swarm_types::SsoRuleId;
+    use swarm_types::access::{CredentialOrigin, Issuer, SsoRule, SsoRuleSpec};
+
+    #[test]
+    fn only_the_removal_of_its_author_stops_a_rule() {
+        let [author, other] = [1, 2].map(|byte| UserId::from_random([byte; 16]));
+        let issuers = vec![Issuer { id: author, name: "ada".to_owned() }];
+        let rule = SsoRule {
+            id: SsoRuleId::from_random([3; 16]),
+            spec: SsoRuleSpec::default(),
+            origin: CredentialOrigin { issuers, complete: true },
+            expires_at: None,
+        };
+        let status = SsoRuleStatus { provider: "github".to_owned(), rule, error: String::new() };
+
+        let warning = describe_stopping_rule(&status, &[other, author]).unwrap();
+
+        assert!(warning.contains("stops with the removal of user ada"), "{warning}");
+        assert_eq!(describe_stopping_rule(&status, &[other]), None);
+    }
 }
