@@ -78,8 +78,8 @@ pub(crate) fn plan_rights(
     check_promotion(&user.api, rights, now)?;
 
     let is_full = |stack: &&String| {
-        state.access().users().filter(|user| user.api.rights.stacks.contains(*stack)).count()
-            >= STACK_USERS_MAX
+        let users = state.access().users();
+        users.filter(|user| counts_toward_limit(&user.api, stack)).count() >= STACK_USERS_MAX
     };
     let mut added_stacks = rights.stacks.difference(&user.api.rights.stacks);
     if !principal.is_cluster_admin()
@@ -116,6 +116,12 @@ pub(crate) fn plan_rights(
 
     restrict_stacks(view, request, rights, &mut plan)?;
     Ok(plan)
+}
+
+/// Logins have a limit of their own. If they counted here, the CI jobs of a stack could keep its
+/// admin from creating users.
+fn counts_toward_limit(user: &swarm_types::access::User, stack: &str) -> bool {
+    user.sso.is_none() && user.rights.stacks.contains(stack)
 }
 
 fn describe_dependents(
@@ -333,4 +339,40 @@ pub(crate) fn expiry_max(view: &View, subject: Subject) -> Option<Timestamp> {
     }
 
     swarm_admission::session_admission::expiry_of(&view.state, subject)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::counts_toward_limit;
+    use std::collections::BTreeSet;
+    use swarm_types::{
+        SsoProviderId, UserId, Version,
+        access::{Rights, SsoIdentity, User},
+    };
+
+    #[test]
+    fn a_login_does_not_count_toward_the_users_of_a_stack() {
+        let manual = User {
+            id: UserId::from_random([1; 16]),
+            version: Version::default(),
+            created_at: crate::now(),
+            updated_at: crate::now(),
+            name: "ada".to_owned(),
+            rights: Rights { stacks: BTreeSet::from(["shop".to_owned()]), ..Rights::default() },
+            credentials: Vec::new(),
+            sso: None,
+        };
+        let identity = SsoIdentity {
+            provider: SsoProviderId::from_random([2; 16]),
+            subject: "job".to_owned(),
+            is_job: true,
+            rules: BTreeSet::new(),
+            url: String::new(),
+        };
+        let job = User { sso: Some(identity), ..manual.clone() };
+
+        assert!(counts_toward_limit(&manual, "shop"));
+        assert!(!counts_toward_limit(&manual, "blog"));
+        assert!(!counts_toward_limit(&job, "shop"));
+    }
 }
