@@ -6,7 +6,20 @@ import { previewRights, rightsFields } from "./users";
 
 export const describeConditions = ({ Spec }: SsoRule) => Spec.Conditions.map(({ Claim, Value }) => `${Claim}=${Value}`);
 
-export function addProvider(): Action {
+const MINUTE_NANOS = 60e9;
+
+/** Returns 0 for an empty field, which the manager reads as omitted. */
+function parseMinutes(text: string) {
+  if (!/^([1-9]\d*)?$/.test(text)) throw new Error("Write the validity as a number of minutes.");
+  return Number(text) * MINUTE_NANOS;
+}
+
+function describeOverwrite(name: string, ca: string) {
+  const trust = ca ? "" : " Without a CA certificate, it loses a stored one.";
+  return `The provider ${name} exists. It keeps its rules, and its scopes and validity unless you enter others.${trust}`;
+}
+
+export function addProvider(existing: string[]): Action {
   return {
     title: "New provider",
     verb: "Add",
@@ -15,24 +28,31 @@ export function addProvider(): Action {
       issuer: { label: "Issuer", placeholder: "https://id.example.com" },
       client: { label: "Client ID", placeholder: "empty for a CI system", isOptional: true },
       secret: { label: "Client secret", type: "password", isOptional: true },
+      scopes: { label: "Scopes", placeholder: "openid profile email groups", isOptional: true },
+      minutes: { label: "Validity of a login in minutes", placeholder: "480, and 15 for a job", isOptional: true },
       ca: { label: "CA certificate", type: "lines", placeholder: "for a private CA", isOptional: true },
     },
-    preview: ({ name, issuer, client, secret, ca }) => ({
-      changes: [{ name: "Provider", to: name }],
-      effect: `${client ? "People" : "CI jobs"} can log in once a rule admits them.`,
-      command: command(
-        "sso add",
-        name,
-        issuer,
-        client ? ["--client-id", client] : [],
-        secret ? "--client-secret-stdin" : [],
-        ca ? ["--ca-file", "ca.pem"] : [],
-      ),
-      apply() {
-        const body = { Spec: { Issuer: issuer, ClientID: client, CACertificate: ca, Scope: "", Expiry: 0 }, ClientSecret: secret };
-        return call("post", "/swarm/sso/providers/{id}", { id: name, body });
-      },
-    }),
+    preview({ name, issuer, client, secret, scopes, minutes, ca }) {
+      const scopeList = scopes.split(/[\s,]+/).filter(Boolean);
+      const Spec = { Issuer: issuer, ClientID: client, CACertificate: ca, Scope: scopeList.join(" "), Expiry: parseMinutes(minutes) };
+
+      return {
+        changes: [{ name: "Provider", to: name }],
+        effect: `${client ? "People" : "CI jobs"} can log in once a rule admits them.`,
+        warning: existing.includes(name) ? describeOverwrite(name, ca) : "",
+        command: command(
+          "sso add",
+          name,
+          issuer,
+          client ? ["--client-id", client] : [],
+          secret ? "--client-secret-stdin" : [],
+          flags("--scope", scopeList.join(",")),
+          minutes ? ["--expiry", `${minutes}m`] : [],
+          ca ? ["--ca-file", "ca.pem"] : [],
+        ),
+        apply: () => call("post", "/swarm/sso/providers/{id}", { id: name, body: { Spec, ClientSecret: secret } }),
+      };
+    },
   };
 }
 

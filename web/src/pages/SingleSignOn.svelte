@@ -16,7 +16,7 @@
 </script>
 
 <Heading title="Single sign-on" text="People and CI jobs log in at a provider, and a rule gives them a role.">
-  {#if can("cluster")}<button class="button" onclick={() => openAction(addProvider())}>New provider</button>{/if}
+  {#if can("cluster")}<button class="button" onclick={() => openAction(addProvider(names))}>New provider</button>{/if}
   {#if names.length}<button class="button primary" onclick={() => openAction(addRule(names))}>New rule</button>{/if}
 </Heading>
 <Loaded {source}>

@@ -104,6 +104,11 @@
   }
   nav {
     flex: 1;
+    min-height: 96px;
+    /* The padding leaves space for the outline of the focus. */
+    margin: -3px -12px;
+    padding: 3px 12px;
+    overflow-y: auto;
   }
   nav small {
     padding: 18px 11px 4px;
